@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_longest() {
+    fn delays_double_up_to_the_maximum() {
         let backoff = Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(1) };
         for (failed, nominal) in [(1, 100), (2, 200), (4, 800), (5, 1000), (u32::MAX, 1000)] {
             let (nominal, wait) = (Duration::from_millis(nominal), backoff.after(failed));

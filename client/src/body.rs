@@ -161,7 +161,7 @@ mod tests {
 
     #[cfg(feature = "protobuf")]
     #[test]
-    fn protocol_buffers_arrive() {
+    fn protocol_buffers_round_trip() {
         let message = Message::to_queue("q").protobuf(&"text".to_owned());
         assert_eq!(arrived(&message).content_type(), Some("application/protobuf"));
         assert_eq!(arrived(&message).protobuf::<String>().unwrap(), "text");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_body_is_built_elsewhere() {
+    async fn a_large_body_is_built_on_another_thread() {
         let here = std::thread::current().id();
         let build = move |message: Message| {
             assert_ne!(std::thread::current().id(), here);

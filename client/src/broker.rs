@@ -14,8 +14,8 @@ use crate::MessageError;
 use crate::consumer::Consumer;
 use crate::message::{Kind, Message};
 use crate::nodes::Nodes;
-use crate::observe::{self, Watch};
-use crate::publisher::{Counters, Publisher, QUEUED, SendError, Sending};
+use crate::observe::{self, Measurement};
+use crate::publisher::{Counters, MAX_QUEUED, PendingSend, PublishingConnection, SendError};
 use crate::topology::Topology;
 
 const CLOSED: &str = "the application has closed it";
@@ -59,7 +59,7 @@ pub struct Options {
     name: Option<String>,
     connections: usize,
     window: usize,
-    patience: Duration,
+    send_timeout: Duration,
 }
 
 impl Options {
@@ -88,7 +88,7 @@ impl Options {
     /// Sets the timeout for sending a message, including any reconnection. Default: 30 s.
     #[must_use]
     pub fn patience(mut self, time: Duration) -> Self {
-        self.patience = time;
+        self.send_timeout = time;
         self
     }
 
@@ -115,13 +115,14 @@ impl Options {
         drop(first?.close().await);
         let (stats, stop) = (Arc::<Counters>::default(), watch::Sender::new(false));
         let publishers = (0..self.connections).map(|number| {
-            let (to, inbox) = mpsc::channel(QUEUED);
-            let publisher = Publisher::new(number, Arc::clone(&nodes), inbox, self.window, Arc::clone(&stats));
+            let (to, inbox) = mpsc::channel(MAX_QUEUED);
+            let publisher =
+                PublishingConnection::new(number, Arc::clone(&nodes), inbox, self.window, Arc::clone(&stats));
             tokio::spawn(publisher.run(stop.subscribe()));
             to
         });
         let publishers = publishers.collect();
-        Ok(Broker { inner: Arc::new(Inner { nodes, publishers, stop, stats, patience: self.patience }) })
+        Ok(Broker { inner: Arc::new(Inner { nodes, publishers, stop, stats, send_timeout: self.send_timeout }) })
     }
 }
 
@@ -135,18 +136,24 @@ pub struct Broker {
 #[derive(Debug)]
 struct Inner {
     nodes: Arc<Nodes>,
-    publishers: Vec<mpsc::Sender<Sending>>,
+    publishers: Vec<mpsc::Sender<PendingSend>>,
     /// Signals the publishing tasks to stop. Each task holds a receiver until it has exited.
     stop: watch::Sender<bool>,
     stats: Arc<Counters>,
-    patience: Duration,
+    send_timeout: Duration,
 }
 
 impl Broker {
     /// Returns a builder for a connection to `uris`: one AMQP URI, or several separated by commas.
     #[must_use]
     pub fn to(uris: impl Into<String>) -> Options {
-        Options { uris: vec![uris.into()], name: None, connections: 1, window: 1000, patience: Duration::from_secs(30) }
+        Options {
+            uris: vec![uris.into()],
+            name: None,
+            connections: 1,
+            window: 1000,
+            send_timeout: Duration::from_secs(30),
+        }
     }
 
     /// Connects with default options.
@@ -165,9 +172,9 @@ impl Broker {
     /// # Errors
     /// See [`SendError`].
     pub async fn send(&self, message: Message) -> Result<(), SendError> {
-        let patience = self.inner.patience;
-        let watch = Watch::sending(&message);
-        let sent = async { self.begin(&message, patience, Instant::now() + patience).await?.end().await };
+        let send_timeout = self.inner.send_timeout;
+        let watch = Measurement::sending(&message);
+        let sent = async { self.begin(&message, send_timeout, Instant::now() + send_timeout).await?.end().await };
         let result = sent.instrument(observe::sending(&message)).await;
         watch.sent(&result);
         result
@@ -176,27 +183,27 @@ impl Broker {
     /// Sends messages in order, without waiting for each confirm, so that they share one round trip. Returns one result
     /// per message, in the same order.
     pub async fn send_all(&self, messages: impl IntoIterator<Item = Message>) -> Vec<Result<(), SendError>> {
-        self.begin_all(messages, self.inner.patience).await.end().await
+        self.begin_all(messages, self.inner.send_timeout).await.end().await
     }
 
     /// Queues messages on their connections, in order.
-    pub(crate) async fn begin_all(&self, messages: impl IntoIterator<Item = Message>, patience: Duration) -> Batch {
-        let until = Instant::now() + patience;
-        let mut under_way = Vec::new();
+    pub(crate) async fn begin_all(&self, messages: impl IntoIterator<Item = Message>, send_timeout: Duration) -> Batch {
+        let until = Instant::now() + send_timeout;
+        let mut in_flight = Vec::new();
         for message in messages {
-            let watch = Watch::sending(&message);
-            let begun = self.begin(&message, patience, until).instrument(observe::sending(&message)).await;
-            under_way.push((watch, begun));
+            let watch = Measurement::sending(&message);
+            let begun = self.begin(&message, send_timeout, until).instrument(observe::sending(&message)).await;
+            in_flight.push((watch, begun));
         }
-        Batch(under_way)
+        Batch(in_flight)
     }
 
-    pub(crate) fn patience(&self) -> Duration {
-        self.inner.patience
+    pub(crate) fn send_timeout(&self) -> Duration {
+        self.inner.send_timeout
     }
 
     /// Queues a message on its connection, which reports the result by `until`.
-    async fn begin(&self, message: &Message, patience: Duration, until: Instant) -> Result<UnderWay, SendError> {
+    async fn begin(&self, message: &Message, send_timeout: Duration, until: Instant) -> Result<InFlight, SendError> {
         let publishers = &self.inner.publishers;
         let place = match publishers.len() {
             1 => 0,
@@ -213,17 +220,17 @@ impl Broker {
                 (Some(answer), Some(answered))
             }
         };
-        let sending = Sending { number: None, message: message.encode()?, patience, until, answer };
+        let sending = PendingSend { number: None, message: message.encode()?, send_timeout, until, answer };
         let closed = || SendError::Connection(CLOSED.to_owned());
         match publishers[place].try_send(sending) {
             Ok(()) => {}
             Err(TrySendError::Full(sending)) => {
                 let sent = timeout_at(until, publishers[place].send(sending)).await;
-                sent.map_err(|_| SendError::Unconfirmed(patience))?.map_err(|_| closed())?;
+                sent.map_err(|_| SendError::Unconfirmed(send_timeout))?.map_err(|_| closed())?;
             }
             Err(TrySendError::Closed(_)) => return Err(closed()),
         }
-        Ok(UnderWay(answered))
+        Ok(InFlight(answered))
     }
 
     /// Declares exchanges, queues and bindings.
@@ -259,7 +266,7 @@ impl Broker {
 
     /// Opens a separate connection.
     pub(crate) async fn channel(&self) -> Result<Client, ClientError> {
-        match timeout(self.inner.patience, self.inner.nodes.connect_at_last(0)).await {
+        match timeout(self.inner.send_timeout, self.inner.nodes.connect_with_retry(0)).await {
             Ok(connected) => connected,
             // One more attempt, to obtain an error that explains the timeout.
             Err(_) => self.inner.nodes.connect(0).await,
@@ -272,7 +279,7 @@ impl Broker {
 }
 
 /// Messages that are queued on their connections.
-pub(crate) struct Batch(Vec<(Watch, Result<UnderWay, SendError>)>);
+pub(crate) struct Batch(Vec<(Measurement, Result<InFlight, SendError>)>);
 
 impl Batch {
     /// Waits for the result of each message.
@@ -280,7 +287,7 @@ impl Batch {
         let mut results = Vec::with_capacity(self.0.len());
         for (watch, begun) in self.0 {
             let result = match begun {
-                Ok(under_way) => under_way.end().await,
+                Ok(in_flight) => in_flight.end().await,
                 Err(error) => Err(error),
             };
             watch.sent(&result);
@@ -291,9 +298,9 @@ impl Batch {
 }
 
 /// A message that is queued on its connection.
-struct UnderWay(Option<oneshot::Receiver<Result<(), SendError>>>);
+struct InFlight(Option<oneshot::Receiver<Result<(), SendError>>>);
 
-impl UnderWay {
+impl InFlight {
     async fn end(self) -> Result<(), SendError> {
         let Some(answered) = self.0 else { return Ok(()) };
         answered.await.unwrap_or_else(|_| Err(SendError::Connection(CLOSED.to_owned())))

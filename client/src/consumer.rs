@@ -19,8 +19,8 @@ use warren_amqp_client::{CHANNEL, Client, ClientError};
 use crate::backoff::Backoff;
 use crate::inbox::AdmitError;
 use crate::message::{Delivery, Fields, Message, short};
-use crate::nodes::Pace;
-use crate::observe::{self, Watch};
+use crate::nodes::ReconnectBackoff;
+use crate::observe::{self, Measurement};
 use crate::outage::is_outage;
 use crate::stop::{Stopped, is_stopped, pause, until_stopped};
 use crate::topology::QUEUE;
@@ -32,7 +32,7 @@ const TICK: Duration = Duration::from_millis(500);
 const FAILURE: &str = "x-failure";
 const FROM_QUEUE: &str = "x-failed-in";
 /// The maximum length of a failure reason in characters, because the headers must fit into one frame.
-const REASON: usize = 1000;
+const MAX_REASON_CHARS: usize = 1000;
 
 /// The error of a handler. Its variant decides whether the message is retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,13 +187,13 @@ impl Consumer {
             Ok(queue) => queue,
             Err(error) => return tracing::error!(queue = self.queue, %error, "there can be no such consumer"),
         };
-        let (this, mut pace) = (Arc::new(self), Pace::new());
+        let (this, mut reconnect) = (Arc::new(self), ReconnectBackoff::new());
         while !is_stopped(&stopped) {
             let connected = tokio::select! {
-                connected = this.broker.nodes().connect_at_last(0) => connected,
+                connected = this.broker.nodes().connect_with_retry(0) => connected,
                 () = until_stopped(&mut stopped) => return,
             };
-            pace.begin();
+            reconnect.begin();
             let ended = match connected {
                 Ok(client) => {
                     let session = Session::new(client, Arc::clone(&this), Arc::clone(&handler));
@@ -203,7 +203,7 @@ impl Consumer {
             };
             let Err(error) = ended else { return };
             tracing::warn!(queue = this.queue, %error, "a consumer was interrupted");
-            pause(pace.wait(), &mut stopped).await;
+            pause(reconnect.wait(), &mut stopped).await;
         }
     }
 
@@ -215,8 +215,8 @@ impl Consumer {
     {
         let (mut attempt, mut outages) = (1, 0);
         loop {
-            let watch = Watch::handling(&delivery);
-            let handling = trace::within(&delivery, attempt_at(handler, delivery.clone()));
+            let watch = Measurement::handling(&delivery);
+            let handling = trace::within(&delivery, call_handler(handler, delivery.clone()));
             let handled = handling.instrument(observe::handling(&delivery, attempt)).await;
             watch.handled(handled.is_ok());
             let Err(failure) = handled else { return Outcome::Done };
@@ -268,7 +268,7 @@ impl Consumer {
 
 /// Calls the handler once. A panic is caught, because it would leave the message unacknowledged until the connection
 /// closes.
-async fn attempt_at<F, R>(handler: &F, delivery: Delivery) -> Result<(), Failure>
+async fn call_handler<F, R>(handler: &F, delivery: Delivery) -> Result<(), Failure>
 where
     F: Fn(Delivery) -> R,
     R: Future<Output = Result<(), Failure>>,
@@ -286,8 +286,8 @@ where
 fn parked(queue: &str, delivery: Delivery, reason: &str) -> Message {
     let mut message = Message::to_queue(queue).body(delivery.body);
     message.fields = Fields { expiration: None, transient: false, ..delivery.fields };
-    let reason: String = reason.chars().take(REASON).collect();
-    message.header(FAILURE, reason).header(FROM_QUEUE, delivery.queue).with_a_key_of_its_own()
+    let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
+    message.header(FAILURE, reason).header(FROM_QUEUE, delivery.queue).with_new_deduplication_key()
 }
 
 /// One connection of a consumer.

@@ -11,7 +11,7 @@ use crate::topology::QUEUE;
 use crate::{Broker, ConnectError};
 
 /// The interval between attempts to acquire the lease.
-const ASK: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the holder checks its connection's heartbeats.
 const TICK: Duration = Duration::from_millis(500);
 /// The reply code for a queue that already has an exclusive consumer.
@@ -32,7 +32,7 @@ impl Lease {
     pub async fn acquire(broker: &Broker, name: &str) -> Result<Self, ConnectError> {
         let queue = short(QUEUE, &format!("lease.{name}"))?;
         loop {
-            let mut client = broker.nodes().connect_at_last(0).await?;
+            let mut client = broker.nodes().connect_with_retry(0).await?;
             let declare = queue::Declare { queue: queue.clone(), durable: true, ..Default::default() };
             let consume = basic::Consume { queue: queue.clone(), exclusive: true, ..Default::default() };
             let asked = async {
@@ -45,7 +45,7 @@ impl Lease {
                 Err(ClientError::Closed { code: ACCESS_REFUSED, .. }) => {}
                 Err(error) => tracing::debug!(%error, name, "the lease cannot be asked for"),
             }
-            tokio::time::sleep(ASK).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 

@@ -162,13 +162,13 @@ impl Message {
 
     /// Gives the message a new deduplication key, so that a deduplicating queue accepts it although another message has
     /// the same id.
-    pub(crate) fn with_a_key_of_its_own(self) -> Self {
+    pub(crate) fn with_new_deduplication_key(self) -> Self {
         self.header(DEDUPLICATION, uuid::Uuid::now_v7().to_string())
     }
 
     /// The deduplication key to add to a message that has none, which is its id. A rapid message needs no key, because
     /// it is never resent.
-    fn own_key(&self) -> Option<Value> {
+    fn default_deduplication_key(&self) -> Option<Value> {
         let Fields { message_id, headers, .. } = &self.fields;
         let needs_one = self.kind == Kind::Confirmed && !message_id.is_empty() && !headers.contains_key(DEDUPLICATION);
         needs_one.then(|| Value::text(message_id.as_str()))
@@ -264,15 +264,16 @@ impl Message {
         let text = |what, text: &Option<String>| text.as_ref().map(|text| short(what, text)).transpose();
         let fields = &self.fields;
         let headers = fields.headers.iter().map(|(name, value)| header(name, value));
-        let own_key = self.own_key().map(|key| Ok((ShortStr::from_static(DEDUPLICATION), key)));
-        let headers: FieldTable = headers.chain(own_key).collect::<Result<_, _>>()?;
-        let octets = |short: Option<ShortStr>| short.map(ShortStr::into_bytes);
+        let default_deduplication_key =
+            self.default_deduplication_key().map(|key| Ok((ShortStr::from_static(DEDUPLICATION), key)));
+        let headers: FieldTable = headers.chain(default_deduplication_key).collect::<Result<_, _>>()?;
+        let raw = |short: Option<ShortStr>| short.map(ShortStr::into_bytes);
         let properties = PropertiesBuilder {
             message_id: Some(short("the message's id", &fields.message_id)?.into_bytes()),
-            content_type: octets(text("the content type", &fields.content_type)?),
-            correlation_id: octets(text("the correlation id", &fields.correlation_id)?),
-            reply_to: octets(text("the queue for replies", &fields.reply_to)?),
-            kind: octets(text("the event's name", &fields.kind)?),
+            content_type: raw(text("the content type", &fields.content_type)?),
+            correlation_id: raw(text("the correlation id", &fields.correlation_id)?),
+            reply_to: raw(text("the queue for replies", &fields.reply_to)?),
+            kind: raw(text("the event's name", &fields.kind)?),
             priority: fields.priority,
             timestamp: fields.timestamp,
             expiration: fields.expiration.map(|time| time.to_string().into()),
@@ -315,7 +316,7 @@ pub(crate) fn header(name: &str, value: &Json) -> Result<(ShortStr, Value), Mess
 fn wire(value: &Json) -> Result<Value, MessageError> {
     Ok(match value {
         Json::Null => Value::Void,
-        Json::Bool(truth) => Value::Bool(*truth),
+        Json::Bool(flag) => Value::Bool(*flag),
         Json::Number(n) => n.as_i64().map_or_else(|| Value::F64(n.as_f64().unwrap_or_default()), Value::I64),
         Json::String(text) => Value::text(text.as_str()),
         Json::Array(values) => Value::Array(values.iter().map(wire).collect::<Result<FieldArray, _>>()?),
@@ -329,12 +330,12 @@ fn wire(value: &Json) -> Result<Value, MessageError> {
 fn json(value: &Value) -> Json {
     match value {
         Value::Void => Json::Null,
-        Value::Bool(truth) => (*truth).into(),
+        Value::Bool(flag) => (*flag).into(),
         Value::F32(n) => f64::from(*n).into(),
         Value::F64(n) => (*n).into(),
         Value::Timestamp(seconds) => (*seconds).into(),
         Value::Decimal { scale, value } => (f64::from(*value) / 10f64.powi(i32::from(*scale))).into(),
-        Value::LongStr(octets) | Value::Octets(octets) => String::from_utf8_lossy(octets).into(),
+        Value::LongStr(raw) | Value::Octets(raw) => String::from_utf8_lossy(raw).into(),
         Value::Array(values) => values.iter().map(|value| json(&value)).collect(),
         Value::Table(fields) => Json::Object(headers(fields).into_iter().collect()),
         number => number.as_i64().into(),
@@ -370,19 +371,19 @@ impl Delivery {
         content: (Bytes, Bytes),
     ) -> Self {
         let (properties, body) = content;
-        let said = Properties::parse(&properties).map(|properties| properties.to_builder()).unwrap_or_default();
-        let text = |octets: Option<Bytes>| octets.map(|octets| String::from_utf8_lossy(&octets).into_owned());
+        let parsed = Properties::parse(&properties).map(|properties| properties.to_builder()).unwrap_or_default();
+        let text = |raw: Option<Bytes>| raw.map(|raw| String::from_utf8_lossy(&raw).into_owned());
         let fields = Fields {
-            message_id: text(said.message_id).unwrap_or_default(),
-            content_type: text(said.content_type),
-            priority: said.priority,
-            correlation_id: text(said.correlation_id),
-            reply_to: text(said.reply_to),
-            expiration: text(said.expiration).and_then(|time| time.parse().ok()),
-            kind: text(said.kind),
-            timestamp: said.timestamp,
-            transient: said.delivery_mode != Some(2),
-            headers: said.headers.as_ref().map(headers).unwrap_or_default(),
+            message_id: text(parsed.message_id).unwrap_or_default(),
+            content_type: text(parsed.content_type),
+            priority: parsed.priority,
+            correlation_id: text(parsed.correlation_id),
+            reply_to: text(parsed.reply_to),
+            expiration: text(parsed.expiration).and_then(|time| time.parse().ok()),
+            kind: text(parsed.kind),
+            timestamp: parsed.timestamp,
+            transient: parsed.delivery_mode != Some(2),
+            headers: parsed.headers.as_ref().map(headers).unwrap_or_default(),
         };
         Self {
             queue: queue.to_owned(),
@@ -455,7 +456,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_built_arrives() {
+    fn a_message_round_trips() {
         let message = Message::to("x", "a.b")
             .json(&[1, 2])
             .unwrap()
@@ -478,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn what_amqp_cannot_carry_is_named() {
+    fn a_name_that_is_too_long_is_identified_in_the_error() {
         let long = "ä".repeat(200);
         let refused = |message: Message| message.encode().unwrap_err().to_string();
         assert_eq!(refused(Message::to(&long, "k")), "the exchange's name has 400 octets; AMQP allows 255");
@@ -489,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_again_has_a_key() {
+    fn a_message_that_may_be_resent_has_a_deduplication_key() {
         let key = |message: Message| {
             let sent = message.encode().unwrap();
             Delivery::new("q", "", "q", false, (sent.properties, sent.body)).header(DEDUPLICATION).cloned()
@@ -499,7 +500,7 @@ mod tests {
         assert_eq!(key(message().idempotency_key("order 17").id("18")), Some("order 17".into()));
         assert_eq!(key(message().id("")), None);
         assert_eq!(key(message().rapid()), None);
-        let own = key(message().with_a_key_of_its_own());
+        let own = key(message().with_new_deduplication_key());
         assert!(own.is_some() && own != Some("17".into()), "{own:?}");
     }
 }

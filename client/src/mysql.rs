@@ -49,7 +49,7 @@ impl MySql {
 
     /// Creates missing tables, and rejects setups in which messages would be lost or sent after a
     /// rollback.
-    async fn make_tables(&self) -> Result<(), DatabaseError> {
+    async fn create_tables(&self) -> Result<(), DatabaseError> {
         let tables = || sqlx::query_as::<_, (i64, i64)>(TABLES).fetch_one(&self.pool);
         // Even `create … if not exists` needs a privilege that applications may lack.
         if tables().await?.0 < 2 {
@@ -141,7 +141,7 @@ impl outbox::Store for MySql {
     type Connection = MySqlConnection;
 
     async fn create(&self) -> Result<(), DatabaseError> {
-        self.make_tables().await
+        self.create_tables().await
     }
 
     async fn insert(&self, connection: &mut MySqlConnection, outbox: &str, row: &Row) -> Result<i64, DatabaseError> {
@@ -229,7 +229,7 @@ impl inbox::Store for MySql {
     type Connection = MySqlConnection;
 
     async fn create(&self) -> Result<(), DatabaseError> {
-        self.make_tables().await
+        self.create_tables().await
     }
 
     async fn admit(

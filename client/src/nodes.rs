@@ -8,7 +8,7 @@ use warren_amqp_client::{Client, ClientError, ConnectOptions, Uri};
 use crate::backoff::Backoff;
 
 /// The timeout for connecting to one node.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The heartbeat interval in seconds. A dead connection is detected within two intervals.
 const HEARTBEAT: u16 = 10;
 /// The delays between rounds in which no node was reachable.
@@ -36,7 +36,7 @@ impl Nodes {
             product: "warren-client",
             name: self.name.clone(),
             heartbeat: HEARTBEAT,
-            timeout: PATIENCE,
+            timeout: CONNECT_TIMEOUT,
         };
         let connected = Client::connect(&self.uris[place], &connect_options).await;
         self.failed.lock()[place] = connected.is_err().then(Instant::now);
@@ -45,7 +45,7 @@ impl Nodes {
 
     /// Retries [`Self::connect`] until it succeeds or all nodes reject the application. A rejection by one node is not
     /// final, because that node may have just started.
-    pub(crate) async fn connect_at_last(&self, number: usize) -> Result<Client, ClientError> {
+    pub(crate) async fn connect_with_retry(&self, number: usize) -> Result<Client, ClientError> {
         let mut rounds: u32 = 0;
         loop {
             let mut refused = 0;
@@ -80,12 +80,12 @@ impl Nodes {
 
 /// The backoff between reconnections. A long-lived connection resets it.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct ReconnectBackoff {
     failed: u32,
     since: Instant,
 }
 
-impl Pace {
+impl ReconnectBackoff {
     pub(crate) fn new() -> Self {
         Self { failed: 0, since: Instant::now() }
     }
@@ -133,11 +133,11 @@ mod tests {
     }
 
     #[test]
-    fn waits_grow_until_a_connection_is_good() {
-        let mut pace = Pace::new();
-        let waits: Vec<Duration> = (0..10).map(|_| pace.wait()).collect();
+    fn reconnect_delays_grow_until_they_are_reset() {
+        let mut reconnect = ReconnectBackoff::new();
+        let waits: Vec<Duration> = (0..10).map(|_| reconnect.wait()).collect();
         assert!(waits[0] <= RECONNECT.first && waits[9] >= RECONNECT.longest / 2, "{waits:?}");
-        pace.reset();
-        assert!(pace.wait() <= RECONNECT.first);
+        reconnect.reset();
+        assert!(reconnect.wait() <= RECONNECT.first);
     }
 }

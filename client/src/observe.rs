@@ -36,7 +36,7 @@ pub(crate) fn handling(delivery: &Delivery, attempt: u32) -> Span {
 }
 
 /// Measures the sending or handling of one message. Without the feature `metrics`, it does nothing.
-pub(crate) struct Watch {
+pub(crate) struct Measurement {
     #[cfg(feature = "metrics")]
     since: std::time::Instant,
     #[cfg(feature = "metrics")]
@@ -44,7 +44,7 @@ pub(crate) struct Watch {
 }
 
 #[cfg(feature = "metrics")]
-impl Watch {
+impl Measurement {
     fn new(exchange: &str) -> Self {
         let labels = [("messaging.system", "rabbitmq".to_owned()), ("messaging.destination.name", exchange.to_owned())];
         let labels = labels.into_iter().map(|(name, value)| metrics::Label::new(name, value)).collect();
@@ -80,7 +80,7 @@ impl Watch {
 
 #[cfg(not(feature = "metrics"))]
 #[allow(clippy::unused_self)]
-impl Watch {
+impl Measurement {
     pub(crate) const fn sending(_: &Message) -> Self {
         Self {}
     }
@@ -121,9 +121,9 @@ mod tests {
         let sent = message.encode().unwrap();
         let delivery = Delivery::new("packing", "orders", "new", false, (sent.properties, sent.body));
         metrics::with_local_recorder(&recorder, || {
-            Watch::sending(&message).sent(&Ok(()));
-            Watch::sending(&message).sent(&Err(SendError::Unroutable));
-            Watch::handling(&delivery).handled(true);
+            Measurement::sending(&message).sent(&Ok(()));
+            Measurement::sending(&message).sent(&Err(SendError::Unroutable));
+            Measurement::handling(&delivery).handled(true);
             outbox("shop", &BTreeMap::from([(Status::GivenUp, 3)]));
         });
         let text = |(key, _, _, value): (metrics_util::CompositeKey, _, _, DebugValue)| {

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outage_is_found_in_what_an_error_was_made_of() {
+    fn an_outage_is_found_in_the_source_chain() {
         let outage = SendError::Unconfirmed(std::time::Duration::from_secs(1));
         assert!(is_outage(&outage));
         assert!(!is_outage(&SendError::Unroutable));
@@ -72,7 +72,7 @@ mod tests {
 
     #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
     #[test]
-    fn databases_say_whether_it_may_work_later() {
+    fn database_error_codes_identify_outages() {
         // An outdated snapshot, a deadlock, and a server that is starting.
         for code in ["5", "517", "40P01", "57P03", "25006"] {
             assert!(is_outage_code(code), "{code}");

@@ -9,7 +9,7 @@ use crate::sql::stores;
 const TABLES_EXIST: &str =
     "select to_regclass('warren_outbox') is not null and to_regclass('warren_inbox') is not null";
 /// The advisory lock that serializes the creation of the tables.
-const MAKING_TABLES: i64 = 0x7761_7272_656e;
+const SCHEMA_LOCK: i64 = 0x7761_7272_656e;
 const NO_ACTIVE_TRANSACTION: &str = "25P01";
 
 /// The outbox and inbox store for a PostgreSQL database.
@@ -31,14 +31,14 @@ impl Postgres {
         &self.pool
     }
 
-    async fn make_tables(&self) -> Result<(), DatabaseError> {
+    async fn create_tables(&self) -> Result<(), DatabaseError> {
         // Even `create … if not exists` needs a privilege that applications may lack. It also waits for all open
         // writers, and blocks new ones meanwhile.
         if sqlx::query_scalar(TABLES_EXIST).fetch_one(&self.pool).await? {
             return Ok(());
         }
         let mut transaction = self.pool.begin().await?;
-        sqlx::query("select pg_advisory_xact_lock($1)").bind(MAKING_TABLES).execute(&mut *transaction).await?;
+        sqlx::query("select pg_advisory_xact_lock($1)").bind(SCHEMA_LOCK).execute(&mut *transaction).await?;
         sqlx::raw_sql(include_str!("../schema/postgres.sql")).execute(&mut *transaction).await?;
         Ok(transaction.commit().await?)
     }

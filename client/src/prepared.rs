@@ -53,7 +53,7 @@ impl Prepared {
     }
 
     async fn decide(self, decision: &str) -> Result<(), SendError> {
-        let message = Message::to_queue(self.queue).id(self.id).with_a_key_of_its_own();
+        let message = Message::to_queue(self.queue).id(self.id).with_new_deduplication_key();
         let mut message = message.header(PREPARED, decision);
         // With another priority, the decision and the message could be reordered.
         message.fields.priority = self.priority;

@@ -14,23 +14,23 @@ use warren_amqp::{Method, Payload, Properties, Sequence, basic, confirm};
 use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use crate::message::Encoded;
-use crate::nodes::{Nodes, Pace};
+use crate::nodes::{Nodes, ReconnectBackoff};
 use crate::stop::{Stopped, until_stopped};
 use crate::{MessageError, Stats};
 
 /// No more messages are written while this many bytes are waiting for the socket.
-const BACKLOG: usize = 1 << 20;
+const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// The size of the buffer in which sequence numbers are added to properties, in bytes.
 const SCRATCH: usize = 4096;
 /// The interval for checking heartbeats and send timeouts.
 const TICK: Duration = Duration::from_millis(500);
 /// The maximum number of messages that are queued for a connection. Further senders wait.
-pub(crate) const QUEUED: usize = 1024;
+pub(crate) const MAX_QUEUED: usize = 1024;
 /// How long rapid messages wait for a connection during shutdown.
-const LAST_CHANCE: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Reply codes that no message causes: the node is shutting down, is out of resources, or has failed.
-const NOBODYS_FAULT: [u16; 3] = [320, 506, 541];
+const NODE_FAILURES: [u16; 3] = [320, 506, 541];
 
 /// An error from sending a message.
 #[derive(Debug, thiserror::Error)]
@@ -73,18 +73,18 @@ impl SendError {
 
 /// A message, and the channel for its result.
 #[derive(Debug)]
-pub(crate) struct Sending {
+pub(crate) struct PendingSend {
     pub(crate) message: Encoded,
     /// Its sequence number in the session, once it has been sent.
     pub(crate) number: Option<u64>,
     /// Its timeout, and the resulting deadline. A periodic scan of all messages is much cheaper than a timer for each.
-    pub(crate) patience: Duration,
+    pub(crate) send_timeout: Duration,
     pub(crate) until: Instant,
     /// `None` if no sender waits for the result. Such a message is never resent.
     pub(crate) answer: Option<oneshot::Sender<Result<(), SendError>>>,
 }
 
-impl Sending {
+impl PendingSend {
     fn end(self, result: Result<(), SendError>) {
         if let Some(answer) = self.answer {
             // The sender may have stopped waiting.
@@ -95,22 +95,22 @@ impl Sending {
     /// Fails the send if its deadline has passed, and returns whether it did.
     fn expire(&mut self, now: Instant) -> bool {
         let late = self.answer.take_if(|_| self.until <= now);
-        late.map(|answer| answer.send(Err(SendError::Unconfirmed(self.patience)))).is_some()
+        late.map(|answer| answer.send(Err(SendError::Unconfirmed(self.send_timeout)))).is_some()
     }
 
     /// Whether the sender has stopped waiting.
-    fn is_given_up(&self) -> bool {
+    fn is_abandoned(&self) -> bool {
         self.answer.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 }
 
 /// The task that runs one publishing connection of a [`Broker`](crate::Broker).
-pub(crate) struct Publisher {
+pub(crate) struct PublishingConnection {
     number: usize,
     nodes: Arc<Nodes>,
-    inbox: mpsc::Receiver<Sending>,
+    inbox: mpsc::Receiver<PendingSend>,
     /// Set when no more messages can arrive.
-    is_over: bool,
+    is_input_closed: bool,
     window: usize,
     stats: Arc<Counters>,
     /// The session, which outlives connections, and its last assigned sequence number.
@@ -119,9 +119,9 @@ pub(crate) struct Publisher {
     /// A buffer for adding sequence numbers to properties.
     scratch: BytesMut,
     /// The messages to send next.
-    waiting: VecDeque<Sending>,
+    waiting: VecDeque<PendingSend>,
     /// The messages in flight, by delivery tag from `first_tag` on; `None` for those that were answered.
-    sent: VecDeque<Option<Sending>>,
+    sent: VecDeque<Option<PendingSend>>,
     first_tag: u64,
     unanswered: usize,
     /// The number of messages to send one at a time, to find the one that made the broker close the channel.
@@ -131,7 +131,7 @@ pub(crate) struct Publisher {
     /// Whether the broker has answered any message on this connection.
     has_answers: bool,
     /// The time of the last scan for timeouts.
-    looked: Instant,
+    last_expiry_scan: Instant,
 }
 
 /// The counters that all publishing connections of a broker share.
@@ -156,11 +156,11 @@ impl Counters {
     }
 }
 
-impl Publisher {
+impl PublishingConnection {
     pub(crate) fn new(
         number: usize,
         nodes: Arc<Nodes>,
-        inbox: mpsc::Receiver<Sending>,
+        inbox: mpsc::Receiver<PendingSend>,
         window: usize,
         stats: Arc<Counters>,
     ) -> Self {
@@ -168,7 +168,7 @@ impl Publisher {
             number,
             nodes,
             inbox,
-            is_over: false,
+            is_input_closed: false,
             window,
             stats,
             session: rand::random(),
@@ -181,36 +181,36 @@ impl Publisher {
             suspects: 0,
             returning: None,
             has_answers: false,
-            looked: Instant::now(),
+            last_expiry_scan: Instant::now(),
         }
     }
 
     /// Runs until it is stopped or all senders are dropped, and all messages have their results.
     pub(crate) async fn run(mut self, mut stopped: Stopped) {
-        let (nodes, mut pace) = (Arc::clone(&self.nodes), Pace::new());
+        let (nodes, mut reconnect) = (Arc::clone(&self.nodes), ReconnectBackoff::new());
         loop {
             let connected = tokio::select! {
-                connected = nodes.connect_at_last(self.number) => connected,
-                () = self.until_nobody_waits(&mut stopped) => return,
+                connected = nodes.connect_with_retry(self.number) => connected,
+                () = self.until_drained(&mut stopped) => return,
             };
             match connected {
                 Ok(mut client) => {
                     self.stats.connections.fetch_add(1, Relaxed);
-                    pace.begin();
+                    reconnect.begin();
                     match self.publish(&mut client, &mut stopped).await {
                         // All messages have their results, so an error on closing is harmless.
                         Ok(()) => return drop(client.close().await),
-                        Err(error) => self.begin_again(&error),
+                        Err(error) => self.requeue_unanswered(&error),
                     }
                 }
                 Err(error) => self.refuse(&error),
             }
             if std::mem::take(&mut self.has_answers) {
-                pace.reset();
+                reconnect.reset();
             }
-            let rested = sleep(pace.wait());
-            tokio::pin!(rested);
-            while tokio::time::timeout(TICK, &mut rested).await.is_err() {
+            let delay = sleep(reconnect.wait());
+            tokio::pin!(delay);
+            while tokio::time::timeout(TICK, &mut delay).await.is_err() {
                 self.expire();
             }
         }
@@ -219,11 +219,11 @@ impl Publisher {
     /// Fails the sends that have timed out. A message in flight keeps its delivery tag, but is not resent.
     fn expire(&mut self) {
         let now = Instant::now();
-        if now - self.looked < TICK {
+        if now - self.last_expiry_scan < TICK {
             return;
         }
-        self.looked = now;
-        while self.waiting.len() < QUEUED
+        self.last_expiry_scan = now;
+        while self.waiting.len() < MAX_QUEUED
             && let Ok(sending) = self.inbox.try_recv()
         {
             self.waiting.push_back(sending);
@@ -234,7 +234,7 @@ impl Publisher {
 
     /// Completes when no more messages can arrive and no sender waits for a queued one. Rapid messages get
     /// [`SHUTDOWN_GRACE`] to find a connection.
-    async fn until_nobody_waits(&mut self, stopped: &mut Stopped) {
+    async fn until_drained(&mut self, stopped: &mut Stopped) {
         while tokio::time::timeout(TICK, until_stopped(stopped)).await.is_err() {
             self.expire();
         }
@@ -245,8 +245,8 @@ impl Publisher {
                 self.waiting.push_back(sending);
             }
             self.expire();
-            let is_hopeful = closed.elapsed() < LAST_CHANCE;
-            self.waiting.retain(|sending| sending.answer.as_ref().map_or(is_hopeful, |answer| !answer.is_closed()));
+            let is_in_grace = closed.elapsed() < SHUTDOWN_GRACE;
+            self.waiting.retain(|sending| sending.answer.as_ref().map_or(is_in_grace, |answer| !answer.is_closed()));
             if self.waiting.is_empty() {
                 return;
             }
@@ -265,16 +265,16 @@ impl Publisher {
     }
 
     /// Requeues the unanswered messages after a lost connection.
-    fn begin_again(&mut self, error: &ClientError) {
+    fn requeue_unanswered(&mut self, error: &ClientError) {
         tracing::warn!(%error, unconfirmed = self.unanswered, "connection lost");
-        let mut unanswered: Vec<Sending> =
+        let mut unanswered: Vec<PendingSend> =
             self.sent.drain(..).flatten().filter(|sending| sending.answer.is_some()).collect();
         if let ClientError::Closed { code, text, .. } = error
-            && !NOBODYS_FAULT.contains(code)
+            && !NODE_FAILURES.contains(code)
         {
             if self.suspects > 0 && unanswered.len() == 1 {
-                let guilty = unanswered.remove(0);
-                guilty.end(Err(SendError::NotAllowed(text.as_str().to_owned())));
+                let culprit = unanswered.remove(0);
+                culprit.end(Err(SendError::NotAllowed(text.as_str().to_owned())));
                 self.suspects -= 1;
                 self.has_answers = true;
             } else {
@@ -292,17 +292,17 @@ impl Publisher {
         let resumes = client.server_properties().get(Sequence::OFFERED) == Some(true.into());
         loop {
             self.fill(client, resumes);
-            while client.out.len() >= BACKLOG {
+            while client.out.len() >= MAX_OUTPUT_BYTES {
                 client.write_some().await?;
-                if client.out.len() >= BACKLOG {
+                if client.out.len() >= MAX_OUTPUT_BYTES {
                     break;
                 }
                 self.fill(client, resumes);
             }
-            if self.is_over && self.waiting.is_empty() && self.unanswered == 0 && client.out.is_empty() {
+            if self.is_input_closed && self.waiting.is_empty() && self.unanswered == 0 && client.out.is_empty() {
                 return Ok(());
             }
-            let wants_more = !self.is_over && self.waiting.is_empty() && self.unanswered < self.window;
+            let wants_more = !self.is_input_closed && self.waiting.is_empty() && self.unanswered < self.window;
             let is_open = !self.inbox.is_closed();
             let (inbox, mut next, mut stop) = (&mut self.inbox, None, false);
             let wake = async {
@@ -319,7 +319,7 @@ impl Publisher {
             }
             match next {
                 Some(Some(sending)) => self.waiting.push_back(sending),
-                Some(None) => self.is_over = true,
+                Some(None) => self.is_input_closed = true,
                 None => {}
             }
             self.take_answers(client)?;
@@ -332,10 +332,10 @@ impl Publisher {
     fn fill(&mut self, client: &mut Client, resumes: bool) {
         let frame_max = client.frame_max();
         let before = self.sent.len();
-        while self.unanswered < if self.suspects > 0 { 1 } else { self.window } && client.out.len() < BACKLOG {
+        while self.unanswered < if self.suspects > 0 { 1 } else { self.window } && client.out.len() < MAX_OUTPUT_BYTES {
             let next = self.waiting.pop_front().or_else(|| self.inbox.try_recv().ok());
             let Some(mut sending) = next else { break };
-            if sending.is_given_up() {
+            if sending.is_abandoned() {
                 self.suspects = self.suspects.saturating_sub(1);
                 continue;
             }
@@ -379,13 +379,13 @@ impl Publisher {
     /// Fails a message that the broker has returned as unroutable. Its confirm follows. The destination is compared
     /// too, because messages with the same id may be in flight to several.
     fn returned(&mut self, to: &basic::Return, id: &Bytes) {
-        let is_it = |sending: &Sending| {
+        let is_returned = |sending: &PendingSend| {
             let message = &sending.message;
             sending.answer.is_some()
                 && (&message.exchange, &message.routing_key) == (&to.exchange, &to.routing_key)
                 && id == &id_of(&message.properties)
         };
-        let found = self.sent.iter_mut().flatten().find(|sending| is_it(sending));
+        let found = self.sent.iter_mut().flatten().find(|sending| is_returned(sending));
         if let Some(answer) = found.and_then(|sending| sending.answer.take()) {
             self.stats.unroutable.fetch_add(1, Relaxed);
             let _ = answer.send(Err(SendError::Unroutable));

@@ -54,7 +54,7 @@ macro_rules! stores {
                 type Connection = $connection;
 
                 async fn create(&self) -> Result<(), DatabaseError> {
-                    self.make_tables().await
+                    self.create_tables().await
                 }
 
                 async fn insert(&self, connection: &mut $connection, outbox: &str, row: &Row) -> Result<i64, DatabaseError> {
@@ -132,7 +132,7 @@ macro_rules! stores {
                 type Connection = $connection;
 
                 async fn create(&self) -> Result<(), DatabaseError> {
-                    self.make_tables().await
+                    self.create_tables().await
                 }
 
                 async fn admit(

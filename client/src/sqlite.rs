@@ -42,7 +42,7 @@ impl Sqlite {
         &self.pool
     }
 
-    async fn make_tables(&self) -> Result<(), DatabaseError> {
+    async fn create_tables(&self) -> Result<(), DatabaseError> {
         sqlx::raw_sql(include_str!("../schema/sqlite.sql")).execute(&self.pool).await?;
         Ok(())
     }

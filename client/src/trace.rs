@@ -32,7 +32,7 @@ mod tests {
     use crate::Message;
 
     #[tokio::test]
-    async fn what_a_handler_sends_belongs_to_the_trace_of_what_it_handles() {
+    async fn messages_from_a_handler_inherit_its_trace_context() {
         let sent = Message::to_queue("q").trace_parent("00-a-b-01").header("tenant", "acme").encode().unwrap();
         let delivery = Delivery::new("q", "", "q", false, (sent.properties, sent.body));
         let (next, other) = within(&delivery, async {

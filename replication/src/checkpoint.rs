@@ -4,7 +4,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::log::{Log, Whole, position_in};
+use crate::log::{Completion, Log, position_in};
 use crate::marks::Marks;
 use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
@@ -40,10 +40,10 @@ impl From<Malformed> for CheckpointError {
 
 /// Encodes the checkpoint of this log and queue state, at the queue state's index.
 pub(crate) fn encode(queue: QueueId, log: &Log, queue_state: &QueueState) -> Bytes {
-    encode_with(queue, log, queue_state, log.whole())
+    encode_with(queue, log, queue_state, log.completion())
 }
 
-fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, whole: Whole) -> Bytes {
+fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, completion: Completion) -> Bytes {
     let index = queue_state.applied().index;
     let known = log.history().partition_point(|first| first.index <= index);
     let mut out = BytesMut::with_capacity(256);
@@ -62,8 +62,8 @@ fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, whole: Whole
     for position in log.unclean().iter().take(unclean) {
         out.put_position(*position);
     }
-    out.put_position(whole.at);
-    out.put_varint(whole.from.0);
+    out.put_position(completion.at);
+    out.put_varint(completion.from.0);
     log.marks().up_to(index).encode(&mut out);
     out.put_varint(log.applied_bytes());
     queue_state.encode(&mut out);
@@ -74,8 +74,8 @@ fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, whole: Whole
 
 /// Encodes the checkpoint from which a mirror is rebuilt. It has no live messages, and the current sessions (§5.3).
 pub(crate) fn encode_base(queue: QueueId, epoch: Epoch, log: &Log, queue_state: &QueueState) -> Bytes {
-    let whole = Whole { at: queue_state.applied(), from: epoch };
-    encode_with(queue, log, &queue_state.at_base(log.base(), log.base_offset()), whole)
+    let completion = Completion { at: queue_state.applied(), from: epoch };
+    encode_with(queue, log, &queue_state.at_base(log.base(), log.base_offset()), completion)
 }
 
 /// A decoded checkpoint.
@@ -90,7 +90,7 @@ pub(crate) struct Checkpoint {
     /// The epoch starts in `history` that are marked unclean (§6.3).
     pub(crate) unclean: Vec<Position>,
     /// The point at which the replica is complete. It may be after the queue state's index.
-    pub(crate) whole: Whole,
+    pub(crate) completion: Completion,
     /// The sparse map of the log.
     pub(crate) marks: Marks,
     /// Bytes of log up to the queue state's index, counted as in `marks`.
@@ -134,7 +134,7 @@ impl Checkpoint {
             }
             unclean.push(position);
         }
-        let whole = Whole { at: from.position()?, from: Epoch(from.varint()?) };
+        let completion = Completion { at: from.position()?, from: Epoch(from.varint()?) };
         let marks = Marks::decode(&mut from)?;
         let bytes = from.varint()?;
         let mut queue_state = QueueState::decode(&mut from)?;
@@ -157,12 +157,12 @@ impl Checkpoint {
         if marks.last_bytes() > bytes {
             return Err(CheckpointError::Malformed("marks beyond the bytes of the log"));
         }
-        Ok(Self { base, base_offset, history, unclean, whole, marks, bytes, queue_state })
+        Ok(Self { base, base_offset, history, unclean, completion, marks, bytes, queue_state })
     }
 
     /// Returns the log, which ends at the checkpoint's index, and the queue state.
     pub(crate) fn open(self) -> (Log, QueueState) {
-        let epochs = (self.history, self.unclean, self.whole);
+        let epochs = (self.history, self.unclean, self.completion);
         let end = (self.queue_state.applied(), self.queue_state.next_offset(), self.queue_state.time());
         let log = Log::from_checkpoint(self.base, self.base_offset, epochs, self.marks, end, self.bytes);
         (log, self.queue_state)
@@ -190,7 +190,7 @@ mod tests {
             base_offset: Offset(3),
             history: vec![at(1, 1), at(4, 7)],
             unclean: vec![at(4, 7)],
-            whole: Whole { at: at(4, 20), from: Epoch(5) },
+            completion: Completion { at: at(4, 20), from: Epoch(5) },
             marks,
             bytes: 70,
             queue_state: QueueState::default().at_base(at(4, 9), Offset(12)),
@@ -203,14 +203,14 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_comes_back_from_its_bytes() {
+    fn a_checkpoint_round_trips() {
         let bytes = encoded(sample());
         assert_eq!(Checkpoint::decode(QueueId(3), &bytes).unwrap(), sample());
         assert_eq!(Checkpoint::decode(QueueId(4), &bytes), Err(CheckpointError::Queue(QueueId(3))));
     }
 
     #[test]
-    fn a_checkpoint_of_a_later_version_is_refused_by_name() {
+    fn a_checkpoint_of_a_later_version_is_rejected_with_its_version() {
         let mut later = encoded(sample()).to_vec();
         later[4] = 99;
         let crc = crc_fast::crc32_iscsi(&later[4..]).to_le_bytes();
@@ -220,7 +220,7 @@ mod tests {
 
     /// §3: entries after the checkpoint's index may still be truncated.
     #[test]
-    fn a_checkpoint_says_nothing_of_later_entries() {
+    fn a_checkpoint_omits_later_entries() {
         let mut earlier = sample();
         earlier.queue_state = earlier.queue_state.at_base(at(1, 5), Offset(3));
         let decoded = Checkpoint::decode(QueueId(3), &encoded(earlier)).unwrap();

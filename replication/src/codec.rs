@@ -200,7 +200,7 @@ mod tests {
 
     /// These exact bytes are part of stored format 1 and of the protocol between nodes.
     #[test]
-    fn a_queue_of_another_site_is_written_where_a_session_would_be() {
+    fn a_remote_queue_is_encoded_as_a_session() {
         let queue = RemoteQueue { cluster: 0x0102, name: 0x0304, queue: 5 };
         let mut buf = BytesMut::new();
         buf.put_remote_queue(&queue);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn varints_come_back() {
+    fn varints_round_trip() {
         for value in [0, 1, 127, 128, 300, u64::from(u32::MAX), u64::MAX - 1, u64::MAX] {
             let mut buf = BytesMut::new();
             buf.put_varint(value);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_varint_is_refused() {
+    fn an_unterminated_varint_is_rejected() {
         assert!(Reader::new(&[0xff; 11]).varint().is_err());
     }
 

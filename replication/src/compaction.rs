@@ -25,17 +25,17 @@ use crate::types::{Index, Moment, Offset};
 
 /// No pass starts if the live messages form more ranges than this. Compaction is meant for a long log that is pinned by
 /// few live messages.
-const FRAGMENTS: usize = 16 << 10;
+const MAX_FRAGMENTS: usize = 16 << 10;
 /// The approximate length of a pass, as a multiple of the minimum length.
-const PARTS: u64 = 8;
+const PASS_LENGTH_FACTOR: u64 = 8;
 
 /// The progress of compaction. It is not persisted, so a replica scans its log again after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Compaction {
     pass: Option<Pass>,
-    done: Done,
+    scanned: Scanned,
     /// The log is examined again when fewer messages than this are live. `None` forces an examination.
-    again_below: Option<u64>,
+    recheck_below: Option<u64>,
 }
 
 /// A pass in progress.
@@ -59,7 +59,7 @@ struct Pass {
 
 /// The part of the log that earlier passes have scanned, up to `end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Done {
+struct Scanned {
     end: Index,
     until: Offset,
     /// The live messages and the bytes that remained in that part.
@@ -74,45 +74,45 @@ impl Compaction {
     }
 
     /// Whether enough messages were settled to justify a checkpoint for a new pass, even if the log has not grown.
-    pub(crate) fn is_due(&self, log: &Log, queue_state: &QueueState, least: u64) -> bool {
+    pub(crate) fn is_due(&self, log: &Log, queue_state: &QueueState, min_bytes: u64) -> bool {
         let fewer = |below| queue_state.live().len() < below;
-        log.span() >= least && self.pass.is_none() && self.again_below.is_none_or(fewer)
+        log.span() >= min_bytes && self.pass.is_none() && self.recheck_below.is_none_or(fewer)
     }
 
     /// Starts a pass if it would reclaim enough space. `checkpoint` is the ordinal of the write that stores
     /// `queue_state`, which has just been issued.
-    pub(crate) fn consider(&mut self, log: &Log, queue_state: &QueueState, checkpoint: u64, least: u64) {
+    pub(crate) fn maybe_start_pass(&mut self, log: &Log, queue_state: &QueueState, checkpoint: u64, min_bytes: u64) {
         let live = queue_state.live();
-        self.again_below = Some(live.len() - live.len() / 8);
-        if self.pass.is_some() || log.span() < least || live.fragments() > FRAGMENTS {
+        self.recheck_below = Some(live.len() - live.len() / 8);
+        if self.pass.is_some() || log.span() < min_bytes || live.fragments() > MAX_FRAGMENTS {
             return;
         }
         let Some(first) = live.first().map(|first| log.locate(Offset(first))) else { return };
         let applied = queue_state.applied().index;
-        let fresh = first.max(self.done.end.next());
-        let (mut bytes, mut kept, mut worth) = (0, 0, None);
+        let fresh = first.max(self.scanned.end.next());
+        let (mut bytes, mut kept, mut candidate) = (0, 0, None);
         for part in log.sections(fresh, applied, queue_state.next_offset()) {
             bytes += part.bytes;
             kept += part.share(live);
-            if bytes >= least && kept.saturating_mul(4) <= bytes {
-                worth = Some((part.last, part.offsets.end));
+            if bytes >= min_bytes && kept.saturating_mul(4) <= bytes {
+                candidate = Some((part.last, part.offsets.end));
             }
-            if bytes >= least.saturating_mul(PARTS) && worth.is_some() {
+            if bytes >= min_bytes.saturating_mul(PASS_LENGTH_FACTOR) && candidate.is_some() {
                 break;
             }
         }
-        let done = &self.done;
-        let (first, (last, until)) = if let Some(fresh_part) = worth {
+        let scanned = &self.scanned;
+        let (first, (last, until)) = if let Some(fresh_part) = candidate {
             (fresh, fresh_part)
         } else {
             // Messages that survived earlier passes may have been settled since.
-            let left: u64 = live.iter().map(|range| done.until.0.min(range.end).saturating_sub(range.start)).sum();
-            let saved = u128::from(done.bytes) * u128::from(done.messages.saturating_sub(left));
-            let saved = saved / u128::from(done.messages.max(1));
-            if first > done.end || left.saturating_mul(4) > done.messages || saved < u128::from(least) {
+            let left: u64 = live.iter().map(|range| scanned.until.0.min(range.end).saturating_sub(range.start)).sum();
+            let saved = u128::from(scanned.bytes) * u128::from(scanned.messages.saturating_sub(left));
+            let saved = saved / u128::from(scanned.messages.max(1));
+            if first > scanned.end || left.saturating_mul(4) > scanned.messages || saved < u128::from(min_bytes) {
                 return;
             }
-            (first, (done.end, done.until.0))
+            (first, (scanned.end, scanned.until.0))
         };
         let live = live.iter().take_while(|range| range.start < until).map(|range| range.start..range.end.min(until));
         self.pass = Some(Pass {
@@ -131,9 +131,10 @@ impl Compaction {
 
 impl ReplicaState {
     /// Requests the next read of the pass. At most one read is in flight, and at most one is issued per tick.
-    pub(crate) fn compact_on(&mut self, out: &mut Vec<Action>) {
+    pub(crate) fn continue_compaction(&mut self, out: &mut Vec<Action>) {
         let base = self.log.base().index;
-        if let Some(pass) = self.compaction.pass.as_mut().filter(|pass| !pass.reading && self.disk.has(pass.checkpoint))
+        if let Some(pass) =
+            self.compaction.pass.as_mut().filter(|pass| !pass.reading && self.disk.is_persisted(pass.checkpoint))
         {
             pass.next = pass.next.max(base.next());
             pass.reading = true;
@@ -143,16 +144,16 @@ impl ReplicaState {
     }
 
     /// Compacts the entries that were read for the pass, skipping those that would not shrink enough.
-    pub(crate) fn on_own_read(&mut self, now: Moment, first: Index, entries: &[Bytes], out: &mut Vec<Action>) {
+    pub(crate) fn on_compaction_read(&mut self, now: Moment, first: Index, entries: &[Bytes], out: &mut Vec<Action>) {
         let Some(mut pass) = self.compaction.pass.take_if(|pass| pass.reading && pass.next == first) else { return };
         pass.reading = false;
         // The entries are unreadable, so the pass is abandoned.
         if entries.is_empty() && first > self.log.base().index {
             return;
         }
-        let knows = self.settled_for(&pass);
-        let live = knows.as_ref().unwrap_or(&pass.live);
-        let mut anew = Vec::new();
+        let mutated = self.mutated_live_set(&pass);
+        let live = mutated.as_ref().unwrap_or(&pass.live);
+        let mut replacements = Vec::new();
         let mut saved = Vec::new();
         for (index, entry) in (first.0..=pass.last.0).map(Index).zip(entries) {
             // The entry belongs to a log that has been replaced since the read.
@@ -166,34 +167,34 @@ impl ReplicaState {
             pass.left += compacted.as_ref().unwrap_or(entry).len() as u64;
             if let Some(compacted) = compacted {
                 saved.push((index, (entry.len() - compacted.len()) as u64));
-                anew.push((index, compacted));
+                replacements.push((index, compacted));
             }
         }
-        pass.rewritten |= !anew.is_empty();
+        pass.rewritten |= !replacements.is_empty();
         let over = pass.next > pass.last || pass.last <= self.log.base().index;
         self.log.shrink(&saved);
         let last = pass.last;
         let part = (over && pass.rewritten).then_some((pass.first, last));
-        if !anew.is_empty() || part.is_some() {
-            self.write(now, Write::Rewrite { entries: anew, over: part }, out);
+        if !replacements.is_empty() || part.is_some() {
+            self.write(now, Write::Rewrite { entries: replacements, over: part }, out);
         }
         if !over {
             self.compaction.pass = Some(pass);
             return;
         }
-        let mut done = std::mem::take(&mut self.compaction.done);
-        if pass.first != done.end.next() {
-            done = Done::default();
+        let mut scanned = std::mem::take(&mut self.compaction.scanned);
+        if pass.first != scanned.end.next() {
+            scanned = Scanned::default();
         }
-        let messages: u64 = pass.live.iter_from(done.until.0).map(|range| range.end - range.start).sum();
-        let (messages, bytes) = (done.messages + messages, done.bytes + pass.left);
-        self.compaction.done = Done { end: last, until: pass.until, messages, bytes };
+        let messages: u64 = pass.live.iter_from(scanned.until.0).map(|range| range.end - range.start).sum();
+        let (messages, bytes) = (scanned.messages + messages, scanned.bytes + pass.left);
+        self.compaction.scanned = Scanned { end: last, until: pass.until, messages, bytes };
         // There may be more to compact, and much may have been settled since the pass began.
-        self.compaction.again_below = None;
+        self.compaction.recheck_below = None;
     }
 
     /// The live set that a mutation uses instead of the checkpoint's.
-    fn settled_for(&self, pass: &Pass) -> Option<RangeSet> {
+    fn mutated_live_set(&self, pass: &Pass) -> Option<RangeSet> {
         if mutation::on(Mutation::CompactAboveCheckpoint) {
             return Some(self.queue_state.live().clone());
         }

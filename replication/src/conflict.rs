@@ -43,8 +43,8 @@ impl ReplicaState {
 
     /// Whether this log lacks a mirror's committed entry that no unclean election has dropped.
     pub(crate) fn lacks(&self, committed: Position) -> bool {
-        let is_owed = self.assignment.as_ref().is_some_and(|assignment| committed.epoch >= assignment.unclean);
-        is_owed && !self.log.holds(committed) && !mutation::on(Mutation::TrustShortLeader)
+        let is_required = self.assignment.as_ref().is_some_and(|assignment| committed.epoch >= assignment.unclean);
+        is_required && !self.log.holds(committed) && !mutation::on(Mutation::TrustShortLeader)
     }
 
     /// Resolves a conflict from `theirs.index` on, where the leader's log has a different entry.

@@ -37,9 +37,9 @@ pub(crate) struct Damaged {
     unsynced: bool,
     /// When the repair started, or last received an entry.
     since: Option<Moment>,
-    asked: Option<Moment>,
+    requested_at: Option<Moment>,
     /// When the damage was last reported to the catalog.
-    told: Option<Moment>,
+    reported_at: Option<Moment>,
     /// The first and last index that each peer has requested, while the read is in progress.
     wanted: BTreeMap<NodeId, (Index, Index)>,
 }
@@ -49,19 +49,19 @@ impl Damaged {
         self.entries.entry(index).or_insert(None);
     }
 
-    pub(crate) fn lose(&mut self, from: Index) {
+    pub(crate) fn mark_lost(&mut self, from: Index) {
         self.lost = Some(from);
     }
 
     /// Records that unsynced entries may have followed the last one (§5.7).
-    pub(crate) fn lose_unsynced(&mut self, from: Index) {
+    pub(crate) fn mark_unsynced(&mut self, from: Index) {
         self.unsynced = self.lost.is_none();
         self.lost.get_or_insert(from);
     }
 
     /// Accepts the loss of the log's tail, because this process won an unclean election with the log that it has.
     /// Entries that may have followed are reported as missing (§6.3).
-    pub(crate) fn give_up(&mut self, last: Index) {
+    pub(crate) fn accept_loss(&mut self, last: Index) {
         if self.entries.is_empty() && self.lost == Some(last.next()) {
             *self = Self::default();
         }
@@ -86,7 +86,7 @@ impl Damaged {
         self.entries.keys().next().copied()
     }
 
-    fn said(&self) -> Option<Damage> {
+    fn current(&self) -> Option<Damage> {
         let entry = self.first().into_iter().chain(self.lost).min()?;
         Some(Damage { entry, lost: self.is_lost(), unsynced: self.unsynced })
     }
@@ -96,14 +96,14 @@ impl ReplicaState {
     /// The damage to report for this replica (§5.4 †). A damaged replica does not lead, and reports no entry as durable
     /// from the damaged one on.
     pub(crate) fn damage(&self) -> Option<Damage> {
-        let damage = self.damaged.said().filter(|_| !mutation::on(Mutation::VouchForDamaged))?;
+        let damage = self.damaged.current().filter(|_| !mutation::on(Mutation::VouchForDamaged))?;
         // An incomplete replica that has also lost entries cannot lead at all (§5.2).
-        let entry = if damage.unsynced && !self.log.is_whole() { Index(0) } else { damage.entry };
+        let entry = if damage.unsynced && !self.log.is_complete() { Index(0) } else { damage.entry };
         Some(Damage { entry, ..damage })
     }
 
     /// The index up to which all entries are durable and readable.
-    pub(crate) fn sound(&self) -> Index {
+    pub(crate) fn readable_index(&self) -> Index {
         let durable = self.disk.durable();
         self.damage().map_or(durable, |damage| durable.min(damage.entry.before()))
     }
@@ -129,7 +129,7 @@ impl ReplicaState {
     }
 
     /// Marks an entry as damaged. Returns false if it is already marked, or is not in the log.
-    pub(crate) fn find_damage(&mut self, index: Index) -> bool {
+    pub(crate) fn mark_damaged(&mut self, index: Index) -> bool {
         // The read may predate a rebuild, or the entry may have been released since.
         let here = index > self.log.base().index && index <= self.log.last().index;
         if !here || self.damaged.entries.contains_key(&index) {
@@ -137,30 +137,30 @@ impl ReplicaState {
         }
         if self.damaged.entries.is_empty() {
             // The timeout of an earlier repair must not count against this one.
-            (self.damaged.since, self.damaged.asked) = (None, None);
+            (self.damaged.since, self.damaged.requested_at) = (None, None);
         }
         self.damaged.add(index);
         true
     }
 
     /// Clears the damage of the entries whose repair is durable.
-    pub(crate) fn is_put_back(&mut self) {
+    pub(crate) fn finish_repairs(&mut self) {
         let disk = &self.disk;
-        self.damaged.entries.retain(|_, write| write.is_none_or(|ordinal| !disk.has(ordinal)));
+        self.damaged.entries.retain(|_, write| write.is_none_or(|ordinal| !disk.is_persisted(ordinal)));
     }
 
     /// Requests the first run of missing entries from all nodes that may have them.
-    pub(crate) fn ask_back(&mut self, now: Moment, out: &mut Vec<Action>) {
+    pub(crate) fn request_repair(&mut self, now: Moment, out: &mut Vec<Action>) {
         let damaged = &mut self.damaged;
         let mut missing = damaged.entries.iter().filter(|(_, write)| write.is_none()).map(|(index, _)| *index);
         let Some(at) = missing.next() else { return };
-        if damaged.asked.is_some_and(|asked| now.micros_since(asked) < self.settings.resend) {
+        if damaged.requested_at.is_some_and(|requested_at| now.micros_since(requested_at) < self.settings.resend) {
             return;
         }
         let last = missing.zip(at.0 + 1..).take_while(|(index, next)| index.0 == *next).last();
         let last = last.map_or(at, |(index, _)| index);
         let (Some(first), Some(assignment)) = (self.log.position_at(at), &self.assignment) else { return };
-        damaged.asked = Some(now);
+        damaged.requested_at = Some(now);
         damaged.since.get_or_insert(now);
         let members = assignment.isr.iter().chain(&assignment.eligible).chain(&assignment.trailing);
         let holders: BTreeSet<NodeId> =
@@ -179,10 +179,10 @@ impl ReplicaState {
     }
 
     /// Sends the entries that were read for a peer's repair. The peer verifies them.
-    pub(crate) fn give_back(&mut self, reader: NodeId, first: Index, entries: &[Bytes], out: &mut Vec<Action>) {
+    pub(crate) fn answer_fetch(&mut self, reader: NodeId, first: Index, entries: &[Bytes], out: &mut Vec<Action>) {
         let Some((_, last)) = self.damaged.wanted.get(&reader).filter(|(wanted, _)| *wanted == first) else { return };
-        let most = usize::try_from(last.next().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
-        let entries: Vec<Bytes> = entries.iter().take(most).cloned().collect();
+        let limit = usize::try_from(last.next().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
+        let entries: Vec<Bytes> = entries.iter().take(limit).cloned().collect();
         self.damaged.wanted.remove(&reader);
         if !entries.is_empty() {
             out.push(Action::Send { to: reader, message: MirrorMessage::Fetched { entries } });
@@ -190,40 +190,40 @@ impl ReplicaState {
     }
 
     /// Replaces damaged entries with those that a peer has sent.
-    pub(crate) fn put_back(&mut self, now: Moment, entries: Vec<Bytes>, out: &mut Vec<Action>) {
-        let mut back = BTreeMap::new();
+    pub(crate) fn on_fetched(&mut self, now: Moment, entries: Vec<Bytes>, out: &mut Vec<Action>) {
+        let mut repaired = BTreeMap::new();
         for bytes in entries {
             let Ok(entry) = Entry::decode(&bytes) else { continue };
             let position = entry.position;
             if self.damaged.entries.get(&position.index) == Some(&None) && self.log.holds(position) {
-                self.log.put_back(entry, &bytes);
-                back.insert(position.index, bytes);
+                self.log.repair(entry, &bytes);
+                repaired.insert(position.index, bytes);
             }
         }
-        if back.is_empty() {
+        if repaired.is_empty() {
             return;
         }
-        let indices: Vec<Index> = back.keys().copied().collect();
-        self.write(now, Write::Rewrite { entries: back.into_iter().collect(), over: None }, out);
+        let indices: Vec<Index> = repaired.keys().copied().collect();
+        self.write(now, Write::Rewrite { entries: repaired.into_iter().collect(), over: None }, out);
         let ordinal = self.disk.issued();
         self.damaged.entries.extend(indices.into_iter().map(|index| (index, Some(ordinal))));
         self.damaged.since = Some(now);
-        self.damaged.asked = None;
-        self.ask_back(now, out);
+        self.damaged.requested_at = None;
+        self.request_repair(now, out);
     }
 
     /// Marks the replica as lost if the repair has timed out although there is a leader. The leader has then released
     /// the entries, so the replica must be rebuilt (§5.3).
-    pub(crate) fn wait_for_entries(&mut self, now: Moment) {
+    pub(crate) fn check_repair_timeout(&mut self, now: Moment) {
         let waits = self.damaged.entries.values().any(Option::is_none) && !self.damaged.is_lost();
-        let patience = self.settings.catch_up_timeout;
-        if waits && self.damaged.since.is_some_and(|since| now.micros_since(since) >= patience) {
-            self.damaged.lose(Index(0));
+        let timeout = self.settings.catch_up_timeout;
+        if waits && self.damaged.since.is_some_and(|since| now.micros_since(since) >= timeout) {
+            self.damaged.mark_lost(Index(0));
         }
     }
 
     /// Whether the replica's damage differs from what the applied catalog shows.
-    pub(crate) fn has_news_of_damage(&self) -> bool {
+    pub(crate) fn has_unreported_damage(&self) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| {
             let lost = |damage: &Damage| damage.lost;
             assignment.damaged.get(&self.me).map(lost) != self.damage_to_report().as_ref().map(lost)
@@ -236,10 +236,10 @@ impl ReplicaState {
     }
 
     /// Reports the damage to the catalog, until the applied catalog shows it.
-    pub(crate) fn tell_damage(&mut self, now: Moment, out: &mut Vec<Action>) {
-        let due = self.damaged.told.is_none_or(|told| now.micros_since(told) >= self.settings.proposal_retry);
-        if due && self.has_news_of_damage() {
-            self.damaged.told = Some(now);
+    pub(crate) fn report_damage(&mut self, now: Moment, out: &mut Vec<Action>) {
+        let due = self.damaged.reported_at.is_none_or(|at| now.micros_since(at) >= self.settings.proposal_retry);
+        if due && self.has_unreported_damage() {
+            self.damaged.reported_at = Some(now);
             out.push(Action::Damaged(self.damage_to_report()));
         }
     }
@@ -249,13 +249,13 @@ impl ReplicaState {
     /// The applied catalog must first show that the replica is lost and is in none of the in-sync, eligible and
     /// trailing sets. The leader must have applied that state too, which the `version` in its message proves. Until
     /// then this returns false, and the replica ignores all leaders.
-    pub(crate) fn make_room(&mut self, now: Moment, version: Version, out: &mut Vec<Action>) -> bool {
+    pub(crate) fn discard_lost(&mut self, now: Moment, version: Version, out: &mut Vec<Action>) -> bool {
         let Some(from) = self.damaged.lost else { return true };
-        let told = self.assignment.as_ref().is_some_and(|assignment| {
+        let may_discard = self.assignment.as_ref().is_some_and(|assignment| {
             let known = assignment.damaged.get(&self.me).is_some_and(|damage| damage.lost);
             known && !assignment.counts(&self.me.member()) && version >= assignment.version
         });
-        if !told && !mutation::on(Mutation::MakeRoomInSync) {
+        if !may_discard && !mutation::on(Mutation::MakeRoomInSync) {
             return false;
         }
         let write = if from > Index(0) {
@@ -263,13 +263,13 @@ impl ReplicaState {
             let aside = from <= self.log.last().index;
             if aside {
                 self.log.truncate(from, self.queue_state.next_offset());
-                self.disk.clip(from.before());
+                self.disk.truncate(from.before());
             }
             Write::Truncate { from, aside }
         } else {
             (self.log, self.queue_state, self.compaction) =
                 (Log::default(), QueueState::default(), Compaction::default());
-            self.disk.clip(Index(0));
+            self.disk.truncate(Index(0));
             let checkpoint = checkpoint::encode(self.queue, &self.log, &self.queue_state);
             Write::Install { checkpoint, aside: None }
         };
@@ -277,7 +277,7 @@ impl ReplicaState {
         self.damaged.truncate(from);
         self.damaged = Damaged { entries: std::mem::take(&mut self.damaged.entries), ..Damaged::default() };
         self.write(now, write, out);
-        self.disk.bar();
+        self.disk.set_barrier();
         true
     }
 }

@@ -8,7 +8,7 @@ use crate::types::{Index, Moment};
 
 /// A write that the store has not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Waiting {
+struct PendingWrite {
     ordinal: u64,
     /// The end of the log after this write.
     end: Index,
@@ -21,47 +21,47 @@ pub(crate) struct Disk {
     issued: u64,
     persisted: u64,
     durable: Index,
-    waiting: VecDeque<Waiting>,
+    pending: VecDeque<PendingWrite>,
     barrier: u64,
 }
 
 impl Disk {
-    pub(crate) fn rest(&mut self) {
-        self.waiting.shrink_to_fit();
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.pending.shrink_to_fit();
     }
 
     /// Records a write that was passed to the store, after which the log ends at `end`.
     pub(crate) fn issue(&mut self, now: Moment, end: Index) {
         self.issued += 1;
-        self.waiting.push_back(Waiting { ordinal: self.issued, end, since: now });
+        self.pending.push_back(PendingWrite { ordinal: self.issued, end, since: now });
     }
 
     /// Suspends durability reports until the last issued write is durable. Epoch changes and truncations need this
     /// barrier (§1).
-    pub(crate) fn bar(&mut self) {
+    pub(crate) fn set_barrier(&mut self) {
         self.barrier = self.issued;
     }
 
     /// Records a truncation: earlier writes no longer make any entry after `end` durable.
-    pub(crate) fn clip(&mut self, end: Index) {
+    pub(crate) fn truncate(&mut self, end: Index) {
         self.durable = self.durable.min(end);
-        for waiting in &mut self.waiting {
-            waiting.end = waiting.end.min(end);
+        for pending in &mut self.pending {
+            pending.end = pending.end.min(end);
         }
     }
 
     /// Records that all writes up to this ordinal are durable.
     pub(crate) fn persisted(&mut self, ordinal: u64) {
         self.persisted = self.persisted.max(ordinal.min(self.issued));
-        while self.waiting.front().is_some_and(|waiting| waiting.ordinal <= self.persisted) {
-            if let Some(done) = self.waiting.pop_front() {
+        while self.pending.front().is_some_and(|pending| pending.ordinal <= self.persisted) {
+            if let Some(done) = self.pending.pop_front() {
                 self.durable = self.durable.max(done.end);
             }
         }
     }
 
     /// Counts unsynced entries as durable. Only a mutation calls this.
-    pub(crate) fn trust(&mut self, end: Index) {
+    pub(crate) fn assume_durable(&mut self, end: Index) {
         self.durable = end;
     }
 
@@ -81,17 +81,17 @@ impl Disk {
     }
 
     /// Whether the write of this ordinal, and all before it, are on disk.
-    pub(crate) fn has(&self, ordinal: u64) -> bool {
+    pub(crate) fn is_persisted(&self, ordinal: u64) -> bool {
         self.persisted >= ordinal
     }
 
     /// The age of the oldest unconfirmed write, in microseconds.
     pub(crate) fn oldest_wait(&self, now: Moment) -> u64 {
-        self.waiting.front().map_or(0, |waiting| now.micros_since(waiting.since))
+        self.pending.front().map_or(0, |pending| now.micros_since(pending.since))
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.waiting.is_empty()
+        self.pending.is_empty()
     }
 
     /// Whether nothing has been written since the start.
@@ -107,12 +107,12 @@ mod tests {
     /// §1 †: after a truncation, earlier writes do not count beyond the cut, and nothing is
     /// reported before the truncation itself is durable.
     #[test]
-    fn a_cut_log_vouches_for_no_more_than_the_cut() {
+    fn a_truncation_caps_the_durable_index() {
         let mut disk = Disk::default();
         disk.issue(Moment(0), Index(9));
-        disk.clip(Index(6));
+        disk.truncate(Index(6));
         disk.issue(Moment(1), Index(6));
-        disk.bar();
+        disk.set_barrier();
         disk.issue(Moment(2), Index(7));
         disk.persisted(1);
         assert_eq!((disk.durable(), disk.may_report()), (Index(6), false));

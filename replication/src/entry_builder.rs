@@ -32,7 +32,7 @@ pub(crate) struct EntryBuilder {
     /// The original time of the messages, if they are copied from another stream.
     pub(crate) copied_time: Option<u64>,
     /// When the entry started waiting.
-    waits: Option<Moment>,
+    waiting_since: Option<Moment>,
     /// The deadline for sealing the entry, which requires a turn even if nothing else happens.
     pub(crate) due: Option<Moment>,
     /// Whether the entry has a message from a publisher with no other publish in flight. That publisher may be blocked
@@ -50,9 +50,9 @@ impl EntryBuilder {
     /// A small entry waits while an earlier entry is about to be committed (`follows`). Otherwise it pauses briefly,
     /// but only if all of its publishers have several publishes in flight, so publishers that await each confirm are
     /// never delayed. An entry that has only acknowledgements always waits.
-    pub(crate) fn gathers(&mut self, now: Moment, follows: bool, pace: &Pace, settings: &Settings) -> bool {
-        let latest = self.waits.get_or_insert(now).plus_micros(settings.gather_delay);
-        let small = self.bytes < settings.gather_bytes && !self.is_timed();
+    pub(crate) fn should_wait(&mut self, now: Moment, follows: bool, pace: &Pace, settings: &Settings) -> bool {
+        let latest = self.waiting_since.get_or_insert(now).plus_micros(settings.gather_delay);
+        let small = self.bytes < settings.gather_bytes && !self.needs_turn_time();
         let follows = self.only_acknowledges() || small && follows;
         let pauses = !follows && small && !self.is_awaited();
         self.due = pauses.then(|| latest.min(pace.next())).filter(|due| *due > now);
@@ -61,7 +61,7 @@ impl EntryBuilder {
 
     /// Whether a client may be blocked until this entry is committed.
     fn is_awaited(&self) -> bool {
-        let patient = |record: &Record| match record {
+        let can_wait = |record: &Record| match record {
             Record::Publish { .. } | Record::Refuse { .. } | Record::Duplicate { .. } | Record::Arrived { .. } => true,
             Record::Settle { reason, .. } => *reason == SettleReason::Acked,
             // A transaction without messages has just begun, and its producer waits for the commit.
@@ -70,7 +70,7 @@ impl EntryBuilder {
             }
             _ => false,
         };
-        self.awaited || !self.records.iter().all(patient)
+        self.awaited || !self.records.iter().all(can_wait)
     }
 
     /// Records whether the sender of a new publish may be waiting for its confirm. `floor` is the session's first
@@ -81,7 +81,7 @@ impl EntryBuilder {
 
     /// Whether the entry must carry the time of this turn, because its deduplication keys were checked against that
     /// time.
-    fn is_timed(&self) -> bool {
+    fn needs_turn_time(&self) -> bool {
         self.records.iter().any(|record| matches!(record, Record::Keys { .. }))
     }
 
@@ -174,12 +174,12 @@ impl EntryBuilder {
         self.records.push(Record::Keys { keys, most });
     }
 
-    pub(crate) fn settle(&mut self, offsets: Vec<Offset>, why: SettleReason) {
+    pub(crate) fn settle(&mut self, offsets: Vec<Offset>, cause: SettleReason) {
         if offsets.is_empty() {
             return;
         }
         self.bytes += offsets.len();
-        self.settling(why, |ranges| {
+        self.add_settle(cause, |ranges| {
             for offset in offsets {
                 // `u64::MAX` is not an offset, so that every range has an exclusive end.
                 if offset.0 < u64::MAX {
@@ -189,27 +189,27 @@ impl EntryBuilder {
         });
     }
 
-    pub(crate) fn settle_ranges(&mut self, mut offsets: Vec<Range<u64>>, why: SettleReason) {
+    pub(crate) fn settle_ranges(&mut self, mut offsets: Vec<Range<u64>>, cause: SettleReason) {
         offsets.retain(|range| !range.is_empty());
         if offsets.is_empty() {
             return;
         }
         self.bytes += offsets.len() * 16;
-        self.settling(why, |ranges| ranges.extend(offsets.iter().map(|range| (range.start, range.end - 1))));
+        self.add_settle(cause, |ranges| ranges.extend(offsets.iter().map(|range| (range.start, range.end - 1))));
     }
 
     /// Adds ranges to the last record if it is a settle with the same reason, and to a new record otherwise.
-    fn settling(&mut self, why: SettleReason, add: impl FnOnce(&mut Vec<(u64, u64)>)) {
-        let same = matches!(self.records.last(), Some(Record::Settle { reason, .. }) if *reason == why);
+    fn add_settle(&mut self, cause: SettleReason, add: impl FnOnce(&mut Vec<(u64, u64)>)) {
+        let same = matches!(self.records.last(), Some(Record::Settle { reason, .. }) if *reason == cause);
         if !same {
-            self.records.push(Record::Settle { reason: why, ranges: Vec::new() });
+            self.records.push(Record::Settle { reason: cause, ranges: Vec::new() });
         }
         if let Some(Record::Settle { ranges, .. }) = self.records.last_mut() {
             add(ranges);
         }
     }
 
-    pub(crate) fn give_back(&mut self, offsets: Vec<(Offset, u32)>) {
+    pub(crate) fn add_returns(&mut self, offsets: Vec<(Offset, u32)>) {
         if !offsets.is_empty() {
             self.bytes += offsets.len() * 8;
             self.records.push(Record::Return { offsets });
@@ -265,40 +265,40 @@ impl EntryBuilder {
 }
 
 /// The longest pause between entries, in microseconds.
-pub(crate) const PAUSE: u64 = 2_000;
+pub(crate) const MAX_PAUSE: u64 = 2_000;
 
 /// Measures how long entries take to be committed, one entry at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Pace {
     /// The entry that is being measured, and when it was sealed.
-    watched: Option<(Index, Moment)>,
+    measured: Option<(Index, Moment)>,
     /// How long the last measured entry took, in microseconds.
-    took: u64,
+    latency: u64,
     /// When the last entry was sealed.
     sealed: Moment,
 }
 
 impl Pace {
     pub(crate) fn sealed(&mut self, entry: Index, now: Moment) {
-        self.watched.get_or_insert((entry, now));
+        self.measured.get_or_insert((entry, now));
         self.sealed = now;
     }
 
     pub(crate) fn committed(&mut self, through: Index, now: Moment) {
-        if let Some((_, since)) = self.watched.take_if(|(entry, _)| *entry <= through) {
-            self.took = now.micros_since(since);
+        if let Some((_, since)) = self.measured.take_if(|(entry, _)| *entry <= through) {
+            self.latency = now.micros_since(since);
         }
     }
 
     /// The time at which an entry that can wait is sealed. Without this pause, a small machine would spend all of its
     /// CPU or disk time on entries, and the host might then throttle each of them.
     fn next(&self) -> Moment {
-        self.sealed.plus_micros((2 * self.took).min(PAUSE))
+        self.sealed.plus_micros((2 * self.latency).min(MAX_PAUSE))
     }
 
     /// Whether an entry in flight is expected to commit within this many microseconds.
     pub(crate) fn is_within(self, micros: u64) -> bool {
-        self.took < micros
+        self.latency < micros
     }
 }
 

@@ -26,10 +26,10 @@ impl Replica {
         let (log, queue) = (&state.log, &state.queue_state);
         let (base, applied, last) = (log.base().index, queue.applied().index, log.last().index);
         let rules = [
-            (base <= applied && applied <= last, "what is applied is between the log's base and its end"),
-            (state.disk.durable() <= last, "nothing behind the log's end is durable"),
-            (log.last().epoch <= state.known, "no entry is of an epoch that was never heard of"),
-            (queue.next_offset() <= log.next_offset(), "no offset is given out twice"),
+            (base <= applied && applied <= last, "the applied index is between the log's base and its end"),
+            (state.disk.durable() <= last, "the durable index is within the log"),
+            (log.last().epoch <= state.known, "no entry has a higher epoch than the known one"),
+            (queue.next_offset() <= log.next_offset(), "no offset is assigned twice"),
         ];
         let broken = rules.into_iter().chain(log.rules()).chain(queue.rules()).find(|(holds, _)| !holds);
         broken.map_or(Ok(()), |(_, rule)| Err(Violation { rule, base, applied, last }))
@@ -47,8 +47,8 @@ impl Log {
         let ascending = self.history().windows(2).all(|two| two[0].epoch < two[1].epoch && two[0].index < two[1].index);
         let known = self.unclean().iter().all(|start| self.history().contains(start));
         [
-            (dense, "unapplied entries are dense"),
-            (ends_at, "unapplied entries go to the log's end"),
+            (dense, "unapplied entries have no gaps"),
+            (ends_at, "unapplied entries reach the log's end"),
             (ascending, "epochs begin one after another"),
             (known, "an unclean start is the start of an epoch"),
         ]
@@ -64,7 +64,7 @@ impl QueueState {
         [
             (live.last().is_none_or(|last| Offset(last) < self.next_offset()), "live messages have been published"),
             (covers(live, self.expiring()), "only live messages expire"),
-            (covers(live, self.doomed()), "only live messages move on"),
+            (covers(live, self.doomed()), "only live messages await dead-lettering"),
             (counted, "only live messages have been returned"),
             (reserved, "only live messages are reserved"),
         ]

@@ -42,7 +42,7 @@ pub(crate) struct InSync {
     /// load it would otherwise never reach the commit index.
     joining: Option<(Member, Moment)>,
     /// Commits do not wait for another joining mirror before this time.
-    rest_until: Moment,
+    cooldown_until: Moment,
     /// The in-sync set in the last applied assignment.
     members: BTreeSet<Member>,
     /// Processes that were removed from the set without a proposal by this leader, and until when the leader does not
@@ -148,13 +148,13 @@ impl InSync {
         self.dismissed.retain(|_, until| *until > now);
         if self.joining.is_some_and(|(_, until)| now >= until) {
             self.joining = None;
-            self.rest_until = now.plus_micros(settings.mirror_timeout);
+            self.cooldown_until = now.plus_micros(settings.mirror_timeout);
         }
     }
 
     /// Makes commits wait briefly for a mirror that has nearly caught up.
     pub(crate) fn join(&mut self, member: Member, settings: &Settings, now: Moment) {
-        if self.joining.is_none() && now >= self.rest_until {
+        if self.joining.is_none() && now >= self.cooldown_until {
             self.joining = Some((member, now.plus_micros(settings.mirror_timeout / 4)));
         }
     }
@@ -169,30 +169,31 @@ impl InSync {
 
 /// Sampled append times of entries, from which a mirror's lag is estimated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Stamps {
+pub(crate) struct AppendTimes {
     /// The sampled entries and their append times.
-    stamps: VecDeque<(Index, Moment)>,
+    samples: VecDeque<(Index, Moment)>,
 }
 
-impl Stamps {
+impl AppendTimes {
     /// Samples are at least this fraction (1/32) of the timeout apart.
-    const PARTS: u64 = 32;
+    const SAMPLES_PER_TIMEOUT: u64 = 32;
 
     pub(crate) fn push(&mut self, index: Index, now: Moment, timeout: u64) {
-        let due = self.stamps.back().is_none_or(|(_, last)| now.micros_since(*last) > timeout / Self::PARTS);
+        let due =
+            self.samples.back().is_none_or(|(_, last)| now.micros_since(*last) > timeout / Self::SAMPLES_PER_TIMEOUT);
         if due {
-            self.stamps.push_back((index, now));
+            self.samples.push_back((index, now));
         }
         // One sample older than twice the timeout is enough.
-        while self.stamps.get(1).is_some_and(|(_, moment)| now.micros_since(*moment) > timeout * 2) {
-            self.stamps.pop_front();
+        while self.samples.get(1).is_some_and(|(_, moment)| now.micros_since(*moment) > timeout * 2) {
+            self.samples.pop_front();
         }
     }
 
     /// The age of the entry after `durable`, in microseconds.
     pub(crate) fn behind(&self, durable: Index, now: Moment) -> u64 {
-        let after = self.stamps.partition_point(|(index, _)| *index <= durable.next());
-        self.stamps.get(after.saturating_sub(1)).map_or(0, |(_, moment)| now.micros_since(*moment))
+        let after = self.samples.partition_point(|(index, _)| *index <= durable.next());
+        self.samples.get(after.saturating_sub(1)).map_or(0, |(_, moment)| now.micros_since(*moment))
     }
 }
 
@@ -201,15 +202,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn how_long_a_mirror_is_behind_is_the_age_of_its_oldest_missing_entry() {
-        let mut stamps = Stamps::default();
+    fn a_mirrors_lag_is_the_age_of_its_oldest_missing_entry() {
+        let mut samples = AppendTimes::default();
         for index in 1..=100 {
-            stamps.push(Index(index), Moment(index * 10_000), 320_000);
+            samples.push(Index(index), Moment(index * 10_000), 320_000);
         }
-        assert_eq!(stamps.behind(Index(99), Moment(1_000_000)), 10_000);
-        let behind = stamps.behind(Index(79), Moment(1_000_000));
+        assert_eq!(samples.behind(Index(99), Moment(1_000_000)), 10_000);
+        let behind = samples.behind(Index(79), Moment(1_000_000));
         assert!((200_000..=220_000).contains(&behind), "{behind}");
-        assert!(stamps.behind(Index(0), Moment(1_000_000)) >= 320_000);
-        assert!(stamps.stamps.len() < 70);
+        assert!(samples.behind(Index(0), Moment(1_000_000)) >= 320_000);
+        assert!(samples.samples.len() < 70);
     }
 }

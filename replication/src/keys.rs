@@ -14,7 +14,7 @@ pub type Key = u128;
 pub type PackedKey = (u64, u64);
 
 /// The maximum number of expired keys that one record removes, in addition to the number that it adds.
-const TRIMMED: usize = 16_384;
+const MAX_TRIMMED: usize = 16_384;
 
 /// Splits a key.
 #[must_use]
@@ -30,7 +30,7 @@ const fn unpack((high, low): PackedKey) -> Key {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Keys {
     until: PackedSet<(PackedKey, u64)>,
-    ends: PackedSet<(u64, PackedKey)>,
+    by_expiry: PackedSet<(u64, PackedKey)>,
 }
 
 impl Keys {
@@ -58,7 +58,7 @@ impl Keys {
     /// When the first key expires, in milliseconds since 1970.
     #[must_use]
     pub fn first_expiry(&self) -> Option<u64> {
-        self.ends.first().map(|(until, _)| until)
+        self.by_expiry.first().map(|(until, _)| until)
     }
 
     /// All keys with their expiry times, by ascending key.
@@ -83,31 +83,31 @@ impl Keys {
             self.remove(key, before);
         }
         self.until.insert((pack(key), until));
-        self.ends.insert((until, pack(key)));
+        self.by_expiry.insert((until, pack(key)));
     }
 
     /// Removes a key, unless its expiry time has changed from `until`.
     pub(crate) fn remove(&mut self, key: Key, until: u64) {
-        if self.ends.remove((until, pack(key))) {
+        if self.by_expiry.remove((until, pack(key))) {
             self.until.remove((pack(key), until));
         }
     }
 
     /// Applies a record at this time: adds its keys and removes expired ones. If more than `max` remain, those that
     /// expire first are evicted.
-    pub(crate) fn apply(&mut self, keys: &[(Key, u64)], time: u64, most: usize) {
+    pub(crate) fn apply(&mut self, keys: &[(Key, u64)], time: u64, max: usize) {
         keys.iter().for_each(|(key, until)| self.insert(*key, *until));
-        let keep = self.len().saturating_sub(keys.len() + TRIMMED);
-        while let Some((until, key)) = self.ends.first()
-            && (until <= time && self.len() > keep || self.len() > most)
+        let keep = self.len().saturating_sub(keys.len() + MAX_TRIMMED);
+        while let Some((until, key)) = self.by_expiry.first()
+            && (until <= time && self.len() > keep || self.len() > max)
         {
             self.remove(unpack(key), until);
         }
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
-        out.put_varint(self.ends.len() as u64);
-        for (until, key) in self.ends.iter() {
+        out.put_varint(self.by_expiry.len() as u64);
+        for (until, key) in self.by_expiry.iter() {
             out.put_varint(until);
             out.put_u128_le(unpack(key));
         }
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_hold_for_their_time_and_the_oldest_make_room() {
+    fn keys_expire_and_the_oldest_are_evicted() {
         let mut keys = Keys::default();
         for (key, until) in [(1, 10), (2, 20), (3, 30), (1, 25)] {
             keys.insert(key, until);
@@ -140,7 +140,7 @@ mod tests {
         keys.encode(&mut bytes);
         assert_eq!(Keys::decode(&mut Reader::new(&bytes)).unwrap(), keys);
         keys.remove(1, 10);
-        assert!(keys.holds(1, 24), "it was taken anew");
+        assert!(keys.holds(1, 24), "the key was inserted again");
         keys.apply(&[], 20, 9);
         assert_eq!((keys.len(), keys.holds(2, 0)), (2, false));
         keys.apply(&[], 20, 1);

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::counters::Counters;
 use crate::entry_builder::{EntryBuilder, Pace};
-use crate::isr::{InSync, Stamps};
+use crate::isr::{AppendTimes, InSync};
 use crate::keys::Keys;
 use crate::mutation::{self, Mutation};
 use crate::notes::Note;
@@ -54,7 +54,7 @@ pub(crate) struct Leader {
     /// Boxed, because a B-tree node always allocates room for eleven values.
     mirrors: BTreeMap<NodeId, Box<Progress>>,
     in_sync: InSync,
-    stamps: Stamps,
+    append_times: AppendTimes,
     /// Used only if the plan has a `max-lag`.
     trail: Trail,
     /// The number of the next reservation (§4.9). It is above all numbers of earlier epochs, even
@@ -63,7 +63,7 @@ pub(crate) struct Leader {
 }
 
 /// The number of low bits in a reservation number that count within an epoch. The epoch occupies the bits above.
-const RESERVATIONS: u32 = 40;
+const RESERVATION_BITS: u32 = 40;
 /// For [`Proposal::NumberByTime`]: how many reservation numbers and offsets correspond to one millisecond, and how many
 /// milliseconds to one epoch.
 const RESERVATIONS_PER_MILLI: u64 = 1 << 21;
@@ -74,7 +74,7 @@ const EPOCH_MILLIS: u64 = 100;
 const MAX_OFFSETS: u64 = 1 << 20;
 
 /// The leader's disk has stalled, so it must resign (§4.6).
-pub(crate) struct Unfit;
+pub(crate) struct DiskStalled;
 
 impl Leader {
     /// Takes over the queue. The uncommitted tail of the log is committed in the new epoch (§6.4).
@@ -118,23 +118,23 @@ impl Leader {
             noted: counters,
             mirrors: BTreeMap::new(),
             in_sync: InSync::default(),
-            stamps: Stamps::default(),
+            append_times: AppendTimes::default(),
             trail: Trail::default(),
-            next_reservation: state.known.0 << RESERVATIONS,
+            next_reservation: state.known.0 << RESERVATION_BITS,
         };
         out.push(Action::Leading);
-        leader.follow(state, now);
-        leader.adopt(state, now, out);
+        leader.adopt_isr(state, now);
+        leader.update_mirrors(state, now, out);
         // An earlier unclean leader may have crashed before it marked its start in the log.
-        let said = state.log.last_unclean().epoch;
-        let unclean = state.assignment.as_ref().is_some_and(|assignment| assignment.unclean > said);
+        let marked = state.log.last_unclean().epoch;
+        let unclean = state.assignment.as_ref().is_some_and(|assignment| assignment.unclean > marked);
         if unclean && !mutation::on(Mutation::JoinBeforeMark) {
             // Other logs may be longer than this one. Their replicas are in sync only once they
             // have the entry that marks the unclean start.
             leader.takeover = leader.takeover.next();
         }
         if unclean && !mutation::on(Mutation::NoGap) {
-            state.log.leave_gap(state.known);
+            state.log.skip_gap(state.known);
         }
         leader.builder.epoch_start(state.me, unclean && !mutation::on(Mutation::UnmarkedStart));
         leader.append(state, now, out);
@@ -143,19 +143,19 @@ impl Leader {
 
     /// Handles a newer assignment within this epoch.
     pub(crate) fn on_assigned(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        self.follow(state, now);
-        self.adopt(state, now, out);
+        self.adopt_isr(state, now);
+        self.update_mirrors(state, now, out);
         self.commit(state, now, out);
         self.review(state, now, out);
     }
 
     /// Adopts the in-sync set of the applied catalog, regardless of who proposed it.
-    fn follow(&mut self, state: &ReplicaState, now: Moment) {
+    fn adopt_isr(&mut self, state: &ReplicaState, now: Moment) {
         if let Some(assignment) = state.assignment.as_deref() {
             let mirrors = &self.mirrors;
             let process = |member: Member| {
-                let speaks = mirrors.get(&member.node).and_then(|mirror| mirror.process);
-                speaks.filter(|process| process.member() == member)
+                let connected = mirrors.get(&member.node).and_then(|mirror| mirror.process);
+                connected.filter(|process| process.member() == member)
             };
             self.in_sync.on_assigned(assignment, process, &state.settings, now);
         }
@@ -163,7 +163,7 @@ impl Leader {
 
     /// Updates the set of mirrors, and replicates to each. Every other replica is a mirror, and so is every other
     /// member of the in-sync and trailing sets.
-    fn adopt(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
+    fn update_mirrors(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.as_deref() else { return };
         let wanted = |node: &NodeId| {
             let counts = |set: &BTreeSet<Member>| set.iter().any(|member| member.node == *node);
@@ -182,9 +182,9 @@ impl Leader {
         // A mirror's rebuild may have been waiting for its removal from the in-sync set.
         for mirror in self.mirrors.values_mut() {
             if mirror.member().is_some_and(|member| assignment.counts(&member)) {
-                mirror.counts();
+                mirror.cancel_rebuild();
             }
-            mirror.feed(state, now, out);
+            mirror.replicate(state, now, out);
         }
     }
 
@@ -205,7 +205,7 @@ impl Leader {
             Proposal::Block(published) => self.publish_block(published, state, out),
             Proposal::Settle { offsets, reason } => self.builder.settle(offsets, reason),
             Proposal::SettleRanges { ranges, reason } => self.builder.settle_ranges(ranges, reason),
-            Proposal::Return { offsets } => self.builder.give_back(offsets),
+            Proposal::Return { offsets } => self.builder.add_returns(offsets),
             Proposal::Reserve { site, offsets } => {
                 let first = self.next_reservation;
                 self.next_reservation += offsets.len() as u64;
@@ -250,9 +250,9 @@ impl Leader {
 
     /// Ends a turn. The proposals become one entry, unless the entry should wait for more.
     pub(crate) fn seal(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let under_way = state.queue_state.applied().index < state.log.last().index;
-        let follows = under_way && self.pace.is_within(state.settings.gather_delay);
-        if !self.builder.is_empty() && !self.builder.gathers(now, follows, &self.pace, &state.settings) {
+        let in_flight = state.queue_state.applied().index < state.log.last().index;
+        let follows = in_flight && self.pace.is_within(state.settings.gather_delay);
+        if !self.builder.is_empty() && !self.builder.should_wait(now, follows, &self.pace, &state.settings) {
             self.append(state, now, out);
         }
     }
@@ -288,9 +288,9 @@ impl Leader {
         if state.settings.gather_bytes > 0 {
             self.pace.sealed(position.index, now);
         }
-        self.stamps.push(position.index, now, state.settings.mirror_timeout);
+        self.append_times.push(position.index, now, state.settings.mirror_timeout);
         for mirror in self.mirrors.values_mut() {
-            mirror.feed(state, now, out);
+            mirror.replicate(state, now, out);
         }
         state.trim();
     }
@@ -321,7 +321,7 @@ impl Leader {
             return;
         }
         mirror.on_durable(now, index);
-        mirror.feed(state, now, out);
+        mirror.replicate(state, now, out);
         self.commit(state, now, out);
         let settled = state.assignment.as_ref().is_none_or(|assignment| {
             let member = from.member();
@@ -337,8 +337,8 @@ impl Leader {
     pub(crate) fn forget_received(&mut self, now: Moment) {
         if !mutation::on(Mutation::CountReceived) {
             self.mirrors.values_mut().for_each(|mirror| mirror.forget_report());
-            self.stamps = Stamps::default();
-            self.stamps.push(Index(0), now, 0);
+            self.append_times = AppendTimes::default();
+            self.append_times.push(Index(0), now, 0);
         }
     }
 
@@ -348,7 +348,7 @@ impl Leader {
         now: Moment,
         from: Process,
         epoch: Epoch,
-        told: (Position, bool, &[Position]),
+        report: (Position, bool, &[Position]),
         out: &mut Vec<Action>,
     ) {
         if epoch != state.known {
@@ -356,7 +356,7 @@ impl Leader {
         }
         let Some(mirror) = self.mirrors.get_mut(&from.node) else { return };
         if mirror.admit(from, now) {
-            mirror.on_diverged(state, now, told, out);
+            mirror.on_diverged(state, now, report, out);
         }
     }
 
@@ -408,9 +408,9 @@ impl Leader {
         state: &mut ReplicaState,
         now: Moment,
         out: &mut Vec<Action>,
-    ) -> Result<(), Unfit> {
+    ) -> Result<(), DiskStalled> {
         if state.disk.oldest_wait(now) >= state.settings.disk_stall_timeout {
-            return Err(Unfit);
+            return Err(DiskStalled);
         }
         self.in_sync.on_tick(&state.settings, now, out);
         self.commit(state, now, out);
@@ -454,8 +454,8 @@ impl Leader {
             state.is_proven |= state.queue_state.applied().epoch == state.known;
             self.pace.committed(commit, now);
             // With manual synchronization, mirrors may have been waiting for these messages to be consumed (§5.3).
-            for mirror in self.mirrors.values_mut().filter(|mirror| mirror.is_anew()) {
-                mirror.feed(state, now, out);
+            for mirror in self.mirrors.values_mut().filter(|mirror| mirror.needs_rebuild()) {
+                mirror.replicate(state, now, out);
             }
         }
         if let Some(max_lag) = &assignment.max_lag {
@@ -464,8 +464,8 @@ impl Leader {
                 None => self.trail.keep_within(commit, max_lag),
             }
         }
-        let hold = self.mirrors.values().map(|mirror| mirror.hold(state, now)).min();
-        state.checkpoint(now, hold.unwrap_or(Index(u64::MAX)), out);
+        let release_limit = self.mirrors.values().map(|mirror| mirror.release_limit(state, now)).min();
+        state.checkpoint(now, release_limit.unwrap_or(Index(u64::MAX)), out);
     }
 
     /// The highest index that this trailing member allows to commit (§4.2). Without `max-lag` the member is joining the
@@ -506,7 +506,7 @@ impl Leader {
             }),
             state: match mirror.phase {
                 _ if !mirror.linked => MirrorState::Unreachable,
-                _ if mirror.waits(state) => MirrorState::Waiting,
+                _ if mirror.is_suspended(state) => MirrorState::Waiting,
                 Phase::Comparing { .. } => MirrorState::Comparing,
                 Phase::Installing { .. } => MirrorState::Installing,
                 Phase::Streaming if mirror.is_current(last) => MirrorState::Current,

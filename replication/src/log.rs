@@ -26,7 +26,7 @@ pub(crate) struct Pending {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Body {
     /// The encoded entry.
-    Whole(Bytes),
+    Encoded(Bytes),
     /// Only the weights of its messages; the entry can be read from the store.
     Stored(Vec<u32>),
     /// The entry is unreadable, so its records are missing too (§5.4).
@@ -36,7 +36,7 @@ pub(crate) enum Body {
 impl Pending {
     pub(crate) fn bytes(&self) -> Option<&Bytes> {
         match &self.body {
-            Body::Whole(bytes) => Some(bytes),
+            Body::Encoded(bytes) => Some(bytes),
             Body::Stored(_) | Body::Missing => None,
         }
     }
@@ -44,7 +44,7 @@ impl Pending {
     pub(crate) fn weights(&self) -> Vec<u32> {
         match &self.body {
             // The checksum was verified on arrival, so the lengths are valid.
-            Body::Whole(bytes) => record::weights(bytes).unwrap_or_default(),
+            Body::Encoded(bytes) => record::weights(bytes).unwrap_or_default(),
             Body::Stored(weights) => weights.clone(),
             Body::Missing => Vec::new(),
         }
@@ -58,7 +58,7 @@ const GAP: u64 = 1 << 32;
 /// The point at which a replica that was rebuilt from a leader's checkpoint becomes complete (§5.3). Before that, its
 /// session table is ahead of its log. All fields are 0 if the state was derived from the replica's own log alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Whole {
+pub(crate) struct Completion {
     /// The replica is complete once it has this entry.
     pub(crate) at: Position,
     /// The epoch of the leader that sent the checkpoint.
@@ -104,13 +104,13 @@ pub(crate) struct Log {
     history: Vec<Position>,
     /// The epoch starts whose leader may have lacked committed entries (§6.3).
     unclean: Vec<Position>,
-    whole: Whole,
+    completion: Completion,
     marks: Marks,
     /// The unapplied entries, without gaps up to `last`.
     pending: VecDeque<Pending>,
     /// The bytes that `pending` holds in memory, and how many entries at its front hold none.
-    held: usize,
-    dropped: usize,
+    resident_bytes: usize,
+    evicted: usize,
     /// Bytes and entries since the last checkpoint.
     pub(crate) grown_bytes: u64,
     pub(crate) grown_entries: u64,
@@ -120,7 +120,7 @@ impl Log {
     pub(crate) fn from_checkpoint(
         base: Position,
         base_offset: Offset,
-        (history, unclean, whole): (Vec<Position>, Vec<Position>, Whole),
+        (history, unclean, completion): (Vec<Position>, Vec<Position>, Completion),
         marks: Marks,
         (last, next_offset, time): (Position, Offset, u64),
         bytes: u64,
@@ -136,7 +136,7 @@ impl Log {
             applied_bytes,
             history,
             unclean,
-            whole,
+            completion,
             marks,
             ..default
         }
@@ -183,12 +183,12 @@ impl Log {
         self.unclean.last().copied().unwrap_or_default()
     }
 
-    pub(crate) fn whole(&self) -> Whole {
-        self.whole
+    pub(crate) fn completion(&self) -> Completion {
+        self.completion
     }
 
-    pub(crate) fn is_whole(&self) -> bool {
-        self.holds(self.whole.at)
+    pub(crate) fn is_complete(&self) -> bool {
+        self.holds(self.completion.at)
     }
 
     /// The next offset if this epoch starts uncleanly (§6.3 †). It skips all offsets that other logs may have assigned
@@ -196,14 +196,14 @@ impl Log {
     ///
     /// The total number of offsets skipped in a log depends only on the epoch of its last unclean start. Two logs share
     /// such a start only if they also share everything before it, so no two logs assign the same offsets after it.
-    pub(crate) fn behind_gap(&self, epoch: Epoch) -> Offset {
+    pub(crate) fn offset_after_gap(&self, epoch: Epoch) -> Offset {
         let missing = epoch.0.saturating_sub(self.last_unclean().epoch.0).max(1);
         Offset(self.next_offset.0.saturating_add(missing.saturating_mul(GAP)))
     }
 
     /// Advances the next offset to `offset_after_gap`.
-    pub(crate) fn leave_gap(&mut self, epoch: Epoch) {
-        self.next_offset = self.behind_gap(epoch);
+    pub(crate) fn skip_gap(&mut self, epoch: Epoch) {
+        self.next_offset = self.offset_after_gap(epoch);
     }
 
     /// Ensures that the next message gets at least this offset.
@@ -211,7 +211,7 @@ impl Log {
         self.next_offset = self.next_offset.max(offset);
     }
 
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn shrink_to_fit(&mut self) {
         self.pending.shrink_to_fit();
     }
 
@@ -235,10 +235,10 @@ impl Log {
 
     /// The highest index at which this log has the same entry as a log with this history and last
     /// position. All entries before it are the same too (§5.2).
-    pub(crate) fn common_with(&self, history: &[Position], last: Position) -> Index {
+    pub(crate) fn last_common_index(&self, history: &[Position], last: Position) -> Index {
         let mut index = self.last.index.min(last.index);
         while index > Index(0) {
-            let (ours, theirs) = (segment(&self.history, index), segment(history, index));
+            let (ours, theirs) = (epoch_start(&self.history, index), epoch_start(history, index));
             if ours.epoch == theirs.epoch {
                 return index;
             }
@@ -267,13 +267,13 @@ impl Log {
         self.next_offset = self.next_offset.max(Offset(entry.offsets().end));
         self.grown_bytes += bytes.len() as u64;
         self.grown_entries += 1;
-        self.held += bytes.len();
+        self.resident_bytes += bytes.len();
         self.bytes += counted_size(&entry, bytes.len());
-        self.pending.push_back(Pending { entry, body: Body::Whole(bytes), end: self.bytes });
+        self.pending.push_back(Pending { entry, body: Body::Encoded(bytes), end: self.bytes });
     }
 
     /// Appends a placeholder for an entry of which only the position is known (§5.4).
-    pub(crate) fn miss(&mut self, position: Position) {
+    pub(crate) fn push_missing(&mut self, position: Position) {
         let (first_offset, time) = (self.next_offset, self.time);
         let (committed, records) = (Index(0), Vec::new());
         let entry = Entry { position, first_offset, time, messages: 0, expiring: false, committed, records };
@@ -284,7 +284,7 @@ impl Log {
     }
 
     /// Replaces a placeholder with the repaired entry. The sparse map needs no mark for it.
-    pub(crate) fn put_back(&mut self, entry: Entry, bytes: &Bytes) {
+    pub(crate) fn repair(&mut self, entry: Entry, bytes: &Bytes) {
         let at = entry.position.index;
         // An applied entry has no placeholder: the checkpoint contains its records.
         let is_missing = |pending: &Pending| pending.entry.position == entry.position && pending.body == Body::Missing;
@@ -308,7 +308,7 @@ impl Log {
     }
 
     /// Whether the next entry to be applied is missing.
-    pub(crate) fn is_cut_short(&self) -> bool {
+    pub(crate) fn is_next_missing(&self) -> bool {
         self.pending.front().is_some_and(|pending| pending.body == Body::Missing)
     }
 
@@ -316,10 +316,10 @@ impl Log {
     pub(crate) fn truncate(&mut self, from: Index, applied_next_offset: Offset) {
         while self.pending.back().is_some_and(|pending| pending.entry.position.index >= from) {
             if let Some(pending) = self.pending.pop_back() {
-                self.held -= pending.bytes().map_or(0, Bytes::len);
+                self.resident_bytes -= pending.bytes().map_or(0, Bytes::len);
             }
         }
-        self.dropped = self.dropped.min(self.pending.len());
+        self.evicted = self.evicted.min(self.pending.len());
         while self.history.last().is_some_and(|first| first.index >= from) {
             self.history.pop();
         }
@@ -350,8 +350,8 @@ impl Log {
     /// Removes the first unapplied entry, in order to apply it.
     pub(crate) fn pop(&mut self) -> Option<Pending> {
         let pending = self.pending.pop_front()?;
-        self.held -= pending.bytes().map_or(0, Bytes::len);
-        self.dropped = self.dropped.saturating_sub(1);
+        self.resident_bytes -= pending.bytes().map_or(0, Bytes::len);
+        self.evicted = self.evicted.saturating_sub(1);
         self.applied_bytes = pending.end;
         Some(pending)
     }
@@ -359,16 +359,16 @@ impl Log {
     /// Evicts the oldest unapplied entries from memory while they hold more than `bound` bytes. Only durable entries
     /// are evicted, because they can be read back.
     pub(crate) fn trim(&mut self, bound: usize, durable: Index) {
-        while self.held > bound {
-            let Some(pending) = self.pending.get_mut(self.dropped) else { return };
+        while self.resident_bytes > bound {
+            let Some(pending) = self.pending.get_mut(self.evicted) else { return };
             if pending.entry.position.index > durable {
                 return;
             }
-            self.held -= pending.bytes().map_or(0, Bytes::len);
+            self.resident_bytes -= pending.bytes().map_or(0, Bytes::len);
             if pending.body != Body::Missing {
                 pending.body = Body::Stored(pending.weights());
             }
-            self.dropped += 1;
+            self.evicted += 1;
         }
     }
 
@@ -481,7 +481,7 @@ fn counted_size(entry: &Entry, size: usize) -> u64 {
 }
 
 /// The first position of the epoch that the index belongs to.
-fn segment(history: &[Position], index: Index) -> Position {
+fn epoch_start(history: &[Position], index: Index) -> Position {
     let after = history.partition_point(|first| first.index <= index);
     after.checked_sub(1).and_then(|nth| history.get(nth)).copied().unwrap_or_default()
 }
@@ -491,7 +491,7 @@ pub(crate) fn position_in(history: &[Position], index: Index) -> Position {
     if index == Index(0) {
         return Position::default();
     }
-    Position { epoch: segment(history, index).epoch, index }
+    Position { epoch: epoch_start(history, index).epoch, index }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::codec::{Malformed, Reader, Writer};
 use crate::types::{Index, Offset};
 
 /// The maximum number of marks. When there are more, every other one is dropped.
-pub(crate) const MARKS: usize = 2048;
+pub(crate) const MAX_MARKS: usize = 2048;
 
 /// A sampled entry. Only entries with messages are sampled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl Marks {
             mark.time = mark.time.max(last.time);
         }
         self.marks.push_back(mark);
-        if self.marks.len() > MARKS {
+        if self.marks.len() > MAX_MARKS {
             self.stride *= 2;
             let mut nth = 0;
             self.marks.retain(|_| {

@@ -24,16 +24,16 @@ pub(crate) struct Mirror {
     /// The log matches the leader's up to this index, as found in this epoch (§5.2).
     matched: Index,
     /// The highest commit index received in this epoch.
-    told: Index,
+    leader_commit: Index,
     /// The last durable index sent in this epoch.
     reported: Option<Index>,
     /// Whether the leader expects a reply even if nothing has changed.
-    owed: bool,
+    reply_due: bool,
     /// Whether the leader's log lacks entries that are applied here, so that this log must be set aside and rebuilt
     /// (§5.2).
     left_behind: bool,
     /// Whether this mirror has refused to truncate entries that may be committed (§5.2).
-    objects: bool,
+    is_objecting: bool,
 }
 
 /// The entries of one `Append`.
@@ -49,21 +49,21 @@ pub(crate) struct Append {
 /// Whether this replica has applied entries that an unclean election has dropped (§5.2).
 fn is_left_behind(state: &ReplicaState, unclean: Position) -> bool {
     let applied = state.queue_state.applied();
-    let parted = applied.index >= unclean.index && applied.epoch < unclean.epoch;
+    let divergence = applied.index >= unclean.index && applied.epoch < unclean.epoch;
     // An incomplete replica has the session table of an earlier leader, whose entries the new leader may lack.
-    parted || (!state.log.is_whole() && state.log.whole().from < unclean.epoch)
+    divergence || (!state.log.is_complete() && state.log.completion().from < unclean.epoch)
 }
 
 /// Whether truncating from this index on would invalidate a rebuilt replica (§5.2). Its session table reflects entries
 /// that an unclean election has dropped.
-fn breaks_copy(state: &ReplicaState, from: Index, unclean: Position) -> bool {
-    let whole = state.log.whole();
-    from <= whole.at.index && whole.from < unclean.epoch
+fn invalidates_rebuild(state: &ReplicaState, from: Index, unclean: Position) -> bool {
+    let completion = state.log.completion();
+    from <= completion.at.index && completion.from < unclean.epoch
 }
 
 impl Mirror {
     /// Resets the state for a new epoch, in which no entry is known to match the leader's yet (§5.2 †).
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset(&mut self) {
         let matched = self.matched;
         *self = Self::default();
         if mutation::on(Mutation::CountOldDurable) {
@@ -100,24 +100,24 @@ impl Mirror {
         }
         // A leader that has lost the marker of an old unclean election writes it again. That marker does not justify a
         // truncation.
-        if !self.left_behind && !self.yields(state, unclean, evidence, out) {
-            return self.say_diverged(state, out);
+        if !self.left_behind && !self.may_truncate(state, unclean, evidence, out) {
+            return self.report_diverged(state, out);
         }
         // §5.2: after an unclean election the leader's log may lack entries that are applied here.
         // The mirror then reports nothing as durable.
         let applied = state.queue_state.applied().index;
         self.left_behind |= is_left_behind(state, unclean);
         if self.left_behind || !state.log.holds(prev) {
-            self.say_diverged(state, out);
+            self.report_diverged(state, out);
             if mutation::on(Mutation::CountOldDurable) {
-                self.settle(state, now, out);
+                self.apply_and_report(state, now, out);
             }
             return;
         }
         // If both logs have an entry, everything before it is the same (log matching).
         let mut end = prev;
         let mut cut = None;
-        let mut fresh: Vec<(Entry, Bytes)> = Vec::new();
+        let mut new_entries: Vec<(Entry, Bytes)> = Vec::new();
         let mut damaged = false;
         for bytes in entries {
             let position = record::position(&bytes).unwrap_or_default();
@@ -125,7 +125,7 @@ impl Mirror {
                 damaged = true;
                 break;
             }
-            if fresh.is_empty() && state.log.holds(position) {
+            if new_entries.is_empty() && state.log.holds(position) {
                 end = position;
                 continue;
             }
@@ -133,59 +133,65 @@ impl Mirror {
                 damaged = true;
                 break;
             };
-            if fresh.is_empty() && position.index <= state.log.last().index {
+            if new_entries.is_empty() && position.index <= state.log.last().index {
                 if mutation::on(Mutation::SkipTruncation) {
                     end = position;
                     continue;
                 }
-                if !self.yields(state, position, evidence, out) {
-                    return self.say_diverged(state, out);
+                if !self.may_truncate(state, position, evidence, out) {
+                    return self.report_diverged(state, out);
                 }
-                if position.index <= applied || breaks_copy(state, position.index, unclean) {
+                if position.index <= applied || invalidates_rebuild(state, position.index, unclean) {
                     self.left_behind = true;
-                    return self.say_diverged(state, out);
+                    return self.report_diverged(state, out);
                 }
                 cut = Some(position.index);
             }
             end = position;
-            fresh.push((entry, bytes));
+            new_entries.push((entry, bytes));
         }
         state.store_epoch(now, out);
         if let Some(from) = cut {
             // If this mirror objected earlier, the leader has removed it before the catalog could elect it.
-            let is_overruled = std::mem::take(&mut self.objects);
+            let is_overruled = std::mem::take(&mut self.is_objecting);
             out.extend(is_overruled.then_some(Action::Conflict(from, Conflict::Overruled)));
             state.truncate(now, from, from <= unclean.index || is_overruled, out);
         }
         // New entries are acknowledged once they are on disk, anything else immediately.
-        if fresh.is_empty() {
-            self.owed = true;
+        if new_entries.is_empty() {
+            self.reply_due = true;
         } else {
-            state.append(now, fresh, out);
+            state.append(now, new_entries, out);
         }
         self.matched = self.matched.max(end.index);
-        self.told = self.told.max(commit);
+        self.leader_commit = self.leader_commit.max(commit);
         if damaged {
-            self.say_diverged(state, out);
+            self.report_diverged(state, out);
         }
-        self.settle(state, now, out);
+        self.apply_and_report(state, now, out);
     }
 
     /// Whether this log may yield to a leader's log that has the entry `theirs` (§5.2 †). If not, the mirror asks for
     /// another leader, or prepares to be rebuilt.
-    fn yields(&mut self, state: &ReplicaState, theirs: Position, leader: Evidence, out: &mut Vec<Action>) -> bool {
+    fn may_truncate(
+        &mut self,
+        state: &ReplicaState,
+        theirs: Position,
+        leader: Evidence,
+        out: &mut Vec<Action>,
+    ) -> bool {
         match state.resolve(theirs, leader) {
             Resolution::Yield => return true,
             Resolution::Wait => {}
             resolution @ (Resolution::Keep | Resolution::KeepCommitted) => {
-                if !std::mem::replace(&mut self.objects, true) && resolution == Resolution::KeepCommitted {
+                if !std::mem::replace(&mut self.is_objecting, true) && resolution == Resolution::KeepCommitted {
                     out.push(Action::Conflict(theirs.index, Conflict::Kept));
                 }
                 self.contest(state, out);
             }
             Resolution::SetAside => {
                 out.push(Action::Conflict(theirs.index, Conflict::Forked));
-                (self.left_behind, self.objects) = (true, false);
+                (self.left_behind, self.is_objecting) = (true, false);
             }
         }
         false
@@ -193,7 +199,7 @@ impl Mirror {
 
     /// Asks to be elected, if this replica objects to its leader's log and could lead.
     pub(crate) fn contest(&self, state: &ReplicaState, out: &mut Vec<Action>) {
-        let Some(assignment) = state.assignment.as_ref().filter(|_| self.objects) else { return };
+        let Some(assignment) = state.assignment.as_ref().filter(|_| self.is_objecting) else { return };
         if assignment.may_lead(&state.me.member()) && assignment.is_sound(&state.me) && state.damage().is_none() {
             out.push(Action::Contest(Arc::clone(assignment)));
         }
@@ -216,53 +222,54 @@ impl Mirror {
             return;
         }
         let base = checkpoint.base;
-        let careless = mutation::on(Mutation::InstallInSync);
+        let ignores_membership = mutation::on(Mutation::InstallInSync);
         let again = mutation::on(Mutation::InstallTwice);
         let left_behind = anew.is_some_and(|anew| self.left_behind || is_left_behind(state, anew.unclean));
-        if state.log.holds(base) && !left_behind && !careless && !again {
+        if state.log.holds(base) && !left_behind && !ignores_membership && !again {
             state.store_epoch(now, out);
             self.matched = self.matched.max(base.index);
-            self.owed = true;
-            return self.settle(state, now, out);
+            self.reply_due = true;
+            return self.apply_and_report(state, now, out);
         }
         // A stale applied catalog may still list this replica. The message is then ignored, and the leader resends it.
         let counted = state.assignment.as_ref().is_none_or(|assignment| assignment.counts(&state.me.member()));
-        if counted && !careless {
+        if counted && !ignores_membership {
             return;
         }
         let mut aside = anew.map(|anew| anew.common.next());
-        let parted = state.log.common_with(&checkpoint.history, base).next();
-        if parted <= base.index && !self.left_behind {
+        let divergence = state.log.last_common_index(&checkpoint.history, base).next();
+        if divergence <= base.index && !self.left_behind {
             // A leader releases only committed entries.
             let evidence = Evidence { commit: base.index, proven: Some(true) };
-            let conflict = match state.resolve(position_in(&checkpoint.history, parted), evidence) {
+            let conflict = match state.resolve(position_in(&checkpoint.history, divergence), evidence) {
                 Resolution::Wait => return,
-                Resolution::Yield => self.objects.then_some(Conflict::Overruled),
+                Resolution::Yield => self.is_objecting.then_some(Conflict::Overruled),
                 _ => Some(Conflict::Forked),
             };
-            out.extend(conflict.map(|conflict| Action::Conflict(parted, conflict)));
-            aside = conflict.map(|_| parted).or(aside);
+            out.extend(conflict.map(|conflict| Action::Conflict(divergence, conflict)));
+            aside = conflict.map(|_| divergence).or(aside);
         }
         state.store_epoch(now, out);
         state.install(now, (bytes, checkpoint), aside, out);
-        (self.left_behind, self.objects) = (false, false);
+        (self.left_behind, self.is_objecting) = (false, false);
         self.matched = base.index;
         self.reported = None;
-        self.owed = true;
+        self.reply_due = true;
     }
 
     pub(crate) fn on_persisted(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        self.settle(state, now, out);
+        self.apply_and_report(state, now, out);
     }
 
     /// Applies entries that are committed and on disk here, then reports the durable index.
-    fn settle(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
+    fn apply_and_report(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let matched = if mutation::on(Mutation::TrustCommit) { state.log.last().index } else { self.matched };
         // The applied index never runs ahead of the disk, so a checkpoint can be taken at any time.
-        let commit = self.told.min(matched).min(state.disk.durable());
+        let commit = self.leader_commit.min(matched).min(state.disk.durable());
         state.apply(commit, None);
         let applied = state.queue_state.applied();
-        state.is_proven |= applied.epoch == state.known && Index(0) < self.told && self.told <= applied.index;
+        state.is_proven |=
+            applied.epoch == state.known && Index(0) < self.leader_commit && self.leader_commit <= applied.index;
         state.checkpoint(now, Index(u64::MAX), out);
         state.trim();
         self.report(state, out);
@@ -274,17 +281,18 @@ impl Mirror {
         if !state.disk.may_report() && !unsynced {
             return;
         }
-        let durable = if unsynced { self.matched } else { self.matched.min(state.sound()) };
-        if self.owed || self.reported.is_none_or(|reported| reported < durable) {
-            self.owed = false;
+        let durable = if unsynced { self.matched } else { self.matched.min(state.readable_index()) };
+        if self.reply_due || self.reported.is_none_or(|reported| reported < durable) {
+            self.reply_due = false;
             self.reported = Some(durable);
             let received = state.counts_received() && !unsynced;
-            let message = MirrorMessage::Durable { epoch: state.known, version: state.told, index: durable, received };
+            let message =
+                MirrorMessage::Durable { epoch: state.known, version: state.leader_version, index: durable, received };
             out.push(Action::Send { to: leader, message });
         }
     }
 
-    fn say_diverged(&self, state: &ReplicaState, out: &mut Vec<Action>) {
+    fn report_diverged(&self, state: &ReplicaState, out: &mut Vec<Action>) {
         let Some(leader) = self.leader else { return };
         let message = MirrorMessage::Diverged {
             epoch: state.known,

@@ -51,7 +51,7 @@ pub(crate) struct Progress {
     in_flight_bytes: usize,
     reading: Option<Index>,
     /// When the leader last sent a request or received a reply.
-    asked: Moment,
+    last_contact: Moment,
     /// When the durable index last advanced.
     pub(crate) advanced: Moment,
     /// The last entry that both logs share, according to the mirror's last
@@ -61,11 +61,11 @@ pub(crate) struct Progress {
     left_behind: bool,
     /// The log's next offset at the time when the mirror first needed a rebuild. `None` if it needs none, or is in the
     /// in-sync, eligible or trailing set.
-    anew: Option<Offset>,
+    rebuild_offset: Option<Offset>,
     /// The entry that completes the rebuild started in this epoch (§5.3).
-    pub(crate) whole: Index,
+    pub(crate) complete_at: Index,
     /// The commit index last sent to the mirror.
-    told: Index,
+    sent_commit: Index,
     /// Until when the log is kept for this mirror (§5.3).
     kept_until: Moment,
 }
@@ -86,13 +86,13 @@ impl Progress {
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             reading: None,
-            asked: now,
+            last_contact: now,
             advanced: now,
             common: Index(0),
             left_behind: false,
-            anew: None,
-            whole: Index(0),
-            told: Index(0),
+            rebuild_offset: None,
+            complete_at: Index(0),
+            sent_commit: Index(0),
             kept_until: Moment(0),
         }
     }
@@ -107,21 +107,21 @@ impl Progress {
         match self.process {
             Some(process) if process == from => {}
             Some(process) if process.member() != from.member() || process.boot > from.boot => return false,
-            _ => self.meet(from, now),
+            _ => self.set_process(from, now),
         }
         // A message proves that the link is up.
         self.linked = true;
         true
     }
 
-    fn meet(&mut self, process: Process, now: Moment) {
+    fn set_process(&mut self, process: Process, now: Moment) {
         if self.process != Some(process) {
             // §1: reports from another process do not count for this one.
             self.durable = None;
             self.left_behind = false;
             self.process = Some(process);
         }
-        self.asked = now;
+        self.last_contact = now;
     }
 
     pub(crate) fn link_up(&mut self, state: &ReplicaState, now: Moment, process: Process, out: &mut Vec<Action>) {
@@ -129,9 +129,9 @@ impl Progress {
         if stale {
             return;
         }
-        self.meet(process, now);
+        self.set_process(process, now);
         self.linked = true;
-        self.ask(state, now, out);
+        self.probe(state, now, out);
     }
 
     pub(crate) fn link_down(&mut self) {
@@ -141,7 +141,7 @@ impl Progress {
     /// Forgets the reported durable index. The mirror is asked again at the next tick.
     pub(crate) fn forget_report(&mut self) {
         self.durable = None;
-        self.asked = Moment(0);
+        self.last_contact = Moment(0);
     }
 
     /// Whether the mirror has reported the whole log as durable.
@@ -151,11 +151,11 @@ impl Progress {
 
     pub(crate) fn is_quiet(&self, state: &ReplicaState) -> bool {
         let (last, commit) = (state.log.last().index, state.queue_state.applied().index);
-        if self.linked && self.waits(state) {
+        if self.linked && self.is_suspended(state) {
             // The mirror waits for an operator, or for old messages to be consumed. Neither needs ticks.
             return true;
         }
-        if self.linked { self.is_current(last) && self.told == commit } else { self.durable == Some(last) }
+        if self.linked { self.is_current(last) && self.sent_commit == commit } else { self.durable == Some(last) }
     }
 
     pub(crate) fn on_durable(&mut self, now: Moment, index: Index) {
@@ -163,7 +163,7 @@ impl Progress {
             self.durable = Some(index);
             self.advanced = now;
         }
-        self.asked = now;
+        self.last_contact = now;
         while self.in_flight.front().is_some_and(|(sent, ..)| *sent <= index) {
             if let Some((_, bytes, _)) = self.in_flight.pop_front() {
                 self.in_flight_bytes -= bytes;
@@ -192,9 +192,9 @@ impl Progress {
         (last, left_behind, history): (Position, bool, &[Position]),
         out: &mut Vec<Action>,
     ) {
-        let common = state.log.common_with(history, last).max(self.durable.unwrap_or_default());
+        let common = state.log.last_common_index(history, last).max(self.durable.unwrap_or_default());
         // A mirror rejects every append in flight. Only the first rejection matters.
-        let fresh = now.micros_since(self.asked) < state.settings.resend;
+        let fresh = now.micros_since(self.last_contact) < state.settings.resend;
         let known = match self.phase {
             Phase::Streaming => false,
             Phase::Comparing { common: found } => found == common,
@@ -208,13 +208,13 @@ impl Progress {
         self.left_behind = left_behind;
         self.forget_in_flight();
         // The mirror has also ignored the commit index in that message.
-        self.told = Index(0);
+        self.sent_commit = Index(0);
         self.next = common.next();
         self.phase = Phase::Comparing { common };
         if common == Index(0) {
-            self.starts_anew(state);
+            self.mark_for_rebuild(state);
         }
-        self.feed(state, now, out);
+        self.replicate(state, now, out);
     }
 
     fn is_counted(&self, state: &ReplicaState) -> bool {
@@ -223,29 +223,29 @@ impl Progress {
     }
 
     /// Records that the mirror needs a rebuild, unless it is in the in-sync, eligible or trailing set.
-    fn starts_anew(&mut self, state: &ReplicaState) {
-        if self.anew.is_none() && !self.is_counted(state) {
-            self.anew = Some(state.log.next_offset());
+    fn mark_for_rebuild(&mut self, state: &ReplicaState) {
+        if self.rebuild_offset.is_none() && !self.is_counted(state) {
+            self.rebuild_offset = Some(state.log.next_offset());
         }
     }
 
     /// Cancels the rebuild: the mirror is in the in-sync, eligible or trailing set, so it has a log to continue from.
-    pub(crate) fn counts(&mut self) {
-        self.anew = None;
+    pub(crate) fn cancel_rebuild(&mut self) {
+        self.rebuild_offset = None;
     }
 
-    pub(crate) fn is_anew(&self) -> bool {
-        self.anew.is_some()
+    pub(crate) fn needs_rebuild(&self) -> bool {
+        self.rebuild_offset.is_some()
     }
 
     /// Whether manual synchronization suspends replication to the mirror (§5.3). Replication resumes when an operator
     /// allows the rebuild, or when all messages that predate the need for it are settled.
-    pub(crate) fn waits(&self, state: &ReplicaState) -> bool {
-        let Some(came) = self.anew else { return false };
+    pub(crate) fn is_suspended(&self, state: &ReplicaState) -> bool {
+        let Some(boundary) = self.rebuild_offset else { return false };
         let manual = state.assignment.as_ref().and_then(|assignment| assignment.manual.as_ref());
-        let called = |called: &BTreeSet<Member>| self.member().is_some_and(|member| called.contains(&member));
+        let allowed = |allowed: &BTreeSet<Member>| self.member().is_some_and(|member| allowed.contains(&member));
         let oldest = state.queue_state.live().first().map_or(state.queue_state.next_offset(), Offset);
-        manual.is_some_and(|manual| !called(manual)) && oldest < came
+        manual.is_some_and(|manual| !allowed(manual)) && oldest < boundary
     }
 
     fn forget_in_flight(&mut self) {
@@ -259,21 +259,21 @@ impl Progress {
     fn has_room(&self, state: &ReplicaState) -> bool {
         let settings = &state.settings;
         let Some((_, _, end)) = self.in_flight.front() else { return true };
-        let came = state.log.last().index.0.saturating_sub(end.0);
+        let appended = state.log.last().index.0.saturating_sub(end.0);
         self.in_flight_bytes < settings.window_bytes
             && (self.in_flight_bytes < settings.catch_up_bytes
                 || self.next > state.queue_state.applied().index
-                || (self.in_flight.len() as u64) * 100 < came.saturating_mul(settings.catch_up_percent)
+                || (self.in_flight.len() as u64) * 100 < appended.saturating_mul(settings.catch_up_percent)
                 || self.is_counted(state))
     }
 
     /// Sends as many entries as the window allows, from memory or from the store.
-    pub(crate) fn feed(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
+    pub(crate) fn replicate(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let settings = &state.settings;
         if self.next <= state.log.base().index || self.left_behind {
-            self.starts_anew(state);
+            self.mark_for_rebuild(state);
         }
-        if self.waits(state) {
+        if self.is_suspended(state) {
             return;
         }
         while self.linked && self.next <= state.log.last().index && self.reading.is_none() {
@@ -322,14 +322,14 @@ impl Progress {
             return;
         }
         self.reading = None;
-        if self.waits(state) {
+        if self.is_suspended(state) {
             return;
         }
         if self.next == first && !entries.is_empty() && self.linked && !matches!(self.phase, Phase::Installing { .. }) {
             self.send(state, now, entries, out);
-            self.feed(state, now, out);
+            self.replicate(state, now, out);
         } else if self.next != first || first <= state.log.base().index {
-            self.feed(state, now, out);
+            self.replicate(state, now, out);
         }
     }
 
@@ -346,11 +346,11 @@ impl Progress {
             self.in_flight_bytes += entry.len();
             self.next = self.next.next();
         }
-        self.asked = now;
-        self.told = state.queue_state.applied().index;
+        self.last_contact = now;
+        self.sent_commit = state.queue_state.applied().index;
         let unclean = state.log.last_unclean();
         let version = self.version(state);
-        let (commit, proven) = (self.told, Some(state.is_proven));
+        let (commit, proven) = (self.sent_commit, Some(state.is_proven));
         let message = MirrorMessage::Append { epoch: state.known, version, prev, commit, unclean, proven, entries };
         out.push(Action::Send { to: self.node, message });
     }
@@ -367,17 +367,17 @@ impl Progress {
         }
         let base = state.log.base().index;
         if self.is_node_counted(state) {
-            if self.next <= base && now.micros_since(self.asked) >= state.settings.resend {
-                self.name_base(state, now, out);
+            if self.next <= base && now.micros_since(self.last_contact) >= state.settings.resend {
+                self.probe_base(state, now, out);
             }
             return;
         }
         self.forget_in_flight();
         self.phase = Phase::Installing { base };
         self.next = base.next();
-        self.asked = now;
+        self.last_contact = now;
         self.kept_until = now.plus_micros(state.settings.catch_up_timeout);
-        self.whole = state.queue_state.applied().index;
+        self.complete_at = state.queue_state.applied().index;
         let checkpoint = checkpoint::encode_base(state.queue, state.known, &state.log, &state.queue_state);
         let (unclean, common) = (state.log.last_unclean(), self.common);
         // Set if the mirror asked for it, or if its entries after `common` may have been confirmed.
@@ -395,15 +395,15 @@ impl Progress {
     }
 
     /// Sends an empty append that follows the log's base.
-    fn name_base(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
+    fn probe_base(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let next = std::mem::replace(&mut self.next, state.log.base().index.next());
         self.send(state, now, Vec::new(), out);
         self.next = next;
     }
 
     /// The highest index that this mirror allows the leader to release.
-    pub(crate) fn hold(&self, state: &ReplicaState, now: Moment) -> Index {
-        if !self.linked || now >= self.kept_until || self.waits(state) {
+    pub(crate) fn release_limit(&self, state: &ReplicaState, now: Moment) -> Index {
+        if !self.linked || now >= self.kept_until || self.is_suspended(state) {
             return Index(u64::MAX);
         }
         match self.phase {
@@ -413,24 +413,24 @@ impl Progress {
     }
 
     /// Sends a message that the mirror must reply to.
-    fn ask(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
+    fn probe(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let lacks_base = self.next <= state.log.base().index && !mutation::on(Mutation::KeepEmptiedMember);
         match self.phase {
             // An append before the base would match, and the member would never detect its loss.
-            Phase::Streaming if lacks_base && self.is_node_counted(state) => self.name_base(state, now, out),
+            Phase::Streaming if lacks_base && self.is_node_counted(state) => self.probe_base(state, now, out),
             // The mirror either acknowledges everything sent so far, or reports where its log diverges.
             Phase::Streaming => self.send(state, now, Vec::new(), out),
             Phase::Comparing { common } => {
                 self.forget_in_flight();
                 self.next = common.next();
-                if self.linked && self.next <= state.log.last().index && !self.waits(state) {
-                    self.feed(state, now, out);
-                    self.asked = now;
+                if self.linked && self.next <= state.log.last().index && !self.is_suspended(state) {
+                    self.replicate(state, now, out);
+                    self.last_contact = now;
                 } else {
                     self.send(state, now, Vec::new(), out);
                 }
             }
-            Phase::Installing { .. } if self.waits(state) => {}
+            Phase::Installing { .. } if self.is_suspended(state) => {}
             Phase::Installing { .. } => self.install(state, now, out),
         }
     }
@@ -438,16 +438,16 @@ impl Progress {
     pub(crate) fn on_tick(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         // A failed link is probed too, at a longer interval, so that the protocol recovers even if the driver does not
         // report the reconnection.
-        let patience = if self.linked { state.settings.resend } else { state.settings.mirror_timeout };
-        let silent = now.micros_since(self.asked) >= patience;
+        let timeout = if self.linked { state.settings.resend } else { state.settings.mirror_timeout };
+        let silent = now.micros_since(self.last_contact) >= timeout;
         // Wait briefly before sending the commit index on its own, because the next append would carry it.
-        let is_idle = self.linked && now.micros_since(self.asked) >= state.settings.resend / 4;
-        if silent && !self.is_current(state.log.last().index) && !(self.linked && self.waits(state)) {
-            self.ask(state, now, out);
-        } else if is_idle && self.told < state.queue_state.applied().index && self.phase == Phase::Streaming {
+        let is_idle = self.linked && now.micros_since(self.last_contact) >= state.settings.resend / 4;
+        if silent && !self.is_current(state.log.last().index) && !(self.linked && self.is_suspended(state)) {
+            self.probe(state, now, out);
+        } else if is_idle && self.sent_commit < state.queue_state.applied().index && self.phase == Phase::Streaming {
             // No append has carried the latest commit index yet.
             self.send(state, now, Vec::new(), out);
         }
-        self.feed(state, now, out);
+        self.replicate(state, now, out);
     }
 }

@@ -121,21 +121,21 @@ fn scenario(rule: Mutation) -> Option<(&'static str, fn())> {
         Mutation::CountOldCopy => named!(leading::a_report_of_an_earlier_copy_does_not_count),
         Mutation::CountForeignEpoch => named!(leading::a_durable_index_of_an_older_epoch_does_not_count),
         Mutation::VouchForDamaged => {
-            named!(damaging::a_damaged_copy_leads_nothing_and_a_leader_that_finds_damage_resigns)
+            named!(damaging::a_damaged_replica_never_leads_and_a_leader_that_finds_damage_resigns)
         }
-        Mutation::MakeRoomInSync => named!(damaging::a_lost_copy_makes_room_only_once_it_does_not_count),
+        Mutation::MakeRoomInSync => named!(damaging::a_lost_replica_discards_its_log_only_after_leaving_the_sets),
         Mutation::KeepUnsynced => {
-            named!(receiving::a_copy_that_may_have_lost_what_it_received_does_not_count)
+            named!(receiving::a_replica_that_may_have_lost_received_entries_does_not_count)
         }
         Mutation::CountReceived => {
-            named!(receiving::what_was_received_does_not_count_where_the_disk_is_asked_for)
+            named!(receiving::received_entries_do_not_count_after_a_change_to_fsync)
         }
-        Mutation::TrustCommit => named!(mirroring::a_commit_index_is_believed_no_further_than_the_logs_match),
+        Mutation::TrustCommit => named!(mirroring::the_commit_index_is_capped_at_the_matched_index),
         Mutation::JoinBelowTakeover => named!(leading::a_mirror_joins_only_with_all_inherited_entries),
         Mutation::UnmarkedStart => named!(leading::an_unclean_leader_marks_its_first_entry),
         Mutation::JoinBeforeMark => named!(leading::a_mirror_joins_an_unclean_leader_only_with_its_first_entry),
         Mutation::WitnessAfterRebuild => named!(mirroring::a_rebuilt_replica_is_no_witness),
-        Mutation::LeadAgain => named!(leading::a_leader_whose_disk_stalls_resigns_for_good),
+        Mutation::LeadAgain => named!(leading::a_leader_whose_disk_stalls_resigns_permanently),
         _ => None,
     }
 }

@@ -151,8 +151,8 @@ impl QueueState {
         }
     }
 
-    /// Applies the next committed entry, and adds its effects to `told` if given.
-    pub(crate) fn apply(&mut self, entry: &Entry, mut told: Option<&mut Committed>) {
+    /// Applies the next committed entry, and adds its effects to `effects` if given.
+    pub(crate) fn apply(&mut self, entry: &Entry, mut effects: Option<&mut Committed>) {
         let offsets = entry.offsets();
         self.applied = entry.position;
         self.next_offset = self.next_offset.max(Offset(offsets.end));
@@ -166,8 +166,8 @@ impl QueueState {
             match record {
                 Record::Publish { session, floor, runs } => {
                     self.sessions.publish(*session, *floor, runs);
-                    if let Some(told) = told.as_deref_mut() {
-                        told.confirmed.push((*session, confirms(runs, Some(Offset(next)))));
+                    if let Some(effects) = effects.as_deref_mut() {
+                        effects.confirmed.push((*session, confirms(runs, Some(Offset(next)))));
                     }
                     next += total(runs);
                 }
@@ -177,21 +177,21 @@ impl QueueState {
                         next += total(runs);
                     }
                     self.sessions.refuse(*session, *floor, runs);
-                    if let Some(told) = told.as_deref_mut() {
-                        told.refused.push((*session, runs.clone()));
+                    if let Some(effects) = effects.as_deref_mut() {
+                        effects.refused.push((*session, runs.clone()));
                     }
                 }
                 Record::Duplicate { session, floor, runs, offset } => {
                     self.sessions.publish(*session, *floor, runs);
-                    if let Some(told) = told.as_deref_mut() {
-                        told.confirmed.push((*session, confirms(runs, *offset)));
+                    if let Some(effects) = effects.as_deref_mut() {
+                        effects.confirmed.push((*session, confirms(runs, *offset)));
                     }
                 }
                 Record::Arrived { queue, floor, runs } => self.sessions.arrived(*queue, *floor, runs),
                 Record::Keys { keys, most } => self.keys.apply(keys, self.time, *most as usize),
                 Record::Settle { ranges, .. } => {
                     for &(first, last) in ranges {
-                        self.settle(first, last, told.as_deref_mut());
+                        self.settle(first, last, effects.as_deref_mut());
                     }
                 }
                 Record::Return { offsets } => {
@@ -202,11 +202,11 @@ impl QueueState {
                             self.counts.insert(offset.0, count);
                             self.notes.iter_mut().for_each(|notes| notes.returned(offset.0..offset.0 + 1));
                         }
-                        if let Some(told) = told.as_deref_mut() {
+                        if let Some(effects) = effects.as_deref_mut() {
                             if counts {
-                                told.returned.push((offset, count));
+                                effects.returned.push((offset, count));
                             } else {
-                                told.ignored.push(offset.0..offset.0.saturating_add(1));
+                                effects.ignored.push(offset.0..offset.0.saturating_add(1));
                             }
                         }
                     }
@@ -219,15 +219,15 @@ impl QueueState {
                             counted.push(offset);
                         }
                     }
-                    if let Some(told) = told.as_deref_mut().filter(|_| !counted.is_empty()) {
-                        told.reserved.push((site.clone(), counted));
+                    if let Some(effects) = effects.as_deref_mut().filter(|_| !counted.is_empty()) {
+                        effects.reserved.push((site.clone(), counted));
                     }
                 }
                 Record::Reclaim { ranges } => {
                     for &(first, last) in ranges {
                         self.reserved.remove(first..last.saturating_add(1), |offset| {
-                            if let Some(told) = told.as_deref_mut() {
-                                told.reclaimed.push(offset);
+                            if let Some(effects) = effects.as_deref_mut() {
+                                effects.reclaimed.push(offset);
                             }
                         });
                     }
@@ -245,8 +245,8 @@ impl QueueState {
             }
         }
         self.notes.take_if(|notes| notes.is_empty());
-        if let Some(told) = told {
-            told.watermark = self.watermark;
+        if let Some(effects) = effects {
+            effects.watermark = self.watermark;
         }
     }
 
@@ -263,7 +263,7 @@ impl QueueState {
     }
 
     /// Settles the live messages in the inclusive range permanently.
-    fn settle(&mut self, first: u64, last: u64, told: Option<&mut Committed>) {
+    fn settle(&mut self, first: u64, last: u64, effects: Option<&mut Committed>) {
         let end = last.saturating_add(1);
         if !self.counts.is_empty() {
             let counted: Vec<u64> = self.counts.range(first..end).map(|(&offset, _)| offset).collect();
@@ -282,7 +282,7 @@ impl QueueState {
                 marked.remove(first..end);
             }
         }
-        let Some(told) = told else {
+        let Some(effects) = effects else {
             self.live.remove(first..end);
             return;
         };
@@ -290,14 +290,14 @@ impl QueueState {
         // election leaves a gap of offsets (§6.3).
         let mut at = first;
         self.live.take(first..end, |gone| {
-            told.ignored.extend((at < gone.start).then_some(at..gone.start));
+            effects.ignored.extend((at < gone.start).then_some(at..gone.start));
             at = gone.end;
-            told.settled.push(gone);
+            effects.settled.push(gone);
         });
         if mutation::on(Mutation::SettleTwice) {
-            told.settled.extend((at < end).then_some(at..end));
+            effects.settled.extend((at < end).then_some(at..end));
         }
-        told.ignored.extend((at < end).then_some(at..end));
+        effects.ignored.extend((at < end).then_some(at..end));
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
@@ -391,7 +391,7 @@ mod tests {
         Record::Settle { reason: SettleReason::Acked, ranges: ranges.to_vec() }
     }
 
-    fn told() -> Committed {
+    fn effects() -> Committed {
         Committed {
             index: Index(0),
             time: 0,
@@ -412,18 +412,18 @@ mod tests {
 
     /// §3, §6.8: settles and returns are idempotent.
     #[test]
-    fn a_second_settle_and_a_stale_return_change_nothing_and_are_told() {
+    fn a_second_settle_and_a_stale_return_are_reported_as_ignored() {
         let mut queue_state = QueueState::default();
         queue_state.apply(&publish(1, 0, 4), None);
         let returns = |offsets: &[(u64, u32)]| Record::Return {
             offsets: offsets.iter().map(|&(offset, count)| (Offset(offset), count)).collect(),
         };
-        let mut first = told();
+        let mut first = effects();
         queue_state.apply(&entry(2, 4, 0, vec![settle(&[(0, 1)]), returns(&[(2, 1), (0, 1)])]), Some(&mut first));
         assert_eq!(first.settled.into_iter().flatten().collect::<Vec<_>>(), [0, 1]);
         assert_eq!(first.returned, [(Offset(2), 1)]);
         assert_eq!(first.ignored, [0..1]);
-        let mut second = told();
+        let mut second = effects();
         queue_state.apply(&entry(3, 4, 0, vec![settle(&[(1, 3), (9, 9)]), returns(&[(2, 1)])]), Some(&mut second));
         assert_eq!(second.settled.into_iter().flatten().collect::<Vec<_>>(), [2, 3]);
         assert_eq!(second.returned, []);
@@ -435,15 +435,15 @@ mod tests {
     /// §6.3: the cost of a settle depends on the messages, not on offsets that an unclean election
     /// has skipped.
     #[test]
-    fn a_settle_across_a_gap_of_offsets_names_the_gap_as_one() {
+    fn a_settle_across_a_gap_of_offsets_reports_the_gap_as_one_range() {
         let gap = 1 << 32;
         let mut queue_state = QueueState::default();
         queue_state.apply(&publish(1, 0, 2), None);
         queue_state.apply(&publish(2, gap, 2), None);
-        let mut told = told();
-        queue_state.apply(&entry(3, gap + 2, 0, vec![settle(&[(0, gap)])]), Some(&mut told));
-        assert_eq!(told.settled, [0..2, gap..gap + 1]);
-        assert_eq!(told.ignored, [2..gap]);
+        let mut effects = effects();
+        queue_state.apply(&entry(3, gap + 2, 0, vec![settle(&[(0, gap)])]), Some(&mut effects));
+        assert_eq!(effects.settled, [0..2, gap..gap + 1]);
+        assert_eq!(effects.ignored, [2..gap]);
     }
 
     #[test]
@@ -463,10 +463,10 @@ mod tests {
         let reserve = |name, first, runs| Record::Reserve { site: site(name), first, runs };
         let mut queue_state = QueueState::default();
         queue_state.apply(&publish(1, 0, 5), None);
-        let mut first = told();
+        let mut first = effects();
         queue_state.apply(&entry(2, 5, 0, vec![reserve("a", 70, vec![(3, 4), (1, 1)])]), Some(&mut first));
         assert_eq!(first.reserved, [(site("a"), vec![3, 4, 1])]);
-        let mut second = told();
+        let mut second = effects();
         let records = vec![settle(&[(4, 4)]), reserve("b", 80, vec![(0, 4)]), Record::Reclaim { ranges: vec![(0, 1)] }];
         queue_state.apply(&entry(3, 5, 0, records), Some(&mut second));
         assert_eq!(second.reserved, [(site("b"), vec![0, 2])]);
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_state_comes_back_from_its_bytes() {
+    fn a_queue_state_round_trips() {
         let mut queue_state = QueueState::default();
         queue_state.apply(&Entry { expiring: true, ..publish(1, 0, 9) }, None);
         queue_state

@@ -44,7 +44,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_set_comes_back_from_its_bytes(parts in proptest::collection::vec((0u64..200, 1u64..9), 0..30)) {
+        fn a_set_round_trips(parts in proptest::collection::vec((0u64..200, 1u64..9), 0..30)) {
             let set: RangeSet = parts.into_iter().map(|(start, length)| start..start + length).collect();
             let mut bytes = BytesMut::new();
             encode(&set, &mut bytes);

@@ -89,7 +89,7 @@ impl Recovery {
         if let Some(bytes) = checkpoint {
             match Checkpoint::decode(queue, &bytes) {
                 Ok(checkpoint) => (recovery.log, recovery.queue_state) = checkpoint.open(),
-                Err(CheckpointError::Checksum) => recovery.damaged.lose(Index(0)),
+                Err(CheckpointError::Checksum) => recovery.damaged.mark_lost(Index(0)),
                 Err(error) => return Err(RecoveryError::Checkpoint { queue, error }),
             }
         }
@@ -165,11 +165,11 @@ impl Recovery {
         let missing = std::mem::take(&mut self.unread);
         if missing > 0 {
             let Some(epoch) = epoch_between(after.epoch, missing, &entry) else {
-                self.damaged.lose(after.index.next());
+                self.damaged.mark_lost(after.index.next());
                 return Ok(());
             };
             for index in (after.index.0 + 1..position.index.0).map(Index) {
-                self.log.miss(Position { epoch, index });
+                self.log.push_missing(Position { epoch, index });
                 self.damaged.add(index);
             }
         }
@@ -195,10 +195,10 @@ impl Recovery {
     /// Completes the recovery after the last entry.
     pub(crate) fn finish(mut self) -> Self {
         if self.unread > 0 && !self.damaged.is_lost() {
-            self.damaged.lose(self.log.last().index.next());
+            self.damaged.mark_lost(self.log.last().index.next());
         }
         if self.unsynced && !mutation::on(Mutation::KeepUnsynced) {
-            self.damaged.lose_unsynced(self.log.last().index.next());
+            self.damaged.mark_unsynced(self.log.last().index.next());
         }
         self
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::counters::{Counters, EngineCounters};
-use crate::leader::{Leader, Unfit};
+use crate::leader::{DiskStalled, Leader};
 use crate::message::MirrorMessage;
 use crate::mirror::{Append, Mirror};
 use crate::mutation::{self, Mutation};
@@ -51,14 +51,14 @@ impl Replica {
 
     /// Handles one event and adds the actions that follow to `out`, in order.
     pub fn step(&mut self, clock: Clock, event: Event, out: &mut Vec<Action>) {
-        let now = self.at(clock);
-        self.state.vouch_again(now, out);
+        let now = self.set_clock(clock);
+        self.state.sync_recovered(now, out);
         match event {
             Event::Assigned(assignment) => self.on_assigned(now, assignment, out),
             Event::Mirror { from, message } => self.on_message(now, from, message, out),
             Event::Persisted(ordinal) => {
                 self.state.disk.persisted(ordinal);
-                self.state.is_put_back();
+                self.state.finish_repairs();
                 match &mut self.role {
                     Role::Mirror(mirror) => mirror.on_persisted(&mut self.state, now, out),
                     Role::Leader(leader) => leader.on_persisted(&mut self.state, now, out),
@@ -88,7 +88,7 @@ impl Replica {
     /// Adds a proposal to the next log entry. A mirror ignores it, because a leader that has stepped down sends no
     /// replies.
     pub fn propose(&mut self, clock: Clock, proposal: Proposal, out: &mut Vec<Action>) {
-        let now = self.at(clock);
+        let now = self.set_clock(clock);
         if let Role::Leader(leader) = &mut self.role {
             leader.propose(&mut self.state, now, proposal, out);
         }
@@ -97,7 +97,7 @@ impl Replica {
     /// Appends the proposals since the last entry as one entry, unless that should wait for more (§4.1). Call this once
     /// at the end of each turn.
     pub fn seal(&mut self, clock: Clock, out: &mut Vec<Action>) {
-        let now = self.at(clock);
+        let now = self.set_clock(clock);
         if let Role::Leader(leader) = &mut self.role {
             leader.seal(&mut self.state, now, out);
         }
@@ -112,7 +112,7 @@ impl Replica {
         over: Option<(Index, Index)>,
         out: &mut Vec<Action>,
     ) {
-        let (now, log) = (self.at(clock), &mut self.state.log);
+        let (now, log) = (self.set_clock(clock), &mut self.state.log);
         entries.retain(|(index, ..)| *index > log.base().index);
         let saved = entries.iter().map(|(index, size, entry)| (*index, size.saturating_sub(entry.len()) as u64));
         log.shrink(&saved.collect::<Vec<_>>());
@@ -160,11 +160,11 @@ impl Replica {
 
     /// Frees buffer capacity that only a busy replica needs.
     pub fn rest(&mut self) {
-        self.state.log.rest();
-        self.state.disk.rest();
+        self.state.log.shrink_to_fit();
+        self.state.disk.shrink_to_fit();
     }
 
-    fn at(&mut self, clock: Clock) -> Moment {
+    fn set_clock(&mut self, clock: Clock) -> Moment {
         self.state.wall = clock.wall;
         clock.now
     }
@@ -174,13 +174,13 @@ impl Replica {
         if self.state.assignment.as_deref().is_some_and(|known| order(known) >= order(&assignment)) {
             return;
         }
-        self.learn(assignment.epoch, out);
+        self.observe_epoch(assignment.epoch, out);
         // §4.3: the in-sync set, eligible set, minimum and replicas are adopted atomically.
         let before = self.state.assignment.replace(Arc::clone(&assignment));
         if assignment.epoch == assignment.unclean && assignment.leader == Some(self.state.me) {
-            self.state.damaged.give_up(self.state.log.last().index);
+            self.state.damaged.accept_loss(self.state.log.last().index);
         }
-        self.state.follow_durability(now, out);
+        self.state.adopt_durability(now, out);
         if before.is_some_and(|before| before.durability != assignment.durability) {
             match &mut self.role {
                 Role::Mirror(mirror) => mirror.report_again(),
@@ -220,22 +220,22 @@ impl Replica {
         match message {
             MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, entries } => {
                 let append = Append { epoch, prev, commit, unclean, proven, entries };
-                self.obey(now, from, (epoch, version), out, |mirror, state, out| {
+                self.on_leader_message(now, from, (epoch, version), out, |mirror, state, out| {
                     if state.misses_committed(version, prev, commit) {
-                        state.damaged.lose(state.log.last().index.next());
-                        return state.tell_damage(now, out);
+                        state.damaged.mark_lost(state.log.last().index.next());
+                        return state.report_damage(now, out);
                     }
                     mirror.on_append(state, now, from.node, append, out);
                 });
             }
             MirrorMessage::Install { epoch, version, checkpoint, anew } => {
-                self.obey(now, from, (epoch, version), out, |mirror, state, out| {
+                self.on_leader_message(now, from, (epoch, version), out, |mirror, state, out| {
                     mirror.on_install(state, now, from.node, (checkpoint, anew), out);
                 });
             }
             MirrorMessage::Durable { epoch, version, index, received } => {
-                self.learn(epoch, out);
-                let counts = !received || self.state.takes_received();
+                self.observe_epoch(epoch, out);
+                let counts = !received || self.state.accepts_received();
                 if let Role::Leader(leader) = &mut self.role
                     && counts
                 {
@@ -243,28 +243,28 @@ impl Replica {
                 }
             }
             MirrorMessage::Diverged { epoch, last, committed, left_behind, history, .. } => {
-                self.learn(epoch, out);
+                self.observe_epoch(epoch, out);
                 if self.is_leading() && epoch == self.state.known && self.state.lacks(committed) {
-                    self.on_missing(now, self.state.log.common_with(&history, last).next(), out);
+                    self.on_missing(now, self.state.log.last_common_index(&history, last).next(), out);
                 }
                 if let Role::Leader(leader) = &mut self.role {
                     leader.on_diverged(&self.state, now, from, epoch, (last, left_behind, &history), out);
                 }
             }
-            MirrorMessage::Fenced { epoch } => self.learn(epoch, out),
+            MirrorMessage::Fenced { epoch } => self.observe_epoch(epoch, out),
             MirrorMessage::Fetch { first, last } => self.state.on_fetch(from.node, first, last, out),
-            MirrorMessage::Fetched { entries } => self.state.put_back(now, entries, out),
+            MirrorMessage::Fetched { entries } => self.state.on_fetched(now, entries, out),
         }
     }
 
     /// Handles a message from a leader. Messages of older epochs are refused (§5.1).
-    fn obey(
+    fn on_leader_message(
         &mut self,
         now: Moment,
         from: Process,
         (epoch, version): (Epoch, Version),
         out: &mut Vec<Action>,
-        take: impl FnOnce(&mut Mirror, &mut ReplicaState, &mut Vec<Action>),
+        handle: impl FnOnce(&mut Mirror, &mut ReplicaState, &mut Vec<Action>),
     ) {
         if epoch < self.state.known {
             if !mutation::on(Mutation::AcceptOlderEpoch) {
@@ -276,7 +276,7 @@ impl Replica {
             self.state.known = epoch;
             self.role = Role::Mirror(Mirror::default());
         }
-        self.learn(epoch, out);
+        self.observe_epoch(epoch, out);
         // Accept only the leader that the applied catalog names for this epoch.
         let assignment = self.state.assignment.as_deref();
         if assignment.is_some_and(|assignment| assignment.epoch == epoch && assignment.leader != Some(from)) {
@@ -284,33 +284,33 @@ impl Replica {
         }
         let Role::Mirror(mirror) = &mut self.role else { return };
         if self.state.damaged.is_lost() {
-            if !self.state.make_room(now, version, out) {
+            if !self.state.discard_lost(now, version, out) {
                 return;
             }
-            mirror.forget();
-            self.state.follow_durability(now, out);
+            mirror.reset();
+            self.state.adopt_durability(now, out);
         }
-        self.state.told = self.state.told.max(version);
-        take(mirror, &mut self.state, out);
+        self.state.leader_version = self.state.leader_version.max(version);
+        handle(mirror, &mut self.state, out);
     }
 
     /// Handles a mirror's proof that this leader lacks committed entries from this index on (§5.2 †). The leader's
     /// replica is lost, unless it has committed other entries in their place.
     fn on_missing(&mut self, now: Moment, from: Index, out: &mut Vec<Action>) {
         if self.state.committed().index < from {
-            self.state.damaged.lose(from);
+            self.state.damaged.mark_lost(from);
             self.resign(now, out);
-            self.state.tell_damage(now, out);
+            self.state.report_damage(now, out);
         }
     }
 
     /// Adopts a higher epoch, and steps down if this replica leads (§5.1).
-    fn learn(&mut self, epoch: Epoch, out: &mut Vec<Action>) {
+    fn observe_epoch(&mut self, epoch: Epoch, out: &mut Vec<Action>) {
         if epoch > self.state.known {
             self.state.known = epoch;
             self.step_down(out);
             if let Role::Mirror(mirror) = &mut self.role {
-                mirror.forget();
+                mirror.reset();
             }
         }
     }
@@ -347,8 +347,8 @@ impl Replica {
         let last = self.state.log.last();
         if !due
             || !self.wants_to_offer()
-            || !self.state.log.is_whole()
-            || self.state.sound() < last.index
+            || !self.state.log.is_complete()
+            || self.state.readable_index() < last.index
             || !self.state.disk.may_report()
         {
             return;
@@ -364,7 +364,7 @@ impl Replica {
             } else {
                 Offset(0)
             };
-            let next = self.state.log.behind_gap(to.epoch.next());
+            let next = self.state.log.offset_after_gap(to.epoch.next());
             out.push(Action::Offer { to, end: LogEnd { last, kept, next } });
         }
     }
@@ -375,9 +375,9 @@ impl Replica {
             self.on_damage(now, Index(first.0.saturating_add(nth as u64)), out);
         }
         if reader == self.state.me.node {
-            return self.state.on_own_read(now, first, &entries, out);
+            return self.state.on_compaction_read(now, first, &entries, out);
         }
-        self.state.give_back(reader, first, &entries, out);
+        self.state.answer_fetch(reader, first, &entries, out);
         if let Role::Leader(leader) = &mut self.role {
             leader.on_read(&self.state, now, reader, first, entries, out);
         }
@@ -385,30 +385,30 @@ impl Replica {
 
     /// Handles an unreadable entry (§5.4). This replica does not lead until a peer has supplied the entry.
     fn on_damage(&mut self, now: Moment, index: Index, out: &mut Vec<Action>) {
-        if self.state.find_damage(index) && !mutation::on(Mutation::VouchForDamaged) {
+        if self.state.mark_damaged(index) && !mutation::on(Mutation::VouchForDamaged) {
             if self.is_leading() {
                 self.resign(now, out);
             }
-            self.state.tell_damage(now, out);
-            self.state.ask_back(now, out);
+            self.state.report_damage(now, out);
+            self.state.request_repair(now, out);
         }
     }
 
     fn on_tick(&mut self, now: Moment, out: &mut Vec<Action>) {
         self.offer(now, out);
-        self.state.compact_on(out);
-        self.state.tell_damage(now, out);
+        self.state.continue_compaction(out);
+        self.state.report_damage(now, out);
         match &mut self.role {
             Role::Leader(leader) => {
-                if let Err(Unfit) = leader.on_tick(&mut self.state, now, out) {
+                if let Err(DiskStalled) = leader.on_tick(&mut self.state, now, out) {
                     self.resign(now, out);
                 }
             }
             Role::Mirror(mirror) => {
                 self.state.checkpoint(now, Index(u64::MAX), out);
-                self.state.ask_back(now, out);
+                self.state.request_repair(now, out);
                 if mirror.has_leader() {
-                    self.state.wait_for_entries(now);
+                    self.state.check_repair_timeout(now);
                 }
                 let retry = self.state.settings.proposal_retry;
                 let due = self.resigned.is_some_and(|asked| now.micros_since(asked) >= retry);

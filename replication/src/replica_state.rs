@@ -20,7 +20,7 @@ use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, P
 
 /// An idle queue takes a checkpoint after this fraction (1/32) of the usual bytes or entries. Each checkpoint leaves a
 /// range tombstone in the store, so a slow queue must not take one per message.
-const AHEAD: u64 = 32;
+const IDLE_CHECKPOINT_DIVISOR: u64 = 32;
 /// The checkpoint interval grows by its base value for every this many bytes of queue state.
 const CHECKPOINT_SCALE: u64 = 1 << 20;
 
@@ -43,7 +43,7 @@ pub(crate) struct ReplicaState {
     pub(crate) led: Epoch,
     pub(crate) assignment: Option<Arc<Assignment>>,
     /// The highest catalog version received from a leader (§6.6).
-    pub(crate) told: Version,
+    pub(crate) leader_version: Version,
     /// Whether this process has had all committed entries at some time. Until then, the log is only as reliable as its
     /// disk (§5.2).
     pub(crate) is_proven: bool,
@@ -57,7 +57,7 @@ pub(crate) struct ReplicaState {
     /// The process named in the last [`Write::Received`].
     received: Option<Boot>,
     /// The ordinal of that write.
-    received_by: u64,
+    received_write: u64,
 }
 
 impl ReplicaState {
@@ -73,7 +73,7 @@ impl ReplicaState {
             stored_epoch: recovery.epoch,
             led: Epoch(0),
             assignment: None,
-            told: Version(0),
+            leader_version: Version(0),
             is_proven: false,
             log: recovery.log,
             queue_state: recovery.queue_state,
@@ -82,7 +82,7 @@ impl ReplicaState {
             damaged: recovery.damaged,
             durability: Durability::Fsync,
             received: recovery.received,
-            received_by: 0,
+            received_write: 0,
         }
     }
 
@@ -91,13 +91,13 @@ impl ReplicaState {
         match self.durability {
             Durability::Fsync => false,
             // †: only once the marker is on disk, so that a later process can detect the loss.
-            Durability::Memory => self.disk.has(self.received_by),
+            Durability::Memory => self.disk.is_persisted(self.received_write),
             Durability::Transient => true,
         }
     }
 
     /// Whether the leader accepts reports of entries that a mirror has received but not synced (§5.7 †).
-    pub(crate) fn takes_received(&self) -> bool {
+    pub(crate) fn accepts_received(&self) -> bool {
         self.assignment.as_ref().is_some_and(|assignment| assignment.durability != Durability::Fsync)
             || mutation::on(Mutation::CountReceived)
     }
@@ -105,7 +105,7 @@ impl ReplicaState {
     /// Adopts the assignment's durability. After a change, no entry counts as durable until the write that records the
     /// change is on disk, and with it all earlier writes (§5.7 †). A replica that may have lost entries keeps its
     /// earlier record.
-    pub(crate) fn follow_durability(&mut self, now: Moment, out: &mut Vec<Action>) {
+    pub(crate) fn adopt_durability(&mut self, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = self.assignment.as_ref().filter(|_| !self.damaged.is_lost()) else { return };
         let before = std::mem::replace(&mut self.durability, assignment.durability);
         let received = (self.durability == Durability::Memory).then_some(self.me.boot);
@@ -114,21 +114,21 @@ impl ReplicaState {
         }
         self.received = received;
         if !mutation::on(Mutation::CountReceived) {
-            self.disk.clip(Index(0));
+            self.disk.truncate(Index(0));
         }
         self.write(now, Write::Received(received), out);
-        self.received_by = self.disk.issued();
+        self.received_write = self.disk.issued();
         if !mutation::on(Mutation::CountReceived) {
-            self.disk.bar();
+            self.disk.set_barrier();
         }
     }
 
     /// Issues a first write to sync the entries found at startup, which count as durable only after this process has
     /// synced them (§1).
-    pub(crate) fn vouch_again(&mut self, now: Moment, out: &mut Vec<Action>) {
+    pub(crate) fn sync_recovered(&mut self, now: Moment, out: &mut Vec<Action>) {
         if self.disk.is_untouched() && self.log.last().index > Index(0) {
             if mutation::on(Mutation::TrustFoundLog) {
-                self.disk.trust(self.log.last().index);
+                self.disk.assume_durable(self.log.last().index);
             }
             self.write(now, Write::Epoch(self.stored_epoch), out);
         }
@@ -146,7 +146,7 @@ impl ReplicaState {
         if self.stored_epoch < self.known && !mutation::on(Mutation::ForgetEpoch) {
             self.stored_epoch = self.known;
             self.write(now, Write::Epoch(self.known), out);
-            self.disk.bar();
+            self.disk.set_barrier();
         }
     }
 
@@ -165,13 +165,13 @@ impl ReplicaState {
     /// them may have been confirmed before an unclean election.
     pub(crate) fn truncate(&mut self, now: Moment, from: Index, aside: bool, out: &mut Vec<Action>) {
         self.log.truncate(from, self.queue_state.next_offset());
-        self.disk.clip(Index(from.0.saturating_sub(1)));
+        self.disk.truncate(Index(from.0.saturating_sub(1)));
         self.damaged.truncate(from);
         if !mutation::on(Mutation::KeepDivergedTail) {
             self.write(now, Write::Truncate { from, aside }, out);
         }
         if !mutation::on(Mutation::ReportBeforeTruncated) {
-            self.disk.bar();
+            self.disk.set_barrier();
         }
     }
 
@@ -186,28 +186,28 @@ impl ReplicaState {
         (self.log, self.queue_state) = checkpoint.open();
         self.compaction = Compaction::default();
         self.damaged = Damaged::default();
-        self.disk.clip(Index(0));
+        self.disk.truncate(Index(0));
         self.write(now, Write::Install { checkpoint: bytes, aside }, out);
-        self.disk.bar();
+        self.disk.set_barrier();
     }
 
     /// Applies the entries up to `commit` to the queue state. A leader also reports each of them.
-    pub(crate) fn apply(&mut self, commit: Index, mut tell: Option<&mut Vec<Action>>) {
-        while self.queue_state.applied().index < commit && !self.log.is_cut_short() {
+    pub(crate) fn apply(&mut self, commit: Index, mut actions: Option<&mut Vec<Action>>) {
+        while self.queue_state.applied().index < commit && !self.log.is_next_missing() {
             let Some(pending) = self.log.pop() else { return };
-            let mut told = tell.as_ref().map(|_| committed(&pending));
-            self.queue_state.apply(&pending.entry, told.as_mut());
-            if let (Some(out), Some(told)) = (tell.as_deref_mut(), told) {
-                out.push(Action::Committed(told));
+            let mut effects = actions.as_ref().map(|_| committed(&pending));
+            self.queue_state.apply(&pending.entry, effects.as_mut());
+            if let (Some(out), Some(effects)) = (actions.as_deref_mut(), effects) {
+                out.push(Action::Committed(effects));
             }
         }
     }
 
     /// Takes a checkpoint if enough has been appended since the last one, or enough of a long log
-    /// has been settled. This releases the log before the oldest live message, as far as `hold`
+    /// has been settled. This releases the log before the oldest live message, as far as `release_limit`
     /// allows (§3). The queue state never runs ahead of the disk, so its index is committed and
     /// durable here.
-    pub(crate) fn checkpoint(&mut self, now: Moment, hold: Index, out: &mut Vec<Action>) {
+    pub(crate) fn checkpoint(&mut self, now: Moment, release_limit: Index, out: &mut Vec<Action>) {
         // A large state is written less often, so that checkpoints cost no more than the log between them.
         let scale = 1 + self.queue_state.approximate_size() / CHECKPOINT_SCALE;
         let due = self.log.grown_bytes / scale >= self.settings.checkpoint_bytes
@@ -215,7 +215,7 @@ impl ReplicaState {
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)
             || self.releases_damage();
         if due && self.may_checkpoint() {
-            self.take_checkpoint(now, hold, out);
+            self.take_checkpoint(now, release_limit, out);
         }
     }
 
@@ -229,15 +229,15 @@ impl ReplicaState {
         let entries = self.queue_state.applied().index.0.saturating_sub(self.log.base().index.0);
         self.queue_state.live().is_empty()
             && self.may_checkpoint()
-            && (entries >= self.settings.checkpoint_entries / AHEAD
-                || self.log.span() >= self.settings.checkpoint_bytes / AHEAD)
+            && (entries >= self.settings.checkpoint_entries / IDLE_CHECKPOINT_DIVISOR
+                || self.log.span() >= self.settings.checkpoint_bytes / IDLE_CHECKPOINT_DIVISOR)
     }
 
-    pub(crate) fn take_checkpoint(&mut self, now: Moment, hold: Index, out: &mut Vec<Action>) {
+    pub(crate) fn take_checkpoint(&mut self, now: Moment, release_limit: Index, out: &mut Vec<Action>) {
         let applied = self.queue_state.applied().index;
         self.log.grown_bytes = 0;
         self.log.grown_entries = 0;
-        let limit = applied.min(hold);
+        let limit = applied.min(release_limit);
         let released = match self.queue_state.live().first() {
             None if limit == applied => self.log.release_to(applied, self.queue_state.next_offset()),
             first => {
@@ -248,7 +248,12 @@ impl ReplicaState {
         self.damaged.release(self.log.base().index);
         let checkpoint = checkpoint::encode(self.queue, &self.log, &self.queue_state);
         self.write(now, Write::Checkpoint { checkpoint, release: released.unwrap_or_default() }, out);
-        self.compaction.consider(&self.log, &self.queue_state, self.disk.issued(), self.settings.compaction_bytes);
+        self.compaction.maybe_start_pass(
+            &self.log,
+            &self.queue_state,
+            self.disk.issued(),
+            self.settings.compaction_bytes,
+        );
     }
 
     /// Whether a checkpoint would release a damaged entry, which then needs no repair (§5.4).

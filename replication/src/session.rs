@@ -14,7 +14,7 @@ use crate::types::{QueueId, Session};
 
 /// The maximum number of ranges in an origin's set. Messages that were routed elsewhere leave gaps while older messages
 /// are still in flight.
-const MOST_FRAGMENTS: usize = 1 << 16;
+const MAX_FRAGMENTS: usize = 1 << 16;
 
 /// The accepted and refused sequences of one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -187,7 +187,7 @@ impl Taken {
     /// Bounds the set, because gaps may never close. The oldest range is dropped, so a message in it counts as new if
     /// it is resent.
     fn bound(&mut self) {
-        while self.taken.fragments() > MOST_FRAGMENTS {
+        while self.taken.fragments() > MAX_FRAGMENTS {
             let Some(oldest) = self.taken.iter().next() else { return };
             self.taken.remove(oldest);
         }
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn in_the_set_refused_settled_and_new_are_told_apart() {
+    fn a_lookup_distinguishes_accepted_refused_settled_and_new_sequences() {
         let mut table = SessionTable::default();
         table.publish(session(), 4, &[(4, 5), (8, 8)]);
         let taken = table.get(&session()).unwrap();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_last_stays_refused() {
+    fn the_highest_refused_sequence_stays_refused() {
         let mut table = SessionTable::default();
         table.publish(session(), 1, &[(1, 2)]);
         table.refuse(session(), 1, &[(3, 4)]);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_floor_above_everything_leaves_nothing_but_itself() {
+    fn a_floor_above_all_sequences_empties_the_set() {
         let mut table = SessionTable::default();
         table.publish(session(), 1, &[(1, 5)]);
         table.publish(session(), 20, &[]);
@@ -267,20 +267,20 @@ mod tests {
     }
 
     #[test]
-    fn an_origins_gaps_are_bounded_and_what_is_forgotten_counts_as_new() {
+    fn an_origins_gaps_are_bounded_and_evicted_sequences_count_as_new() {
         let mut table = SessionTable::default();
         let origin = RemoteQueue { cluster: 1, name: 2, queue: 3 };
-        for sequence in (2..).step_by(2).take(MOST_FRAGMENTS + 10) {
+        for sequence in (2..).step_by(2).take(MAX_FRAGMENTS + 10) {
             table.arrived(origin, 1, &[(sequence, sequence)]);
         }
         let taken = table.origin(&origin).unwrap();
-        assert_eq!(taken.taken.fragments(), MOST_FRAGMENTS);
+        assert_eq!(taken.taken.fragments(), MAX_FRAGMENTS);
         assert_eq!(taken.look_up(2), Sequence::Refused);
         assert_eq!(taken.look_up(22), Sequence::Taken);
     }
 
     #[test]
-    fn the_table_comes_back_from_its_bytes() {
+    fn the_table_round_trips() {
         let mut table = SessionTable::default();
         table.publish(session(), 2, &[(3, 5), (7, 9)]);
         table.refuse(session(), 2, &[(11, 12)]);

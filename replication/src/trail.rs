@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Index, Lag, Moment};
 
 /// The maximum number of entries recorded. Commits wait for mirrors that are further behind, regardless of `max-lag`.
-const STEPS: usize = 1 << 16;
+const MAX_STEPS: usize = 1 << 16;
 
 /// One entry, with the totals up to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ impl Trail {
         let (messages_before, bytes_before) = self.steps.back().map_or(self.before, |step| (step.messages, step.bytes));
         let messages = messages_before + u64::from(messages);
         self.steps.push_back(Step { messages, bytes: bytes_before + bytes as u64, at });
-        if self.steps.len() > STEPS {
+        if self.steps.len() > MAX_STEPS {
             self.forget(self.first);
         }
     }
@@ -137,7 +137,7 @@ mod tests {
 
     /// Commits wait for all entries that are not recorded.
     #[test]
-    fn of_what_is_not_counted_nothing_runs_ahead() {
+    fn commits_do_not_run_ahead_of_unrecorded_entries() {
         let all = lag(u64::MAX, u64::MAX, u64::MAX);
         let mut trail = trail();
         assert_eq!(trail.reach(Index(3), &all), Index(3));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lag_is_what_a_failure_would_cost_now() {
+    fn the_lag_is_the_data_that_a_failover_would_lose() {
         let trail = trail();
         assert_eq!(trail.lag(Index(7), Index(9), Moment(100)), lag(6, 200, 70));
         assert_eq!(trail.lag(Index(9), Index(9), Moment(100)), lag(0, 0, 0));

@@ -163,9 +163,9 @@ impl Lag {
 
     /// Whether this lag is close to the limit, so that one more entry might exceed it.
     #[must_use]
-    pub fn is_near(&self, most: &Self) -> bool {
-        let near = |now: u64, most: u64| now > most - most / 8;
-        near(self.messages, most.messages) || near(self.bytes, most.bytes) || near(self.micros, most.micros)
+    pub fn is_near(&self, limit: &Self) -> bool {
+        let near = |now: u64, limit: u64| now > limit - limit / 8;
+        near(self.messages, limit.messages) || near(self.bytes, limit.bytes) || near(self.micros, limit.micros)
     }
 }
 

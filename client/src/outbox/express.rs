@@ -8,22 +8,22 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{AT_ONCE, GRACE, Shared, Store};
+use super::{GRACE, MAX_BATCH, Shared, Store};
 use crate::stop::{Stopped, until_stopped};
 
 /// The delay before the first poll for a commit, and the maximum delay between polls.
-const FIRST: Duration = Duration::from_millis(1);
-const LONGEST: Duration = Duration::from_millis(50);
+const FIRST_POLL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The minimum time between polls, so that a busy database gets fewer, larger queries. An isolated message is not
 /// delayed.
-const GATHER: Duration = Duration::from_millis(5);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The minimum time after a poll that found at least this many messages. Each poll costs two queries and a sync on
 /// every replica.
 const BUSY: (usize, Duration) = (8, Duration::from_millis(25));
 /// The maximum number of messages that are polled together.
-const WAITING: usize = 1000;
+const MAX_WAITING: usize = 1000;
 /// The maximum number of unconfirmed messages. It is high, so that a queue without a leader does not block the others.
-const UNCONFIRMED: usize = 5000;
+const MAX_UNCONFIRMED: usize = 5000;
 
 /// Runs until the outbox stops. A message is dropped from the fast path if its transaction has not committed within the
 /// grace period. If it commits later, the relay sends the message.
@@ -32,37 +32,37 @@ const UNCONFIRMED: usize = 5000;
 /// of a row that was rolled back.
 pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Receiver<i64>, mut stopped: Stopped) {
     let mut waiting: BTreeMap<i64, Instant> = BTreeMap::new();
-    let (mut batches, room) = (JoinSet::new(), Arc::new(Semaphore::new(UNCONFIRMED)));
-    let mut pause = FIRST;
-    let mut next_look = Instant::now();
+    let (mut batches, room) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_UNCONFIRMED)));
+    let mut pause = FIRST_POLL;
+    let mut next_poll = Instant::now();
     loop {
         let mut new = Vec::new();
         tokio::select! {
-            count = saved.recv_many(&mut new, WAITING) => {
+            count = saved.recv_many(&mut new, MAX_WAITING) => {
                 if count == 0 {
                     break;
                 }
-                pause = FIRST;
+                pause = FIRST_POLL;
             }
-            () = tokio::time::sleep(pause), if !waiting.is_empty() => pause = (pause * 2).min(LONGEST),
+            () = tokio::time::sleep(pause), if !waiting.is_empty() => pause = (pause * 2).min(MAX_POLL_INTERVAL),
             () = until_stopped(&mut stopped) => break,
         }
-        tokio::time::sleep_until(next_look).await;
-        while new.len() < WAITING
+        tokio::time::sleep_until(next_poll).await;
+        while new.len() < MAX_WAITING
             && let Ok(number) = saved.try_recv()
         {
             new.push(number);
         }
         let now = Instant::now();
-        next_look = now + GATHER;
+        next_poll = now + MIN_POLL_INTERVAL;
         waiting.extend(new.into_iter().map(|number| (number, now)));
         waiting.retain(|_, since| since.elapsed() < GRACE);
         // The oldest were probably rolled back.
-        while waiting.len() > WAITING {
+        while waiting.len() > MAX_WAITING {
             waiting.pop_first();
         }
         let numbers: Vec<i64> = waiting.keys().copied().collect();
-        let committed = match shared.store.committed_in(&shared.name, &numbers, AT_ONCE).await {
+        let committed = match shared.store.committed_in(&shared.name, &numbers, MAX_BATCH).await {
             Ok(committed) => committed,
             Err(error) => {
                 tracing::debug!(outbox = shared.name, %error, "cannot look for commits");
@@ -73,8 +73,8 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
             continue;
         }
         // After a full batch, more rows are waiting.
-        if (BUSY.0..AT_ONCE as usize).contains(&committed.len()) {
-            next_look = now + BUSY.1;
+        if (BUSY.0..MAX_BATCH as usize).contains(&committed.len()) {
+            next_poll = now + BUSY.1;
         }
         for row in &committed {
             waiting.remove(&row.number);
@@ -89,7 +89,7 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
             shared.end(begun).await;
             drop(taken);
         });
-        pause = FIRST;
+        pause = FIRST_POLL;
     }
     while batches.join_next().await.is_some() {}
 }

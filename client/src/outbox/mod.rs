@@ -52,7 +52,7 @@ pub type DatabaseError = Box<dyn std::error::Error + Send + Sync>;
 /// The maximum number of saved messages that are queued for the fast path. The relay sends any others.
 const EXPRESS: usize = 10_000;
 /// The maximum number of messages that are read from the table and sent together.
-const AT_ONCE: i64 = 200;
+const MAX_BATCH: i64 = 200;
 
 /// An error from [`Outbox::save`].
 #[derive(Debug, thiserror::Error)]
@@ -369,7 +369,7 @@ fn after(wait: Duration) -> i64 {
 }
 
 /// Messages in flight to the broker, with the numbers and attempt counts of their rows.
-struct Begun {
+struct InFlightBatch {
     rows: Vec<(i64, i32)>,
     batch: Batch,
     /// The rows that could not be converted to messages.
@@ -378,7 +378,7 @@ struct Begun {
 
 impl<S: Store> Shared<S> {
     /// Starts sending messages as one batch, in order.
-    async fn begin(&self, rows: &[Row], patience: Duration) -> Begun {
+    async fn begin(&self, rows: &[Row], send_timeout: Duration) -> InFlightBatch {
         let (mut sent, mut messages, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for row in rows {
             match message(row) {
@@ -389,13 +389,13 @@ impl<S: Store> Shared<S> {
                 Err(error) => failed.push(self.failed(row.number, self.retries.attempts, &error.into())),
             }
         }
-        Begun { rows: sent, batch: self.broker.begin_all(messages, patience).await, failed }
+        InFlightBatch { rows: sent, batch: self.broker.begin_all(messages, send_timeout).await, failed }
     }
 
     /// Waits for the confirms, and records the results in the database. Returns false if recording fails; the messages
     /// are then sent again with the same ids.
-    async fn end(&self, begun: Begun) -> bool {
-        let Begun { rows, batch, mut failed } = begun;
+    async fn end(&self, begun: InFlightBatch) -> bool {
+        let InFlightBatch { rows, batch, mut failed } = begun;
         let mut confirmed = Vec::with_capacity(rows.len());
         for ((number, attempts), result) in rows.into_iter().zip(batch.end().await) {
             match result {

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AT_ONCE, DatabaseError, Shared, Store, after};
+use super::{DatabaseError, MAX_BATCH, Shared, Store, after};
 use crate::Lease;
 use crate::stop::{Stopped, is_stopped, pause, until_stopped};
 
 /// The interval between polls for due messages.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay after an error from acquiring the lease.
-const REFUSED: Duration = Duration::from_secs(5);
+const LEASE_RETRY: Duration = Duration::from_secs(5);
 /// How often messages are counted for metrics.
 #[cfg(feature = "metrics")]
-const COUNT: Duration = Duration::from_secs(10);
+const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs until the outbox stops.
 pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut stopped: Stopped) {
@@ -35,7 +35,7 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut stopped: Stopped) 
             }
             Err(error) => {
                 tracing::error!(outbox = shared.name, %error, "this process cannot relay");
-                pause(REFUSED, &mut stopped).await;
+                pause(LEASE_RETRY, &mut stopped).await;
             }
         }
     }
@@ -49,7 +49,7 @@ async fn count<S: Store>(shared: &Shared<S>) {
             Ok(counts) => crate::observe::outbox(&shared.name, &counts),
             Err(error) => tracing::debug!(outbox = shared.name, %error, "cannot count messages"),
         }
-        tokio::time::sleep(COUNT).await;
+        tokio::time::sleep(COUNT_INTERVAL).await;
     }
 }
 
@@ -62,21 +62,21 @@ async fn count<S: Store>(_: &Shared<S>) {
 async fn relay<S: Store>(shared: &Shared<S>, stopped: &mut Stopped) {
     while !is_stopped(stopped) {
         match send_due(shared).await {
-            Ok(count) if count == AT_ONCE => continue,
+            Ok(count) if count == MAX_BATCH => continue,
             Ok(_) => {}
             Err(error) => tracing::warn!(outbox = shared.name, %error, "cannot look for messages that are due"),
         }
-        pause(LOOK, stopped).await;
+        pause(POLL_INTERVAL, stopped).await;
     }
 }
 
 /// Sends one batch of due messages, and returns its size.
 async fn send_due<S: Store>(shared: &Shared<S>) -> Result<i64, DatabaseError> {
-    let due = shared.store.due(&shared.name, after(Duration::ZERO), AT_ONCE).await?;
+    let due = shared.store.due(&shared.name, after(Duration::ZERO), MAX_BATCH).await?;
     if due.is_empty() {
         return Ok(0);
     }
-    let begun = shared.begin(&due, shared.broker.patience()).await;
+    let begun = shared.begin(&due, shared.broker.send_timeout()).await;
     // Report no progress if the table cannot be written, or the same messages would be resent in a tight loop.
-    if shared.end(begun).await { Ok(i64::try_from(due.len()).unwrap_or(AT_ONCE)) } else { Ok(0) }
+    if shared.end(begun).await { Ok(i64::try_from(due.len()).unwrap_or(MAX_BATCH)) } else { Ok(0) }
 }

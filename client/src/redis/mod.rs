@@ -28,17 +28,17 @@ use crate::inbox::AdmitError;
 use crate::message::{Delivery, millis};
 
 /// The default for [`RedisInbox::lease`].
-const LEASE: Duration = Duration::from_secs(30);
+const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 /// The minimum lease and retention time. Redis rejects an expiry of zero.
-const SHORTEST: Duration = Duration::from_secs(1);
+const MIN_TTL: Duration = Duration::from_secs(1);
 /// The default for [`RedisInbox::known_for`].
-const KNOWN: Duration = Duration::from_secs(7 * 86_400);
+const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// The delays between attempts while another process holds the claim, or Redis is unavailable.
-const ASK: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(2) };
+const RETRY: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(2) };
 /// Connection attempts at startup, since Redis may be starting at the same time.
 const CONNECT_ATTEMPTS: u32 = 7;
 /// Sets a claim's time to live, if this process still owns the claim. A time of zero releases it.
-const PROLONG: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
+const SET_TTL_IF_OWNER: &str = "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end \
                        return redis.call('pexpire', KEYS[1], ARGV[2])";
 
 /// The inbox of one consumer, in Redis 7 or later, or Valkey. Clones share the same connection.
@@ -119,7 +119,12 @@ impl RedisInbox {
     }
 
     async fn open(deployment: Deployment, consumer: String) -> Result<Self, RedisError> {
-        let inbox = Self { redis: Arc::new(Primary::new(deployment)), consumer, lease: LEASE, known: KNOWN };
+        let inbox = Self {
+            redis: Arc::new(Primary::new(deployment)),
+            consumer,
+            lease: DEFAULT_LEASE,
+            known: DEFAULT_RETENTION,
+        };
         // A trial claim detects a replica, a missing permission or a server that is too old. No message has
         // the empty ID.
         let mut attempt = 1;
@@ -130,7 +135,7 @@ impl RedisInbox {
                     if attempt < CONNECT_ATTEMPTS && (error.is_io_error() || error.code() == Some("LOADING")) => {}
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(ASK.after(attempt)).await;
+            tokio::time::sleep(RETRY.after(attempt)).await;
             attempt += 1;
         }
     }
@@ -143,7 +148,7 @@ impl RedisInbox {
     /// Default: 7 days.
     #[must_use]
     pub fn known_for(mut self, time: Duration) -> Self {
-        self.known = time.max(SHORTEST);
+        self.known = time.max(MIN_TTL);
         self
     }
 
@@ -152,7 +157,7 @@ impl RedisInbox {
     /// message. Default: 30 s.
     #[must_use]
     pub fn lease(mut self, time: Duration) -> Self {
-        self.lease = time.max(SHORTEST);
+        self.lease = time.max(MIN_TTL);
         self
     }
 
@@ -173,10 +178,10 @@ impl RedisInbox {
         let key = self.key(id);
         let fingerprint = format!("{:x}", Sha256::digest(&message.body));
         // The UUID identifies the owner of the claim.
-        let mine = format!("{fingerprint} {}", uuid::Uuid::now_v7());
+        let own_claim = format!("{fingerprint} {}", uuid::Uuid::now_v7());
         let mut asked = 0;
         loop {
-            match self.claim(&key, &mine).await {
+            match self.claim(&key, &own_claim).await {
                 Ok(Known::New) => break,
                 Ok(Known::Handled) => return Ok(()),
                 Ok(Known::OtherBody) => return Err(AdmitError::OtherBody(id.to_owned()).into()),
@@ -184,15 +189,15 @@ impl RedisInbox {
                 Err(error) => tracing::warn!(consumer = self.consumer, %error, "the inbox in Redis cannot be asked"),
             }
             asked += 1;
-            tokio::time::sleep(ASK.after(asked)).await;
+            tokio::time::sleep(RETRY.after(asked)).await;
         }
         let done = tokio::select! {
             done = work => done,
-            never = self.hold(&key, &mine) => never,
+            never = self.hold(&key, &own_claim) => never,
         };
         let noted = match &done {
             Ok(()) => self.note(&key, &fingerprint).await,
-            Err(_) => self.prolong(&key, &mine, Duration::ZERO).await.map(drop),
+            Err(_) => self.set_ttl(&key, &own_claim, Duration::ZERO).await.map(drop),
         };
         if let Err(error) = noted {
             tracing::warn!(consumer = self.consumer, id, %error, "Redis does not know what became of a message");
@@ -200,11 +205,11 @@ impl RedisInbox {
         done
     }
 
-    async fn claim(&self, key: &str, mine: &str) -> Result<Known, RedisError> {
+    async fn claim(&self, key: &str, own_claim: &str) -> Result<Known, RedisError> {
         let mut claim = redis::cmd("SET");
-        claim.arg(key).arg(mine).arg("NX").arg("GET").arg("PX").arg(millis(self.lease));
-        let there: Option<String> = self.redis.query(&claim).await?;
-        Ok(there.map_or(Known::New, |there| known(&there, mine)))
+        claim.arg(key).arg(own_claim).arg("NX").arg("GET").arg("PX").arg(millis(self.lease));
+        let existing: Option<String> = self.redis.query(&claim).await?;
+        Ok(existing.map_or(Known::New, |existing| known(&existing, own_claim)))
     }
 
     /// Marks the message as handled, even if another process has claimed it meanwhile.
@@ -215,15 +220,17 @@ impl RedisInbox {
     }
 
     /// Sets the claim's time to live. Returns whether this process still owned the claim.
-    async fn prolong(&self, key: &str, mine: &str, time: Duration) -> Result<bool, RedisError> {
-        self.redis.query(redis::cmd("EVAL").arg(PROLONG).arg(1).arg(key).arg(mine).arg(millis(time))).await
+    async fn set_ttl(&self, key: &str, own_claim: &str, time: Duration) -> Result<bool, RedisError> {
+        self.redis
+            .query(redis::cmd("EVAL").arg(SET_TTL_IF_OWNER).arg(1).arg(key).arg(own_claim).arg(millis(time)))
+            .await
     }
 
     /// Renews the claim periodically while the work runs. Never returns.
-    async fn hold<T>(&self, key: &str, mine: &str) -> T {
+    async fn hold<T>(&self, key: &str, own_claim: &str) -> T {
         loop {
             tokio::time::sleep(self.lease / 3).await;
-            match self.prolong(key, mine, self.lease).await {
+            match self.set_ttl(key, own_claim, self.lease).await {
                 Ok(true) => {}
                 Ok(false) => tracing::warn!(key, "a claim in Redis was lost: the message may be handled twice"),
                 Err(error) => tracing::warn!(key, %error, "a claim in Redis cannot be prolonged"),
@@ -234,14 +241,14 @@ impl RedisInbox {
 
 /// Interprets the value that a failed claim has found. A claim consists of a fingerprint and an owner; a handled
 /// message has only the fingerprint.
-fn known(there: &str, mine: &str) -> Known {
+fn known(existing: &str, own_claim: &str) -> Known {
     let fingerprint = |claim: &str| claim.split(' ').next().map(str::to_owned);
-    if there == mine {
+    if existing == own_claim {
         // The reply to the first attempt was lost.
         Known::New
-    } else if fingerprint(there) != fingerprint(mine) {
+    } else if fingerprint(existing) != fingerprint(own_claim) {
         Known::OtherBody
-    } else if there.contains(' ') {
+    } else if existing.contains(' ') {
         Known::Claimed
     } else {
         Known::Handled
@@ -259,25 +266,25 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A Redis server that the test starts.
     struct Server {
         process: Child,
-        folder: tempfile::TempDir,
+        directory: tempfile::TempDir,
     }
 
     impl Server {
         fn start() -> Self {
-            let folder = tempfile::tempdir().unwrap();
+            let directory = tempfile::tempdir().unwrap();
             let mut server = Command::new("redis-server");
-            server.args(["--port", "0", "--save", "", "--unixsocket", "socket"]).current_dir(folder.path());
+            server.args(["--port", "0", "--save", "", "--unixsocket", "socket"]).current_dir(directory.path());
             let process = server.stdout(Stdio::null()).spawn().expect("redis-server is installed");
-            Self { process, folder }
+            Self { process, directory }
         }
 
         async fn inbox(&self) -> RedisInbox {
-            let uri = format!("redis+unix://{}", self.folder.path().join("socket").display());
+            let uri = format!("redis+unix://{}", self.directory.path().join("socket").display());
             let connected = async {
                 loop {
                     match RedisInbox::connect(&uri, "packing").await {
@@ -286,7 +293,7 @@ mod tests {
                     }
                 }
             };
-            timeout(PATIENCE, connected).await.expect("Redis serves")
+            timeout(TIMEOUT, connected).await.expect("Redis serves")
         }
     }
 
@@ -303,7 +310,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_is_handled_until_that_succeeds_and_then_no_more() {
+    async fn a_message_is_retried_until_it_is_handled_and_then_skipped() {
         let server = Server::start();
         let inbox = server.inbox().await;
         let handled = AtomicUsize::new(0);
@@ -324,39 +331,39 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_comes_second_waits_for_the_first() {
+    async fn a_second_consumer_waits_for_the_first() {
         let server = Server::start();
         let inbox = server.inbox().await;
-        let (begun, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let (begun, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let first = {
-            let (inbox, begun, go_on) = (inbox.clone(), Arc::clone(&begun), Arc::clone(&go_on));
+            let (inbox, begun, resume) = (inbox.clone(), Arc::clone(&begun), Arc::clone(&resume));
             tokio::spawn(async move {
                 let work = async {
                     begun.notify_one();
-                    go_on.notified().await;
+                    resume.notified().await;
                     Ok(())
                 };
                 inbox.once(&delivery("1", "body"), work).await
             })
         };
-        timeout(PATIENCE, begun.notified()).await.unwrap();
+        timeout(TIMEOUT, begun.notified()).await.unwrap();
         let order = delivery("1", "body");
         let mut second = std::pin::pin!(inbox.once(&order, async { Err(Failure::never("handled twice")) }));
         assert!(timeout(Duration::from_millis(200), &mut second).await.is_err(), "it does not wait");
-        go_on.notify_one();
-        assert_eq!(timeout(PATIENCE, second).await.unwrap(), Ok(()));
+        resume.notify_one();
+        assert_eq!(timeout(TIMEOUT, second).await.unwrap(), Ok(()));
         assert_eq!(first.await.unwrap(), Ok(()));
     }
 
     #[tokio::test]
-    async fn a_claim_is_only_its_owners_to_prolong() {
+    async fn only_the_owner_can_renew_a_claim() {
         let server = Server::start();
         let inbox = server.inbox().await;
         assert_eq!(inbox.claim("key", "print me").await.unwrap(), Known::New);
         assert_eq!(inbox.claim("key", "print me").await.unwrap(), Known::New);
         assert_eq!(inbox.claim("key", "print you").await.unwrap(), Known::Claimed);
-        assert!(!inbox.prolong("key", "print you", LEASE).await.unwrap());
-        assert!(inbox.prolong("key", "print me", Duration::ZERO).await.unwrap());
+        assert!(!inbox.set_ttl("key", "print you", DEFAULT_LEASE).await.unwrap());
+        assert!(inbox.set_ttl("key", "print me", Duration::ZERO).await.unwrap());
         assert_eq!(inbox.claim("key", "print you").await.unwrap(), Known::New);
     }
 }

@@ -45,7 +45,7 @@ impl fmt::Display for Setting {
 
 /// The settings that a definition specifies. `mode` is `None` if no key affects it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Meaning {
+pub(super) struct PolicySettings {
     pub(super) mode: Option<Mode>,
     pub(super) limits: Limits,
     pub(super) link: Option<Link>,
@@ -61,7 +61,7 @@ pub(super) struct Meaning {
 }
 
 /// Keys that are accepted but have no effect, each with the reason.
-const IDLE: &[(&str, &str)] = &[
+const IGNORED: &[(&str, &str)] = &[
     ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
     ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
     ("max-in-memory-length", "all queues on a node share its memory, and every message is in the log"),
@@ -111,13 +111,13 @@ const ACTIVE: &[&str] = &[
 /// Every key that a definition accepts. A key without effect comes with the reason.
 pub fn definition_keys() -> impl Iterator<Item = (&'static str, Option<&'static str>)> {
     let active = ACTIVE.iter().chain(GROUP_SIZES).map(|key| (*key, None));
-    active.chain(IDLE.iter().map(|(key, reason)| (*key, Some(*reason))))
+    active.chain(IGNORED.iter().map(|(key, reason)| (*key, Some(*reason))))
 }
 
 /// The keys of a definition that have no effect in Warren, each with the reason.
 pub fn idle(definition: &Definition) -> impl Iterator<Item = (&str, &'static str)> {
     definition.keys().filter_map(|key| {
-        let reason = IDLE.iter().find(|(idle, _)| idle == key).map(|(_, reason)| *reason);
+        let reason = IGNORED.iter().find(|(idle, _)| idle == key).map(|(_, reason)| *reason);
         let counted = definition.contains_key("ha-mode") && GROUP_SIZES.contains(&key.as_str());
         Some((key.as_str(), reason.or(counted.then_some("`ha-mode` sets the number of replicas"))?))
     })
@@ -133,8 +133,8 @@ pub fn idle(definition: &Definition) -> impl Iterator<Item = (&str, &'static str
 ///
 /// # Errors
 /// A key is unknown, or a value is invalid.
-pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
-    let mut meaning = Meaning::default();
+pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyError> {
+    let mut meaning = PolicySettings::default();
     let limits = &mut meaning.limits;
     let mut leaders = None;
     let mut members = None;
@@ -145,30 +145,30 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
     let linked = ["federation-upstream", "federation-upstream-set", "federation-upstream-pattern"];
     let mut linked = linked.iter().filter(|key| definition.contains_key(**key));
     if let (Some(first), Some(second)) = (linked.next(), linked.next()) {
-        return Err(wrong(second, &format!("cannot be combined with {first}")));
+        return Err(invalid_key(second, &format!("cannot be combined with {first}")));
     }
     for (key, value) in definition {
         match key.as_str() {
             unknown if !definition_keys().any(|(known, _)| known == unknown) => {
-                return Err(wrong(key, "is not recognised: there is no such policy key"));
+                return Err(invalid_key(key, "is not recognised: there is no such policy key"));
             }
             "ha-sync-mode" => {
                 one_of(key, value, &["automatic", "manual"])?;
-                if said(value, "manual") {
+                if is_text(value, "manual") {
                     synchronization = Synchronization::Manual;
                 }
             }
             "ha-promote-on-shutdown" => {
                 one_of(key, value, &["when-synced", "always"])?;
-                unclean_after_stop = said(value, "always").then_some(0);
+                unclean_after_stop = is_text(value, "always").then_some(0);
             }
             "ha-promote-on-failure" => {
                 one_of(key, value, &["when-synced", "always"])?;
-                unclean_after = said(value, "always").then_some(UNCLEAN_AFTER);
+                unclean_after = is_text(value, "always").then_some(UNCLEAN_AFTER);
             }
             "queue-master-locator" | "queue-leader-locator" => {
                 one_of(key, value, &["client-local", "balanced", "least-leaders", "min-masters", "random"])?;
-                leaders = Some(if said(value, "client-local") { Leaders::ClientLocal } else { Leaders::Balanced });
+                leaders = Some(if is_text(value, "client-local") { Leaders::ClientLocal } else { Leaders::Balanced });
             }
             size if GROUP_SIZES.contains(&size) => {
                 let count = u32::try_from(number(key, value)?).unwrap_or(u32::MAX);
@@ -186,18 +186,18 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
             "overflow" => {
                 let known = [Overflow::DropHead, Overflow::RejectPublish, Overflow::RejectPublishDlx];
                 one_of(key, value, &known.map(Overflow::as_str))?;
-                limits.overflow = known.into_iter().find(|overflow| said(value, overflow.as_str()));
+                limits.overflow = known.into_iter().find(|overflow| is_text(value, overflow.as_str()));
             }
             "dead-letter-exchange" => limits.dead_letter_exchange = Some(text(key, value)?),
             "dead-letter-routing-key" => limits.dead_letter_routing_key = Some(text(key, value)?),
             "dead-letter-strategy" => {
                 one_of(key, value, &["at-most-once", "at-least-once"])?;
-                meaning.keeps_dead_letters = said(value, "at-least-once");
+                meaning.keeps_dead_letters = is_text(value, "at-least-once");
             }
             "consumer-timeout" => meaning.consumer_timeout = Some(number(key, value)?),
             "delayed-retry-type" => {
                 one_of(key, value, &RetryType::ALL.map(RetryType::as_str))?;
-                meaning.delayed_retry.kind = RetryType::ALL.into_iter().find(|kind| said(value, kind.as_str()));
+                meaning.delayed_retry.kind = RetryType::ALL.into_iter().find(|kind| is_text(value, kind.as_str()));
             }
             "delayed-retry-min" => meaning.delayed_retry.min = Some(number(key, value)?),
             "delayed-retry-max" => meaning.delayed_retry.max = Some(number(key, value)?),
@@ -209,7 +209,8 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
             "alternate-exchange" => meaning.alternate_exchange = Some(text(key, value)?),
             "max-age" => {
                 let age = measure::age(&text(key, value)?);
-                let expected = || wrong(key, &format!("is {value}, expected a number and Y, M, D, h, m or s: \"7D\""));
+                let expected =
+                    || invalid_key(key, &format!("is {value}, expected a number and Y, M, D, h, m or s: \"7D\""));
                 meaning.max_age = Some(age.ok_or_else(expected)?);
             }
             "federation-upstream" => meaning.link = Some(Link::Upstream(text(key, value)?)),
@@ -221,7 +222,7 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
     }
     let replicas = match (definition.get("ha-mode"), definition.get("ha-params")) {
         (None, None) => None,
-        (None, Some(_)) => return Err(wrong("ha-params", "requires ha-mode")),
+        (None, Some(_)) => return Err(invalid_key("ha-params", "requires ha-mode")),
         (Some(mode), params) => Some(replicas(mode, params)?),
     };
     let takeovers = unclean_after.is_some() || unclean_after_stop.is_some();
@@ -245,28 +246,30 @@ pub(super) fn compile(definition: &Definition) -> Result<Meaning, PolicyError> {
         })
     });
     if meaning.delayed_retry.multiplier == Some(0) {
-        return Err(wrong("delayed-retry-multiplier", "is 0, expected at least 1"));
+        return Err(invalid_key("delayed-retry-multiplier", "is 0, expected at least 1"));
     }
     meaning.distribution = Distribution::new(message_groups, group_key.as_deref(), partitions)
-        .map_err(|(key, problem)| wrong(key, &problem))?;
+        .map_err(|(key, problem)| invalid_key(key, &problem))?;
     Ok(meaning)
 }
 
 fn replicas(mode: &Setting, params: Option<&Setting>) -> Result<Replicas, PolicyError> {
-    let Setting::Text(mode) = mode else { return Err(wrong("ha-mode", "must be \"all\", \"exactly\" or \"nodes\"")) };
+    let Setting::Text(mode) = mode else {
+        return Err(invalid_key("ha-mode", "must be \"all\", \"exactly\" or \"nodes\""));
+    };
     match (mode.as_str(), params) {
         ("all", None) => Ok(Replicas::All),
-        ("all", Some(_)) => Err(wrong("ha-params", "has no meaning with ha-mode \"all\"")),
+        ("all", Some(_)) => Err(invalid_key("ha-params", "has no meaning with ha-mode \"all\"")),
         ("exactly", Some(Setting::Number(n))) if *n > 0 => Ok(Replicas::Count(u32::try_from(*n).unwrap_or(u32::MAX))),
-        ("exactly", _) => Err(wrong("ha-params", "must be a number above 0 with ha-mode \"exactly\"")),
+        ("exactly", _) => Err(invalid_key("ha-params", "must be a number above 0 with ha-mode \"exactly\"")),
         // RabbitMQ's node names look like `rabbit@host`, and ours may, too.
         ("nodes", Some(Setting::List(names))) if !names.is_empty() => Ok(Replicas::Nodes(names.clone())),
-        ("nodes", _) => Err(wrong("ha-params", "must be a list of node names with ha-mode \"nodes\"")),
-        _ => Err(wrong("ha-mode", "must be \"all\", \"exactly\" or \"nodes\"")),
+        ("nodes", _) => Err(invalid_key("ha-params", "must be a list of node names with ha-mode \"nodes\"")),
+        _ => Err(invalid_key("ha-mode", "must be \"all\", \"exactly\" or \"nodes\"")),
     }
 }
 
-fn said(value: &Setting, text: &str) -> bool {
+fn is_text(value: &Setting, text: &str) -> bool {
     matches!(value, Setting::Text(value) if value == text)
 }
 
@@ -275,13 +278,13 @@ fn one_of(key: &str, value: &Setting, known: &[&str]) -> Result<(), PolicyError>
         return Ok(());
     }
     let known: Vec<String> = known.iter().map(|name| format!("{name:?}")).collect();
-    Err(wrong(key, &format!("is {value}, expected {}", known.join(" or "))))
+    Err(invalid_key(key, &format!("is {value}, expected {}", known.join(" or "))))
 }
 
 fn flag(key: &str, value: &Setting) -> Result<bool, PolicyError> {
     match value {
         Setting::Flag(flag) => Ok(*flag),
-        _ => Err(wrong(key, &format!("is {value}, expected true or false"))),
+        _ => Err(invalid_key(key, &format!("is {value}, expected true or false"))),
     }
 }
 
@@ -290,16 +293,16 @@ fn number(key: &str, value: &Setting) -> Result<u64, PolicyError> {
         Setting::Number(n) => u64::try_from(*n).ok(),
         _ => None,
     }
-    .ok_or_else(|| wrong(key, &format!("is {value}, expected a non-negative number")))
+    .ok_or_else(|| invalid_key(key, &format!("is {value}, expected a non-negative number")))
 }
 
 fn text(key: &str, value: &Setting) -> Result<String, PolicyError> {
     match value {
         Setting::Text(text) => Ok(text.clone()),
-        _ => Err(wrong(key, &format!("is {value}, expected a string"))),
+        _ => Err(invalid_key(key, &format!("is {value}, expected a string"))),
     }
 }
 
-fn wrong(key: &str, problem: &str) -> PolicyError {
+fn invalid_key(key: &str, problem: &str) -> PolicyError {
     PolicyError::Definition { key: key.to_owned(), problem: problem.to_owned() }
 }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use warren_message::GroupKey;
 
-use super::definition::{Meaning, Setting};
+use super::definition::{PolicySettings, Setting};
 use super::{ApplyTo, Link};
 
 /// The valid numbers of partitions.
@@ -41,7 +41,7 @@ impl Distribution {
     }
 
     /// Rejects combinations with the policy's other settings that cannot be honoured.
-    pub(super) fn check(&self, policy: &Meaning, apply_to: ApplyTo) -> Result<(), Fault> {
+    pub(super) fn check(&self, policy: &PolicySettings, apply_to: ApplyTo) -> Result<(), Fault> {
         let fault = |key, problem: &str| Err((key, problem.to_owned()));
         let has_groups = self.message_groups == Some(true);
         let has_partitions = self.partitions.is_some_and(|count| count > 1);

@@ -456,7 +456,7 @@ impl Plan {
     }
 
     /// The guarantee of a confirm, as a phrase for [`Self::explain`].
-    const fn has(&self) -> &'static str {
+    const fn confirm_phrase(&self) -> &'static str {
         match self.durability {
             Durability::Fsync => "written to disk on",
             Durability::Memory | Durability::Transient => "received by",
@@ -482,19 +482,19 @@ impl Plan {
                 if self.max_lag.is_some() { "within max-lag" } else { "that is in sync" },
                 match &self.max_lag {
                     None => {
-                        format!("{} every in-sync node (at least {}).", self.has(), self.min_in_sync)
+                        format!("{} every in-sync node (at least {}).", self.confirm_phrase(), self.min_in_sync)
                     }
                     Some(max_lag) => format!(
                         "{} the primary, and no backup lags by more than {max_lag}: that much can be lost if \
                          the primary fails. At the limit, confirms wait for the backup.",
-                        self.has()
+                        self.confirm_phrase()
                     ),
                 },
             ),
             Placement::Mirrored(replicas) if replicas.is_one() => format!(
                 "the queue is stored on {replicas} only. A confirm means: {} that node. If the node fails, \
                  the queue is unavailable until it returns.",
-                self.has(),
+                self.confirm_phrase(),
             ),
             Placement::Mirrored(replicas) => format!(
                 "the queue is mirrored on {replicas}; {}. A confirm means: {} every in-sync replica (at \
@@ -504,7 +504,7 @@ impl Plan {
                     Leaders::ClientLocal => "the initial leader is the node of the declaring client",
                     Leaders::First | Leaders::Primary => "the initial leader is the first running node in the list",
                 },
-                self.has(),
+                self.confirm_phrase(),
                 self.min_in_sync,
             ),
         };

@@ -171,7 +171,7 @@ impl From<LimitsSource> for Limits {
             message_ttl: source.message_ttl.map(|millis| millis.0),
             expires: source.expires.map(|millis| millis.0),
             max_length: source.max_length,
-            max_length_bytes: source.max_length_bytes.map(|octets| octets.0),
+            max_length_bytes: source.max_length_bytes.map(|size| size.0),
             overflow: source.overflow,
             dead_letter_exchange: source.dead_letter_exchange,
             dead_letter_routing_key: source.dead_letter_routing_key,

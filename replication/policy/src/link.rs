@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_one_thing() {
+    fn a_link_requires_exactly_one_kind() {
         let none = || RemoteSource { federation_upstream: None, federation_upstream_set: None, shovel: None };
         assert!(Link::try_from(none()).is_err());
         let both = RemoteSource { federation_upstream: Some("a".into()), shovel: Some(Definition::new()), ..none() };

@@ -68,7 +68,7 @@ pub fn age(text: &str) -> Option<u64> {
 /// A decimal number: its digits, and how many of them follow the decimal point.
 struct Number {
     digits: u64,
-    behind: u32,
+    decimals: u32,
 }
 
 impl Number {
@@ -82,13 +82,13 @@ impl Number {
         }
         let fraction = fraction.trim_end_matches('0');
         let digits = format!("{}{fraction}", whole.replace('_', "")).parse().ok()?;
-        Some((Self { digits, behind: u32::try_from(fraction.len()).ok()? }, rest))
+        Some((Self { digits, decimals: u32::try_from(fraction.len()).ok()? }, rest))
     }
 
     /// The number times the unit, rounded down.
     fn times(&self, unit: u64) -> Option<u64> {
         let all = u128::from(self.digits) * u128::from(unit);
-        u64::try_from(all / 10u128.checked_pow(self.behind)?).ok()
+        u64::try_from(all / 10u128.checked_pow(self.decimals)?).ok()
     }
 }
 
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_count_in_1024_unless_they_say_so() {
+    fn size_units_are_binary_unless_they_are_explicitly_decimal() {
         for (text, expected) in [
             ("1_000_000", 1_000_000),
             ("128KiB", 131_072),

@@ -11,9 +11,9 @@ use super::PolicyError;
 use super::limits::{LimitsSource, Millis, Overflow};
 
 /// The maximum length of the name of a queue or an exchange, in bytes.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_BYTES: usize = 255;
 /// The minimum interval, in milliseconds.
-const SHORTEST: u64 = 1_000;
+const MIN_INTERVAL: u64 = 1_000;
 
 /// The handling of a queue's prepared messages.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -96,12 +96,12 @@ impl TryFrom<PreparedSource> for Prepared {
             return invalid("prepared.check-queue", "must not be empty");
         }
         for (key, name) in [("prepared.exchange", &source.exchange), ("prepared.check-queue", &source.check_queue)] {
-            if name.len() > LONGEST_NAME {
+            if name.len() > MAX_NAME_BYTES {
                 return invalid(key, "is longer than 255 bytes");
             }
         }
         let interval = source.interval.map_or(30_000, |interval| interval.0);
-        if interval < SHORTEST {
+        if interval < MIN_INTERVAL {
             return invalid("prepared.interval", "must be at least 1s");
         }
         let checks = source.checks.unwrap_or(15);

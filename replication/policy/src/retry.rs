@@ -87,8 +87,8 @@ impl DelayedRetry {
             Some(1) => String::new(),
             Some(multiplier) => format!(", multiplied by {multiplier} each time"),
         };
-        let most = self.max.map_or_else(String::new, |max| format!(", up to {}", Span(max)));
-        Some(format!("A requeued message is redelivered after {first}{grows}{most}."))
+        let cap = self.max.map_or_else(String::new, |max| format!(", up to {}", Span(max)));
+        Some(format!("A requeued message is redelivered after {first}{grows}{cap}."))
     }
 
     /// The settings that are present, with the names of their policy keys.
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_rest_if_a_type_or_a_pause_says_so() {
+    fn messages_are_delayed_if_a_type_or_a_delay_is_set() {
         let first = |kind, min| DelayedRetry { kind, min, ..DelayedRetry::default() }.first();
         assert_eq!((first(None, None), first(None, Some(5))), (None, Some(5)));
         assert_eq!(
@@ -117,8 +117,8 @@ mod tests {
             (Some(FIRST), Some(5))
         );
         assert_eq!(first(Some(RetryType::Disabled), Some(5)), None);
-        let said =
+        let text =
             DelayedRetry { min: Some(2_000), max: Some(60_000), multiplier: Some(3), kind: None }.explain().unwrap();
-        assert!(said.ends_with("is redelivered after 2 s, multiplied by 3 each time, up to 60 s."), "{said}");
+        assert!(text.ends_with("is redelivered after 2 s, multiplied by 3 each time, up to 60 s."), "{text}");
     }
 }

@@ -109,7 +109,7 @@ fn a_confirm_waits_for_disks_or_for_memory() {
 }
 
 #[test]
-fn what_cannot_hold_is_refused_with_its_key() {
+fn invalid_settings_are_rejected_with_their_key() {
     use Toml::{List, Number, Text};
     let cases: Vec<(Vec<(&str, Toml)>, &str)> = vec![
         (vec![("replicas", Number(0))], "`mirror.replicas`: must be at least 1"),
@@ -138,7 +138,7 @@ fn an_unknown_mode_is_refused_by_name() {
 }
 
 #[test]
-fn multi_active_names_the_other_sites_and_is_for_what_its_scope_says() {
+fn multi_active_requires_other_sites_and_a_matching_scope() {
     use Toml::{List, Table, Text};
     let site = |name| Table(vec![("name", Text(name)), ("uri", Text("amqp://h")), ("credentials-env", Text("X"))]);
     let policy = |scope, sites, apply_to| {
@@ -186,7 +186,7 @@ fn primary_and_backups_are_one_group_in_order() {
 }
 
 #[test]
-fn limits_come_alone_or_beside_a_mode() {
+fn limits_work_with_or_without_a_mode() {
     use Toml::{Number, Table, Text};
     let limits =
         || vec![("message-ttl", Text("1h")), ("max-length-bytes", Text("2MiB")), ("delivery-limit", Number(3))];
@@ -252,7 +252,7 @@ fn rabbitmqs_keys_mean_a_mode_and_limits() {
 }
 
 #[test]
-fn pauses_between_retries_have_keys_in_both_forms() {
+fn retry_delays_have_keys_in_both_forms() {
     use Toml::{Number, Table, Text};
     let define = |key, entries: Vec<(&'static str, Toml)>| {
         let table = vec![("name", Text("p")), ("pattern", Text("")), (key, Table(entries))];
@@ -281,7 +281,7 @@ fn pauses_between_retries_have_keys_in_both_forms() {
 
 /// An incomplete replica may lead, or a rebuild waits for an operator, only if a key requests it.
 #[test]
-fn rabbitmqs_keys_of_copies_and_takeovers_mean_what_they_say() {
+fn rabbitmqs_synchronization_and_promotion_keys_are_translated() {
     use Toml::{Table, Text};
     let plan = |entries: &[(&'static str, &'static str)]| {
         let entries = [("ha-mode", "all")].iter().chain(entries).map(|(key, value)| (*key, Text(value))).collect();
@@ -300,7 +300,7 @@ fn rabbitmqs_keys_of_copies_and_takeovers_mean_what_they_say() {
 }
 
 #[test]
-fn copies_and_takeovers_have_keys_in_both_modes() {
+fn synchronization_and_promotion_have_keys_in_both_modes() {
     use Toml::{List, Table, Text};
     let keys = || vec![("synchronization", Text("manual")), ("promote-on-shutdown", Text("always"))];
     let mirrored = mirror(keys()).unwrap();
@@ -312,8 +312,8 @@ fn copies_and_takeovers_have_keys_in_both_modes() {
     };
     let plan = pair(keys()).unwrap().plan(true);
     assert_eq!((plan.synchronization, plan.unclean_after_stop), (Synchronization::Manual, Some(0)));
-    for said in ["only by `warren queues sync`", "elected immediately, and the messages that it lacks are lost"] {
-        assert!(plan.explain().contains(said), "{}", plan.explain());
+    for text in ["only by `warren queues sync`", "elected immediately, and the messages that it lacks are lost"] {
+        assert!(plan.explain().contains(text), "{}", plan.explain());
     }
     let never = vec![("replication", Text("async")), ("promote-on-shutdown", Text("when-synced"))];
     assert!(
@@ -332,7 +332,7 @@ fn the_highest_priority_wins_then_the_first_name() {
 }
 
 #[test]
-fn a_majority_counts_replicas_and_a_number_is_meant() {
+fn a_majority_depends_on_the_replicas_and_a_count_does_not() {
     let cases = [(MinInSync::Majority, [1, 2, 2, 3, 3]), (MinInSync::Count(2), [2; 5])];
     for (min, expected) in cases {
         let got: Vec<u32> = (1..=5).map(|n| min.of(n)).collect();

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_rabbitmq_says_comes_back_as_it_was() {
+    fn a_rabbitmq_definition_round_trips() {
         let text = |text: &str| Setting::Text(text.to_owned());
         let definitions = [
             vec![("ha-mode", text("exactly")), ("ha-params", Setting::Number(2)), ("ha-sync-mode", text("manual"))],

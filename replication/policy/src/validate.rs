@@ -2,7 +2,7 @@
 
 use warren_replication::types::Lag;
 
-use super::definition::{self, Definition, Meaning};
+use super::definition::{self, Definition, PolicySettings};
 use super::distribution::Distribution;
 use super::limits::{Limits, LimitsSource, Millis};
 use super::link::{Link, RemoteSource};
@@ -66,7 +66,7 @@ impl TryFrom<PolicySource> for Policy {
         if let Some((key, _)) = distribution.listed().next().filter(|_| has_definition) {
             return invalid(key, "cannot be combined with `definition`: move the key into the definition");
         }
-        let says_nothing = source.definition.as_ref().is_none_or(Definition::is_empty);
+        let is_definition_empty = source.definition.as_ref().is_none_or(Definition::is_empty);
         let meaning = match source.definition {
             Some(_) if own => {
                 return invalid(
@@ -92,17 +92,17 @@ impl TryFrom<PolicySource> for Policy {
                 let limits = source.limits.unwrap_or_default();
                 let prepared = prepared(source.prepared, source.apply_to, &limits)?;
                 // The broker's internal consumer holds undecided messages without a time limit.
-                let patience = prepared.as_ref().map(|_| 0);
+                let unlimited = prepared.as_ref().map(|_| 0);
                 let delayed_retry = limits.delayed_retry();
                 if delayed_retry.multiplier == Some(0) {
                     return invalid("limits.delayed-retry-multiplier", "must be at least 1");
                 }
-                Meaning {
+                PolicySettings {
                     mode: mode(name, source.mirror, source.primary_backup)?,
                     link,
                     alternate_exchange: source.alternate_exchange,
                     max_age: limits.max_age.map(|age| age.0),
-                    consumer_timeout: limits.consumer_timeout.map(|timeout| timeout.0).or(patience),
+                    consumer_timeout: limits.consumer_timeout.map(|timeout| timeout.0).or(unlimited),
                     trace: source.trace,
                     prepared,
                     delayed_retry,
@@ -119,10 +119,12 @@ impl TryFrom<PolicySource> for Policy {
             },
         )?;
         let mode = meaning.mode.clone().filter(|mode| !matches!(mode, Mode::Mirror(_)));
-        if source.operator && (Meaning { limits: Limits::default(), mode, ..meaning.clone() }) != Meaning::default() {
+        if source.operator
+            && (PolicySettings { limits: Limits::default(), mode, ..meaning.clone() }) != PolicySettings::default()
+        {
             return invalid("operator", "an operator policy can only set limits and mirroring");
         }
-        if says_nothing && meaning == Meaning::default() {
+        if is_definition_empty && meaning == PolicySettings::default() {
             return invalid("mode", "is missing: a policy needs a `mode`, `limits`, or a `definition`");
         }
         let is_single =

@@ -13,7 +13,7 @@ impl Leader {
     pub(super) fn behind(&self, mirror: &Progress, state: &ReplicaState, now: Moment) -> u64 {
         match mirror.durable {
             Some(durable) if durable >= state.log.last().index => 0,
-            durable => self.stamps.behind(durable.unwrap_or_default(), now),
+            durable => self.append_times.behind(durable.unwrap_or_default(), now),
         }
     }
 
@@ -39,7 +39,7 @@ impl Leader {
             if dismissed || !mirror.linked || assignment.isr.contains(&member) {
                 continue;
             }
-            if !assignment.replicas.contains(&mirror.node) || mirror.waits(state) {
+            if !assignment.replicas.contains(&mirror.node) || mirror.is_suspended(state) {
                 continue;
             }
             let takeover = if mutation::on(Mutation::JoinBelowTakeover) { Index(0) } else { self.takeover };
@@ -47,7 +47,7 @@ impl Leader {
             if let Some(max_lag) = &assignment.max_lag {
                 // A rebuild that an earlier leader started is complete once the mirror has the inherited log. One that
                 // this leader started is complete at `complete_at`.
-                let needed = takeover.max(mirror.whole);
+                let needed = takeover.max(mirror.complete_at);
                 let near = mirror
                     .durable
                     .is_some_and(|durable| durable >= needed && self.trail.reach(durable, max_lag) >= commit);

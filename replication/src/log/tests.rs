@@ -2,7 +2,7 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::codec::Reader;
-use crate::marks::MARKS;
+use crate::marks::MAX_MARKS;
 use crate::record::Record;
 use crate::types::{Boot, Epoch, Incarnation, NodeId, Process};
 
@@ -46,14 +46,14 @@ fn an_entry_is_held_only_with_its_own_epoch() {
 
 /// §6.3 †: here each log lacks the offsets that the other one has given out.
 #[test]
-fn logs_that_lack_each_others_unclean_starts_never_come_to_the_same_offsets() {
+fn logs_with_different_unclean_starts_never_assign_the_same_offsets() {
     let leader = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
     let one = log(&[at(1, 1)]);
     let mut logs = [one.clone(), one];
     let mut given: Vec<Range<u64>> = Vec::new();
     for (nth, epoch) in [(0, 3), (1, 5), (1, 7), (0, 9), (0, 11), (1, 13)] {
         let log = &mut logs[nth];
-        log.leave_gap(Epoch(epoch));
+        log.skip_gap(Epoch(epoch));
         let entry = Entry {
             position: Position { epoch: Epoch(epoch), index: log.last().index.next() },
             first_offset: log.next_offset(),
@@ -76,7 +76,7 @@ fn the_common_point_is_found_across_unshared_epochs() {
     let leader = log(&[at(1, 1), at(1, 2), at(3, 3), at(5, 4), at(5, 5)]);
     let common = |positions: &[Position]| {
         let mirror = log(positions);
-        leader.common_with(mirror.history(), mirror.last())
+        leader.last_common_index(mirror.history(), mirror.last())
     };
     assert_eq!(common(&[at(1, 1), at(1, 2), at(1, 3), at(4, 4), at(4, 5), at(4, 6)]), Index(2));
     assert_eq!(common(&[at(1, 1), at(1, 2), at(3, 3), at(3, 4)]), Index(3));
@@ -84,11 +84,11 @@ fn the_common_point_is_found_across_unshared_epochs() {
     assert_eq!(common(&[at(1, 1), at(1, 2), at(3, 3), at(5, 4), at(5, 5)]), Index(5));
     assert_eq!(common(&[]), Index(0));
     let nonsense = [at(9, 7), at(8, u64::MAX), at(2, 3)];
-    assert!(leader.common_with(&nonsense, at(9, u64::MAX)) <= Index(5));
+    assert!(leader.last_common_index(&nonsense, at(9, u64::MAX)) <= Index(5));
 }
 
 #[test]
-fn truncation_takes_epochs_marks_and_offsets_along() {
+fn truncation_also_resets_epochs_marks_and_offsets() {
     let mut log = log(&[at(1, 1), at(2, 2), at(3, 3)]);
     log.truncate(Index(2), Offset(0));
     assert_eq!((log.last(), log.next_offset(), log.history().len()), (at(1, 1), Offset(20), 1));
@@ -97,10 +97,10 @@ fn truncation_takes_epochs_marks_and_offsets_along() {
 }
 
 #[test]
-fn marks_stay_bounded_and_never_point_behind_the_offset() {
+fn marks_stay_bounded_and_never_point_past_the_offset() {
     let positions: Vec<_> = (1..=10_000).map(|index| at(1, index)).collect();
     let mut log = log(&positions);
-    assert!(log.marks.marks.len() <= MARKS);
+    assert!(log.marks.marks.len() <= MAX_MARKS);
     for offset in [10, 11, 5_000, 77_777, 100_009] {
         let index = log.locate(Offset(offset));
         assert!(index.0 * 10 <= offset && index.0 * 10 + 200 > offset, "{offset} at {index}");
@@ -114,7 +114,7 @@ fn marks_stay_bounded_and_never_point_behind_the_offset() {
 
 /// Streams use these parts for retention and for reading.
 #[test]
-fn parts_know_bytes_and_times_also_after_a_checkpoint_and_a_truncation() {
+fn parts_keep_their_bytes_and_times_across_checkpoints_and_truncations() {
     let entry = |index: u64| Entry {
         position: at(1, index),
         first_offset: Offset(index * 10),
@@ -154,7 +154,7 @@ fn parts_know_bytes_and_times_also_after_a_checkpoint_and_a_truncation() {
     let mut again = Log::from_checkpoint(
         Position::default(),
         Offset(0),
-        (history, Vec::new(), Whole::default()),
+        (history, Vec::new(), Completion::default()),
         marks,
         end,
         log.applied_bytes(),
@@ -166,7 +166,7 @@ fn parts_know_bytes_and_times_also_after_a_checkpoint_and_a_truncation() {
 }
 
 #[test]
-fn trimming_keeps_what_is_not_durable() {
+fn trimming_keeps_entries_that_are_not_durable() {
     let mut log = log(&[at(1, 1), at(1, 2), at(1, 3)]);
     log.trim(0, Index(2));
     let whole: Vec<bool> = log.all_pending().map(|pending| pending.bytes().is_some()).collect();

@@ -102,7 +102,7 @@ impl fmt::Display for Bound {
 }
 
 #[test]
-fn a_bound_is_read_as_it_is_written() {
+fn a_bound_round_trips_through_text() {
     let bound: Bound = "messages=2,doubles=1,minimum=1".parse().unwrap();
     assert_eq!(bound.to_string(), "messages=2,doubles=1,minimum=1");
     assert!("mesages=2".parse::<Bound>().is_err());

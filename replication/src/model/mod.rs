@@ -19,7 +19,7 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use crate::mutation::Mutation;
 use crate::sim::violation::Kind;
 use bound::Bound;
-use state::{Promise, State};
+use state::{Guarantee, State};
 use steps::Step;
 
 /// The protocol within a bound, with or without a broken rule.
@@ -49,26 +49,26 @@ impl Model for Protocol {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("what is committed is in the log of every member that may lead", |_, state: &State| {
-                state.promise() != Some(Promise::Kept)
+            Property::always("every electable member has all committed entries", |_, state: &State| {
+                state.violated_guarantee() != Some(Guarantee::Kept)
             }),
             Property::always("an epoch has one leader, and it has everything committed", |_, state: &State| {
-                state.promise() != Some(Promise::Leader)
+                state.violated_guarantee() != Some(Guarantee::Leader)
             }),
-            Property::always("what is committed at an index stays, in order and once", |_, state: &State| {
-                state.promise() != Some(Promise::Committed)
+            Property::always("entries are committed once, in order and permanently", |_, state: &State| {
+                state.violated_guarantee() != Some(Guarantee::Committed)
             }),
-            Property::always("what a replica has applied is what was committed", |_, state: &State| {
-                state.promise() != Some(Promise::Applied)
+            Property::always("replicas apply only committed entries", |_, state: &State| {
+                state.violated_guarantee() != Some(Guarantee::Applied)
             }),
             Property::always("a takeover costs no more than max-lag allows, and was reported", |_, state: &State| {
-                state.promise() != Some(Promise::Bounded)
+                state.violated_guarantee() != Some(Guarantee::Bounded)
             }),
-            Property::always("what a mirror reports, a loss of power leaves", |_, state: &State| {
-                state.promise() != Some(Promise::Answered)
+            Property::always("reported entries survive a power loss", |_, state: &State| {
+                state.violated_guarantee() != Some(Guarantee::Answered)
             }),
-            Property::always("no replica finds a promise broken", |_, state: &State| {
-                state.promise() != Some(Promise::Broken)
+            Property::always("no replica detects a violated invariant", |_, state: &State| {
+                state.violated_guarantee() != Some(Guarantee::Broken)
             }),
         ]
     }
@@ -104,8 +104,8 @@ pub(crate) fn check(bound: &Bound, mutation: Option<Mutation>) -> Verdict {
 fn holds(bound: &Bound) {
     let verdict = check(bound, None);
     if let Some((property, what, steps)) = verdict.violation {
-        let story: Vec<_> = steps.iter().map(|step| format!("  {step}")).collect();
-        panic!("within {bound}: {property}: {what}\n{}", story.join("\n"));
+        let trace: Vec<_> = steps.iter().map(|step| format!("  {step}")).collect();
+        panic!("within {bound}: {property}: {what}\n{}", trace.join("\n"));
     }
     println!("{bound}: {} states, {} steps deep, {:.1} s", verdict.unique, verdict.depth, verdict.seconds);
 }
@@ -144,7 +144,7 @@ fn promises_hold_in_every_interleaving() {
 
 /// Checks that the oracle detects broken rules of plans that allow loss.
 #[test]
-fn a_takeover_that_costs_too_much_is_noticed() {
+fn excessive_loss_in_a_takeover_is_detected() {
     let bound: Bound = "messages=2,elections=1,minimum=1,lag=1,nodes=2".parse().unwrap();
     for (mutation, kind) in [(Mutation::IgnoreLag, Kind::ExcessLoss), (Mutation::NoGap, Kind::OffsetReused)] {
         let violation = check(&bound, Some(mutation)).violation.map(|(_, what, _)| what).unwrap_or_default();

@@ -152,7 +152,7 @@ fn a_successor_knows_every_recipient() {
 }
 
 #[test]
-fn broken_rules_of_recipients_are_noticed() {
+fn broken_rules_of_recipients_are_detected() {
     for rule in Mutation::RECIPIENTS {
         let model = Rule { mutation: Some(*rule), has_mover: false };
         let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();

@@ -119,7 +119,7 @@ impl InFlight {
 
 /// The guarantee of §2 that was violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Promise {
+pub(super) enum Guarantee {
     /// 1, 9: a member that may lead lacks committed entries.
     Kept,
     /// 2: an epoch has two leaders, or its leader lacks committed entries.
@@ -165,7 +165,7 @@ pub(crate) struct State {
     /// By epoch: the loss that an unclean election allows, until an elected replica leads.
     pub(super) unclean: BTreeMap<Epoch, Allowed>,
     pub(super) spent: Spent,
-    pub(super) violation: Option<Arc<(Promise, String)>>,
+    pub(super) violation: Option<Arc<(Guarantee, String)>>,
 }
 
 impl Hash for State {
@@ -257,13 +257,13 @@ impl State {
             }
             state.step(0, NOW, Event::Tick);
         }
-        assert!(state.violation.is_none() && state.oracle.head().0 == 1, "the model does not come to rest");
+        assert!(state.violation.is_none() && state.oracle.head().0 == 1, "the model does not reach a stable state");
         state.spent.resent = Epoch(1);
         state.slow_disks = bound.crashes > 0;
         state
     }
 
-    pub(super) fn promise(&self) -> Option<Promise> {
+    pub(super) fn violated_guarantee(&self) -> Option<Guarantee> {
         self.violation.as_ref().map(|violation| violation.0)
     }
 
@@ -271,13 +271,13 @@ impl State {
         self.violation.as_ref().map(|violation| violation.1.clone())
     }
 
-    pub(super) fn violate(&mut self, promise: Promise, what: String) {
-        self.violation.get_or_insert_with(|| Arc::new((promise, what)));
+    pub(super) fn violate(&mut self, violated_guarantee: Guarantee, what: String) {
+        self.violation.get_or_insert_with(|| Arc::new((violated_guarantee, what)));
     }
 
-    pub(super) fn judge(&mut self, promise: Promise, verdict: Result<(), impl ToString>) {
+    pub(super) fn judge(&mut self, violated_guarantee: Guarantee, verdict: Result<(), impl ToString>) {
         if let Err(what) = verdict {
-            self.violate(promise, what.to_string());
+            self.violate(violated_guarantee, what.to_string());
         }
     }
 
@@ -290,13 +290,13 @@ impl State {
         }
         let now = self.catalog.now();
         let members = now.isr.iter().chain(&now.eligible);
-        let poor = members.copied().find(|member| {
+        let lacking = members.copied().find(|member| {
             let node = &self.nodes[member.node.0 as usize];
             node.process.member() == *member && !node.disk.holds(QUEUE, self.oracle.log())
         });
-        if let Some(member) = poor {
+        if let Some(member) = lacking {
             let head = self.oracle.head();
-            self.violate(Promise::Kept, format!("{member:?} may lead and lacks some of what is committed, {head}"));
+            self.violate(Guarantee::Kept, format!("{member:?} may lead and lacks some of what is committed, {head}"));
         }
     }
 

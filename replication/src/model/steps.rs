@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::bound::Bound;
-use super::state::{InFlight, LATER, Link, NOW, Promise, QUEUE, Shared, State, settings};
+use super::state::{Guarantee, InFlight, LATER, Link, NOW, QUEUE, Shared, State, settings};
 use crate::message::{MirrorMessage, SettleReason};
 use crate::replica::Replica;
 use crate::sim::catalog::Catalog;
@@ -116,7 +116,7 @@ impl State {
                 for survive in 0..node.disk.unsynced() {
                     steps.push(Step::Crash { node: nth, loss: Loss::Unsynced(survive) });
                 }
-                if self.spent.disks < bound.disks && self.another_is_whole(nth) {
+                if self.spent.disks < bound.disks && self.another_is_intact(nth) {
                     steps.push(Step::Crash { node: nth, loss: Loss::Disk });
                 }
             }
@@ -189,7 +189,7 @@ impl State {
         }
     }
 
-    fn another_is_whole(&self, nth: usize) -> bool {
+    fn another_is_intact(&self, nth: usize) -> bool {
         let now = self.catalog.now();
         now.isr.iter().chain(&now.eligible).any(|member| {
             let other = member.node.0 as usize;
@@ -284,7 +284,7 @@ impl State {
             match action {
                 Action::Send { to, message } => {
                     if let Some(replica) = &node.replica {
-                        self.judge(Promise::Answered, node.disk.answers_for(replica, &message));
+                        self.judge(Guarantee::Answered, node.disk.check_report(replica, &message));
                     }
                     let to = self.nodes[to.0 as usize].process;
                     self.send(InFlight::Mirror { to, from: process, message });
@@ -300,38 +300,41 @@ impl State {
                         let later = self.unclean.split_off(&replica.known_epoch().next());
                         if let Some((elected, allowed)) = std::mem::replace(&mut self.unclean, later).pop_last() {
                             let cost = oracle.change(|oracle| oracle.on_unclean(elected, replica, allowed));
-                            self.judge(Promise::Bounded, cost.map(|_| ()));
+                            self.judge(Guarantee::Bounded, cost.map(|_| ()));
                         }
                         let verdict = oracle.change(|oracle| oracle.on_leading(process, replica));
                         self.oracle = oracle;
-                        self.judge(Promise::Leader, verdict);
+                        self.judge(Guarantee::Leader, verdict);
                     }
                 }
-                Action::Committed(told) => {
-                    let stored = node.disk.read(told.index, 1).pop();
+                Action::Committed(effects) => {
+                    let stored = node.disk.read(effects.index, 1).pop();
                     let mut oracle = self.oracle.clone();
-                    let verdict = oracle.change(|oracle| oracle.on_committed(epoch, &told, stored));
+                    let verdict = oracle.change(|oracle| oracle.on_committed(epoch, &effects, stored));
                     self.oracle = oracle;
-                    self.judge(Promise::Committed, verdict);
+                    self.judge(Guarantee::Committed, verdict);
                 }
                 Action::Repeated { session, confirmed, .. } => {
                     let oracle = self.oracle.clone();
                     for sequence in confirmed.iter().flat_map(|confirm| confirm.first..=confirm.last) {
                         if !oracle.has_committed(session, sequence) {
-                            self.violate(Promise::Committed, format!("{sequence} is confirmed and not committed"));
+                            self.violate(Guarantee::Committed, format!("{sequence} is confirmed and not committed"));
                         }
                     }
                 }
                 Action::Conflict(from, conflict @ (Conflict::Kept | Conflict::Forked)) => {
-                    self.violate(Promise::Broken, format!("the leader lacks the committed entry {from}: {conflict:?}"));
+                    self.violate(
+                        Guarantee::Broken,
+                        format!("the leader lacks the committed entry {from}: {conflict:?}"),
+                    );
                 }
                 _ => {}
             }
         }
         if let Some(replica) = &node.replica {
-            self.judge(Promise::Broken, replica.check_invariants().map_err(|error| error.to_string()));
+            self.judge(Guarantee::Broken, replica.check_invariants().map_err(|error| error.to_string()));
             let verdict = self.oracle.check(process, replica, &node.disk);
-            self.judge(Promise::Applied, verdict);
+            self.judge(Guarantee::Applied, verdict);
         }
     }
 
@@ -411,7 +414,7 @@ impl State {
         self.nodes[nth].change(|node| {
             node.replica = None;
             match loss {
-                Loss::Nothing => node.disk.end_of_process(),
+                Loss::Nothing => node.disk.process_crash(),
                 Loss::Unsynced(survive) => node.disk.power_loss(survive),
                 Loss::Disk => {
                     node.disk = Disk::default();
@@ -436,7 +439,7 @@ impl State {
             node.replica = Some(Replica::new(node.process, recovery, settings(bound)));
             Ok::<(), String>(())
         });
-        self.judge(Promise::Broken, verdict);
+        self.judge(Guarantee::Broken, verdict);
         let process = self.nodes[nth].process;
         self.catalog.change(|catalog| catalog.register(process, None));
         self.applied[nth] = self.catalog.history.len() - 1;

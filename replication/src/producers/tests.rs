@@ -85,7 +85,7 @@ fn late_batches_and_markers_do_not_reach_the_next_transaction() {
 }
 
 #[test]
-fn the_idlest_producers_make_room_unless_they_have_a_transaction() {
+fn the_least_recently_active_producers_without_a_transaction_are_evicted() {
     let mut producers = Producers::default();
     begin(&mut producers, 0, 1).unwrap();
     let named = |nth: u64| Producer::numbered(100 + nth, 0, 0);

@@ -16,7 +16,11 @@ use crate::ranges::RangeSet;
 use crate::types::Offset;
 
 /// Decodes the runs of messages that remain in a compacted entry. Also returns the byte position after them.
-pub(super) fn left(entry: &Bytes, records: usize, messages: u32) -> Result<(Vec<(u32, u32)>, usize), Malformed> {
+pub(super) fn remaining_runs(
+    entry: &Bytes,
+    records: usize,
+    messages: u32,
+) -> Result<(Vec<(u32, u32)>, usize), Malformed> {
     let mut reader = Reader::new(entry.get(records..).ok_or(Malformed("cut short"))?);
     let count = reader.count(2)?;
     let mut runs = Vec::with_capacity(count);
@@ -40,7 +44,7 @@ pub(super) fn left(entry: &Bytes, records: usize, messages: u32) -> Result<(Vec<
 /// [`RecordError`]: the bytes are not a whole entry of a known format.
 pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordError> {
     let head = Head::read(entry)?;
-    let mut stays: Vec<(u32, u32)> = Vec::new();
+    let mut kept_runs: Vec<(u32, u32)> = Vec::new();
     let (mut kept, mut drops) = (Vec::new(), false);
     head.rows(entry, |nth, row| {
         let offset = head.first_offset.0.saturating_add(u64::from(nth));
@@ -49,7 +53,7 @@ pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordEr
             drops = true;
             return;
         }
-        add_run(&mut stays, nth, row.span());
+        add_run(&mut kept_runs, nth, row.span());
         kept.push(row.message(entry));
     })?;
     let bodies: usize = kept.iter().map(|message| message.body.len()).sum();
@@ -57,7 +61,7 @@ pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordEr
     if !drops || !saves_enough(head.records + bodies) {
         return Ok(None);
     }
-    Ok(Some(encode(entry, &head, &stays, &kept)?).filter(|compacted| saves_enough(compacted.len())))
+    Ok(Some(encode(entry, &head, &kept_runs, &kept)?).filter(|compacted| saves_enough(compacted.len())))
 }
 
 /// Key compaction's decision about a message.
@@ -77,7 +81,7 @@ pub enum Edit {
 /// [`RecordError`]: the bytes are not a whole entry of a known format.
 pub fn edit(entry: &Bytes, mut decide: impl FnMut(Offset, &Message) -> Edit) -> Result<Option<Bytes>, RecordError> {
     let head = Head::read(entry)?;
-    let (mut stays, mut kept, mut is_changed) = (Vec::new(), Vec::new(), false);
+    let (mut kept_runs, mut kept, mut is_changed) = (Vec::new(), Vec::new(), false);
     head.rows(entry, |nth, row| {
         let message = row.message(entry);
         let edit = decide(Offset(head.first_offset.0.saturating_add(u64::from(nth))), &message);
@@ -87,9 +91,9 @@ pub fn edit(entry: &Bytes, mut decide: impl FnMut(Offset, &Message) -> Edit) -> 
             Edit::Remove => return,
             Edit::ReplaceBody(body) => Message { body, ..message },
         });
-        add_run(&mut stays, nth, row.span());
+        add_run(&mut kept_runs, nth, row.span());
     })?;
-    Ok(is_changed.then(|| encode(entry, &head, &stays, &kept)).transpose()?)
+    Ok(is_changed.then(|| encode(entry, &head, &kept_runs, &kept)).transpose()?)
 }
 
 fn add_run(runs: &mut Vec<(u32, u32)>, nth: u32, span: u32) {
@@ -100,13 +104,13 @@ fn add_run(runs: &mut Vec<(u32, u32)>, nth: u32, span: u32) {
 }
 
 /// Encodes the entry with only the messages `kept`, which occupy the runs `kept_runs`.
-fn encode(entry: &Bytes, head: &Head, stays: &[(u32, u32)], kept: &[Message]) -> Result<Bytes, Malformed> {
+fn encode(entry: &Bytes, head: &Head, kept_runs: &[(u32, u32)], kept: &[Message]) -> Result<Bytes, Malformed> {
     let mut out = BytesMut::with_capacity(head.records + kept.iter().map(block::max_size).sum::<usize>() + 16);
     out.put_slice(entry.get(..head.records).ok_or(Malformed("cut short"))?);
     out[KIND] = head.layout.code(true);
-    out.put_varint(stays.len() as u64);
+    out.put_varint(kept_runs.len() as u64);
     let mut end = 0;
-    for &(first, count) in stays {
+    for &(first, count) in kept_runs {
         out.put_varint(u64::from(first - end));
         out.put_varint(u64::from(count));
         end = first + count;
@@ -123,11 +127,11 @@ fn encode(entry: &Bytes, head: &Head, stays: &[(u32, u32)], kept: &[Message]) ->
 /// [`RecordError`]: too short or of an unknown format.
 pub fn gone(entry: &Bytes) -> Result<Vec<Range<u64>>, RecordError> {
     let head = Head::read(entry)?;
-    let Some(left) = &head.left else { return Ok(Vec::new()) };
-    let mut gone = Vec::with_capacity(left.len() + 1);
+    let Some(remaining_runs) = &head.remaining_runs else { return Ok(Vec::new()) };
+    let mut gone = Vec::with_capacity(remaining_runs.len() + 1);
     let mut at = 0;
     let offset = |nth: u32| head.first_offset.0.saturating_add(u64::from(nth));
-    for (first, count) in left.iter().copied().chain([(head.messages, 0)]) {
+    for (first, count) in remaining_runs.iter().copied().chain([(head.messages, 0)]) {
         gone.push(offset(at)..offset(first));
         at = first + count;
     }
@@ -144,7 +148,12 @@ pub fn is_same(one: &Bytes, other: &Bytes) -> bool {
     let whole = |entry: &Bytes| {
         let head = Head::read(entry).ok()?;
         check(entry).ok()?;
-        Some((Entry::decode(entry).ok()?, entry.slice(FIXED..head.records), messages(entry).ok()?, head.left.is_some()))
+        Some((
+            Entry::decode(entry).ok()?,
+            entry.slice(FIXED..head.records),
+            messages(entry).ok()?,
+            head.remaining_runs.is_some(),
+        ))
     };
     let (Some(one), Some(other)) = (whole(one), whole(other)) else { return false };
     let is_compacted = one.3 || other.3;
@@ -197,7 +206,7 @@ mod tests {
         /// §3: a compacted entry differs from its original only in the bodies of settled messages.
         /// This also holds if it is compacted again.
         #[test]
-        fn a_compacted_entry_keeps_everything_but_what_is_settled(
+        fn compaction_removes_only_settled_messages(
             bodies in proptest::collection::vec(0usize..300, 0..12),
             settled in proptest::collection::vec((95u64..115, 0u64..8), 0..4),
             layout in prop_oneof![Just(Layout::Table), Just(Layout::Block)],
@@ -215,8 +224,8 @@ mod tests {
                 prop_assert_eq!(Entry::decode(&now), Entry::decode(&original));
                 prop_assert_eq!(position(&now), position(&original));
                 prop_assert_eq!((offsets(&now), time(&now)), (offsets(&original), time(&original)));
-                let left: Vec<_> = messages(&original).unwrap().into_iter().filter(|(o, _)| live.contains(o.0)).collect();
-                prop_assert_eq!(messages(&now).unwrap(), left);
+                let remaining_runs: Vec<_> = messages(&original).unwrap().into_iter().filter(|(o, _)| live.contains(o.0)).collect();
+                prop_assert_eq!(messages(&now).unwrap(), remaining_runs);
                 let weighed = weights(&now).unwrap();
                 for ((offset, weight), whole) in offsets(&now).unwrap().zip(weighed).zip(weights(&original).unwrap()) {
                     prop_assert_eq!(weight, if live.contains(offset) { whole } else { 0 });
@@ -238,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_saves_little_stays_as_it_is() {
+    fn an_entry_that_would_barely_shrink_is_not_compacted() {
         let all = RangeSet::from_iter([0..1_000]);
         assert_eq!(compact(&entry(&[50, 50]), &all), Ok(None));
         assert_eq!(compact(&entry(&[]), &RangeSet::new()), Ok(None));

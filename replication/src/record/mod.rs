@@ -241,7 +241,7 @@ pub fn header(entry: &Bytes) -> Result<&[u8], RecordError> {
 /// # Errors
 /// [`RecordError`]: too short or of an unknown format.
 pub fn is_compacted(entry: &Bytes) -> Result<bool, RecordError> {
-    Ok(Head::read(entry)?.left.is_some())
+    Ok(Head::read(entry)?.remaining_runs.is_some())
 }
 
 /// One [weight](Message::weight) per offset of an encoded entry. A batch has its weight at its first
@@ -313,7 +313,7 @@ struct Head {
     expiring: bool,
     committed: Index,
     /// The messages that remain in a compacted entry: the first message and the length of each run.
-    left: Option<Vec<(u32, u32)>>,
+    remaining_runs: Option<Vec<(u32, u32)>>,
     /// The positions where the records end and where the messages begin.
     records: usize,
     payload: usize,
@@ -336,16 +336,27 @@ impl Head {
             0 => Index(0),
             distance => Index(position.index.0.saturating_sub(distance.into())),
         };
-        let (mut left, mut payload) = (None, records);
+        let (mut remaining_runs, mut payload) = (None, records);
         if is_compacted {
             let runs;
-            (runs, payload) = compact::left(entry, records, messages)?;
-            left = Some(runs);
+            (runs, payload) = compact::remaining_runs(entry, records, messages)?;
+            remaining_runs = Some(runs);
         }
         if payload > entry.len() {
             return Err(RecordError::Malformed("cut short"));
         }
-        Ok(Self { layout, position, first_offset, messages, time, expiring, committed, left, records, payload })
+        Ok(Self {
+            layout,
+            position,
+            first_offset,
+            messages,
+            time,
+            expiring,
+            committed,
+            remaining_runs,
+            records,
+            payload,
+        })
     }
 
     /// An upper bound for the number of stored messages, each of which takes at least two bytes.
@@ -356,7 +367,7 @@ impl Head {
     /// Calls `visit` for each stored message, with the distance of its offset from the entry's first.
     fn rows<'a>(&self, entry: &'a Bytes, mut visit: impl FnMut(u32, Row<'a>)) -> Result<(), Malformed> {
         let whole = [(0, self.messages)];
-        let mut runs = self.left.as_deref().unwrap_or(&whole).iter();
+        let mut runs = self.remaining_runs.as_deref().unwrap_or(&whole).iter();
         let stored = runs.clone().map(|(_, count)| count).sum();
         let (mut nth, mut end) = (0, 0);
         self.layout.read(&entry[self.payload..], stored, |row| {

@@ -54,7 +54,7 @@ fn sample() -> (Vec<Record>, Vec<Message>, Bytes) {
 }
 
 #[test]
-fn an_entry_comes_back_whole() {
+fn an_entry_round_trips() {
     let (records, written, bytes) = sample();
     let entry = Entry::decode(&bytes).unwrap();
     assert_eq!(entry.position, Position { epoch: Epoch(7), index: Index(42) });
@@ -117,7 +117,7 @@ fn any_flipped_bit_fails_the_checksum() {
 }
 
 #[test]
-fn an_entry_of_a_later_version_is_refused_by_name() {
+fn an_entry_of_a_later_version_is_rejected_with_its_version() {
     let (_, _, bytes) = sample();
     let mut later = bytes.to_vec();
     later[KIND] = 99;

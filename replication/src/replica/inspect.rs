@@ -64,8 +64,8 @@ impl Replica {
     #[must_use]
     pub fn end_before(&self, epoch: Epoch) -> Option<Offset> {
         let log = &self.state.log;
-        let is_rebuilt = log.whole().from >= epoch && !mutation::on(Mutation::WitnessAfterRebuild);
-        (log.is_whole() && log.last().epoch < epoch && !is_rebuilt).then(|| log.next_offset())
+        let is_rebuilt = log.completion().from >= epoch && !mutation::on(Mutation::WitnessAfterRebuild);
+        (log.is_complete() && log.last().epoch < epoch && !is_rebuilt).then(|| log.next_offset())
     }
 
     /// The committed state of the queue. A mirror's may be older than the leader's.
@@ -78,7 +78,7 @@ impl Replica {
     /// delete the replica (§6.6).
     #[must_use]
     pub fn told(&self) -> Version {
-        self.state.told
+        self.state.leader_version
     }
 
     /// The highest epoch that this replica has seen.
@@ -233,14 +233,14 @@ impl Replica {
     /// running, and the write with this ordinal can be read back.
     #[must_use]
     pub fn may_rewrite(&self, after: u64) -> bool {
-        let is_intact = self.state.log.is_whole() && self.state.damage().is_none();
-        is_intact && !self.state.compaction.is_busy() && self.state.disk.has(after)
+        let is_intact = self.state.log.is_complete() && self.state.damage().is_none();
+        is_intact && !self.state.compaction.is_busy() && self.state.disk.is_persisted(after)
     }
 
     /// Whether the store has all writes up to this ordinal, so that reads return their results.
     #[must_use]
     pub fn has_stored(&self, ordinal: u64) -> bool {
-        self.state.disk.has(ordinal)
+        self.state.disk.is_persisted(ordinal)
     }
 
     /// Whether compaction has work to do (§3); ticks drive it.
@@ -252,7 +252,7 @@ impl Replica {
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         match &self.role {
-            _ if self.is_compacting() || self.state.has_news_of_damage() => false,
+            _ if self.is_compacting() || self.state.has_unreported_damage() => false,
             Role::Leader(leader) => leader.is_quiet(&self.state),
             Role::Mirror(_) => self.state.damage().is_none() && self.resigned.is_none() && !self.wants_to_offer(),
         }
@@ -267,8 +267,8 @@ impl Replica {
     }
 
     /// Whether its derived state comes from its own log alone (§5.3).
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         let (log, applied) = (&self.state.log, self.queue_state().applied().index);
-        log.is_whole() && applied >= log.whole().at.index
+        log.is_complete() && applied >= log.completion().at.index
     }
 }

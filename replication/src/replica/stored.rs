@@ -54,7 +54,7 @@ impl Replica {
     /// does nothing if the state is ahead of the disk, in which case a checkpoint is already being written.
     pub fn rewrite_checkpoint(&mut self, clock: Clock, out: &mut Vec<Action>) {
         if !self.state.damaged.is_lost() && self.commit() <= self.durable() {
-            let now = self.at(clock);
+            let now = self.set_clock(clock);
             self.state.take_checkpoint(now, Index(0), out);
         }
     }

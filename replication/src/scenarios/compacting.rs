@@ -15,7 +15,7 @@ fn long(sequence: u64) -> (u64, Message) {
 
 /// A leader with its own disk, which compacts its log early and often.
 struct Node {
-    bench: Bench,
+    harness: Harness,
     disk: Disk,
     /// The entries as they were appended.
     log: Vec<Bytes>,
@@ -24,16 +24,16 @@ struct Node {
 }
 
 fn settings() -> Settings {
-    Settings { checkpoint_entries: 4, compaction_bytes: 600, batch_bytes: 300, gather_delay: 0, ..prompt() }
+    Settings { checkpoint_entries: 4, compaction_bytes: 600, batch_bytes: 300, gather_delay: 0, ..unbatched() }
 }
 
 impl Node {
     fn new() -> Self {
-        let mut bench = Bench::empty();
-        bench.replica = Replica::new(process(A), Recovery::empty(QUEUE), settings());
-        let mut node = Self { bench, disk: Disk::default(), log: Vec::new(), rewritten: 0, published: 0 };
-        let actions = node.bench.step(assigned(1, 1, process(A), &[A], 1));
-        node.carry_out(actions);
+        let mut harness = Harness::empty();
+        harness.replica = Replica::new(process(A), Recovery::empty(QUEUE), settings());
+        let mut node = Self { harness, disk: Disk::default(), log: Vec::new(), rewritten: 0, published: 0 };
+        let actions = node.harness.step(assigned(1, 1, process(A), &[A], 1));
+        node.perform(actions);
         node
     }
 
@@ -57,24 +57,24 @@ impl Node {
         reads
     }
 
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    fn perform(&mut self, actions: Vec<Action>) {
         let reads = self.write(actions);
         if !self.disk.is_idle() {
             self.disk.sync(u64::MAX);
-            let actions = self.bench.persist();
-            self.carry_out(actions);
+            let actions = self.harness.persist();
+            self.perform(actions);
         }
         for read in reads {
             let Action::Read { reader, first, .. } = read else { continue };
             let entries = self.disk.read(first, 3);
-            let actions = self.bench.step(Event::LogRead { reader, first, entries });
-            self.carry_out(actions);
+            let actions = self.harness.step(Event::LogRead { reader, first, entries });
+            self.perform(actions);
         }
     }
 
     fn propose(&mut self, proposal: Proposal) {
-        let actions = self.bench.propose(proposal);
-        self.carry_out(actions);
+        let actions = self.harness.propose(proposal);
+        self.perform(actions);
     }
 
     fn publish(&mut self) {
@@ -96,10 +96,10 @@ impl Node {
 
     /// Everything reaches the disk, and time passes.
     fn tick(&mut self) {
-        let actions = self.bench.persist();
-        self.carry_out(actions);
-        let actions = self.bench.pass(20_000);
-        self.carry_out(actions);
+        let actions = self.harness.persist();
+        self.perform(actions);
+        let actions = self.harness.pass(20_000);
+        self.perform(actions);
     }
 
     fn gone(&self) -> Vec<u64> {
@@ -127,31 +127,31 @@ fn kept_by_one() -> Node {
 fn about_to_read() -> (Node, Action) {
     let mut node = twenty();
     let actions =
-        node.bench.propose(Proposal::Settle { offsets: (1..20).map(Offset).collect(), reason: SettleReason::Acked });
+        node.harness.propose(Proposal::Settle { offsets: (1..20).map(Offset).collect(), reason: SettleReason::Acked });
     node.write(actions);
     node.disk.sync(u64::MAX);
     // The settle is committed, and the checkpoint that includes it is being written.
-    let actions = node.bench.persist();
+    let actions = node.harness.persist();
     node.write(actions);
-    let actions = node.bench.pass(20_000);
+    let actions = node.harness.pass(20_000);
     assert_eq!(node.write(actions), []);
     node.disk.sync(u64::MAX);
-    let actions = node.bench.persist();
+    let actions = node.harness.persist();
     node.write(actions);
-    let actions = node.bench.pass(20_000);
+    let actions = node.harness.pass(20_000);
     let mut reads = node.write(actions);
     assert_eq!(reads.len(), 1, "{reads:?}");
     (node, reads.remove(0))
 }
 
 #[test]
-fn settled_messages_leave_a_log_that_an_older_one_keeps() {
+fn settled_messages_are_removed_from_a_log_that_an_older_message_pins() {
     let mut node = kept_by_one();
-    assert_eq!(node.bench.replica.base(), BASE);
+    assert_eq!(node.harness.replica.base(), BASE);
     (0..20).for_each(|_| node.tick());
     assert_eq!(node.gone(), (1..20).collect::<Vec<_>>());
     assert_eq!(node.disk.wrong, None);
-    let more = node.bench.pass(20_000);
+    let more = node.harness.pass(20_000);
     assert!(!more.iter().any(|action| matches!(action, Action::Read { .. })));
     let rewritten = node.rewritten;
     // The pass is over. A few more messages do not cause another one.
@@ -160,45 +160,45 @@ fn settled_messages_leave_a_log_that_an_older_one_keeps() {
     assert_eq!(node.rewritten, rewritten);
     // The last live message is settled, so the log is released without waiting for more entries.
     node.settle(0..21);
-    assert!(node.bench.replica.queue_state().live().is_empty());
+    assert!(node.harness.replica.queue_state().live().is_empty());
 }
 
 /// A message that would be live after a restart keeps its body.
 #[test]
-fn nothing_is_read_before_the_checkpoint_that_knows_the_settles_is_on_disk() {
+fn compaction_waits_until_its_checkpoint_is_durable() {
     let (mut node, read) = about_to_read();
     assert!(matches!(read, Action::Read { reader: NodeId(A), .. }), "{read:?}");
     // There is only one read at a time.
-    assert_eq!(node.bench.pass(20_000).iter().filter(|action| matches!(action, Action::Read { .. })).count(), 0);
+    assert_eq!(node.harness.pass(20_000).iter().filter(|action| matches!(action, Action::Read { .. })).count(), 0);
 }
 
 /// A quiet replica gets no ticks, so it may be quiet only when there is nothing left to compact.
 #[test]
-fn what_is_settled_during_a_pass_goes_without_more_traffic() {
+fn messages_settled_during_a_pass_are_compacted_without_more_traffic() {
     let mut node = twenty();
     node.settle(1..16);
     let read = loop {
-        let actions = node.bench.pass(20_000);
+        let actions = node.harness.pass(20_000);
         if let Some(read) = node.write(actions).pop() {
             break read;
         }
         node.disk.sync(u64::MAX);
-        let actions = node.bench.persist();
+        let actions = node.harness.persist();
         node.write(actions);
     };
     for offset in 16..20 {
         let settle = Proposal::Settle { offsets: vec![Offset(offset)], reason: SettleReason::Acked };
-        let actions = node.bench.propose(settle);
+        let actions = node.harness.propose(settle);
         node.write(actions);
         node.disk.sync(u64::MAX);
-        let actions = node.bench.persist();
+        let actions = node.harness.persist();
         node.write(actions);
     }
-    node.carry_out(vec![read]);
-    assert!(node.bench.replica.is_compacting() && !node.bench.replica.is_quiet());
+    node.perform(vec![read]);
+    assert!(node.harness.replica.is_compacting() && !node.harness.replica.is_quiet());
     let gone = node.gone().len();
     (0..50).for_each(|_| node.tick());
-    assert!(!node.bench.replica.is_compacting() && node.gone().len() > gone, "{:?}", node.gone());
+    assert!(!node.harness.replica.is_compacting() && node.gone().len() > gone, "{:?}", node.gone());
 }
 
 /// A late read does no harm after the log was compacted or replaced.
@@ -209,30 +209,30 @@ fn a_late_or_foreign_read_is_not_stored() {
     let whole = node.log.clone();
     for entries in [whole.clone(), vec![entry(7, 1, 0, &[1])], Vec::new()] {
         let late = Event::LogRead { reader: NodeId(A), first: Index(1), entries };
-        assert_eq!(node.bench.step(late), []);
+        assert_eq!(node.harness.step(late), []);
     }
 }
 
 /// §5.4: a leader also resigns if it finds a damaged entry while compacting.
 #[test]
-fn damage_that_is_found_on_the_way_makes_a_leader_resign() {
+fn damage_found_during_compaction_makes_a_leader_resign() {
     let (mut node, read) = about_to_read();
     let Action::Read { reader, first, .. } = read else { panic!("{read:?}") };
     let mut bytes = node.disk.read(first, 1)[0].to_vec();
     *bytes.last_mut().unwrap() ^= 1;
-    let actions = node.bench.step(Event::LogRead { reader, first, entries: vec![bytes.into()] });
+    let actions = node.harness.step(Event::LogRead { reader, first, entries: vec![bytes.into()] });
     assert!(actions.contains(&Action::Resign), "{actions:?}");
 }
 
 /// §5.2: a compacted entry is still the same entry, and gives a mirror the same state.
 #[test]
-fn a_mirror_that_is_fed_compacted_entries_comes_to_the_same_state() {
+fn a_mirror_that_receives_compacted_entries_reaches_the_same_state() {
     let mut node = kept_by_one();
     (0..20).for_each(|_| node.tick());
     let stored = [&node.log[..1], &node.disk.read(Index(2), u64::MAX)].concat();
     let end = record::position(stored.last().unwrap()).unwrap();
     let mirrors = [&node.log, &stored].map(|entries| {
-        let mut mirror = Bench::empty();
+        let mut mirror = Harness::empty();
         mirror.append(1, at(0, 0), 0, entries.clone());
         mirror.persist();
         // The originals do not conflict with the compacted entries, nor the other way round.
@@ -242,7 +242,7 @@ fn a_mirror_that_is_fed_compacted_entries_comes_to_the_same_state() {
         mirror.replica.queue_state().clone()
     });
     assert_eq!(mirrors[0], mirrors[1]);
-    assert_eq!(mirrors[0], *node.bench.replica.queue_state());
+    assert_eq!(mirrors[0], *node.harness.replica.queue_state());
 }
 
 /// A random operation on the queue, with its parameters.
@@ -253,7 +253,7 @@ fn step() -> impl Strategy<Value = (u8, u64, u64)> {
 fn proposal(node: &mut Node, (what, at, count): (u8, u64, u64)) -> Proposal {
     let offsets = (at..=at + count).map(Offset).collect::<Vec<_>>();
     let site = Bytes::from_static(b"paris");
-    let counts = |offset: &Offset| (*offset, node.bench.replica.queue_state().count(*offset) + 1);
+    let counts = |offset: &Offset| (*offset, node.harness.replica.queue_state().count(*offset) + 1);
     match what {
         0..4 => {
             node.published += 1;
@@ -294,7 +294,7 @@ proptest! {
             node.tick();
         }
         prop_assert_eq!(node.disk.wrong.as_ref(), None);
-        prop_assert_eq!(node.bench.replica.base(), BASE);
+        prop_assert_eq!(node.harness.replica.base(), BASE);
         let mut written = QueueState::default();
         written.apply(&Entry::decode(&node.log[0]).unwrap(), None);
         let mut stored = written.clone();
@@ -305,12 +305,12 @@ proptest! {
             stored.apply(&Entry::decode(found).unwrap(), None);
             prop_assert_eq!(&written, &stored);
         }
-        let live = node.bench.replica.queue_state().live();
+        let live = node.harness.replica.queue_state().live();
         prop_assert!(node.gone().into_iter().all(|offset| !live.contains(offset)));
         // A new process finds the same state.
         let recovery = node.disk.recover(QUEUE, true).unwrap();
         let again = Replica::new(process(A), recovery, settings());
-        prop_assert_eq!(again.last(), node.bench.replica.last());
+        prop_assert_eq!(again.last(), node.harness.replica.last());
     }
 }
 
@@ -323,6 +323,6 @@ fn random_histories_are_compacted() {
         node.propose(proposal);
         node.tick();
     }
-    let queue_state = node.bench.replica.queue_state();
+    let queue_state = node.harness.replica.queue_state();
     assert!(node.rewritten > 5, "{} {:?} {:?}", node.rewritten, queue_state.live(), queue_state.next_offset());
 }

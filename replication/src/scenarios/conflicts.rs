@@ -10,8 +10,8 @@ fn start(index: u64) -> Bytes {
 }
 
 /// A replica that has restarted with the four entries of a leader that committed each before it wrote the next.
-fn restarted(assignment: Event) -> Bench {
-    let mut leader = Bench::empty();
+fn restarted(assignment: Event) -> Harness {
+    let mut leader = Harness::empty();
     let mut actions = leader.step(assigned(1, 1, process(A), &[A], 1));
     for sequence in 1..=3 {
         leader.persist();
@@ -23,17 +23,20 @@ fn restarted(assignment: Event) -> Bench {
             recovery.push(first, entries.remove(0)).unwrap();
         }
     }
-    let mut mirror = Bench::new(recovery);
+    let mut mirror = Harness::new(recovery);
     mirror.step(assignment);
     mirror.persist();
     assert_eq!((mirror.replica.last(), mirror.replica.commit()), (at(1, 4), Index(0)));
     mirror
 }
 
-fn replace(mirror: &mut Bench, index: u64, commit: u64, proven: Option<bool>) -> Vec<Action> {
+fn replace(mirror: &mut Harness, index: u64, commit: u64, proven: Option<bool>) -> Vec<Action> {
     let (epoch, commit, unclean) = (Epoch(2), Index(commit), Position::default());
     let (prev, entries) = (at(1, index - 1), vec![start(index)]);
-    mirror.hear(process(B), MirrorMessage::Append { epoch, version: TOLD, prev, commit, unclean, proven, entries })
+    mirror.receive_from(
+        process(B),
+        MirrorMessage::Append { epoch, version: LATEST_VERSION, prev, commit, unclean, proven, entries },
+    )
 }
 
 fn contests(actions: &[Action]) -> bool {
@@ -91,30 +94,37 @@ fn committed_entries_are_kept_after_a_restart_even_outside_the_sets() {
 }
 
 #[test]
-fn a_mark_of_an_old_unclean_election_excuses_nothing() {
+fn a_marker_of_an_old_unclean_election_does_not_justify_a_truncation() {
     let Event::Assigned(mut assignment) = assigned(2, 2, process(B), &[A, B], 1) else { unreachable!() };
     Arc::make_mut(&mut assignment).unclean = Epoch(1);
     let mut mirror = restarted(Event::Assigned(assignment));
     let (epoch, commit, prev, proven) = (Epoch(2), Index(0), at(0, 0), Some(false));
-    let message =
-        MirrorMessage::Append { epoch, version: TOLD, prev, commit, unclean: at(2, 1), proven, entries: vec![] };
-    let actions = mirror.hear(process(B), message);
+    let message = MirrorMessage::Append {
+        epoch,
+        version: LATEST_VERSION,
+        prev,
+        commit,
+        unclean: at(2, 1),
+        proven,
+        entries: vec![],
+    };
+    let actions = mirror.receive_from(process(B), message);
     assert!(contests(&actions) && actions.contains(&Action::Conflict(Index(1), Conflict::Kept)));
 }
 
 #[test]
 fn a_checkpoint_sets_committed_entries_aside_that_its_log_lacks() {
-    let mut leader = Bench::with(Recovery::empty(QueueId(1)), Settings { checkpoint_entries: 1, ..prompt() });
+    let mut leader = Harness::with(Recovery::empty(QueueId(1)), Settings { checkpoint_entries: 1, ..unbatched() });
     leader.step(assigned(2, 2, process(A), &[A], 1));
     leader.persist();
     let (last, committed, history) = (at(1, 4), at(1, 3), vec![at(1, 1)]);
     let report =
         MirrorMessage::Diverged { epoch: Epoch(2), last, base: Index(0), committed, left_behind: false, history };
-    let install = leader.hear(process(C), report).into_iter().find_map(|action| match action {
+    let install = leader.receive_from(process(C), report).into_iter().find_map(|action| match action {
         Action::Send { message: message @ MirrorMessage::Install { .. }, .. } => Some(message),
         _ => None,
     });
-    let actions = restarted(assigned(2, 2, process(B), &[B], 1)).hear(process(B), install.unwrap());
+    let actions = restarted(assigned(2, 2, process(B), &[B], 1)).receive_from(process(B), install.unwrap());
     assert!(actions.contains(&Action::Conflict(Index(1), Conflict::Forked)));
     let sets_aside = |action: &Action| matches!(action, Action::Write(Write::Install { aside: Some(Index(1)), .. }));
     assert!(actions.iter().any(sets_aside), "{actions:?}");
@@ -126,12 +136,12 @@ fn a_leader_that_lacks_a_committed_entry_steps_down_as_lost() {
     for (unclean, is_lost) in [(0, true), (2, false)] {
         let Event::Assigned(mut assignment) = assigned(2, 2, process(A), &[A], 1) else { unreachable!() };
         Arc::make_mut(&mut assignment).unclean = Epoch(unclean);
-        let mut leader = Bench::empty();
+        let mut leader = Harness::empty();
         leader.step(Event::Assigned(assignment));
         let (last, committed, history) = (at(1, 4), at(1, 3), vec![at(1, 1)]);
         let report =
             MirrorMessage::Diverged { epoch: Epoch(2), last, base: Index(0), committed, left_behind: false, history };
-        let actions = leader.hear(process(B), report);
+        let actions = leader.receive_from(process(B), report);
         let damage = Action::Damaged(Some(Damage { entry: Index(1), lost: true, unsynced: false }));
         assert_eq!((actions.contains(&Action::Resign), actions.contains(&damage)), (is_lost, is_lost));
         assert_eq!(leader.replica.is_leading(), !is_lost);

@@ -15,12 +15,12 @@ fn log() -> [Bytes; 4] {
 }
 
 /// A replica that finds this log on its disk.
-fn found(entries: &[Bytes]) -> Bench {
+fn found(entries: &[Bytes]) -> Harness {
     let mut recovery = Recovery::new(QueueId(1), Epoch(1), None).unwrap();
     for (index, entry) in (1..).zip(entries) {
         recovery.push(Index(index), entry.clone()).unwrap();
     }
-    Bench::new(recovery)
+    Harness::new(recovery)
 }
 
 fn damage(entry: u64, lost: bool) -> Option<Damage> {
@@ -37,7 +37,7 @@ fn fetched(actions: &[Action]) -> Vec<(u64, Position, u64)> {
 }
 
 /// The assignment after this process has reported its damage to the catalog.
-fn told(mut event: Event, damage: Option<Damage>) -> Event {
+fn with_damage(mut event: Event, damage: Option<Damage>) -> Event {
     if let Event::Assigned(assignment) = &mut event {
         Arc::make_mut(assignment).damaged.extend(damage.map(|damage| (process(A), damage)));
     }
@@ -47,11 +47,11 @@ fn told(mut event: Event, damage: Option<Damage>) -> Event {
 /// §5.4: a flipped bit damages one entry, which any other replica can supply. Until then, no entry from there on is
 /// reported as durable.
 #[test]
-fn a_damaged_entry_comes_back_from_any_other_replica() {
+fn a_damaged_entry_is_repaired_from_any_other_replica() {
     let [one, two, three, four] = log();
     let mut mirror = found(&[one.clone(), flipped(&two), three.clone(), four.clone()]);
     assert_eq!(mirror.replica.damage(), damage(2, false));
-    mirror.step(told(assigned(1, 1, process(B), &[A, B], 1), damage(2, false)));
+    mirror.step(with_damage(assigned(1, 1, process(B), &[A, B], 1), damage(2, false)));
     mirror.append(1, at(1, 4), 4, Vec::new());
     mirror.persist();
     assert_eq!((mirror.replica.last(), mirror.replica.commit()), (at(1, 4), Index(1)));
@@ -60,18 +60,18 @@ fn a_damaged_entry_comes_back_from_any_other_replica() {
 
     // A replica that has the position replies, regardless of its role. A replica without it does not.
     let mut holder = found(&[one.clone(), two.clone()]);
-    let read = holder.hear(process(B), MirrorMessage::Fetch { first: at(1, 2), last: Index(2) });
+    let read = holder.receive_from(process(B), MirrorMessage::Fetch { first: at(1, 2), last: Index(2) });
     assert!(read.contains(&Action::Read { reader: NodeId(B), first: Index(2), max_bytes: 1 << 20 }));
     let answer = holder.step(Event::LogRead { reader: NodeId(B), first: Index(2), entries: vec![two.clone(), three] });
     let message = MirrorMessage::Fetched { entries: vec![two.clone()] };
     assert_eq!(answer, [Action::Send { to: NodeId(B), message: message.clone() }]);
-    let mut stranger = found(&[one, entry(2, 2, 1, &[9])]);
-    let read = stranger.hear(process(B), MirrorMessage::Fetch { first: at(1, 2), last: Index(2) });
+    let mut diverged_replica = found(&[one, entry(2, 2, 1, &[9])]);
+    let read = diverged_replica.receive_from(process(B), MirrorMessage::Fetch { first: at(1, 2), last: Index(2) });
     assert!(!read.iter().any(|action| matches!(action, Action::Read { .. })));
 
     // The reply is verified, and counts once it is on disk.
-    assert_eq!(mirror.hear(process(C), MirrorMessage::Fetched { entries: vec![entry(2, 2, 1, &[9])] }), []);
-    let back = mirror.hear(process(C), message);
+    assert_eq!(mirror.receive_from(process(C), MirrorMessage::Fetched { entries: vec![entry(2, 2, 1, &[9])] }), []);
+    let back = mirror.receive_from(process(C), message);
     assert_eq!(back, [Action::Write(Write::Rewrite { entries: vec![(Index(2), two)], over: None })]);
     assert_eq!(mirror.replica.damage(), damage(2, false));
     assert_eq!(reported(&mirror.persist()), [(1, 4)]);
@@ -83,7 +83,7 @@ fn a_damaged_entry_comes_back_from_any_other_replica() {
 #[test]
 fn a_repaired_entry_from_before_the_checkpoint_does_not_replace_a_later_one() {
     let [one, two, three, four] = log();
-    let mut earlier = Bench::with(Recovery::empty(QueueId(1)), Settings { checkpoint_entries: 2, ..prompt() });
+    let mut earlier = Harness::with(Recovery::empty(QueueId(1)), Settings { checkpoint_entries: 2, ..unbatched() });
     earlier.step(assigned(1, 1, process(B), &[A, B], 1));
     earlier.append(1, at(0, 0), 2, vec![one.clone(), two.clone()]);
     let checkpoint = earlier.persist().into_iter().find_map(|action| match action {
@@ -95,9 +95,9 @@ fn a_repaired_entry_from_before_the_checkpoint_does_not_replace_a_later_one() {
     for (index, entry) in (1..).zip([Bytes::new(), Bytes::new(), Bytes::new(), four]) {
         recovery.push(Index(index), entry).unwrap();
     }
-    let mut mirror = Bench::new(recovery);
-    mirror.step(told(assigned(1, 1, process(B), &[A, B], 1), damage(1, false)));
-    mirror.hear(process(B), MirrorMessage::Fetched { entries: vec![one, two, three] });
+    let mut mirror = Harness::new(recovery);
+    mirror.step(with_damage(assigned(1, 1, process(B), &[A, B], 1), damage(1, false)));
+    mirror.receive_from(process(B), MirrorMessage::Fetched { entries: vec![one, two, three] });
     mirror.append(1, at(1, 4), 4, Vec::new());
     mirror.persist();
     assert_eq!((mirror.replica.damage(), mirror.replica.queue_state().live().len()), (None, 4));
@@ -115,7 +115,7 @@ fn a_misplaced_or_stale_entry_is_damage() {
         let mut mirror = found(&[one.clone(), two.clone(), three.clone()]);
         mirror.step(assigned(1, 1, process(B), &[A, B], 1));
         mirror.persist();
-        mirror.hear(process(B), MirrorMessage::Fetch { first: at(1, 1), last: Index(2) });
+        mirror.receive_from(process(B), MirrorMessage::Fetch { first: at(1, 1), last: Index(2) });
         let answer =
             mirror.step(Event::LogRead { reader: NodeId(B), first: Index(1), entries: vec![one.clone(), wrong] });
         assert_eq!(mirror.replica.damage(), damage(2, false));
@@ -126,13 +126,13 @@ fn a_misplaced_or_stale_entry_is_damage() {
 
 /// §5.4 †: a process with a damaged replica never leads, even if it is elected.
 #[test]
-pub(crate) fn a_damaged_copy_leads_nothing_and_a_leader_that_finds_damage_resigns() {
+pub(crate) fn a_damaged_replica_never_leads_and_a_leader_that_finds_damage_resigns() {
     let [one, two, three, four] = log();
-    let mut bench = found(&[one, flipped(&two), three, four]);
-    let actions = bench.step(assigned(2, 2, process(A), &[A, B], 1));
+    let mut harness = found(&[one, flipped(&two), three, four]);
+    let actions = harness.step(assigned(2, 2, process(A), &[A, B], 1));
     assert!(actions.contains(&Action::Resign) && !actions.contains(&Action::Leading));
 
-    let mut leader = Bench::leader(&[A, B], 1);
+    let mut leader = Harness::leader(&[A, B], 1);
     leader.propose(publish(1, 0, &[1]));
     leader.persist();
     let actions = leader.step(Event::Damaged(Index(2)));
@@ -144,16 +144,16 @@ pub(crate) fn a_damaged_copy_leads_nothing_and_a_leader_that_finds_damage_resign
 /// §5.4 †: a replica that cannot identify its missing entries must leave the sets before it drops anything. The last
 /// replica that could lead never leaves them.
 #[test]
-pub(crate) fn a_lost_copy_makes_room_only_once_it_does_not_count() {
+pub(crate) fn a_lost_replica_discards_its_log_only_after_leaving_the_sets() {
     let [one, two, ..] = log();
     let mut mirror = found(&[one, flipped(&two)]);
     let lost = damage(2, true);
     assert_eq!(mirror.replica.damage(), lost);
     // The catalog knows of the damage, but has kept the replica because it is the last one.
-    mirror.step(told(assigned(1, 2, process(B), &[A], 1), lost));
+    mirror.step(with_damage(assigned(1, 2, process(B), &[A], 1), lost));
     assert_eq!(mirror.append(1, at(1, 1), 1, vec![two.clone()]), []);
     // The replica has left the sets, but the leader may not know that yet.
-    mirror.step(told(assigned(1, 3, process(B), &[B], 1), lost));
+    mirror.step(with_damage(assigned(1, 3, process(B), &[B], 1), lost));
     let late = |version| MirrorMessage::Append {
         epoch: Epoch(1),
         version: Version(version),
@@ -163,8 +163,8 @@ pub(crate) fn a_lost_copy_makes_room_only_once_it_does_not_count() {
         proven: Some(true),
         entries: vec![two.clone()],
     };
-    assert_eq!(mirror.hear(process(B), late(2)), []);
-    let actions = mirror.hear(process(B), late(3));
+    assert_eq!(mirror.receive_from(process(B), late(2)), []);
+    let actions = mirror.receive_from(process(B), late(3));
     let append = Write::Append { first: Index(2), entries: vec![two.clone()] };
     assert_eq!(actions, [Write::Truncate { from: Index(2), aside: false }, append].map(Action::Write));
     assert_eq!(reported(&mirror.persist()), [(1, 2)]);
@@ -172,20 +172,20 @@ pub(crate) fn a_lost_copy_makes_room_only_once_it_does_not_count() {
 
 /// §5.4: a damaged checkpoint means that the whole replica is lost.
 #[test]
-fn a_damaged_checkpoint_is_a_lost_copy() {
+fn a_damaged_checkpoint_makes_the_replica_lost() {
     let mut recovery = Recovery::new(QueueId(1), Epoch(1), Some(Bytes::from_static(b"nonsense"))).unwrap();
     recovery.push(Index(7), entry(1, 7, 0, &[1])).unwrap();
-    let mut mirror = Bench::new(recovery);
+    let mut mirror = Harness::new(recovery);
     assert_eq!(mirror.replica.damage(), damage(0, true));
-    mirror.step(told(assigned(1, 3, process(B), &[B], 1), damage(0, true)));
+    mirror.step(with_damage(assigned(1, 3, process(B), &[B], 1), damage(0, true)));
     let actions = mirror.append(1, at(1, 9), 9, Vec::new());
     assert!(matches!(actions[..], [Action::Write(Write::Install { .. }), Action::Send { .. }]) && diverged(&actions));
 }
 
 /// §5.4 †: reports from a lost replica do not count for its replacement.
 #[test]
-fn a_leader_forgets_what_was_reported_of_a_lost_copy() {
-    let mut leader = Bench::leader(&[A, B], 1);
+fn a_leader_discards_the_reports_of_a_lost_replica() {
+    let mut leader = Harness::leader(&[A, B], 1);
     leader.durable(B, 1, 1);
     let durable = |version| MirrorMessage::Durable {
         epoch: Epoch(1),
@@ -197,8 +197,8 @@ fn a_leader_forgets_what_was_reported_of_a_lost_copy() {
     Arc::make_mut(&mut assignment).damaged.insert(process(B), Damage { entry: Index(0), lost: true, unsynced: false });
     assert_eq!(proposed(&leader.step(Event::Assigned(assignment))).len(), 0);
     leader.pass(Settings::default().mirror_timeout);
-    assert_eq!(proposed(&leader.hear(process(B), durable(1))).len(), 0);
-    assert_eq!(proposed(&leader.hear(process(B), durable(2))), [[A, B]]);
+    assert_eq!(proposed(&leader.receive_from(process(B), durable(1))).len(), 0);
+    assert_eq!(proposed(&leader.receive_from(process(B), durable(2))), [[A, B]]);
 }
 
 /// §5.4: a damaged entry that is no longer needed is released instead of repaired.

@@ -1,91 +1,91 @@
 //! The leader's commits, confirms and membership proposals (§4).
 
 use super::*;
-use crate::entry_builder::PAUSE;
+use crate::entry_builder::MAX_PAUSE;
 
 /// §4.1: acknowledgements wait briefly to share an fsync. Other proposals do not wait while no entry is in flight.
 #[test]
-fn acknowledgements_alone_wait_for_company() {
+fn acknowledgements_wait_to_share_an_entry() {
     let appended = |actions: &[Action]| actions.iter().any(|action| matches!(action, Action::Write(_)));
     let settle = |reason| Proposal::Settle { offsets: vec![Offset(0)], reason };
-    let mut bench = Bench::leader(&[A], 1);
-    assert!(appended(&bench.propose(publish(1, 0, &[1, 2]))));
-    assert!(!appended(&bench.propose(settle(SettleReason::Acked))));
-    assert!(!bench.replica.is_quiet(), "the driver's ticks seal it");
-    assert!(appended(&bench.propose(publish(1, 2, &[3]))), "taken along");
-    assert!(!appended(&bench.propose(settle(SettleReason::Acked))));
-    bench.now = bench.now.plus_micros(Settings::default().gather_delay);
-    assert!(appended(&bench.seal()), "waited long enough");
-    assert!(appended(&bench.propose(settle(SettleReason::Purged))), "a client waits for this one");
+    let mut harness = Harness::leader(&[A], 1);
+    assert!(appended(&harness.propose(publish(1, 0, &[1, 2]))));
+    assert!(!appended(&harness.propose(settle(SettleReason::Acked))));
+    assert!(!harness.replica.is_quiet(), "the driver's ticks seal it");
+    assert!(appended(&harness.propose(publish(1, 2, &[3]))), "the acknowledgement shares this entry");
+    assert!(!appended(&harness.propose(settle(SettleReason::Acked))));
+    harness.now = harness.now.plus_micros(Settings::default().gather_delay);
+    assert!(appended(&harness.seal()), "waited long enough");
+    assert!(appended(&harness.propose(settle(SettleReason::Purged))), "a client waits for this one");
 }
 
 /// §4.1: proposals that arrive while an entry is in flight share the next entry, if the commit is expected soon.
 #[test]
 fn small_entries_wait_for_the_one_before_them() {
     let appended = |actions: &[Action]| actions.iter().any(|action| matches!(action, Action::Write(_)));
-    let mut bench = Bench::with(Recovery::empty(QueueId(1)), Settings::default());
-    bench.step(assigned(1, 1, process(A), &[A], 1));
-    assert!(!appended(&bench.propose(publish(1, 0, &[1]))), "not even the epoch has begun");
-    bench.persist();
-    assert!(appended(&bench.seal()));
-    assert!(!appended(&bench.propose(publish(1, 1, &[2]))));
-    assert!(!appended(&bench.propose(publish(1, 2, &[3]))));
-    assert_eq!((bench.replica.last().index, bench.replica.last_awaited()), (Index(2), Index(3)));
-    assert_eq!(committed(&bench.persist()).len(), 1);
-    assert!(appended(&bench.seal()), "both in one");
-    assert_eq!((bench.replica.last().index, bench.replica.last_awaited()), (Index(3), Index(3)));
+    let mut harness = Harness::with(Recovery::empty(QueueId(1)), Settings::default());
+    harness.step(assigned(1, 1, process(A), &[A], 1));
+    assert!(!appended(&harness.propose(publish(1, 0, &[1]))), "the first entry of the epoch is not committed yet");
+    harness.persist();
+    assert!(appended(&harness.seal()));
+    assert!(!appended(&harness.propose(publish(1, 1, &[2]))));
+    assert!(!appended(&harness.propose(publish(1, 2, &[3]))));
+    assert_eq!((harness.replica.last().index, harness.replica.last_awaited()), (Index(2), Index(3)));
+    assert_eq!(committed(&harness.persist()).len(), 1);
+    assert!(appended(&harness.seal()), "both in one");
+    assert_eq!((harness.replica.last().index, harness.replica.last_awaited()), (Index(3), Index(3)));
 
     let many: Vec<u64> = (4..=4_000).collect();
-    assert!(appended(&bench.propose(publish(1, 3, &many))), "large enough on its own");
-    assert!(!appended(&bench.propose(publish(1, 4_000, &[4_001]))));
+    assert!(appended(&harness.propose(publish(1, 3, &many))), "large enough on its own");
+    assert!(!appended(&harness.propose(publish(1, 4_000, &[4_001]))));
     let Proposal::Publish { session, floor, prev, messages, .. } = publish(1, 4_001, &[4_002]) else { return };
     let terms = Some(Box::new(Terms { keys: vec![vec![(7, 500)]], most_keys: 9, ..Terms::default() }));
     let keyed = Proposal::Publish { session, floor, prev, messages, terms };
-    assert!(appended(&bench.propose(keyed)), "its key counts from the time of its entry on");
-    assert!(!appended(&bench.propose(publish(1, 4_002, &[4_003]))));
-    bench.now = bench.now.plus_micros(Settings::default().gather_delay);
-    assert!(appended(&bench.seal()), "waited long enough");
-    bench.persist();
-    bench.now = bench.now.plus_micros(PAUSE);
-    assert!(appended(&bench.propose(publish(1, 4_003, &[4_004]))));
-    bench.now = bench.now.plus_micros(PAUSE);
-    assert!(appended(&bench.propose(publish(1, 4_004, &[4_005]))), "the last one took too long to wait for the next");
+    assert!(appended(&harness.propose(keyed)), "its key counts from the time of its entry on");
+    assert!(!appended(&harness.propose(publish(1, 4_002, &[4_003]))));
+    harness.now = harness.now.plus_micros(Settings::default().gather_delay);
+    assert!(appended(&harness.seal()), "waited long enough");
+    harness.persist();
+    harness.now = harness.now.plus_micros(MAX_PAUSE);
+    assert!(appended(&harness.propose(publish(1, 4_003, &[4_004]))));
+    harness.now = harness.now.plus_micros(MAX_PAUSE);
+    assert!(appended(&harness.propose(publish(1, 4_004, &[4_005]))), "the last one took too long to wait for the next");
 }
 
 /// §4.1: only publishers with several publishes in flight see a pause between entries.
 #[test]
-fn who_waits_for_each_answer_waits_for_no_pause() {
+fn a_publisher_that_awaits_each_confirm_is_not_delayed() {
     let appended = |actions: &[Action]| actions.iter().any(|action| matches!(action, Action::Write(_)));
-    let mut bench = Bench::with(Recovery::empty(QueueId(1)), Settings::default());
-    bench.step(assigned(1, 1, process(A), &[A], 1));
-    bench.persist();
-    let mut sealed = bench.now;
-    assert!(appended(&bench.propose(publish(1, 0, &[1]))));
-    bench.now = bench.now.plus_micros(600);
-    bench.persist();
-    assert!(!appended(&bench.propose(publish(1, 1, &[2]))), "its publisher did not wait for the first one either");
-    assert_eq!(bench.replica.due(), Some(sealed.plus_micros(1_200)), "as long as the first one took");
-    bench.now = sealed.plus_micros(1_200);
-    assert!(appended(&bench.seal()));
-    assert_eq!(bench.replica.due(), None);
+    let mut harness = Harness::with(Recovery::empty(QueueId(1)), Settings::default());
+    harness.step(assigned(1, 1, process(A), &[A], 1));
+    harness.persist();
+    let mut sealed = harness.now;
+    assert!(appended(&harness.propose(publish(1, 0, &[1]))));
+    harness.now = harness.now.plus_micros(600);
+    harness.persist();
+    assert!(!appended(&harness.propose(publish(1, 1, &[2]))), "its publisher did not wait for the first one either");
+    assert_eq!(harness.replica.due(), Some(sealed.plus_micros(1_200)), "as long as the first one took");
+    harness.now = sealed.plus_micros(1_200);
+    assert!(appended(&harness.seal()));
+    assert_eq!(harness.replica.due(), None);
 
-    bench.now = bench.now.plus_micros(600);
-    bench.persist();
-    assert!(!appended(&bench.propose(publish(2, 2, &[3]))));
-    sealed = bench.now;
-    assert!(appended(&bench.propose(publish(4, 3, &[4]))), "all before it was answered");
-    bench.now = bench.now.plus_micros(1_500);
-    bench.persist();
-    assert!(!appended(&bench.propose(publish(4, 4, &[5]))));
-    assert_eq!(bench.replica.due(), Some(sealed.plus_micros(PAUSE)), "no longer, whatever they take");
+    harness.now = harness.now.plus_micros(600);
+    harness.persist();
+    assert!(!appended(&harness.propose(publish(2, 2, &[3]))));
+    sealed = harness.now;
+    assert!(appended(&harness.propose(publish(4, 3, &[4]))), "all before it was answered");
+    harness.now = harness.now.plus_micros(1_500);
+    harness.persist();
+    assert!(!appended(&harness.propose(publish(4, 4, &[5]))));
+    assert_eq!(harness.replica.due(), Some(sealed.plus_micros(MAX_PAUSE)), "the pause is capped");
     let purge = Proposal::Settle { offsets: vec![Offset(0)], reason: SettleReason::Purged };
-    assert!(appended(&bench.propose(purge)), "a client waits for this one");
+    assert!(appended(&harness.propose(purge)), "a client waits for this one");
 }
 
 /// §4.3 †: the removal of a dead mirror is committed before any entry that it lacks.
 #[test]
 fn nothing_is_confirmed_before_the_removal_of_a_silent_mirror_is_applied() {
-    let mut leader = Bench::leader(&[A, B, C], 1);
+    let mut leader = Harness::leader(&[A, B, C], 1);
     leader.propose(publish(1, 0, &[1]));
     leader.persist();
     assert_eq!(committed(&leader.durable(B, 1, 2)).len(), 0);
@@ -93,14 +93,14 @@ fn nothing_is_confirmed_before_the_removal_of_a_silent_mirror_is_applied() {
     let asked = leader.step(Event::Tick);
     assert_eq!(proposed(&asked), [[A, B]]);
     assert_eq!((committed(&asked).len(), leader.replica.commit()), (0, Index(0)));
-    let told = leader.step(assigned(1, 2, process(A), &[A, B], 1));
-    assert_eq!(committed(&told).len(), 2);
+    let output = leader.step(assigned(1, 2, process(A), &[A, B], 1));
+    assert_eq!(committed(&output).len(), 2);
 }
 
 /// §4.3: an addition counts from the moment it is proposed.
 #[test]
 fn commits_wait_for_a_mirror_as_soon_as_it_is_proposed() {
-    let mut leader = Bench::leader(&[A], 1);
+    let mut leader = Harness::leader(&[A], 1);
     assert_eq!(proposed(&leader.durable(B, 1, 1)), [[A, B]]);
     leader.propose(publish(1, 0, &[1]));
     assert_eq!(committed(&leader.persist()).len(), 0);
@@ -110,7 +110,7 @@ fn commits_wait_for_a_mirror_as_soon_as_it_is_proposed() {
 /// §4.4: the previous leader may have committed inherited entries that are uncommitted here.
 #[test]
 pub(crate) fn a_mirror_joins_only_with_all_inherited_entries() {
-    let mut leader = Bench::empty();
+    let mut leader = Harness::empty();
     leader.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2])]);
     leader.persist();
     leader.step(assigned(2, 2, process(A), &[A, B], 1));
@@ -120,12 +120,12 @@ pub(crate) fn a_mirror_joins_only_with_all_inherited_entries() {
 }
 
 /// A leader with an empty log after an unclean election, below `min-in-sync`, and its actions so far.
-fn unclean_leader() -> (Bench, Vec<Action>) {
+fn unclean_leader() -> (Harness, Vec<Action>) {
     let mut election = assigned(2, 2, process(A), &[A], 2);
     if let Event::Assigned(assignment) = &mut election {
         Arc::make_mut(assignment).unclean = Epoch(2);
     }
-    let mut leader = Bench::empty();
+    let mut leader = Harness::empty();
     let mut actions = leader.step(election);
     actions.extend(leader.persist());
     (leader, actions)
@@ -152,8 +152,8 @@ pub(crate) fn a_mirror_joins_an_unclean_leader_only_with_its_first_entry() {
 /// §6.5: a member that the leader did not remove itself may be shutting down. It is not proposed again immediately,
 /// because commits would wait for it.
 #[test]
-fn a_member_that_others_took_out_is_not_asked_for_at_once() {
-    let mut leader = Bench::leader(&[A, B], 1);
+fn an_externally_removed_member_is_not_proposed_again_immediately() {
+    let mut leader = Harness::leader(&[A, B], 1);
     leader.durable(B, 1, 1);
     assert_eq!(proposed(&leader.step(assigned(1, 2, process(A), &[A], 1))).len(), 0);
     assert_eq!(proposed(&leader.durable(B, 1, 1)).len(), 0);
@@ -165,7 +165,7 @@ fn a_member_that_others_took_out_is_not_asked_for_at_once() {
 /// §4.3 †: a proposal is repeated until a higher (epoch, version) resolves it.
 #[test]
 fn a_proposal_is_repeated_until_a_higher_version_is_applied() {
-    let mut leader = Bench::leader(&[A], 1);
+    let mut leader = Harness::leader(&[A], 1);
     assert_eq!(proposed(&leader.durable(B, 1, 1)).len(), 1);
     for _ in 0..5 {
         assert_eq!(proposed(&leader.pass(Settings::default().proposal_retry)), [[A, B]]);
@@ -181,7 +181,7 @@ fn a_proposal_is_repeated_until_a_higher_version_is_applied() {
 /// without that.
 #[test]
 fn a_mirror_is_added_although_nothing_can_be_committed() {
-    let mut leader = Bench::leader(&[A], 2);
+    let mut leader = Harness::leader(&[A], 2);
     leader.propose(publish(1, 0, &[1]));
     assert_eq!(committed(&leader.persist()).len(), 0);
     assert_eq!(proposed(&leader.durable(B, 1, 2)), [[A, B]]);
@@ -193,26 +193,26 @@ fn a_mirror_is_added_although_nothing_can_be_committed() {
 /// §4.4 †: a new member needs the log up to the last index at takeover. Otherwise it could lack
 /// inherited entries that were committed before.
 #[test]
-fn a_mirror_is_not_added_before_it_has_what_the_leader_took_over() {
-    let mut bench = Bench::empty();
-    bench.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2])]);
-    bench.persist();
-    bench.step(assigned(2, 2, process(A), &[A], 2));
-    bench.persist();
-    assert_eq!(proposed(&bench.durable(B, 2, 1)).len(), 0);
-    assert_eq!(proposed(&bench.durable(B, 2, 2)), [[A, B]]);
+fn a_mirror_is_not_added_before_it_has_the_inherited_log() {
+    let mut harness = Harness::empty();
+    harness.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2])]);
+    harness.persist();
+    harness.step(assigned(2, 2, process(A), &[A], 2));
+    harness.persist();
+    assert_eq!(proposed(&harness.durable(B, 2, 1)).len(), 0);
+    assert_eq!(proposed(&harness.durable(B, 2, 2)), [[A, B]]);
 }
 
 /// §1: durable indices count only in the epoch in which they were reported.
 #[test]
 pub(crate) fn a_durable_index_of_an_older_epoch_does_not_count() {
-    let mut bench = Bench::leader(&[A, B], 1);
-    bench.durable(B, 1, 1);
-    bench.step(assigned(2, 2, process(A), &[A, B], 1));
-    bench.persist();
-    assert_eq!(committed(&bench.durable(B, 1, 2)).len(), 0);
-    assert_eq!(bench.replica.commit(), Index(1));
-    assert_eq!(committed(&bench.durable(B, 2, 2)).len(), 1);
+    let mut harness = Harness::leader(&[A, B], 1);
+    harness.durable(B, 1, 1);
+    harness.step(assigned(2, 2, process(A), &[A, B], 1));
+    harness.persist();
+    assert_eq!(committed(&harness.durable(B, 1, 2)).len(), 0);
+    assert_eq!(harness.replica.commit(), Index(1));
+    assert_eq!(committed(&harness.durable(B, 2, 2)).len(), 1);
 }
 
 /// §6.6: a mirror's report about an earlier replica, which it may have dropped since, does not count for the current
@@ -226,7 +226,7 @@ pub(crate) fn a_report_of_an_earlier_copy_does_not_count() {
         }
         other => other,
     };
-    let mut leader = Bench::leader(&[A, B], 1);
+    let mut leader = Harness::leader(&[A, B], 1);
     leader.durable(B, 1, 1);
     leader.step(replicas(2, &[A, B]));
     leader.step(replicas(3, &[A, B, C]));
@@ -236,36 +236,36 @@ pub(crate) fn a_report_of_an_earlier_copy_does_not_count() {
         index: Index(1),
         received: false,
     };
-    assert_eq!(proposed(&leader.hear(process(C), durable(1))).len(), 0);
-    assert_eq!(proposed(&leader.hear(process(C), durable(3))), [[A, B, C]]);
+    assert_eq!(proposed(&leader.receive_from(process(C), durable(1))).len(), 0);
+    assert_eq!(proposed(&leader.receive_from(process(C), durable(3))), [[A, B, C]]);
 }
 
 /// §1, §4.4: another disk of the same node is not in sync.
 #[test]
-fn a_replaced_disk_does_not_count_and_is_taken_out() {
-    let mut leader = Bench::leader(&[A, B], 1);
+fn a_replaced_disk_does_not_count_and_is_removed() {
+    let mut leader = Harness::leader(&[A, B], 1);
     leader.durable(B, 1, 1);
     let replaced = Process { incarnation: Incarnation(99), boot: Boot(2), ..process(B) };
     assert_eq!(proposed(&leader.step(Event::LinkUp(replaced))), [[A]]);
     leader.propose(publish(1, 0, &[1]));
     leader.persist();
-    let message = MirrorMessage::Durable { epoch: Epoch(1), version: TOLD, index: Index(2), received: false };
-    assert_eq!(committed(&leader.hear(replaced, message)).len(), 0);
+    let message = MirrorMessage::Durable { epoch: Epoch(1), version: LATEST_VERSION, index: Index(2), received: false };
+    assert_eq!(committed(&leader.receive_from(replaced, message)).len(), 0);
 }
 
 /// §4.0 †: a process does not lead the epoch of another run of its node.
 #[test]
 fn an_epoch_that_names_another_boot_is_not_led() {
-    let mut bench = Bench::empty();
-    bench.step(assigned(1, 1, Process { boot: Boot(7), ..process(A) }, &[A], 1));
-    assert!(!bench.replica.is_leading());
+    let mut harness = Harness::empty();
+    harness.step(assigned(1, 1, Process { boot: Boot(7), ..process(A) }, &[A], 1));
+    assert!(!harness.replica.is_leading());
 }
 
 /// §4.0 †, §4.6: a stalled leader resigns, repeats this until it is answered, and never leads its
 /// epoch again.
 #[test]
-pub(crate) fn a_leader_whose_disk_stalls_resigns_for_good() {
-    let mut leader = Bench::leader(&[A], 1);
+pub(crate) fn a_leader_whose_disk_stalls_resigns_permanently() {
+    let mut leader = Harness::leader(&[A], 1);
     leader.propose(publish(1, 0, &[1]));
     let actions = leader.pass(Settings::default().disk_stall_timeout);
     assert!(actions.contains(&Action::Resign) && actions.contains(&Action::Stepped));
@@ -279,22 +279,22 @@ pub(crate) fn a_leader_whose_disk_stalls_resigns_for_good() {
 /// §5.1: fencing, on both the mirror and the leader.
 #[test]
 fn an_older_leader_is_fenced_and_a_fenced_leader_stops() {
-    let mut mirror = Bench::empty();
+    let mut mirror = Harness::empty();
     mirror.step(assigned(3, 1, process(C), &[A, C], 1));
     let actions = mirror.append(2, at(0, 0), 0, vec![entry(2, 1, 0, &[1])]);
     assert_eq!(actions, [Action::Send { to: NodeId(B), message: MirrorMessage::Fenced { epoch: Epoch(3) } }]);
 
-    let mut leader = Bench::leader(&[A], 1);
+    let mut leader = Harness::leader(&[A], 1);
     leader.propose(publish(1, 0, &[1]));
-    assert_eq!(leader.hear(process(B), MirrorMessage::Fenced { epoch: Epoch(2) }), [Action::Stepped]);
+    assert_eq!(leader.receive_from(process(B), MirrorMessage::Fenced { epoch: Epoch(2) }), [Action::Stepped]);
     assert_eq!(leader.persist(), []);
     assert_eq!(leader.propose(publish(1, 1, &[2])), []);
 }
 
 /// A mirror near the commit index gets in sync even if the load never pauses.
 #[test]
-fn commits_wait_a_little_for_a_mirror_that_chases_them() {
-    let mut leader = Bench::leader(&[A, B], 1);
+fn commits_wait_briefly_for_a_mirror_that_has_nearly_caught_up() {
+    let mut leader = Harness::leader(&[A, B], 1);
     leader.durable(B, 1, 1);
     leader.propose(publish(1, 0, &[1]));
     leader.persist();
@@ -316,7 +316,7 @@ fn commits_wait_a_little_for_a_mirror_that_chases_them() {
 }
 
 /// Answers reads of the store with one entry each. Returns how many entries are sent as a result.
-fn serve(bench: &mut Bench, log: &mut Vec<Bytes>, mut actions: Vec<Action>) -> usize {
+fn serve(harness: &mut Harness, log: &mut Vec<Bytes>, mut actions: Vec<Action>) -> usize {
     let mut sent = 0;
     while !actions.is_empty() {
         let mut next = Vec::new();
@@ -326,7 +326,7 @@ fn serve(bench: &mut Bench, log: &mut Vec<Bytes>, mut actions: Vec<Action>) -> u
                 Action::Send { message: MirrorMessage::Append { entries, .. }, .. } => sent += entries.len(),
                 Action::Read { reader, first, .. } => {
                     let entries = log.get(first.0 as usize - 1).cloned().into_iter().collect();
-                    next.extend(bench.step(Event::LogRead { reader, first, entries }));
+                    next.extend(harness.step(Event::LogRead { reader, first, entries }));
                 }
                 _ => {}
             }
@@ -339,25 +339,25 @@ fn serve(bench: &mut Bench, log: &mut Vec<Bytes>, mut actions: Vec<Action>) -> u
 /// §5.3: an out-of-sync mirror gets a small window for committed entries, but still receives them faster than new ones
 /// are appended.
 #[test]
-fn a_mirror_that_catches_up_leaves_the_queue_its_speed_and_gains_on_it() {
-    let settings = Settings { catch_up_bytes: 1, catch_up_percent: 200, batch_bytes: 1, read_bytes: 1, ..prompt() };
-    let mut bench = Bench::empty();
-    bench.replica = Replica::new(process(A), Recovery::empty(QueueId(1)), settings);
+fn catch_up_is_throttled_but_outpaces_new_entries() {
+    let settings = Settings { catch_up_bytes: 1, catch_up_percent: 200, batch_bytes: 1, read_bytes: 1, ..unbatched() };
+    let mut harness = Harness::empty();
+    harness.replica = Replica::new(process(A), Recovery::empty(QueueId(1)), settings);
     let mut log = Vec::new();
-    let begun = bench.step(assigned(1, 1, process(A), &[A], 1));
-    serve(&mut bench, &mut log, begun);
-    bench.step(Event::LinkDown(NodeId(B)));
-    bench.step(Event::LinkDown(NodeId(C)));
-    let publish_one = |bench: &mut Bench, log: &mut Vec<Bytes>, sequence: u64| {
-        let mut actions = bench.propose(publish(1, sequence - 1, &[sequence]));
-        actions.extend(bench.persist());
-        serve(bench, log, actions)
+    let begun = harness.step(assigned(1, 1, process(A), &[A], 1));
+    serve(&mut harness, &mut log, begun);
+    harness.step(Event::LinkDown(NodeId(B)));
+    harness.step(Event::LinkDown(NodeId(C)));
+    let publish_one = |harness: &mut Harness, log: &mut Vec<Bytes>, sequence: u64| {
+        let mut actions = harness.propose(publish(1, sequence - 1, &[sequence]));
+        actions.extend(harness.persist());
+        serve(harness, log, actions)
     };
     for sequence in 1..=20 {
-        assert_eq!(publish_one(&mut bench, &mut log, sequence), 0);
+        assert_eq!(publish_one(&mut harness, &mut log, sequence), 0);
     }
-    let back = bench.step(Event::LinkUp(process(C)));
-    serve(&mut bench, &mut log, back);
+    let back = harness.step(Event::LinkUp(process(C)));
+    serve(&mut harness, &mut log, back);
     let message = MirrorMessage::Diverged {
         epoch: Epoch(1),
         last: at(0, 0),
@@ -366,10 +366,10 @@ fn a_mirror_that_catches_up_leaves_the_queue_its_speed_and_gains_on_it() {
         left_behind: false,
         history: Vec::new(),
     };
-    let compared = bench.hear(process(C), message);
-    assert_eq!(serve(&mut bench, &mut log, compared), 1);
-    let agreed = bench.durable(C, 1, 1);
-    assert_eq!(serve(&mut bench, &mut log, agreed), 1, "one at a time while nothing comes in");
-    assert_eq!(publish_one(&mut bench, &mut log, 21), 1);
-    assert_eq!(publish_one(&mut bench, &mut log, 22), 2, "twice what came since");
+    let compared = harness.receive_from(process(C), message);
+    assert_eq!(serve(&mut harness, &mut log, compared), 1);
+    let agreed = harness.durable(C, 1, 1);
+    assert_eq!(serve(&mut harness, &mut log, agreed), 1, "one at a time while nothing comes in");
+    assert_eq!(publish_one(&mut harness, &mut log, 21), 1);
+    assert_eq!(publish_one(&mut harness, &mut log, 22), 2, "twice what came since");
 }

@@ -6,7 +6,7 @@ use crate::checkpoint::Checkpoint;
 /// §5.1: the epoch is durable no later than the first acknowledgement in it.
 #[test]
 pub(crate) fn the_epoch_goes_to_disk_before_anything_is_acknowledged_in_it() {
-    let mut mirror = Bench::empty();
+    let mut mirror = Harness::empty();
     let bytes = entry(4, 1, 0, &[1]);
     let actions = mirror.append(4, at(0, 0), 0, vec![bytes.clone()]);
     let append = Write::Append { first: Index(1), entries: vec![bytes] };
@@ -20,10 +20,10 @@ pub(crate) fn the_epoch_goes_to_disk_before_anything_is_acknowledged_in_it() {
 
 /// §1 †: after a restart, the entries found count only once this process has synced them.
 #[test]
-fn what_was_found_at_start_counts_only_after_it_is_synced_again() {
+fn recovered_entries_count_only_after_they_are_synced_again() {
     let mut recovery = Recovery::new(QueueId(1), Epoch(1), None).unwrap();
     recovery.push(Index(1), entry(1, 1, 0, &[1])).unwrap();
-    let mut mirror = Bench::new(recovery);
+    let mut mirror = Harness::new(recovery);
     let actions = mirror.append(1, at(1, 1), 1, Vec::new());
     assert_eq!((reported(&actions), mirror.replica.durable()), (vec![(1, 0)], Index(0)));
     assert_eq!(reported(&mirror.persist()), [(1, 1)]);
@@ -31,8 +31,8 @@ fn what_was_found_at_start_counts_only_after_it_is_synced_again() {
 
 /// §5.2 †: a mirror caps the commit index at the end of the part of its log that is known to match.
 #[test]
-pub(crate) fn a_commit_index_is_believed_no_further_than_the_logs_match() {
-    let mut mirror = Bench::empty();
+pub(crate) fn the_commit_index_is_capped_at_the_matched_index() {
+    let mut mirror = Harness::empty();
     mirror.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2])]);
     mirror.persist();
     mirror.append(2, at(1, 1), 2, Vec::new());
@@ -44,7 +44,7 @@ pub(crate) fn a_commit_index_is_believed_no_further_than_the_logs_match() {
 /// reported (§1 †).
 #[test]
 pub(crate) fn a_conflicting_tail_is_dropped_and_nothing_is_reported_before_that_is_durable() {
-    let mut mirror = Bench::empty();
+    let mut mirror = Harness::empty();
     mirror.append(1, at(0, 0), 1, vec![entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2]), entry(1, 3, 2, &[3])]);
     mirror.persist();
     let actions = mirror.append(2, at(1, 1), 1, vec![entry(2, 2, 1, &[9])]);
@@ -58,8 +58,8 @@ pub(crate) fn a_conflicting_tail_is_dropped_and_nothing_is_reported_before_that_
 
 /// §5.2: a delayed, reordered append must not truncate later entries.
 #[test]
-fn a_late_append_cuts_nothing_off() {
-    let mut mirror = Bench::empty();
+fn a_late_append_truncates_nothing() {
+    let mut mirror = Harness::empty();
     let entries = [entry(1, 1, 0, &[1]), entry(1, 2, 1, &[2])];
     mirror.append(1, at(0, 0), 0, entries.to_vec());
     mirror.persist();
@@ -71,7 +71,7 @@ fn a_late_append_cuts_nothing_off() {
 /// notified, and the log stays unchanged until it is set aside.
 #[test]
 fn a_conflict_with_committed_entries_is_reported() {
-    let mut mirror = Bench::empty();
+    let mut mirror = Harness::empty();
     mirror.append(1, at(0, 0), 1, vec![entry(1, 1, 0, &[1])]);
     mirror.persist();
     mirror.append(1, at(1, 1), 1, Vec::new());
@@ -84,8 +84,8 @@ fn a_conflict_with_committed_entries_is_reported() {
 
 /// §5.4: an entry that fails its checksum is not stored, and is requested again.
 #[test]
-fn a_damaged_entry_is_asked_for_again() {
-    let mut mirror = Bench::empty();
+fn a_damaged_entry_is_requested_again() {
+    let mut mirror = Harness::empty();
     let mut bytes = entry(1, 2, 1, &[2]).to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     let actions = mirror.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1]), bytes.into()]);
@@ -101,8 +101,8 @@ pub(super) fn install() -> MirrorMessage {
 
 /// Like [`install`], from the leader of this epoch. All committed entries are of epoch 1.
 fn install_in(epoch: u64) -> MirrorMessage {
-    let settings = Settings { checkpoint_entries: 2, ..prompt() };
-    let mut leader = Bench::empty();
+    let settings = Settings { checkpoint_entries: 2, ..unbatched() };
+    let mut leader = Harness::empty();
     leader.replica = Replica::new(process(A), Recovery::empty(QueueId(1)), settings);
     leader.step(assigned(1, 1, process(A), &[A], 1));
     leader.propose(publish(1, 0, &[1, 2]));
@@ -125,7 +125,7 @@ fn install_in(epoch: u64) -> MirrorMessage {
         left_behind: false,
         history: Vec::new(),
     };
-    let actions = leader.hear(process(C), empty);
+    let actions = leader.receive_from(process(C), empty);
     let sent = actions.into_iter().find_map(|action| match action {
         Action::Send { message: message @ MirrorMessage::Install { .. }, .. } => Some(message),
         _ => None,
@@ -138,12 +138,17 @@ fn install_in(epoch: u64) -> MirrorMessage {
 pub(crate) fn a_rebuilt_replica_is_no_witness() {
     let message = install_in(2);
     let MirrorMessage::Install { checkpoint, .. } = &message else { panic!("{message:?}") };
-    let whole = Checkpoint::decode(QueueId(1), checkpoint).unwrap().whole.at.index.0;
-    let mut mirror = Bench::empty();
+    let complete_at = Checkpoint::decode(QueueId(1), checkpoint).unwrap().completion.at.index.0;
+    let mut mirror = Harness::empty();
     mirror.step(assigned(2, 2, process(B), &[B], 1));
-    mirror.hear(process(B), message);
+    mirror.receive_from(process(B), message);
     let base = mirror.replica.last().index.0;
-    mirror.append(2, at(1, base), base, (base + 1..=whole).map(|index| entry(1, index, index, &[index])).collect());
+    mirror.append(
+        2,
+        at(1, base),
+        base,
+        (base + 1..=complete_at).map(|index| entry(1, index, index, &[index])).collect(),
+    );
     assert_eq!(mirror.replica.end_before(Epoch(2)), None);
     assert!(mirror.replica.end_before(Epoch(3)).is_some());
 }
@@ -152,13 +157,13 @@ pub(crate) fn a_rebuilt_replica_is_no_witness() {
 #[test]
 fn a_member_of_the_in_sync_set_keeps_its_copy() {
     let message = install();
-    let mut member = Bench::empty();
+    let mut member = Harness::empty();
     member.step(assigned(1, 1, process(B), &[A, B], 1));
-    assert_eq!(member.hear(process(B), message.clone()), []);
+    assert_eq!(member.receive_from(process(B), message.clone()), []);
 
-    let mut outsider = Bench::empty();
+    let mut outsider = Harness::empty();
     outsider.step(assigned(1, 1, process(B), &[B], 1));
-    let actions = outsider.hear(process(B), message.clone());
+    let actions = outsider.receive_from(process(B), message.clone());
     assert!(actions.iter().any(|action| matches!(action, Action::Write(Write::Install { .. }))));
     assert_eq!(reported(&actions), []);
     let base = outsider.replica.last().index.0;
@@ -166,7 +171,7 @@ fn a_member_of_the_in_sync_set_keeps_its_copy() {
     assert_eq!(reported(&outsider.persist()), [(1, base)]);
     // A duplicate of the message arrives after the mirror has appended more entries. They are kept.
     outsider.append(1, at(1, base), 0, vec![entry(1, base + 1, 9, &[9])]);
-    let actions = outsider.hear(process(B), message);
+    let actions = outsider.receive_from(process(B), message);
     assert!(!actions.iter().any(|action| matches!(action, Action::Write(_))));
     assert_eq!(outsider.replica.last().index.0, base + 1);
 }
@@ -174,31 +179,31 @@ fn a_member_of_the_in_sync_set_keeps_its_copy() {
 /// §5.2: a rebuilt replica has the session table of the log that it was built from. If an unclean election has dropped
 /// that log, the replica must be rebuilt again.
 #[test]
-fn a_copy_whose_end_is_left_behind_starts_anew() {
+fn a_rebuild_from_a_log_that_an_unclean_election_dropped_is_repeated() {
     let message = install();
     let MirrorMessage::Install { checkpoint, .. } = &message else { panic!("{message:?}") };
-    let whole = Checkpoint::decode(QueueId(1), checkpoint).unwrap().whole.at.index.0;
-    let mut mirror = Bench::empty();
+    let complete_at = Checkpoint::decode(QueueId(1), checkpoint).unwrap().completion.at.index.0;
+    let mut mirror = Harness::empty();
     mirror.step(assigned(1, 1, process(B), &[B], 1));
-    mirror.hear(process(B), message);
+    mirror.receive_from(process(B), message);
     let base = mirror.replica.last().index.0;
-    let entries = (base + 1..=whole).map(|index| entry(1, index, index, &[index])).collect();
+    let entries = (base + 1..=complete_at).map(|index| entry(1, index, index, &[index])).collect();
     mirror.append(1, at(1, base), base, entries);
-    assert_eq!(reported(&mirror.persist()), [(1, whole)]);
+    assert_eq!(reported(&mirror.persist()), [(1, complete_at)]);
 
     let after_takeover = MirrorMessage::Append {
         epoch: Epoch(2),
-        version: TOLD,
-        prev: at(1, whole - 1),
+        version: LATEST_VERSION,
+        prev: at(1, complete_at - 1),
         commit: Index(0),
-        unclean: at(2, whole),
+        unclean: at(2, complete_at),
         proven: Some(true),
-        entries: vec![entry(2, whole, 1 << 32, &[9])],
+        entries: vec![entry(2, complete_at, 1 << 32, &[9])],
     };
-    let actions = mirror.hear(process(C), after_takeover);
+    let actions = mirror.receive_from(process(C), after_takeover);
     let left_behind = |action: &Action| {
         matches!(action, Action::Send { message: MirrorMessage::Diverged { left_behind: true, .. }, .. })
     };
     assert!(actions.iter().any(left_behind), "{actions:?}");
-    assert_eq!(mirror.replica.last(), at(1, whole));
+    assert_eq!(mirror.replica.last(), at(1, complete_at));
 }

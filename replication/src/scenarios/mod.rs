@@ -32,7 +32,7 @@ const A: u64 = 1;
 const B: u64 = 2;
 const C: u64 = 3;
 /// The version that a mirror knows if it has always been a replica.
-const TOLD: Version = Version(u64::MAX);
+const LATEST_VERSION: Version = Version(u64::MAX);
 
 fn process(node: u64) -> Process {
     Process { node: NodeId(node), incarnation: Incarnation(node * 10), boot: Boot(1) }
@@ -82,21 +82,21 @@ fn entry(epoch: u64, index: u64, first_offset: u64, sequences: &[u64]) -> Bytes 
 }
 
 /// Settings with which each proposal becomes an entry of its own.
-fn prompt() -> Settings {
+fn unbatched() -> Settings {
     Settings { gather_bytes: 0, ..Settings::default() }
 }
 
 /// A replica on node A, with a clock and a count of its writes.
-struct Bench {
+struct Harness {
     replica: Replica,
     now: Moment,
     wall: u64,
     writes: u64,
 }
 
-impl Bench {
+impl Harness {
     fn new(recovery: Recovery) -> Self {
-        Self::with(recovery, prompt())
+        Self::with(recovery, unbatched())
     }
 
     fn with(recovery: Recovery, settings: Settings) -> Self {
@@ -110,10 +110,10 @@ impl Bench {
 
     /// The leader of epoch 1. Its EpochStart is only on its own disk.
     fn leader(isr: &[u64], min_in_sync: u32) -> Self {
-        let mut bench = Self::empty();
-        bench.step(assigned(1, 1, process(A), isr, min_in_sync));
-        bench.persist();
-        bench
+        let mut harness = Self::empty();
+        harness.step(assigned(1, 1, process(A), isr, min_in_sync));
+        harness.persist();
+        harness
     }
 
     fn collect(&mut self, take: impl FnOnce(&mut Replica, Clock, &mut Vec<Action>)) -> Vec<Action> {
@@ -127,7 +127,7 @@ impl Bench {
         self.collect(|replica, now, out| replica.step(now, event, out))
     }
 
-    fn hear(&mut self, from: Process, message: MirrorMessage) -> Vec<Action> {
+    fn receive_from(&mut self, from: Process, message: MirrorMessage) -> Vec<Action> {
         self.step(Event::Mirror { from, message })
     }
 
@@ -149,9 +149,14 @@ impl Bench {
     }
 
     fn durable(&mut self, node: u64, epoch: u64, index: u64) -> Vec<Action> {
-        self.hear(
+        self.receive_from(
             process(node),
-            MirrorMessage::Durable { epoch: Epoch(epoch), version: TOLD, index: Index(index), received: false },
+            MirrorMessage::Durable {
+                epoch: Epoch(epoch),
+                version: LATEST_VERSION,
+                index: Index(index),
+                received: false,
+            },
         )
     }
 
@@ -159,14 +164,14 @@ impl Bench {
         let unclean = Position::default();
         let message = MirrorMessage::Append {
             epoch: Epoch(epoch),
-            version: TOLD,
+            version: LATEST_VERSION,
             prev,
             commit: Index(commit),
             unclean,
             proven: Some(true),
             entries,
         };
-        self.hear(process(B), message)
+        self.receive_from(process(B), message)
     }
 
     /// Advances the clock, then sends a tick.
@@ -177,7 +182,10 @@ impl Bench {
 }
 
 fn committed(actions: &[Action]) -> Vec<&Committed> {
-    actions.iter().filter_map(|action| if let Action::Committed(told) = action { Some(told) } else { None }).collect()
+    actions
+        .iter()
+        .filter_map(|action| if let Action::Committed(effects) = action { Some(effects) } else { None })
+        .collect()
 }
 
 fn proposed(actions: &[Action]) -> Vec<Vec<u64>> {
@@ -201,7 +209,7 @@ fn diverged(actions: &[Action]) -> bool {
 }
 
 /// A message that no correct replica would send.
-fn nonsense((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
+fn invalid_event((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
     // Numbers at both ends of their range.
     let number = |n: u64| if n > 12 { u64::MAX - (n - 12) } else { n };
     let (epoch, index) = (Epoch(number(a)), Index(number(b)));
@@ -242,14 +250,14 @@ fn nonsense((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
 proptest::proptest! {
     /// No message from a peer or the disk makes a replica inconsistent, or reverts a commit.
     #[test]
-    fn nonsense_leaves_the_replica_consistent(messages in proptest::collection::vec((0u8..9, 0u64..16, 0u64..16, 0u64..16), 0..40)) {
-        let mut bench = Bench::leader(&[A, B], 1);
+    fn invalid_messages_leave_the_replica_consistent(messages in proptest::collection::vec((0u8..9, 0u64..16, 0u64..16, 0u64..16), 0..40)) {
+        let mut harness = Harness::leader(&[A, B], 1);
         for (nth, message) in messages.into_iter().enumerate() {
-            let (epoch, commit, was_leading) = (bench.replica.known_epoch(), bench.replica.commit(), bench.replica.is_leading());
-            bench.step(nonsense(message));
-            bench.propose(publish(1, nth as u64, &[nth as u64 + 1]));
-            bench.pass(300_000);
-            let replica = &bench.replica;
+            let (epoch, commit, was_leading) = (harness.replica.known_epoch(), harness.replica.commit(), harness.replica.is_leading());
+            harness.step(invalid_event(message));
+            harness.propose(publish(1, nth as u64, &[nth as u64 + 1]));
+            harness.pass(300_000);
+            let replica = &harness.replica;
             proptest::prop_assert!(replica.check_invariants().is_ok());
             proptest::prop_assert!(replica.known_epoch() >= epoch && replica.commit() <= replica.last().index);
             proptest::prop_assert!(!replica.is_leading() || was_leading && replica.commit() >= commit);

@@ -6,7 +6,7 @@ use super::*;
 /// message per entry.
 #[test]
 fn store_and_mirrors_share_one_encoding() {
-    let mut leader = Bench::leader(&[A, B, C], 1);
+    let mut leader = Harness::leader(&[A, B, C], 1);
     let actions = leader.propose(publish(1, 0, &[1, 2, 3]));
     let places: BTreeSet<_> = actions
         .iter()
@@ -25,12 +25,12 @@ fn store_and_mirrors_share_one_encoding() {
 /// §4.8: the reply to a resent sequence depends on its state.
 #[test]
 fn repeated_publishes_are_recognized() {
-    let mut leader = Bench::leader(&[A], 1);
+    let mut leader = Harness::leader(&[A], 1);
     leader.propose(publish(1, 0, &[1, 2]));
     // They are not committed yet, so they are answered later and not appended again.
     assert_eq!(leader.propose(publish(1, 0, &[1, 2])), []);
-    let told = leader.persist();
-    assert_eq!(committed(&told)[0].confirmed, [(session(), confirm(1, 2, Some(0)))]);
+    let output = leader.persist();
+    assert_eq!(committed(&output)[0].confirmed, [(session(), confirm(1, 2, Some(0)))]);
     let confirmed = Action::Repeated { session: session(), confirmed: confirm(1, 2, None), refused: Vec::new() };
     assert_eq!(leader.propose(publish(1, 0, &[1, 2])), [confirmed]);
     // Below the floor, the publisher no longer waits for a reply.
@@ -40,7 +40,7 @@ fn repeated_publishes_are_recognized() {
 /// §4.8: a publish is not accepted before its lost predecessor.
 #[test]
 fn a_publish_waits_for_its_predecessor() {
-    let mut leader = Bench::leader(&[A], 1);
+    let mut leader = Harness::leader(&[A], 1);
     leader.propose(publish(1, 0, &[1]));
     assert_eq!(leader.propose(publish(1, 4, &[7])), [Action::Again { session: session(), from: 2 }]);
     leader.propose(publish(1, 1, &[4, 7]));
@@ -54,19 +54,19 @@ fn a_publish_waits_for_its_predecessor() {
 /// They are confirmed when they are committed in the new epoch.
 #[test]
 fn the_inherited_tail_confirms_its_sessions_under_the_new_epoch() {
-    let mut bench = Bench::empty();
-    bench.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1, 2])]);
-    bench.persist();
-    let actions = bench.step(assigned(2, 2, process(A), &[A, B], 2));
+    let mut harness = Harness::empty();
+    harness.append(1, at(0, 0), 0, vec![entry(1, 1, 0, &[1, 2])]);
+    harness.persist();
+    let actions = harness.step(assigned(2, 2, process(A), &[A, B], 2));
     assert!(actions.contains(&Action::Leading));
-    assert_eq!(bench.propose(publish(1, 0, &[1, 2])), []);
-    bench.persist();
-    let told = bench.durable(B, 2, 2);
-    let told = committed(&told);
-    assert_eq!(told.len(), 2);
-    assert_eq!(told[0].confirmed, [(session(), confirm(1, 2, Some(0)))]);
-    assert!(told[0].entry.is_some());
-    assert_eq!(told[0].weights, [9, 9]);
+    assert_eq!(harness.propose(publish(1, 0, &[1, 2])), []);
+    harness.persist();
+    let output = harness.durable(B, 2, 2);
+    let output = committed(&output);
+    assert_eq!(output.len(), 2);
+    assert_eq!(output[0].confirmed, [(session(), confirm(1, 2, Some(0)))]);
+    assert!(output[0].entry.is_some());
+    assert_eq!(output[0].weights, [9, 9]);
 }
 
 /// §3: the age of messages depends on entry times, which must be monotonic across failovers and clock changes.
@@ -79,24 +79,24 @@ fn an_entry_is_never_earlier_than_the_one_before() {
         });
         written.flatten().map(|entry| record::time(entry).unwrap()).collect()
     };
-    let mut bench = Bench::empty();
-    bench.wall = 400;
-    bench.append(1, Position::default(), 0, vec![entry(1, 1, 0, &[1])]);
-    bench.persist();
-    assert_eq!(times(&bench.step(assigned(2, 2, process(A), &[A], 1))), [1_000], "the last leader's clock was ahead");
-    bench.wall = 1_700;
-    assert_eq!(times(&bench.propose(publish(1, 1, &[2]))), [1_700]);
-    bench.wall = 1_600;
-    assert_eq!(times(&bench.propose(publish(1, 2, &[3]))), [1_700], "the clock was set back");
-    let told = bench.persist();
-    assert_eq!(committed(&told).iter().map(|told| told.time).collect::<Vec<_>>(), [1_000, 1_000, 1_700, 1_700]);
-    assert_eq!(bench.replica.queue_state().time(), 1_700);
+    let mut harness = Harness::empty();
+    harness.wall = 400;
+    harness.append(1, Position::default(), 0, vec![entry(1, 1, 0, &[1])]);
+    harness.persist();
+    assert_eq!(times(&harness.step(assigned(2, 2, process(A), &[A], 1))), [1_000], "the last leader's clock was ahead");
+    harness.wall = 1_700;
+    assert_eq!(times(&harness.propose(publish(1, 1, &[2]))), [1_700]);
+    harness.wall = 1_600;
+    assert_eq!(times(&harness.propose(publish(1, 2, &[3]))), [1_700], "the clock was set back");
+    let output = harness.persist();
+    assert_eq!(committed(&output).iter().map(|output| output.time).collect::<Vec<_>>(), [1_000, 1_000, 1_700, 1_700]);
+    assert_eq!(harness.replica.queue_state().time(), 1_700);
 }
 
 /// §4.8: a refused publish stays refused, for the next leader too.
 #[test]
-fn what_there_was_no_room_for_stays_refused() {
-    let mut leader = Bench::leader(&[A], 1);
+fn a_refused_publish_stays_refused() {
+    let mut leader = Harness::leader(&[A], 1);
     let on_terms = |proposal: Proposal, keep: bool| match proposal {
         Proposal::Publish { session, floor, prev, messages, .. } => {
             let terms = Some(Box::new(Terms { room: Some((1, 100)), keep, ..Terms::default() }));
@@ -105,10 +105,10 @@ fn what_there_was_no_room_for_stays_refused() {
         other => other,
     };
     leader.propose(on_terms(publish(1, 0, &[1, 2]), false));
-    let told = leader.persist();
-    let told = committed(&told);
-    assert_eq!(told[0].confirmed, [(session(), confirm(1, 1, Some(0)))]);
-    assert_eq!(told[0].refused, [(session(), vec![(2, 2)])]);
+    let output = leader.persist();
+    let output = committed(&output);
+    assert_eq!(output[0].confirmed, [(session(), confirm(1, 1, Some(0)))]);
+    assert_eq!(output[0].refused, [(session(), vec![(2, 2)])]);
     // After another election the leader still knows this, whether there is room or not.
     leader.step(assigned(2, 2, process(A), &[A], 1));
     leader.persist();
@@ -126,10 +126,10 @@ fn what_there_was_no_room_for_stays_refused() {
 /// A key deduplicates messages until it expires, including before its own message is committed and after that message
 /// is settled. Duplicates are confirmed as if they had been accepted.
 #[test]
-fn what_is_known_by_its_key_is_confirmed_and_not_taken() {
-    let mut leader = Bench::leader(&[A], 1);
+fn a_duplicate_key_is_confirmed_but_not_stored() {
+    let mut leader = Harness::leader(&[A], 1);
     let mut sequence = 0;
-    let mut publish_key = |leader: &mut Bench, key: u128| {
+    let mut publish_key = |leader: &mut Harness, key: u128| {
         sequence += 1;
         let terms = Terms { keys: vec![vec![(key, 500)]], most_keys: 9, ..Terms::default() };
         leader.propose(Proposal::Publish {
@@ -143,9 +143,9 @@ fn what_is_known_by_its_key_is_confirmed_and_not_taken() {
     publish_key(&mut leader, 7);
     publish_key(&mut leader, 7);
     publish_key(&mut leader, 8);
-    let told = leader.persist();
-    assert_eq!(committed(&told).iter().map(|told| told.confirmed.len()).sum::<usize>(), 3, "all are confirmed");
-    assert_eq!(leader.replica.queue_state().live().len(), 2, "and one was known");
+    let output = leader.persist();
+    assert_eq!(committed(&output).iter().map(|output| output.confirmed.len()).sum::<usize>(), 3, "all are confirmed");
+    assert_eq!(leader.replica.queue_state().live().len(), 2, "one was a duplicate");
     leader.propose(Proposal::Settle { offsets: vec![Offset(0)], reason: SettleReason::Purged });
     leader.persist();
     publish_key(&mut leader, 7);
@@ -154,11 +154,11 @@ fn what_is_known_by_its_key_is_confirmed_and_not_taken() {
     leader.wall += 500;
     publish_key(&mut leader, 7);
     leader.persist();
-    assert_eq!(leader.replica.queue_state().live().len(), 2, "and not its time");
+    assert_eq!(leader.replica.queue_state().live().len(), 2, "the key has expired");
 }
 
 /// Publishes from a link, with the positions of the messages at the other site.
-fn brought(channel: u16, floor: u64, places: &[u64]) -> Proposal {
+fn link_publish(channel: u16, floor: u64, places: &[u64]) -> Proposal {
     let session = Session { channel, ..session() };
     let queue = RemoteQueue { cluster: 77, name: 1, queue: 5 };
     let sender = |place: &u64| Sender { origin: Some(Origin { queue, sequence: *place, floor }), ..Sender::default() };
@@ -172,27 +172,27 @@ fn brought(channel: u16, floor: u64, places: &[u64]) -> Proposal {
 /// leader. Messages that were accepted are confirmed, but not stored twice. Messages that were refused or routed
 /// elsewhere may still arrive late.
 #[test]
-fn what_a_link_brings_again_is_confirmed_and_not_taken() {
-    let mut leader = Bench::leader(&[A], 1);
-    leader.propose(brought(1, 1, &[1, 2, 4]));
+fn messages_that_a_link_resends_are_confirmed_but_not_stored() {
+    let mut leader = Harness::leader(&[A], 1);
+    leader.propose(link_publish(1, 1, &[1, 2, 4]));
     // Messages that are not committed yet count as well.
-    leader.propose(brought(2, 1, &[2, 3, 3]));
-    let told = leader.persist();
-    let confirmed: u64 = committed(&told)
+    leader.propose(link_publish(2, 1, &[2, 3, 3]));
+    let output = leader.persist();
+    let confirmed: u64 = committed(&output)
         .iter()
-        .flat_map(|told| &told.confirmed)
+        .flat_map(|output| &output.confirmed)
         .flat_map(|(_, runs)| runs)
         .map(|r| r.last - r.first + 1)
         .sum();
-    assert_eq!(confirmed, 6, "each publisher is answered, and nobody else");
+    assert_eq!(confirmed, 6, "each publish is confirmed exactly once");
     assert_eq!(leader.replica.queue_state().live().len(), 4);
     leader.step(assigned(2, 2, process(A), &[A], 1));
     leader.persist();
-    leader.propose(brought(3, 3, &[2, 4, 5]));
+    leader.propose(link_publish(3, 3, &[2, 4, 5]));
     leader.persist();
     assert_eq!(leader.replica.queue_state().live().len(), 5, "known to the next leader");
     // The queue at the other site was deleted and declared again, so its positions identify other messages.
-    let Proposal::Publish { session, floor, prev, messages, terms } = brought(4, 1, &[1]) else { unreachable!() };
+    let Proposal::Publish { session, floor, prev, messages, terms } = link_publish(4, 1, &[1]) else { unreachable!() };
     let mut terms = terms.unwrap();
     let earlier = terms.senders[0].origin.unwrap().queue;
     let again = RemoteQueue { queue: 9, ..earlier };
@@ -206,8 +206,8 @@ fn what_a_link_brings_again_is_confirmed_and_not_taken() {
 
 /// §4.8 †: only a record removes a session from the table.
 #[test]
-fn a_session_is_forgotten_by_its_record() {
-    let mut leader = Bench::leader(&[A], 1);
+fn a_session_is_removed_only_by_its_committed_record() {
+    let mut leader = Harness::leader(&[A], 1);
     leader.propose(publish(1, 0, &[1]));
     leader.persist();
     leader.propose(Proposal::EndSession(session()));
@@ -219,8 +219,8 @@ fn a_session_is_forgotten_by_its_record() {
 /// A backup may hold two messages with the same key from different times. Both are restored, and the key deduplicates
 /// new messages again.
 #[test]
-fn what_comes_back_from_a_backup_is_taken_whatever_its_key() {
-    let mut leader = Bench::leader(&[A], 1);
+fn restored_messages_are_accepted_regardless_of_their_keys() {
+    let mut leader = Harness::leader(&[A], 1);
     let mut publish_key = |kind: SessionKind, sequence: u64| {
         let terms = Terms { keys: vec![vec![(7, 500)]], most_keys: 9, ..Terms::default() };
         leader.propose(Proposal::Publish {
@@ -245,8 +245,8 @@ fn what_comes_back_from_a_backup_is_taken_whatever_its_key() {
 
 /// A leader may skip offsets, so that a restored message gets its original offset.
 #[test]
-fn offsets_can_be_skipped_and_are_never_given_out_twice() {
-    let mut leader = Bench::leader(&[A], 1);
+fn offsets_can_be_skipped_and_are_never_reused() {
+    let mut leader = Harness::leader(&[A], 1);
     leader.collect(|replica, now, out| {
         replica.propose(now, publish(1, 0, &[1, 2]), out);
         replica.propose(now, Proposal::SkipTo(Offset(10)), out);
@@ -263,7 +263,7 @@ fn offsets_can_be_skipped_and_are_never_given_out_twice() {
 /// Backups read the stored log, and derive the same state as the leader.
 #[test]
 fn a_stored_log_leads_to_the_same_state() {
-    let mut leader = Bench::leader(&[A], 1);
+    let mut leader = Harness::leader(&[A], 1);
     let mut log = vec![Entry::encode(Layout::Table, at(1, 1), Offset(0), 0, &[Record::Watermark(Offset(0))], &[])];
     for proposal in [
         publish(1, 0, &[1, 2, 3]),
@@ -287,5 +287,5 @@ fn a_stored_log_leads_to_the_same_state() {
     assert_eq!((there.live(), there.next_offset(), there.applied()), (here.live(), here.next_offset(), here.applied()));
     assert!(there.counts().eq(here.counts()));
     *log.last_mut().unwrap() = Bytes::from_static(b"damaged");
-    assert_eq!(read(&log), None, "what followed is not known");
+    assert_eq!(read(&log), None, "the final state is unknown");
 }

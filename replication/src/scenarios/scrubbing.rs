@@ -3,8 +3,8 @@
 use super::*;
 
 /// A mirror that has applied four entries.
-fn mirror() -> Bench {
-    let mut mirror = Bench::empty();
+fn mirror() -> Harness {
+    let mut mirror = Harness::empty();
     mirror.step(assigned(1, 1, process(B), &[A, B], 1));
     mirror.append(1, Position::default(), 4, (1..=4).map(|index| entry(1, index, index - 1, &[index])).collect());
     mirror.persist();
@@ -18,7 +18,7 @@ fn each_repair_has_its_own_timeout() {
         mirror.step(Event::Damaged(Index(index)));
         mirror.step(Event::Tick);
         assert_eq!(mirror.replica.damage().map(|damage| (damage.entry, damage.lost)), Some((Index(index), false)));
-        mirror.hear(process(B), MirrorMessage::Fetched { entries: vec![entry(1, index, index - 1, &[index])] });
+        mirror.receive_from(process(B), MirrorMessage::Fetched { entries: vec![entry(1, index, index - 1, &[index])] });
         mirror.persist();
         mirror.pass(Settings::default().catch_up_timeout);
     }
@@ -34,5 +34,5 @@ fn a_checkpoint_is_rewritten_from_memory_unless_the_replica_is_lost() {
     assert_eq!(state.as_ref(), Some(mirror().replica.queue_state()));
 
     let lost = Recovery::new(QueueId(1), Epoch(1), Some(Bytes::from_static(b"nonsense"))).unwrap();
-    assert_eq!(Bench::new(lost).collect(Replica::rewrite_checkpoint), []);
+    assert_eq!(Harness::new(lost).collect(Replica::rewrite_checkpoint), []);
 }

@@ -15,7 +15,7 @@ pub(crate) struct Catalog {
     /// The last registered process of each node.
     pub(crate) registered: Vec<Process>,
     /// With manual synchronization: the members whose rebuild an operator has allowed (§5.3).
-    pub(crate) called: Option<BTreeSet<Member>>,
+    pub(crate) allowed: Option<BTreeSet<Member>>,
     /// Whether any replica may lead as a last resort.
     last_resort: bool,
 }
@@ -51,7 +51,7 @@ impl Catalog {
             min_in_sync,
             ..Assignment::default()
         };
-        Self { history: vec![Arc::new(first)], registered, called: None, last_resort: false }
+        Self { history: vec![Arc::new(first)], registered, allowed: None, last_resort: false }
     }
 
     pub(crate) fn now(&self) -> &Arc<Assignment> {
@@ -64,10 +64,10 @@ impl Catalog {
         change(&mut next);
         next.damaged.retain(|process, _| self.registered.contains(process));
         next.last_resort = self.last_resort || (next.leader.is_none() && self.unsynced(&next).is_some());
-        if let Some(called) = &mut self.called {
-            called.retain(|member| !next.isr.contains(member) && !next.trailing.contains(member));
+        if let Some(allowed) = &mut self.allowed {
+            allowed.retain(|member| !next.isr.contains(member) && !next.trailing.contains(member));
             let enough = next.isr.len() >= next.min_in_sync as usize;
-            next.manual = enough.then(|| called.clone());
+            next.manual = enough.then(|| allowed.clone());
         }
         self.history.push(Arc::new(next));
     }
@@ -108,16 +108,16 @@ impl Catalog {
 
     /// Enables manual synchronization from the start.
     pub(crate) fn manual(mut self) -> Self {
-        self.called = Some(BTreeSet::new());
-        let first = Assignment { manual: self.called.clone(), ..Assignment::clone(self.now()) };
+        self.allowed = Some(BTreeSet::new());
+        let first = Assignment { manual: self.allowed.clone(), ..Assignment::clone(self.now()) };
         Self { history: vec![Arc::new(first)], ..self }
     }
 
     /// Allows rebuilds of all members, or revokes that permission (§5.3).
     pub(crate) fn synchronize(&mut self, on: bool) {
         let all = self.registered.iter().map(|process| process.member());
-        let Some(called) = &mut self.called else { return };
-        *called = all.filter(|_| on).collect();
+        let Some(allowed) = &mut self.allowed else { return };
+        *allowed = all.filter(|_| on).collect();
         self.change(|_| {});
     }
 

@@ -33,7 +33,7 @@ pub(crate) struct Disk {
     /// The entries with a flipped bit; 0 stands for the checkpoint.
     flipped: BTreeSet<u64>,
     /// The repaired entries. An entry may be repaired twice, if it was requested again before the first reply arrived.
-    put_back: BTreeSet<u64>,
+    repaired: BTreeSet<u64>,
     /// Describes a rewrite that should not have happened.
     pub(crate) wrong: Option<String>,
 }
@@ -62,7 +62,7 @@ impl Disk {
 
     /// §1, §5.1: checks a mirror's report against the data that would survive a power failure. The disk must have the
     /// entry, an epoch that fences older leaders, and no entry that differs from the mirror's log.
-    pub(crate) fn answers_for(&self, replica: &Replica, message: &MirrorMessage) -> Result<(), Violation> {
+    pub(crate) fn check_report(&self, replica: &Replica, message: &MirrorMessage) -> Result<(), Violation> {
         let MirrorMessage::Durable { epoch, index, received: false, .. } = message else { return Ok(()) };
         if *index == Index(0) {
             return Ok(());
@@ -135,8 +135,8 @@ impl Disk {
     }
 
     /// Syncs up to this many writes. Returns the ordinal of the last one.
-    pub(crate) fn sync(&mut self, most: u64) -> u64 {
-        for _ in 0..most.saturating_add(self.inherited) {
+    pub(crate) fn sync(&mut self, limit: u64) -> u64 {
+        for _ in 0..limit.saturating_add(self.inherited) {
             let Some(write) = self.unsynced.pop_front() else { break };
             self.apply(write);
             match self.inherited {
@@ -155,21 +155,21 @@ impl Disk {
     /// Shuts the process down cleanly, with everything on disk.
     pub(super) fn stop(&mut self, boot: Boot) {
         self.sync(u64::MAX);
-        self.end_of_process();
+        self.process_crash();
         self.clean = Some(boot);
     }
 
     /// Simulates a process crash or a power failure. Only some of the unsynced writes survive a power failure.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         if rng.permille(500) {
-            self.end_of_process();
+            self.process_crash();
         } else {
             self.power_loss(rng.below(self.unsynced.len() as u64 + 1));
         }
     }
 
     /// Simulates a process crash. The operating system still has the writes.
-    pub(crate) fn end_of_process(&mut self) {
+    pub(crate) fn process_crash(&mut self) {
         self.inherited = self.unsynced.len() as u64;
         self.synced = 0;
     }
@@ -177,7 +177,7 @@ impl Disk {
     /// Simulates a power failure, in which only the first `survive` unsynced writes have reached the disk.
     pub(crate) fn power_loss(&mut self, survive: u64) {
         self.unsynced.truncate(survive as usize);
-        self.end_of_process();
+        self.process_crash();
         self.sync(0);
     }
 
@@ -217,8 +217,8 @@ impl Disk {
     /// §3: a rewritten entry must be the same entry, and must still have every message that is live for a process that
     /// starts from this disk.
     fn rewrite(&mut self, index: Index, entry: Bytes) -> Result<(), String> {
-        if self.flipped.remove(&index.0) || self.put_back.contains(&index.0) {
-            self.put_back.insert(index.0);
+        if self.flipped.remove(&index.0) || self.repaired.contains(&index.0) {
+            self.repaired.insert(index.0);
             self.entries.insert(index.0, entry);
             return Ok(());
         }
@@ -251,16 +251,16 @@ impl Disk {
         sound.filter_map(|(_, entry)| record::gone(entry).ok()).flatten().flatten()
     }
 
-    pub(crate) fn read(&self, first: Index, most: u64) -> Vec<Bytes> {
+    pub(crate) fn read(&self, first: Index, limit: u64) -> Vec<Bytes> {
         if self.received.is_some() && !self.is_idle() {
             // Writes that count before they are synced are also readable before.
             let mut seen = Self { received: None, ..self.clone() };
             seen.sync(u64::MAX);
             seen.received = None;
-            return seen.read(first, most);
+            return seen.read(first, limit);
         }
         let dense = (first.0..).zip(self.entries.range(first.0..)).take_while(|(index, (at, _))| index == *at);
-        dense.take(most as usize).map(|(_, (_, entry))| entry.clone()).collect()
+        dense.take(limit as usize).map(|(_, (_, entry))| entry.clone()).collect()
     }
 
     /// Recovers from the data that the operating system has. A gap in the entries is an error, because only the

@@ -26,12 +26,12 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
         Family::Memory => (Plan::Memory, min_in_sync),
         Family::LostTail => (Plan::LostTail, nodes as u32),
         Family::Async => {
-            let mut bound = |most: u64| if rng.permille(500) { rng.between(1, most) } else { u64::MAX };
+            let mut bound = |limit: u64| if rng.permille(500) { rng.between(1, limit) } else { u64::MAX };
             (Plan::Async(Lag { messages: bound(20), bytes: bound(3_000), micros: bound(300_000) }), 1)
         }
     };
     // In some histories leaders change often, and old messages arrive much later.
-    let is_restless = rng.permille(250);
+    let is_unstable = rng.permille(250);
     let mut history = History {
         jitter: seed,
         plan,
@@ -42,10 +42,10 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
         publishers: rng.between(1, 3),
         loss: rng.below(80),
         crashes: rng.below(4),
-        false_elections: if is_restless { rng.between(100, 700) } else { 20 },
-        echoes: if is_restless { rng.between(50, 400) } else { 20 },
-        echo_delay: if is_restless { rng.between(600, 3_000) } else { 600 },
-        repeats_reports: is_restless,
+        false_elections: if is_unstable { rng.between(100, 700) } else { 20 },
+        echoes: if is_unstable { rng.between(50, 400) } else { 20 },
+        echo_delay: if is_unstable { rng.between(600, 3_000) } else { 600 },
+        repeats_reports: is_unstable,
         // An unclean election may leave a single complete replica, and damage to that could not be repaired.
         flips_bits: family == Family::Sync && rng.permille(100),
         duration: rng.between(2_000, 5_000),

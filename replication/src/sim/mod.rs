@@ -18,7 +18,7 @@ use crate::types::QueueId;
 use generator::{Family, generate};
 use history::History;
 use violation::Violation;
-use world::{Tally, World};
+use world::{RunStats, World};
 
 pub(crate) const QUEUE: QueueId = QueueId(7);
 
@@ -30,9 +30,9 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn promises_hold_whatever_happens() {
+fn guarantees_hold_under_random_faults() {
     let (seeds, sum) = simulate(Family::Sync, 1_000);
-    busy(
+    assert_exercised(
         seeds,
         &sum,
         &[
@@ -43,24 +43,24 @@ fn promises_hold_whatever_happens() {
         ],
     );
     assert!(sum.unclean == 0 && sum.aside <= sum.overruled && sum.overruled <= seeds / 10, "{sum:?}");
-    assert!(seeds < 1_000 || (sum.flipped > seeds / 20 && sum.put_back > seeds / 50), "disks hardly rot: {sum:?}");
+    assert!(seeds < 1_000 || (sum.flipped > seeds / 20 && sum.repaired > seeds / 50), "disks hardly rot: {sum:?}");
 }
 
 /// §6.3: if a trailing replica takes over, no more than `max-lag` is lost, and what may be missing
 /// is reported correctly.
 #[test]
-fn an_unclean_takeover_costs_no_more_than_the_lag_that_is_allowed() {
+fn an_unclean_takeover_loses_no_more_than_max_lag() {
     let (seeds, sum) = simulate(Family::Async, LOSSY_SEEDS);
-    busy(seeds, &sum, &[]);
+    assert_exercised(seeds, &sum, &[]);
     let lossy = sum.unclean > seeds / 4 && sum.lost > seeds / 4 && sum.aside > seeds / 4;
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
 }
 
 /// §6.3: any replica may lead if no live replica has all committed entries.
 #[test]
-fn a_last_resort_is_said_to_be_one_and_comes_right_again() {
+fn a_last_resort_election_reports_its_loss_and_recovers() {
     let (seeds, sum) = simulate(Family::LastResort, LOSSY_SEEDS);
-    busy(seeds, &sum, &[]);
+    assert_exercised(seeds, &sum, &[]);
     let lossy = sum.unclean > seeds / 10 && sum.lost > 0 && sum.aside > 0;
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
 }
@@ -70,7 +70,7 @@ fn a_last_resort_is_said_to_be_one_and_comes_right_again() {
 #[test]
 fn a_memory_plan_loses_nothing_while_one_process_lives() {
     let (seeds, sum) = simulate(Family::Memory, LOSSY_SEEDS);
-    busy(seeds, &sum, &[]);
+    assert_exercised(seeds, &sum, &[]);
     assert!(seeds == 0 || (sum.unclean > seeds / 10 && sum.lost > 0), "hardly anything was lost: {sum:?}");
 }
 
@@ -82,13 +82,13 @@ fn a_shortened_log_never_wins() {
     assert!(seeds == 0 || (sum.contests > seeds / 10 && sum.kept > seeds / 50), "hardly any conflicts: {sum:?}");
 }
 
-fn simulate(family: Family, seeds: u64) -> (u64, Tally) {
-    let mut sum = Tally::default();
+fn simulate(family: Family, seeds: u64) -> (u64, RunStats) {
+    let mut sum = RunStats::default();
     let only = warren_history::from_environment().or_else(|| Some(generate(number("WARREN_SEED")?, family)));
     if let Some(history) = only {
         let mut world = World::new(&history, true);
         world.run().unwrap_or_else(|violation| panic!("{violation}"));
-        return (0, world.tally());
+        return (0, world.stats());
     }
     let seeds = number("WARREN_SEEDS").unwrap_or(seeds);
     for seed in 0..seeds {
@@ -100,32 +100,32 @@ fn simulate(family: Family, seeds: u64) -> (u64, Tally) {
             let shrunk = warren_history::to_text(&warren_history::shrink(history, |it| Some(it).filter(fails)));
             panic!("{family:?}, seed {seed} (replay with WARREN_SEED={seed}): {violation}\n{shrunk}");
         }
-        let tally = world.tally();
-        sum.epochs += tally.epochs;
-        sum.crashes += tally.crashes;
-        sum.installs += tally.installs;
-        sum.truncations += tally.truncations;
-        sum.committed += tally.committed;
-        sum.confirmed += tally.confirmed;
-        sum.repeated += tally.repeated;
-        sum.isr_changes += tally.isr_changes;
-        sum.unclean += tally.unclean;
-        sum.lost += tally.lost;
-        sum.aside += tally.aside;
-        sum.compacted += tally.compacted;
-        sum.fed_compacted += tally.fed_compacted;
-        sum.flipped += tally.flipped;
-        sum.put_back += tally.put_back;
-        sum.contests += tally.contests;
-        sum.kept += tally.kept;
-        sum.overruled += tally.overruled;
+        let stats = world.stats();
+        sum.epochs += stats.epochs;
+        sum.crashes += stats.crashes;
+        sum.installs += stats.installs;
+        sum.truncations += stats.truncations;
+        sum.committed += stats.committed;
+        sum.confirmed += stats.confirmed;
+        sum.repeated += stats.repeated;
+        sum.isr_changes += stats.isr_changes;
+        sum.unclean += stats.unclean;
+        sum.lost += stats.lost;
+        sum.aside += stats.aside;
+        sum.compacted += stats.compacted;
+        sum.fed_compacted += stats.fed_compacted;
+        sum.flipped += stats.flipped;
+        sum.repaired += stats.repaired;
+        sum.contests += stats.contests;
+        sum.kept += stats.kept;
+        sum.overruled += stats.overruled;
     }
     println!("{family:?}, {seeds} seeds: {sum:?}");
     (seeds, sum)
 }
 
 /// Checks that the runs have exercised the protocol, because an uneventful simulation proves nothing.
-fn busy(seeds: u64, sum: &Tally, also: &[(&str, u64)]) {
+fn assert_exercised(seeds: u64, sum: &RunStats, also: &[(&str, u64)]) {
     if seeds == 0 {
         return;
     }

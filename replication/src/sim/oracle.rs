@@ -257,11 +257,11 @@ impl Oracle {
     pub(crate) fn on_committed(
         &mut self,
         epoch: Epoch,
-        told: &Committed,
+        effects: &Committed,
         stored: Option<Bytes>,
     ) -> Result<(), Violation> {
-        let index = told.index;
-        let bytes = told
+        let index = effects.index;
+        let bytes = effects
             .entry
             .clone()
             .or(stored)
@@ -280,7 +280,7 @@ impl Oracle {
         if index != self.head().next() {
             return Err(violation!(ConflictingCommit, "index {index} is committed after {}", self.head()));
         }
-        self.take(bytes, Some(told))?;
+        self.take(bytes, Some(effects))?;
         self.epochs.insert(epoch, self.head());
         Ok(())
     }
@@ -298,7 +298,7 @@ impl Oracle {
     }
 
     /// Adds the next entry of the log, and checks the effects that a leader has reported for it.
-    fn take(&mut self, bytes: Bytes, told: Option<&Committed>) -> Result<(), Violation> {
+    fn take(&mut self, bytes: Bytes, effects: Option<&Committed>) -> Result<(), Violation> {
         let entry = Entry::decode(&bytes).map_err(malformed)?;
         let index = entry.position.index;
         // The offset of a lost message must not be given to another one, since a consumer may still
@@ -321,7 +321,7 @@ impl Oracle {
             expiring: entry.expiring,
             first_offset: entry.first_offset,
             weights: record::weights(&bytes).map_err(malformed)?,
-            entry: told.and_then(|told| told.entry.clone()),
+            entry: effects.and_then(|effects| effects.entry.clone()),
             confirmed: Vec::new(),
             refused: Vec::new(),
             settled: Vec::new(),
@@ -332,12 +332,12 @@ impl Oracle {
             watermark: Offset(0),
         };
         self.queue_state.apply(&entry, Some(&mut expected));
-        let told = told.unwrap_or(&expected);
-        if expected != *told {
-            return Err(violation!(WrongState, "entry {index} did {told:?} but should have done {expected:?}"));
+        let effects = effects.unwrap_or(&expected);
+        if expected != *effects {
+            return Err(violation!(WrongState, "entry {index} did {effects:?} but should have done {expected:?}"));
         }
         let messages = record::messages(&bytes).map_err(malformed)?;
-        let sessions = told.confirmed.iter().flat_map(|(session, runs)| {
+        let sessions = effects.confirmed.iter().flat_map(|(session, runs)| {
             runs.iter().flat_map(|confirm| confirm.first..=confirm.last).map(|sequence| (*session, sequence))
         });
         for ((session, sequence), (offset, message)) in sessions.zip(messages) {
@@ -354,28 +354,28 @@ impl Oracle {
             }
             *highest = sequence;
         }
-        self.count(told)?;
+        self.count(effects)?;
         self.log.push(bytes);
         Ok(())
     }
 
     /// Guarantees 4 and 6: a message is settled once and permanently, and each return raises the delivery count by one.
-    fn count(&mut self, told: &Committed) -> Result<(), Violation> {
-        let index = told.index;
-        for (offset, count) in &told.returned {
+    fn count(&mut self, effects: &Committed) -> Result<(), Violation> {
+        let index = effects.index;
+        for (offset, count) in &effects.returned {
             let before = self.returned.insert(offset.0, *count).unwrap_or(0);
             if *count != before + 1 {
                 return Err(violation!(WrongCount, "entry {index} returns {offset} with count {count} after {before}"));
             }
         }
-        for offset in told.settled.iter().cloned().flatten() {
+        for offset in effects.settled.iter().cloned().flatten() {
             if offset >= self.queue_state.next_offset().0 || !self.settled.insert(offset) {
                 return Err(violation!(SettledTwice, "entry {index} settles {offset}, which is not live"));
             }
             self.gone.insert(offset);
         }
-        let now = |offset: u64| told.settled.iter().any(|gone| gone.contains(&offset));
-        let revived = told.returned.iter().find(|(offset, _)| self.settled.contains(&offset.0) && !now(offset.0));
+        let now = |offset: u64| effects.settled.iter().any(|gone| gone.contains(&offset));
+        let revived = effects.returned.iter().find(|(offset, _)| self.settled.contains(&offset.0) && !now(offset.0));
         revived.map_or(Ok(()), |(offset, _)| {
             Err(violation!(SettledTwice, "entry {index} returns {offset}, which is settled"))
         })
@@ -416,7 +416,7 @@ impl Oracle {
                 self.position(applied.index)
             ));
         }
-        if applied.index == self.head() && *replica.queue_state() != self.queue_state && replica.is_whole() {
+        if applied.index == self.head() && *replica.queue_state() != self.queue_state && replica.is_complete() {
             return Err(violation!(
                 WrongState,
                 "{who:?} is at the head with {:?} instead of {:?}",

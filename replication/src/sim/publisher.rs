@@ -11,7 +11,7 @@ use crate::step::Proposal;
 use crate::types::{Boot, Epoch, Incarnation, NodeId, Process, Session};
 use warren_message::Message;
 
-pub(super) struct Publisher {
+pub(super) struct SimulatedPublisher {
     pub(super) session: Session,
     /// The last epoch in which it has resent all unanswered messages.
     pub(super) epoch: Epoch,
@@ -26,7 +26,7 @@ pub(crate) fn body(session: &Session, sequence: u64) -> Bytes {
     Bytes::from(text.repeat(1 + (sequence % 3) as usize))
 }
 
-impl Publisher {
+impl SimulatedPublisher {
     pub(super) fn new(connection: u64) -> Self {
         let process = Process { node: NodeId(77), incarnation: Incarnation(1), boot: Boot(1) };
         let session = Session::new(process, connection, 1, 0);

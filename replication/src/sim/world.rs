@@ -16,7 +16,7 @@ use super::catalog::Catalog;
 use super::disk::Disk;
 use super::history::{Fault, History, Plan};
 use super::oracle::{Allowed, Oracle};
-use super::publisher::Publisher;
+use super::publisher::SimulatedPublisher;
 use super::rng::Rng;
 use super::violation::{Kind, Violation};
 use crate::message::{MirrorMessage, SettleReason};
@@ -65,7 +65,7 @@ struct Node {
     cut_from_catalog: bool,
 }
 
-enum What {
+enum Scheduled {
     Tick(usize),
     /// Names the process, because a crash cancels the syncs in progress.
     Sync(Process),
@@ -82,7 +82,7 @@ enum What {
         at: Process,
         event: Event,
         first: Index,
-        most: u64,
+        limit: u64,
     },
     Catalog(usize),
     ProposeIsr {
@@ -127,7 +127,7 @@ enum What {
 
 /// Event counts of a run, to check that the simulation exercises the protocol.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct RunStats {
     pub(super) epochs: u64,
     pub(super) crashes: u64,
     pub(super) installs: u64,
@@ -144,7 +144,7 @@ pub(super) struct Tally {
     pub(super) fed_compacted: u64,
     /// The bits that flipped on disks, and the entries that were sent for repairs.
     pub(super) flipped: u64,
-    pub(super) put_back: u64,
+    pub(super) repaired: u64,
     /// The contests that were won, and the conflicts by their outcome (§5.2).
     pub(super) contests: u64,
     pub(super) kept: u64,
@@ -156,11 +156,11 @@ pub(super) struct World {
     rng: Rng,
     now: u64,
     ordinal: u64,
-    agenda: BTreeMap<(u64, u64), What>,
+    schedule: BTreeMap<(u64, u64), Scheduled>,
     nodes: Vec<Node>,
     blocked: BTreeSet<(usize, usize)>,
     catalog: Catalog,
-    publishers: Vec<Publisher>,
+    publishers: Vec<SimulatedPublisher>,
     /// When each publisher's last message arrives. Its messages to a leader stay in order.
     sent_until: Vec<u64>,
     oracle: Oracle,
@@ -177,7 +177,7 @@ pub(super) struct World {
     /// A violation that is reported only if the run has no other. Many broken rules cause it first, which would hide their
     /// own effects.
     deferred: Option<Violation>,
-    pub(super) tally: Tally,
+    pub(super) stats: RunStats,
     trace: bool,
 }
 
@@ -203,11 +203,11 @@ impl World {
             stalled: false,
             cut_from_catalog: false,
         });
-        let publishers: Vec<_> = (0..history.publishers).map(Publisher::new).collect();
+        let publishers: Vec<_> = (0..history.publishers).map(SimulatedPublisher::new).collect();
         let mut world = Self {
             now: 1_000 * MILLI,
             ordinal: 0,
-            agenda: BTreeMap::new(),
+            schedule: BTreeMap::new(),
             nodes: nodes.collect(),
             blocked: BTreeSet::new(),
             catalog,
@@ -221,24 +221,24 @@ impl World {
             shortened: None,
             shortened_from: Index(0),
             deferred: None,
-            tally: Tally::default(),
+            stats: RunStats::default(),
             trace,
             rng: Rng::new(history.jitter),
             history: history.clone(),
         };
         for node in 0..world.nodes.len() {
-            world.later(0, 20, What::Tick(node));
-            world.later(0, 20, What::Catalog(node));
+            world.later(0, 20, Scheduled::Tick(node));
+            world.later(0, 20, Scheduled::Catalog(node));
         }
         for publisher in 0..world.publishers.len() {
-            world.later(0, 50, What::Publish(publisher));
+            world.later(0, 50, Scheduled::Publish(publisher));
         }
-        world.later(50, 100, What::Elect { unwilling: None });
-        world.later(5, 50, What::Consume);
+        world.later(50, 100, Scheduled::Elect { unwilling: None });
+        world.later(5, 50, Scheduled::Consume);
         for &(time, fault) in &history.faults {
             // Without randomness, so that removing a fault does not change the run before it.
             world.ordinal += 1;
-            world.agenda.insert((world.now + time * MILLI, world.ordinal), What::Fault(fault));
+            world.schedule.insert((world.now + time * MILLI, world.ordinal), Scheduled::Fault(fault));
         }
         world
     }
@@ -256,13 +256,13 @@ impl World {
     }
 
     fn run_until(&mut self, end: u64, done: impl Fn(&Self) -> bool) -> Result<bool, Violation> {
-        while let Some(next) = self.agenda.first_entry() {
+        while let Some(next) = self.schedule.first_entry() {
             if next.key().0 > end {
                 return Ok(false);
             }
             let ((at, _), what) = next.remove_entry();
             self.now = at;
-            self.happen(what)?;
+            self.dispatch(what)?;
             if done(self) {
                 return Ok(true);
             }
@@ -270,10 +270,10 @@ impl World {
         Ok(false)
     }
 
-    fn later(&mut self, low: u64, high: u64, what: What) {
+    fn later(&mut self, low: u64, high: u64, what: Scheduled) {
         let at = self.now + self.rng.between(low * MILLI, high * MILLI);
         self.ordinal += 1;
-        self.agenda.insert((at, self.ordinal), what);
+        self.schedule.insert((at, self.ordinal), what);
     }
 
     fn log(&self, text: impl FnOnce() -> String) {
@@ -282,24 +282,24 @@ impl World {
         }
     }
 
-    fn happen(&mut self, what: What) -> Verdict {
+    fn dispatch(&mut self, what: Scheduled) -> Verdict {
         match what {
-            What::Tick(node) => {
-                self.later(15, 25, What::Tick(node));
+            Scheduled::Tick(node) => {
+                self.later(15, 25, Scheduled::Tick(node));
                 self.step(node, Event::Tick)?;
                 self.step(node, Event::Idle)?;
                 self.seal(node)
             }
-            What::Sync(process) => self.sync(process),
-            What::Synchronize => {
+            Scheduled::Sync(process) => self.sync(process),
+            Scheduled::Synchronize => {
                 self.catalog.synchronize(true);
                 Ok(())
             }
-            What::Deliver { to, from, message } => {
+            Scheduled::Deliver { to, from, message } => {
                 self.log(|| format!("{} <- {} {}", to, from.node, brief(&message)));
                 self.step(to, Event::Mirror { from, message })
             }
-            What::Link { at, event } => {
+            Scheduled::Link { at, event } => {
                 // A driver reports the events of a link in order, so an outdated one is dropped.
                 let stale = match &event {
                     Event::LinkDown(node) => self.nodes[node.0 as usize].replica.is_some(),
@@ -308,20 +308,20 @@ impl World {
                 };
                 if stale { Ok(()) } else { self.step(at, event) }
             }
-            What::Read { at, event, first, most } => {
+            Scheduled::Read { at, event, first, limit } => {
                 let node = at.node.0 as usize;
                 if self.nodes[node].process != at {
                     return Ok(());
                 }
-                let found = self.nodes[node].disk.read(first, most);
+                let found = self.nodes[node].disk.read(first, limit);
                 let event = match event {
                     Event::LogRead { reader, first, .. } => Event::LogRead { reader, first, entries: found },
                     other => other,
                 };
                 self.step(node, event)
             }
-            What::Catalog(node) => {
-                self.later(2, 30, What::Catalog(node));
+            Scheduled::Catalog(node) => {
+                self.later(2, 30, Scheduled::Catalog(node));
                 if !self.nodes[node].cut_from_catalog && self.nodes[node].replica.is_some() {
                     let news = self.catalog.history.len() - self.nodes[node].applied;
                     for _ in 0..self.rng.below(news as u64 + 1) {
@@ -330,41 +330,41 @@ impl World {
                 }
                 Ok(())
             }
-            What::ProposeIsr { by, from, isr, trailing } => {
+            Scheduled::ProposeIsr { by, from, isr, trailing } => {
                 let before = Arc::clone(self.catalog.now());
                 self.catalog.propose(by, &from, (isr, trailing));
                 let now = self.catalog.now();
                 if before.isr != now.isr || before.trailing != now.trailing {
-                    self.tally.isr_changes += 1;
+                    self.stats.isr_changes += 1;
                 }
                 self.log(|| format!("catalog {:?}", self.catalog.now()));
                 Ok(())
             }
-            What::Offer { by, to, end } => {
+            Scheduled::Offer { by, to, end } => {
                 self.catalog.offer(by, &to, end);
                 self.log(|| format!("catalog {:?}", self.catalog.now()));
                 Ok(())
             }
-            What::Damaged { by, damage } => {
+            Scheduled::Damaged { by, damage } => {
                 self.catalog.damaged(by, damage);
                 self.log(|| format!("catalog {:?}", self.catalog.now()));
                 Ok(())
             }
-            What::Elect { unwilling } => self.elect(unwilling),
-            What::Contest { by, from } => {
+            Scheduled::Elect { unwilling } => self.elect(unwilling),
+            Scheduled::Contest { by, from } => {
                 let now = self.catalog.now();
                 if (now.epoch, now.version) == (from.epoch, from.version) {
                     self.catalog.elect(&[by].into(), &BTreeSet::new(), None);
-                    self.tally.contests += 1;
+                    self.stats.contests += 1;
                     self.log(|| format!("contested {:?}", self.catalog.now()));
                 }
                 Ok(())
             }
-            What::Publish(publisher) => self.publish(publisher),
-            What::Send { to, epoch, proposal } => self.receive(to, epoch, proposal),
-            What::Answer { epoch, session, confirmed, again } => self.answer(epoch, session, &confirmed, again),
-            What::Consume => self.consume(),
-            What::Fault(fault) => self.fault(fault),
+            Scheduled::Publish(publisher) => self.publish(publisher),
+            Scheduled::Send { to, epoch, proposal } => self.receive(to, epoch, proposal),
+            Scheduled::Answer { epoch, session, confirmed, again } => self.answer(epoch, session, &confirmed, again),
+            Scheduled::Consume => self.consume(),
+            Scheduled::Fault(fault) => self.fault(fault),
         }
     }
 
@@ -377,12 +377,12 @@ impl World {
         let live = self.live();
         let now = self.catalog.now().clone();
         let gone = now.leader.is_none_or(|leader| !live.contains(&leader));
-        let whim = self.faults && self.rng.permille(self.history.false_elections);
+        let is_falsely_suspected = self.faults && self.rng.permille(self.history.false_elections);
         if unwilling.is_none() {
-            self.later(50, 150, What::Elect { unwilling: None });
+            self.later(50, 150, Scheduled::Elect { unwilling: None });
         }
         // A resignation counts only while the same node leads.
-        if gone || whim || (unwilling.is_some() && now.leader.map(|leader| leader.node) == unwilling) {
+        if gone || is_falsely_suspected || (unwilling.is_some() && now.leader.map(|leader| leader.node) == unwilling) {
             let mut seen = live.clone();
             if self.faults {
                 // Some live nodes are falsely suspected.
@@ -410,8 +410,8 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        Tally { committed: self.oracle.head().0, ..self.tally }
+    pub(super) fn stats(&self) -> RunStats {
+        RunStats { committed: self.oracle.head().0, ..self.stats }
     }
 }
 

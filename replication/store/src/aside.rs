@@ -16,7 +16,7 @@ use crate::error::StoreError;
 
 /// A file that is being written.
 pub(crate) struct Aside {
-    folder: PathBuf,
+    directory: PathBuf,
     name: String,
     out: BufWriter<File>,
     entries: u64,
@@ -24,12 +24,12 @@ pub(crate) struct Aside {
 }
 
 impl Aside {
-    pub(crate) fn begin(folder: &Path, queue: QueueId, from: Index) -> Result<Self, StoreError> {
-        fs::create_dir_all(folder).map_err(StoreError::file(folder))?;
-        let path = folder.join("unfinished");
+    pub(crate) fn begin(directory: &Path, queue: QueueId, from: Index) -> Result<Self, StoreError> {
+        fs::create_dir_all(directory).map_err(StoreError::file(directory))?;
+        let path = directory.join("unfinished");
         let file = File::create(&path).map_err(StoreError::file(&path))?;
         let name = format!("queue-{queue}-from-{from}");
-        Ok(Self { folder: folder.to_path_buf(), name, out: BufWriter::new(file), entries: 0, messages: 0 })
+        Ok(Self { directory: directory.to_path_buf(), name, out: BufWriter::new(file), entries: 0, messages: 0 })
     }
 
     pub(crate) fn add(&mut self, entry: &[u8]) -> Result<(), StoreError> {
@@ -43,20 +43,22 @@ impl Aside {
         self.messages += offsets.end - offsets.start;
         self.entries += 1;
         let written = self.out.write_all(&length).and_then(|()| self.out.write_all(entry));
-        written.map_err(StoreError::file(&self.folder))
+        written.map_err(StoreError::file(&self.directory))
     }
 
     /// Completes the file, or deletes it if it has no entries.
     pub(crate) fn finish(self) -> Result<(), StoreError> {
-        let unfinished = self.folder.join("unfinished");
+        let unfinished = self.directory.join("unfinished");
         if self.entries == 0 {
             return fs::remove_file(&unfinished).map_err(StoreError::file(&unfinished));
         }
-        let path = self.folder.join(format!("{}.log", self.name));
+        let path = self.directory.join(format!("{}.log", self.name));
         let file = self.out.into_inner().map_err(|error| StoreError::file(&unfinished)(error.into_error()))?;
         file.sync_all().map_err(StoreError::file(&unfinished))?;
         fs::rename(&unfinished, &path).map_err(StoreError::file(&path))?;
-        File::open(&self.folder).and_then(|folder| folder.sync_all()).map_err(StoreError::file(&self.folder))?;
+        File::open(&self.directory)
+            .and_then(|directory| directory.sync_all())
+            .map_err(StoreError::file(&self.directory))?;
         tracing::error!(
             file = %path.display(),
             entries = self.entries,

@@ -19,7 +19,7 @@ use crate::identity::{self, ClusterId, FORMAT_4, Identity};
 use crate::logs::{Logs, load_extents};
 use crate::segments::{self, Reclaimer, Segments};
 use crate::sweeper::Sweeper;
-use crate::vouched::Vouched;
+use crate::vouched::SyncedSequence;
 use crate::watchdog::Watchdog;
 use crate::writing::Writer;
 use crate::{files, manifest, rebuild, reserve};
@@ -38,7 +38,7 @@ pub(crate) const TABLE_BYTES: u64 = 32 << 20;
 /// The size of a block in a table file, in bytes.
 pub(crate) const BLOCK_BYTES: usize = 16 << 10;
 /// The free bytes required to open a directory, because opening also writes.
-const ROOM: u64 = 8 << 20;
+const MIN_FREE_BYTES: u64 = 8 << 20;
 
 /// The options for opening a node's database. The defaults keep RocksDB's memory use under about 150 MiB, regardless of
 /// the backlog.
@@ -120,8 +120,8 @@ pub fn open(data: impl AsRef<Path>, options: &Options) -> Result<Arc<Database>, 
 fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Database>, StoreError> {
     let path = data.join("db");
     let space = reserve::make_room(data);
-    if let Some(space) = space.filter(|space| space.free < ROOM) {
-        return Err(StoreError::DiskFull { path: data.to_owned(), free: space.free, required: ROOM });
+    if let Some(space) = space.filter(|space| space.free < MIN_FREE_BYTES) {
+        return Err(StoreError::DiskFull { path: data.to_owned(), free: space.free, required: MIN_FREE_BYTES });
     }
     std::fs::create_dir_all(&path).map_err(StoreError::file(&path))?;
     files::prepare_recovery(data)?;
@@ -147,13 +147,13 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
     }
     let mut db = rebuild::open_database(data, &tuning, open)?;
     let found = db.latest_sequence_number();
-    let vouched = Vouched::open(&data.join("vouched"))?;
+    let vouched = SyncedSequence::open(&data.join("vouched"))?;
     let found_vouched = vouched.sequence();
     let directory = data.join("segments");
     let was_used = found_vouched > 0 || files::list(&directory)?.iter().any(|file| files::has_extension(file, "seg"));
     let identity = identity::establish(&db, data, &options.node, was_used)?;
     [META, RAFT_LOG, RAFT_STATE].into_iter().try_for_each(|family| verify(&db, family, !rebuilds))?;
-    let clean = identity::clean(&db)?;
+    let clean = identity::clean_boots(&db)?;
     // The batches in the frames refer to the column family that a rebuild replaces.
     segments::replay(&directory, &db)?;
     if rebuilds {
@@ -275,7 +275,7 @@ impl Database {
         if is_new && self.logs.is_rolled_back() {
             // The directory joins in its current state, so no data needs to be preserved for a newer state of its
             // database.
-            self.logs.vouched.lock().begin_anew(self.logs.db.latest_sequence_number())?;
+            self.logs.vouched.lock().reset(self.logs.db.latest_sequence_number())?;
         }
         Ok(())
     }
@@ -298,8 +298,8 @@ impl Database {
     ///
     /// # Errors
     /// [`StoreError::RolledBack`] if writes are missing.
-    pub fn check_age(&self, told: u64) -> Result<(), StoreError> {
-        let vouched = told.max(self.found_vouched);
+    pub fn check_age(&self, announced: u64) -> Result<(), StoreError> {
+        let vouched = announced.max(self.found_vouched);
         if self.found < vouched {
             return Err(StoreError::RolledBack { found: self.found, vouched });
         }
@@ -313,9 +313,9 @@ impl Database {
     /// # Errors
     /// If the disk fails.
     pub fn begin_anew(&self) -> Result<(), StoreError> {
-        identity::begin_anew(&self.logs.db)?;
+        identity::reset(&self.logs.db)?;
         // The order matters. In the reverse order, a crash between the two steps would hide the rollback.
-        self.logs.vouched.lock().begin_anew(self.logs.db.latest_sequence_number())
+        self.logs.vouched.lock().reset(self.logs.db.latest_sequence_number())
     }
 
     /// Makes the node the only member of a new cluster with this id, whose catalog is given as rows of `raft-state`.
@@ -325,7 +325,7 @@ impl Database {
     /// If the disk fails.
     pub fn begin_alone(&self, cluster: ClusterId, state: &[(&'static [u8], Vec<u8>)]) -> Result<(), StoreError> {
         identity::begin_alone(&self.logs.db, cluster, state)?;
-        self.logs.vouched.lock().begin_anew(self.logs.db.latest_sequence_number())
+        self.logs.vouched.lock().reset(self.logs.db.latest_sequence_number())
     }
 
     /// Shuts down cleanly. When this returns, all writes are durable and recorded in the file `vouched` (§5.5). The
@@ -336,10 +336,10 @@ impl Database {
     pub fn close(&self) -> Result<(), StoreError> {
         let sequence = self.logs.db.latest_sequence_number();
         match self.boot.get() {
-            Some(boot) => identity::end(&self.logs.db, *boot),
+            Some(boot) => identity::record_clean_shutdown(&self.logs.db, *boot),
             None => self.logs.db.flush_wal(true).map_err(Into::into),
         }
-        .inspect_err(|error| self.logs.note_failed_write(error))?;
+        .inspect_err(|error| self.logs.on_failed_write(error))?;
         self.logs.manifest.lock().update();
         self.logs.vouched.lock().write(sequence)
     }

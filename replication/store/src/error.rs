@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shortage_is_known_whoever_tells_of_it() {
+    fn a_shortage_is_recognized_by_its_message() {
         for (number, is) in [(28, true), (122, true), (24, true), (23, true), (12, true), (5, false), (13, false)] {
             let source = std::io::Error::from_raw_os_error(number);
             assert_eq!(is_shortage(&StoreError::File { path: PathBuf::from("db"), source }), is, "{number}");

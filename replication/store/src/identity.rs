@@ -93,7 +93,7 @@ pub(crate) fn set_format(db: &DB, format: u64) -> Result<(), StoreError> {
 }
 
 /// Gives the directory the identity of a new disk: a new incarnation, no cluster and no catalog.
-pub(crate) fn begin_anew(db: &DB) -> Result<(), StoreError> {
+pub(crate) fn reset(db: &DB) -> Result<(), StoreError> {
     let meta = column(db, META)?;
     let mut batch = WriteBatch::default();
     batch.put_cf(meta, KEY_INCARNATION, rand::random::<u64>().max(1).to_be_bytes());
@@ -127,7 +127,7 @@ pub(crate) fn next_boot(db: &DB) -> Result<Boot, StoreError> {
 }
 
 /// The boots that are known to have shut down cleanly.
-pub(crate) fn clean(db: &DB) -> Result<RangeInclusive<Boot>, StoreError> {
+pub(crate) fn clean_boots(db: &DB) -> Result<RangeInclusive<Boot>, StoreError> {
     let Some(bytes) = db.get_cf(column(db, META)?, KEY_CLEAN)? else { return Ok(Boot(1)..=Boot(0)) };
     let bytes = bytes.try_into().map_err(|_| StoreError::Identity("a number of the wrong size"))?;
     let boots = u128::from_be_bytes(bytes);
@@ -135,12 +135,12 @@ pub(crate) fn clean(db: &DB) -> Result<RangeInclusive<Boot>, StoreError> {
 }
 
 /// Records a clean shutdown of this boot. When this returns, all of its writes are on disk.
-pub(crate) fn end(db: &DB, boot: Boot) -> Result<(), StoreError> {
+pub(crate) fn record_clean_shutdown(db: &DB, boot: Boot) -> Result<(), StoreError> {
     if get_u64(db, KEY_BOOT)? != Some(boot.0) {
         // The identity was reset, and this boot belongs to the old one.
         return Ok(db.flush_wal(true)?);
     }
-    let before = clean(db)?;
+    let before = clean_boots(db)?;
     let follows = !before.is_empty() && (before.contains(&boot) || before.end().next() == boot);
     let first = if follows { *before.start() } else { boot };
     let boots = (u128::from(first.0) << 64) | u128::from(boot.0);

@@ -22,7 +22,7 @@ use crate::extent::Extent;
 use crate::keys::{CHECKPOINT, EPOCH, FIRST, RECEIVED, Stored, damaged, location_key, number};
 use crate::segments::{Location, SegmentReader, Segments};
 use crate::view::View;
-use crate::vouched::Vouched;
+use crate::vouched::SyncedSequence;
 use crate::writing::Writer;
 use crate::{LogStore, StoredQueue, manifest, rebuild, sweeper};
 
@@ -40,7 +40,7 @@ pub(crate) struct Logs {
     pub(crate) may_use_format_4: AtomicBool,
     /// Whether commits are on disk only as frames.
     pub(crate) has_unsynced_frames: AtomicBool,
-    pub(crate) vouched: Mutex<Vouched>,
+    pub(crate) vouched: Mutex<SyncedSequence>,
     pub(crate) manifest: Mutex<manifest::Recorder>,
     pub(crate) sweeper: Sender<sweeper::Request>,
     /// The approximate bytes of all writes since the store was opened.
@@ -61,7 +61,7 @@ impl LogStore for Database {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.logs.sync().inspect_err(|error| self.logs.note_failed_write(error))
+        self.logs.sync().inspect_err(|error| self.logs.on_failed_write(error))
     }
 
     fn stage(&self, entry: &Bytes) -> Result<(), StoreError> {
@@ -172,11 +172,11 @@ impl Logs {
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         let sequence = self.db.latest_sequence_number();
         self.db.flush_wal(true)?;
-        self.vouched.lock().note(sequence)
+        self.vouched.lock().record(sequence)
     }
 
     /// Schedules a rebuild of the tables for the next startup, if a write has failed because a table is damaged.
-    pub(crate) fn note_failed_write(&self, error: &StoreError) {
+    pub(crate) fn on_failed_write(&self, error: &StoreError) {
         if is_table_damage(error)
             && let Err(error) = rebuild::request(&self.data)
         {

@@ -24,7 +24,7 @@ pub struct MemoryStore {
 #[derive(Debug, Default)]
 struct Disk {
     /// The state that reads see.
-    now: Queues,
+    current: Queues,
     /// The state that survives a crash.
     synced: Queues,
     /// The batches that are in `current` but not in `synced`.
@@ -58,9 +58,9 @@ impl MemoryStore {
         let mut disk = self.disk.lock();
         disk.unsynced.truncate(keep);
         disk.crashed = true;
-        let Disk { now, synced, unsynced, .. } = &mut *disk;
+        let Disk { current, synced, unsynced, .. } = &mut *disk;
         unsynced.drain(..).try_for_each(|batch| apply(synced, &batch))?;
-        now.clone_from(synced);
+        current.clone_from(synced);
         Ok(())
     }
 }
@@ -111,7 +111,7 @@ fn apply(queues: &mut Queues, batch: &[(QueueId, Option<Write>)]) -> Result<(), 
 impl LogStore for MemoryStore {
     fn write(&self, batch: &[(QueueId, Option<Write>)]) -> Result<(), StoreError> {
         let mut disk = self.disk.lock();
-        apply(&mut disk.now, batch)?;
+        apply(&mut disk.current, batch)?;
         disk.unsynced.push(batch.to_vec());
         Ok(())
     }
@@ -124,7 +124,7 @@ impl LogStore for MemoryStore {
 
     fn read(&self, queue: QueueId, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError> {
         let disk = self.disk.lock();
-        let Some(stored) = disk.now.get(&queue) else { return Ok(Vec::new()) };
+        let Some(stored) = disk.current.get(&queue) else { return Ok(Vec::new()) };
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (expected, (index, entry)) in (first.0..).zip(stored.entries.range(first.0..)) {
@@ -140,7 +140,7 @@ impl LogStore for MemoryStore {
     fn recover(&self) -> Result<Vec<StoredQueue>, StoreError> {
         let disk = self.disk.lock();
         Ok(disk
-            .now
+            .current
             .iter()
             .map(|(queue, stored)| StoredQueue {
                 queue: *queue,
@@ -159,7 +159,7 @@ impl LogStore for MemoryStore {
         from: Index,
         visit: &mut dyn FnMut(Index, Bytes) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let entries = match self.disk.lock().now.get(&queue) {
+        let entries = match self.disk.lock().current.get(&queue) {
             Some(stored) => stored.entries.clone(),
             None => return Ok(()),
         };

@@ -34,14 +34,14 @@ impl Database {
     /// Effects of a write, such as a confirm, wait for its completion. If several nodes take a snapshot and their holds
     /// overlap at some instant, the snapshots therefore form a consistent cut of the cluster: no snapshot contains an
     /// effect whose cause is missing from another.
-    pub fn moment(&self, hold: Duration, begun: impl FnOnce()) -> Moment<'_> {
+    pub fn moment(&self, hold: Duration, started: impl FnOnce()) -> Moment<'_> {
         let segments = self.logs.segments.reader();
         // Every write takes this lock before it completes.
-        let held = self.logs.extents.read();
+        let guard = self.logs.extents.read();
         let view = View::new(&self.logs.db);
-        begun();
+        started();
         std::thread::sleep(hold);
-        drop(held);
+        drop(guard);
         self.logs.moments.fetch_add(1, Relaxed);
         Moment { database: self, view, segments }
     }

@@ -20,7 +20,7 @@ use crate::error::StoreError;
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The file. It contains the sequence number and its complement, 8 bytes each, big-endian.
-pub(crate) struct Vouched {
+pub(crate) struct SyncedSequence {
     path: PathBuf,
     file: File,
     /// The number in the file.
@@ -30,7 +30,7 @@ pub(crate) struct Vouched {
     latest: u64,
 }
 
-impl Vouched {
+impl SyncedSequence {
     pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
         let fail = |source| StoreError::File { path: path.to_owned(), source };
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path).map_err(fail)?;
@@ -66,7 +66,7 @@ impl Vouched {
     ///
     /// `sequence` must be read *before* the synced write that proves it, because a concurrent unsynced write may have
     /// received a higher number since.
-    pub(crate) fn note(&mut self, sequence: u64) -> Result<(), StoreError> {
+    pub(crate) fn record(&mut self, sequence: u64) -> Result<(), StoreError> {
         self.latest = self.latest.max(sequence);
         if self.written.is_some_and(|written| written.elapsed() < INTERVAL) {
             return Ok(());
@@ -77,7 +77,7 @@ impl Vouched {
     /// Writes the number that [`Self::record`] has deferred, once it is due. Otherwise the last writes before a pause
     /// would stay unprotected until the next write.
     pub(crate) fn catch_up(&mut self) -> Result<(), StoreError> {
-        self.note(self.latest)
+        self.record(self.latest)
     }
 
     /// Writes the number to the file immediately, if it is higher.
@@ -89,7 +89,7 @@ impl Vouched {
     }
 
     /// Sets the number even if it is lower than the current one.
-    pub(crate) fn begin_anew(&mut self, sequence: u64) -> Result<(), StoreError> {
+    pub(crate) fn reset(&mut self, sequence: u64) -> Result<(), StoreError> {
         self.latest = sequence;
         self.put(sequence)
     }

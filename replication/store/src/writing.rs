@@ -90,7 +90,7 @@ impl Logs {
         writes: &[(QueueId, Option<Write>)],
         sync: bool,
     ) -> Result<(), StoreError> {
-        self.try_put(writer, writes, sync).inspect_err(|error| self.note_failed_write(error))
+        self.try_put(writer, writes, sync).inspect_err(|error| self.on_failed_write(error))
     }
 
     fn try_put(&self, writer: &mut Writer, writes: &[(QueueId, Option<Write>)], sync: bool) -> Result<(), StoreError> {
@@ -100,7 +100,7 @@ impl Logs {
         }
         for (nth, (queue, write)) in writes.iter().enumerate() {
             if let Some(Write::Truncate { from, aside: true } | Write::Install { aside: Some(from), .. }) = write {
-                self.put_aside(*queue, *from, &writes[..nth])?;
+                self.set_aside(*queue, *from, &writes[..nth])?;
             }
         }
         let lengths = entries_of(writes).map(Bytes::len).filter(|length| *length >= MIN_ENTRY);
@@ -119,16 +119,16 @@ impl Logs {
             self.segments.small_frames.fetch_add(1, Relaxed);
         }
         let inline = bytes - frame.map_or(0, |_| large);
-        let mut building = Building::new(self, inline + writes.len() * PER_WRITE, frame, writer.format >= FORMAT_4)?;
+        let mut builder = BatchBuilder::new(self, inline + writes.len() * PER_WRITE, frame, writer.format >= FORMAT_4)?;
         for (queue, write) in writes {
-            building.add(*queue, write.as_ref())?;
+            builder.add(*queue, write.as_ref())?;
         }
-        self.apply(writer, building, sync).inspect_err(|_| writer.has_failed = true)
+        self.apply(writer, builder, sync).inspect_err(|_| writer.has_failed = true)
     }
 
     /// The location for the entries of the next frame; `None` if no segment can be opened now.
     fn next_frame(&self, writer: &mut Writer) -> Result<Option<Location>, StoreError> {
-        if writer.active.as_ref().is_none_or(|active| active.is_done(&self.segments)) {
+        if writer.active.as_ref().is_none_or(|active| active.should_rotate(&self.segments)) {
             let file = match self.segments.allocate() {
                 Ok(file) => file,
                 Err(error) => {
@@ -143,8 +143,8 @@ impl Logs {
         Ok(writer.active.as_ref().map(Active::next_location))
     }
 
-    fn apply(&self, writer: &mut Writer, building: Building<'_>, sync: bool) -> Result<(), StoreError> {
-        let Building { batch, changed, overwritten, frame, framed, staged, is_format_4, .. } = building;
+    fn apply(&self, writer: &mut Writer, builder: BatchBuilder<'_>, sync: bool) -> Result<(), StoreError> {
+        let BatchBuilder { batch, changed, overwritten, frame, framed, staged, is_format_4, .. } = builder;
         // During the write, readers may rely only on entries that exist both before and after it.
         self.extents.write().extend(changed.iter().map(|(queue, change)| (*queue, change.common)));
         if let (Some(active), Some(_)) = (&mut writer.active, frame) {
@@ -158,7 +158,7 @@ impl Logs {
             let sequence = self.db.latest_sequence_number() + batch.len() as u64;
             if sync {
                 self.db.write_opt(batch, &synced())?;
-                self.vouched.lock().note(sequence)?;
+                self.vouched.lock().record(sequence)?;
             } else {
                 self.db.write(batch)?;
             }
@@ -179,7 +179,7 @@ impl Logs {
     }
 
     /// Copies the entries from `from` on to a file, including those that this batch has yet to write.
-    fn put_aside(&self, queue: QueueId, from: Index, before: &[(QueueId, Option<Write>)]) -> Result<(), StoreError> {
+    fn set_aside(&self, queue: QueueId, from: Index, before: &[(QueueId, Option<Write>)]) -> Result<(), StoreError> {
         let mut file = Aside::begin(&self.data.join("aside"), queue, from)?;
         self.scan(queue, from.max(self.first(queue)), |_, entry| file.add(&entry).map(|()| true))?;
         for write in before.iter().filter(|(of, _)| *of == queue).filter_map(|(_, write)| write.as_ref()) {
@@ -202,7 +202,7 @@ struct Change {
 
 /// A write batch under construction. RocksDB applies a batch in order, so that a range delete
 /// followed by puts into the same range leaves the puts.
-struct Building<'a> {
+struct BatchBuilder<'a> {
     logs: &'a Logs,
     log: &'a ColumnFamily,
     meta: &'a ColumnFamily,
@@ -217,7 +217,7 @@ struct Building<'a> {
     is_format_4: bool,
 }
 
-impl<'a> Building<'a> {
+impl<'a> BatchBuilder<'a> {
     fn new(logs: &'a Logs, bytes: usize, frame: Option<Location>, is_format_4: bool) -> Result<Self, StoreError> {
         Ok(Self {
             logs,

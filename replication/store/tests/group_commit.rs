@@ -85,7 +85,7 @@ fn submission(shard: usize, ticket: u64) -> Submission {
 }
 
 #[test]
-fn what_piles_up_is_one_commit_and_each_shard_hears_of_its_last_ticket() {
+fn pending_submissions_share_a_commit_and_each_shard_gets_its_last_ticket() {
     let (store, permits) = Gated::new();
     let (done, durable) = channel();
     let commit = GroupCommit::start(
@@ -121,9 +121,9 @@ fn what_piles_up_is_one_commit_and_each_shard_hears_of_its_last_ticket() {
 /// §5.7: a submission that waits only for the store neither waits for the disk nor delays other submissions. It still
 /// reaches the disk.
 #[test]
-fn what_counts_with_the_store_is_answered_before_the_sync() {
+fn a_submission_that_waits_only_for_the_store_completes_before_the_sync() {
     let (store, permits) = Gated::new();
-    let (done, told) = channel();
+    let (done, completions) = channel();
     let commit = GroupCommit::start(
         store.clone(),
         move |shard, reached, _| done.send((shard, reached)).unwrap(),
@@ -133,23 +133,23 @@ fn what_counts_with_the_store_is_answered_before_the_sync() {
     let received = |shard, ticket| Submission { to_store: true, to_disk: false, ..submission(shard, ticket) };
     for ticket in 1..=3 {
         commit.submit(received(1, ticket));
-        assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(ticket)));
+        assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(ticket)));
     }
     // One turn may wait for both.
     commit.submit(Submission { to_store: true, ..submission(2, 1) });
-    assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (2, Done::Written(1)));
+    assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (2, Done::Written(1)));
     // It does not wait for a sync that other submissions wait for, either.
     commit.submit(submission(2, 2));
     commit.submit(received(1, 4));
-    assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(4)));
-    assert!(told.try_recv().is_err());
+    assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(4)));
+    assert!(completions.try_recv().is_err());
     permits.send(()).unwrap();
-    assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (2, Done::Synced(1)));
+    assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (2, Done::Synced(1)));
     permits.send(()).unwrap();
-    assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (2, Done::Synced(2)));
+    assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (2, Done::Synced(2)));
 
     commit.submit(received(1, 5));
-    assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(5)));
+    assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (1, Done::Written(5)));
     // Without further writes, the data is synced once, after a delay.
     let began = std::time::Instant::now();
     permits.send(()).unwrap();
@@ -162,7 +162,7 @@ fn what_counts_with_the_store_is_answered_before_the_sync() {
 }
 
 #[test]
-fn dropping_the_handle_commits_what_was_submitted() {
+fn dropping_the_handle_commits_pending_submissions() {
     let store = Arc::new(MemoryStore::new());
     let commit = GroupCommit::start(store.clone(), |_, _, _| {}, |error| panic!("{error}")).unwrap();
     for ticket in 1..=100 {
@@ -173,7 +173,7 @@ fn dropping_the_handle_commits_what_was_submitted() {
 }
 
 #[test]
-fn after_a_failed_commit_nothing_is_said_to_be_durable() {
+fn nothing_is_reported_as_durable_after_a_failed_commit() {
     let (done, durable) = channel();
     let (fail, failed) = channel();
     let commit = GroupCommit::start(
@@ -196,13 +196,13 @@ fn a_very_large_entry_delays_only_its_own_queue() {
     (0..20).for_each(|_| permits.send(()).unwrap());
     let (stage, staged) = channel();
     *store.stage_permits.lock() = Some(staged);
-    let (done, told) = channel();
+    let (done, completions) = channel();
     let report = move |_, reached, except: &[QueueId]| done.send((reached, except.to_vec())).unwrap();
     let commit = GroupCommit::start(store.clone(), report, |error| panic!("{error}")).unwrap();
     let submit = |ticket, queue, index, bytes| {
         let write = Write::Append { first: Index(index), entries: vec![vec![0; bytes].into()] };
         commit.submit(Submission { writes: vec![(QueueId(queue), Some(write))], ..submission(0, ticket) });
-        told.recv_timeout(DEADLINE).unwrap()
+        completions.recv_timeout(DEADLINE).unwrap()
     };
     let lengths = || [1, 2].map(|queue| store.read(QueueId(queue), Index(1), usize::MAX).unwrap().len());
 
@@ -212,9 +212,9 @@ fn a_very_large_entry_delays_only_its_own_queue() {
     assert_eq!(submit(4, 2, 1, 1), (Done::Synced(4), vec![QueueId(1)]));
     assert_eq!(lengths(), [0, 1]);
     stage.send(()).unwrap();
-    assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (Done::Synced(4), vec![QueueId(1)]));
+    assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (Done::Synced(4), vec![QueueId(1)]));
     assert_eq!(lengths(), [2, 1]);
     stage.send(()).unwrap();
-    assert_eq!(told.recv_timeout(DEADLINE).unwrap(), (Done::Synced(4), vec![]));
+    assert_eq!(completions.recv_timeout(DEADLINE).unwrap(), (Done::Synced(4), vec![]));
     assert_eq!(lengths(), [3, 1]);
 }

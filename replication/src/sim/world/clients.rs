@@ -1,6 +1,6 @@
 //! The world's clients: publishers behind their entry nodes, and consumers.
 
-use super::{MILLI, Offset, Process, Proposal, SettleReason, Verdict, What, World};
+use super::{MILLI, Offset, Process, Proposal, Scheduled, SettleReason, Verdict, World};
 use crate::types::{Epoch, Session};
 
 impl World {
@@ -8,7 +8,7 @@ impl World {
         if !self.faults && self.publishers[nth].is_idle() {
             return Ok(());
         }
-        self.later(5, 60, What::Publish(nth));
+        self.later(5, 60, Scheduled::Publish(nth));
         // The leader that one of the nodes knows, in the role of the entry node.
         let via = self.rng.below(self.nodes.len() as u64) as usize;
         let seen = self.nodes[via].applied.saturating_sub(1);
@@ -42,7 +42,7 @@ impl World {
         let at = self.sent_until[nth].max(self.now + self.rng.between(0, 10 * MILLI));
         self.sent_until[nth] = at;
         self.ordinal += 1;
-        self.agenda.insert((at, self.ordinal), What::Send { to, epoch, proposal });
+        self.schedule.insert((at, self.ordinal), Scheduled::Send { to, epoch, proposal });
     }
 
     pub(super) fn receive(&mut self, to: Process, epoch: Epoch, proposal: Proposal) -> Verdict {
@@ -61,12 +61,12 @@ impl World {
             }
             _ => {}
         }
-        self.carry_out(node, out)
+        self.perform(node, out)
     }
 
-    pub(super) fn tell(&mut self, epoch: Epoch, session: Session, confirmed: Vec<u64>, again: Option<u64>) {
+    pub(super) fn reply(&mut self, epoch: Epoch, session: Session, confirmed: Vec<u64>, again: Option<u64>) {
         if !self.lost() {
-            self.later(0, 10, What::Answer { epoch, session, confirmed, again });
+            self.later(0, 10, Scheduled::Answer { epoch, session, confirmed, again });
         }
     }
 
@@ -78,7 +78,7 @@ impl World {
         }
         for &sequence in confirmed {
             if publisher.on_confirmed(sequence) {
-                self.tally.confirmed += 1;
+                self.stats.confirmed += 1;
                 self.oracle.on_confirmed(session, sequence)?;
             }
         }
@@ -94,7 +94,7 @@ impl World {
     /// Consumers settle and return messages that some replica has as live.
     pub(super) fn consume(&mut self) -> Verdict {
         if self.faults {
-            self.later(5, 40, What::Consume);
+            self.later(5, 40, Scheduled::Consume);
         }
         let node = self.rng.below(self.nodes.len() as u64) as usize;
         let now = self.clock(node);
@@ -122,6 +122,6 @@ impl World {
         };
         let mut out = Vec::new();
         replica.propose(now, proposal, &mut out);
-        self.carry_out(node, out)
+        self.perform(node, out)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use warren_history::violation;
 
-use super::{Kind, MILLI, Node, Plan, REPORTS, Verdict, What, World};
+use super::{Kind, MILLI, Node, Plan, REPORTS, Scheduled, Verdict, World};
 use crate::message::MirrorMessage;
 use crate::record;
 use crate::replica::Replica;
@@ -28,7 +28,7 @@ impl World {
             return Err(violation!(EpochRegressed, "{node} goes from epoch {before} to {}", replica.known_epoch()));
         }
         replica.check_invariants().map_err(|error| violation!(Invariant, "{error}"))?;
-        self.carry_out(node, out)
+        self.perform(node, out)
     }
 
     pub(super) fn seal(&mut self, node: usize) -> Verdict {
@@ -37,11 +37,11 @@ impl World {
         let Some(replica) = self.nodes[node].replica.as_mut() else { return Ok(()) };
         replica.seal(now, &mut out);
         replica.check_invariants().map_err(|error| violation!(Invariant, "{error}"))?;
-        self.carry_out(node, out)
+        self.perform(node, out)
     }
 
     /// Performs the actions as a driver does. The node may crash before any action.
-    pub(super) fn carry_out(&mut self, node: usize, actions: Vec<Action>) -> Verdict {
+    pub(super) fn perform(&mut self, node: usize, actions: Vec<Action>) -> Verdict {
         let process = self.nodes[node].process;
         let epoch = self.nodes[node].replica.as_ref().map_or(Epoch(0), Replica::known_epoch);
         for action in actions {
@@ -54,12 +54,12 @@ impl World {
                 Action::Write(write) => {
                     match &write {
                         Write::Truncate { aside, .. } => {
-                            self.tally.truncations += 1;
-                            self.tally.aside += u64::from(*aside);
+                            self.stats.truncations += 1;
+                            self.stats.aside += u64::from(*aside);
                         }
-                        Write::Rewrite { entries, .. } => self.tally.compacted += entries.len() as u64,
+                        Write::Rewrite { entries, .. } => self.stats.compacted += entries.len() as u64,
                         Write::Install { aside, .. } => {
-                            self.tally.aside += u64::from(aside.is_some());
+                            self.stats.aside += u64::from(aside.is_some());
                             let is_intact = self.shortened != Some(node) && self.nodes[node].disk.is_sound();
                             if is_intact && self.catalog.now().may_lead(&process.member()) {
                                 return Err(violation!(MemberWiped, "{process:?} under {:?}", self.catalog.now()));
@@ -75,12 +75,12 @@ impl World {
                     self.nodes[node].disk.write(write);
                     if !self.nodes[node].syncing {
                         self.nodes[node].syncing = true;
-                        self.later(1, 12, What::Sync(process));
+                        self.later(1, 12, Scheduled::Sync(process));
                     }
                 }
                 Action::Send { to, message } => {
                     if let Node { replica: Some(replica), disk, .. } = &self.nodes[node] {
-                        match disk.answers_for(replica, &message) {
+                        match disk.check_report(replica, &message) {
                             Err(early) if early.kind == Kind::EpochNotDurable => {
                                 self.deferred.get_or_insert(early);
                             }
@@ -90,40 +90,40 @@ impl World {
                     self.send(node, to, message);
                 }
                 Action::Read { reader, first, .. } => {
-                    let most = if reader == process.node { self.rng.between(1, 4) } else { self.rng.below(5) };
+                    let limit = if reader == process.node { self.rng.between(1, 4) } else { self.rng.below(5) };
                     let event = Event::LogRead { reader, first, entries: Vec::new() };
-                    self.later(1, 10, What::Read { at: process, event, first, most });
+                    self.later(1, 10, Scheduled::Read { at: process, event, first, limit });
                 }
                 Action::Offer { to, end } => {
                     if !self.nodes[node].cut_from_catalog && !self.lost() {
-                        self.later(1, 30, What::Offer { by: process, to, end });
+                        self.later(1, 30, Scheduled::Offer { by: process, to, end });
                     }
                 }
                 Action::ProposeIsr { from, isr, trailing } => {
                     // The reply comes through the applied catalog. The request may be lost or duplicated.
                     if !self.nodes[node].cut_from_catalog && !self.lost() {
                         let (from, isr, trailing) = (from.clone(), isr.clone(), trailing.clone());
-                        self.later(1, 30, What::ProposeIsr { by: process, from, isr, trailing });
+                        self.later(1, 30, Scheduled::ProposeIsr { by: process, from, isr, trailing });
                     }
                     if self.faults && self.rng.permille(100) {
-                        self.later(1, 500, What::ProposeIsr { by: process, from, isr, trailing });
+                        self.later(1, 500, Scheduled::ProposeIsr { by: process, from, isr, trailing });
                     }
                 }
                 Action::Damaged(damage) => {
                     if !self.nodes[node].cut_from_catalog && !self.lost() {
-                        self.later(1, 30, What::Damaged { by: process, damage });
+                        self.later(1, 30, Scheduled::Damaged { by: process, damage });
                     }
                 }
                 Action::Leading => {
-                    self.tally.epochs += 1;
+                    self.stats.epochs += 1;
                     self.log(|| format!("{node} leads epoch {epoch}"));
-                    self.hear_again(node);
+                    self.redeliver_reports(node);
                     if let Some(replica) = &self.nodes[node].replica {
                         // The elected replica may have crashed before it could lead.
                         let later = self.unclean.split_off(&epoch.next());
                         if let Some((elected, allowed)) = std::mem::replace(&mut self.unclean, later).pop_last() {
-                            self.tally.unclean += 1;
-                            self.tally.lost += self.oracle.on_unclean(elected, replica, allowed)?;
+                            self.stats.unclean += 1;
+                            self.stats.lost += self.oracle.on_unclean(elected, replica, allowed)?;
                         }
                         // A leader with a shortened log may be elected, but must not commit anything.
                         if self.shortened != Some(node) {
@@ -132,40 +132,40 @@ impl World {
                     }
                 }
                 Action::Stepped => {}
-                Action::Committed(told) => {
-                    let stored = self.nodes[node].disk.read(told.index, 1).pop();
-                    self.log(|| format!("{node} commits {} in epoch {epoch}", told.index));
-                    self.oracle.on_committed(epoch, &told, stored)?;
+                Action::Committed(effects) => {
+                    let stored = self.nodes[node].disk.read(effects.index, 1).pop();
+                    self.log(|| format!("{node} commits {} in epoch {epoch}", effects.index));
+                    self.oracle.on_committed(epoch, &effects, stored)?;
                     let assignment = self.nodes[node].replica.as_ref().and_then(Replica::assignment);
                     if self.history.plan == Plan::Memory
                         && assignment.is_some_and(|assignment| assignment.durability == Durability::Fsync)
                     {
-                        self.oracle.on_synced(epoch, told.index);
+                        self.oracle.on_synced(epoch, effects.index);
                     }
-                    for (session, runs) in &told.confirmed {
-                        self.tell(epoch, *session, sequences(runs), None);
+                    for (session, runs) in &effects.confirmed {
+                        self.reply(epoch, *session, sequences(runs), None);
                     }
                 }
                 Action::Repeated { session, confirmed, refused } => {
                     if !refused.is_empty() {
                         return Err(violation!(FalseConfirm, "{session:?} {refused:?} refused, which nobody did"));
                     }
-                    self.tally.repeated += 1;
-                    self.tell(epoch, session, sequences(&confirmed), None);
+                    self.stats.repeated += 1;
+                    self.reply(epoch, session, sequences(&confirmed), None);
                 }
-                Action::Again { session, from } => self.tell(epoch, session, Vec::new(), Some(from)),
+                Action::Again { session, from } => self.reply(epoch, session, Vec::new(), Some(from)),
                 Action::Resign => {
                     if !self.nodes[node].cut_from_catalog {
-                        self.later(1, 50, What::Elect { unwilling: Some(process.node) });
+                        self.later(1, 50, Scheduled::Elect { unwilling: Some(process.node) });
                     }
                 }
                 Action::Contest(from) => {
                     if !self.nodes[node].cut_from_catalog && !self.lost() {
-                        self.later(1, 30, What::Contest { by: process, from });
+                        self.later(1, 30, Scheduled::Contest { by: process, from });
                     }
                 }
-                Action::Conflict(_, Conflict::Overruled) => self.tally.overruled += 1,
-                Action::Conflict(_, Conflict::Kept) if self.history.plan == Plan::LostTail => self.tally.kept += 1,
+                Action::Conflict(_, Conflict::Overruled) => self.stats.overruled += 1,
+                Action::Conflict(_, Conflict::Kept) if self.history.plan == Plan::LostTail => self.stats.kept += 1,
                 Action::Conflict(from, conflict) => {
                     return Err(violation!(CommitContested, "{node}: {conflict:?} from entry {from} on"));
                 }
@@ -195,11 +195,11 @@ impl World {
             return;
         }
         match &message {
-            MirrorMessage::Install { .. } => self.tally.installs += 1,
-            MirrorMessage::Fetched { entries } => self.tally.put_back += entries.len() as u64,
+            MirrorMessage::Install { .. } => self.stats.installs += 1,
+            MirrorMessage::Fetched { entries } => self.stats.repaired += entries.len() as u64,
             MirrorMessage::Append { entries, .. } => {
                 let compacted = entries.iter().filter(|entry| record::gone(entry).is_ok_and(|gone| !gone.is_empty()));
-                self.tally.fed_compacted += compacted.count() as u64;
+                self.stats.fed_compacted += compacted.count() as u64;
             }
             _ => {}
         }
@@ -210,12 +210,12 @@ impl World {
         }
         let (often, latest) = (self.history.echoes, self.history.echo_delay);
         if self.faults && self.rng.permille(often) {
-            let late = What::Deliver { to: target, from: process, message: message.clone() };
+            let late = Scheduled::Deliver { to: target, from: process, message: message.clone() };
             self.later(1, latest, late);
         }
         let message = if self.faults && self.rng.permille(15) { self.damage(message) } else { message };
         let slowest = if self.faults && self.rng.permille(50) { 200 } else { 8 };
-        self.later(1, slowest, What::Deliver { to: target, from: process, message });
+        self.later(1, slowest, Scheduled::Deliver { to: target, from: process, message });
     }
 
     pub(super) fn sync(&mut self, process: Process) -> Verdict {
@@ -226,19 +226,19 @@ impl World {
         let received = self.nodes[node].replica.as_ref().is_some_and(Replica::counts_received);
         if received && (self.nodes[node].stalled || self.rng.permille(800)) {
             // The store has accepted the writes, and syncs them later.
-            self.later(1, 12, What::Sync(process));
+            self.later(1, 12, Scheduled::Sync(process));
             let taken = self.nodes[node].disk.taken();
             return self.step(node, Event::Persisted(taken));
         }
         if self.nodes[node].stalled {
-            self.later(50, 50, What::Sync(process));
+            self.later(50, 50, Scheduled::Sync(process));
             return Ok(());
         }
-        let most = self.rng.between(1, 20);
-        let ordinal = self.nodes[node].disk.sync(most);
+        let limit = self.rng.between(1, 20);
+        let ordinal = self.nodes[node].disk.sync(limit);
         self.nodes[node].syncing = !self.nodes[node].disk.is_idle();
         if self.nodes[node].syncing {
-            self.later(1, 12, What::Sync(process));
+            self.later(1, 12, Scheduled::Sync(process));
         }
         self.step(node, Event::Persisted(ordinal))
     }

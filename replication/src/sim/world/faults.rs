@@ -4,8 +4,8 @@ use bytes::Bytes;
 use warren_history::violation;
 
 use super::super::disk::Disk;
-use super::super::publisher::Publisher;
-use super::{Fault, Kind, Moment, NodeId, Plan, QUEUE, Replica, Verdict, What, World};
+use super::super::publisher::SimulatedPublisher;
+use super::{Fault, Kind, Moment, NodeId, Plan, QUEUE, Replica, Scheduled, Verdict, World};
 use crate::message::MirrorMessage;
 use crate::step::Event;
 use crate::types::{Incarnation, Index, Member};
@@ -55,13 +55,13 @@ impl World {
             self.nodes[node].disk.stop(boot);
             self.nodes[node].syncing = false;
             self.nodes[node].stalled = false;
-            self.tell_links(node, Event::LinkDown(NodeId(node as u64)));
+            self.notify_peers(node, Event::LinkDown(NodeId(node as u64)));
         }
     }
 
     pub(super) fn crash(&mut self, node: usize) {
         let Some(last) = self.nodes[node].replica.take().map(|replica| replica.last().index) else { return };
-        self.tally.crashes += 1;
+        self.stats.crashes += 1;
         self.nodes[node].disk.crash(&mut self.rng);
         self.nodes[node].syncing = false;
         self.nodes[node].stalled = false;
@@ -79,7 +79,7 @@ impl World {
             && self.rng.permille(400)
             && self.nodes[node].disk.flip(&mut self.rng)
         {
-            self.tally.flipped += 1;
+            self.stats.flipped += 1;
             self.cancel_proposals(node);
             self.log(|| format!("a bit flips on the disk of {node}"));
         }
@@ -93,14 +93,14 @@ impl World {
             self.log(|| format!("{node} loses its disk"));
         }
         if self.rng.permille(700) {
-            self.tell_links(node, Event::LinkDown(NodeId(node as u64)));
+            self.notify_peers(node, Event::LinkDown(NodeId(node as u64)));
         }
     }
 
     /// A proposal that is still in flight could make a node with a faulty disk the only member.
     fn cancel_proposals(&mut self, node: usize) {
         let process = self.nodes[node].process;
-        self.agenda.retain(|_, what| !matches!(what, What::ProposeIsr { by, .. } if *by == process));
+        self.schedule.retain(|_, what| !matches!(what, Scheduled::ProposeIsr { by, .. } if *by == process));
     }
 
     /// Removes synced entries from a node's disk without a trace, as a damaged write-ahead log or a bug does.
@@ -116,9 +116,9 @@ impl World {
         self.log(|| format!("the disk of {node} loses entries"));
     }
 
-    fn tell_links(&mut self, node: usize, event: Event) {
+    fn notify_peers(&mut self, node: usize, event: Event) {
         for at in (0..self.nodes.len()).filter(|&at| at != node) {
-            self.later(0, 60, What::Link { at, event: event.clone() });
+            self.later(0, 60, Scheduled::Link { at, event: event.clone() });
         }
     }
 
@@ -140,17 +140,17 @@ impl World {
         let newest = self.catalog.history.len() as u64 - 1;
         let known = (self.nodes[node].applied as u64).saturating_sub(1).min(newest);
         self.nodes[node].applied = self.rng.between(known, newest) as usize;
-        self.tell_links(node, Event::LinkUp(process));
+        self.notify_peers(node, Event::LinkUp(process));
         self.apply_catalog(node)
     }
 
     /// Delivers old reports again. A network may delay messages for any time, so those of an
     /// earlier epoch may arrive in the next one.
-    pub(super) fn hear_again(&mut self, node: usize) {
+    pub(super) fn redeliver_reports(&mut self, node: usize) {
         let Some(reports) = self.reports.get(node).filter(|_| self.faults).cloned() else { return };
         for (from, message) in reports {
             if self.rng.permille(500) {
-                self.later(1, 100, What::Deliver { to: node, from, message });
+                self.later(1, 100, Scheduled::Deliver { to: node, from, message });
             }
         }
     }
@@ -176,14 +176,14 @@ impl World {
         self.faults = false;
         self.blocked.clear();
         // This allows rebuilds on all disks that exist by then.
-        self.later(400, 600, What::Synchronize);
+        self.later(400, 600, Scheduled::Synchronize);
         for node in 0..self.nodes.len() {
             self.nodes[node].cut_from_catalog = false;
             self.nodes[node].stalled = false;
             if self.nodes[node].replica.is_none() {
                 self.restart(node)?;
             } else {
-                self.tell_links(node, Event::LinkUp(self.nodes[node].process));
+                self.notify_peers(node, Event::LinkUp(self.nodes[node].process));
             }
         }
         Ok(())
@@ -197,7 +197,7 @@ impl World {
         let replicas = || self.nodes.iter().filter_map(|node| node.replica.as_ref());
         full && now.damaged.is_empty()
             && replicas().filter(|replica| replica.is_leading()).count() == 1
-            && self.publishers.iter().all(Publisher::is_idle)
+            && self.publishers.iter().all(SimulatedPublisher::is_idle)
             && replicas()
                 .all(|replica| replica.commit() == self.oracle.head() && replica.commit() == replica.last().index)
             && replicas().all(|replica| *replica.queue_state() == self.oracle.queue_state)

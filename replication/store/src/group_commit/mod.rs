@@ -8,8 +8,8 @@
 //!
 //! A third thread stages very large entries. Only their own queues wait for it.
 
+mod deferred;
 mod gauges;
-mod held;
 mod worker;
 
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use warren_replication::types::QueueId;
 
 use crate::error::StoreError;
 use crate::{LogStore, weight};
+use deferred::DeferredWrites;
 use gauges::Gauges;
 pub use gauges::{COMMIT_BOUNDS, CommitStats};
-use held::Held;
 use worker::Worker;
 
 /// A commit takes no more submissions once it holds this many bytes of entries, so that its write
@@ -34,7 +34,7 @@ const COMMIT_BYTES: usize = 16 << 20;
 
 /// The maximum time for which written data stays unsynced. Also the time for which the sync thread stays in use after
 /// the last submission that waited for the store.
-const LATEST_SYNC: Duration = Duration::from_secs(1);
+const MAX_SYNC_DELAY: Duration = Duration::from_secs(1);
 
 /// The writes of one turn of one shard.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ enum Work {
     /// The entries of this queue's first deferred write are staged.
     Staged(QueueId, Result<(), StoreError>),
     /// The last handle was dropped.
-    End,
+    Stop,
 }
 
 /// The progress of a shard's submissions, up to and including a ticket.
@@ -110,11 +110,11 @@ impl GroupCommit {
             gauges: gauges.clone(),
             done,
             queued: Queued::default(),
-            held: Held::default(),
-            owed_store: Waiting::default(),
-            owed_disk: Waiting::default(),
+            deferred: DeferredWrites::default(),
+            renotify_store: Waiters::default(),
+            renotify_disk: Waiters::default(),
             unsynced: None,
-            on_order: None,
+            sync_in_flight: None,
         };
         let thread = std::thread::Builder::new().name("group-commit".to_owned()).spawn(move || {
             if let Err(error) = writer.run(&receiver) {
@@ -141,7 +141,7 @@ impl GroupCommit {
 impl Drop for Inner {
     fn drop(&mut self) {
         // The thread may have exited after a failed commit.
-        let _ = self.work.send(Work::End);
+        let _ = self.work.send(Work::Stop);
         if let Some(thread) = self.thread.take() {
             // The last handle may be dropped in a completion callback, on the commit thread, which cannot join itself.
             if thread.thread().id() != std::thread::current().id() {
@@ -158,8 +158,8 @@ struct Queued {
     batch: Vec<(QueueId, Option<Write>)>,
     bytes: usize,
     submissions: u64,
-    to_store: Waiting,
-    to_disk: Waiting,
+    to_store: Waiters,
+    to_disk: Waiters,
 }
 
 /// The state of the commit thread.
@@ -170,15 +170,15 @@ struct Writer<F> {
     gauges: Arc<Gauges>,
     done: F,
     queued: Queued,
-    held: Held,
+    deferred: DeferredWrites,
     /// The shards that need another notification when deferred writes are released.
-    owed_store: Waiting,
-    owed_disk: Waiting,
+    renotify_store: Waiters,
+    renotify_disk: Waiters,
     /// The time of the oldest write for which no sync has started.
     unsynced: Option<Instant>,
     /// The sync in progress on the sync thread: its start time, the shards that wait for it, and the queues that it
     /// does not cover.
-    on_order: Option<(Instant, Waiting, Vec<QueueId>)>,
+    sync_in_flight: Option<(Instant, Waiters, Vec<QueueId>)>,
 }
 
 impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
@@ -186,10 +186,10 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
         let mut lazy_until: Option<Instant> = None;
         let is_lazy = |until: Option<Instant>| until.is_some_and(|until| Instant::now() < until);
         loop {
-            let idle = self.unsynced.filter(|_| self.on_order.is_none());
+            let idle = self.unsynced.filter(|_| self.sync_in_flight.is_none());
             let first = match idle {
                 None => work.recv().map_err(RecvTimeoutError::from),
-                Some(since) => work.recv_timeout(LATEST_SYNC.saturating_sub(since.elapsed())),
+                Some(since) => work.recv_timeout(MAX_SYNC_DELAY.saturating_sub(since.elapsed())),
             };
             let mut next = first.ok();
             let overdue = next.is_none() && idle.is_some();
@@ -198,7 +198,7 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
                     Work::Write(submission) => self.add(submission),
                     Work::Staged(queue, result) => result.map(|()| self.release(queue))?,
                     Work::Synced(result) => self.synced(result)?,
-                    Work::End => return self.end(),
+                    Work::Stop => return self.end(),
                 }
                 if self.queued.bytes < COMMIT_BYTES {
                     next = work.try_recv().ok();
@@ -206,36 +206,36 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
             }
             let Queued { batch, bytes, to_store, to_disk, .. } = &self.queued;
             if !to_store.0.is_empty() {
-                lazy_until = Some(Instant::now() + LATEST_SYNC);
+                lazy_until = Some(Instant::now() + MAX_SYNC_DELAY);
             }
-            if !is_lazy(lazy_until) && self.on_order.is_none() && !to_disk.0.is_empty() {
+            if !is_lazy(lazy_until) && self.sync_in_flight.is_none() && !to_disk.0.is_empty() {
                 self.commit()?;
                 continue;
             }
             // During a background sync, writes that wait only for the disk accumulate, and are then written as one
             // batch.
-            let waits = self.on_order.is_some() && to_store.0.is_empty() && *bytes < COMMIT_BYTES;
+            let waits = self.sync_in_flight.is_some() && to_store.0.is_empty() && *bytes < COMMIT_BYTES;
             if !batch.is_empty() && !waits {
                 self.write()?;
             }
-            if self.on_order.is_none() && (overdue || !self.queued.to_disk.0.is_empty()) {
-                self.order();
+            if self.sync_in_flight.is_none() && (overdue || !self.queued.to_disk.0.is_empty()) {
+                self.request_sync();
             }
         }
     }
 
     fn add(&mut self, submission: Submission) {
         let Submission { shard, ticket, mut writes, to_store, to_disk } = submission;
-        self.held.take_from(&mut writes, |queue, entries| self.stager.order((queue, entries)));
-        let is_holding = !self.held.queues().is_empty();
-        for (waits, waiting, owed) in [
-            (to_store, &mut self.queued.to_store, &mut self.owed_store),
-            (to_disk, &mut self.queued.to_disk, &mut self.owed_disk),
+        self.deferred.take_from(&mut writes, |queue, entries| self.stager.submit((queue, entries)));
+        let is_deferring = !self.deferred.queues().is_empty();
+        for (waits, waiting, renotify) in [
+            (to_store, &mut self.queued.to_store, &mut self.renotify_store),
+            (to_disk, &mut self.queued.to_disk, &mut self.renotify_disk),
         ] {
             if waits {
                 waiting.add(shard, ticket);
-                if is_holding {
-                    owed.add(shard, ticket);
+                if is_deferring {
+                    renotify.add(shard, ticket);
                 }
             }
         }
@@ -245,28 +245,28 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
 
     /// Queues the deferred writes of a queue whose entry has been staged.
     fn release(&mut self, queue: QueueId) {
-        self.queued.extend(self.held.release(queue));
-        let is_holding = !self.held.queues().is_empty();
-        for (waiting, owed) in
-            [(&mut self.queued.to_store, &mut self.owed_store), (&mut self.queued.to_disk, &mut self.owed_disk)]
+        self.queued.extend(self.deferred.release(queue));
+        let is_deferring = !self.deferred.queues().is_empty();
+        for (waiting, renotify) in
+            [(&mut self.queued.to_store, &mut self.renotify_store), (&mut self.queued.to_disk, &mut self.renotify_disk)]
         {
-            owed.0.iter().for_each(|(shard, ticket)| waiting.add(*shard, *ticket));
-            owed.0.retain(|_| is_holding);
+            renotify.0.iter().for_each(|(shard, ticket)| waiting.add(*shard, *ticket));
+            renotify.0.retain(|_| is_deferring);
         }
     }
 
     /// Writes and syncs everything on this thread.
     fn commit(&mut self) -> Result<(), StoreError> {
         let began = self.gauges.begin();
-        self.put_on_disk()?;
+        self.flush()?;
         self.gauges.end(began);
         self.queued.written(&self.gauges);
-        let held = self.held.queues();
-        self.queued.to_disk.tell(|shard, ticket| (self.done)(shard, Done::Synced(ticket), &held));
+        let deferred = self.deferred.queues();
+        self.queued.to_disk.notify(|shard, ticket| (self.done)(shard, Done::Synced(ticket), &deferred));
         Ok(())
     }
 
-    fn put_on_disk(&mut self) -> Result<(), StoreError> {
+    fn flush(&mut self) -> Result<(), StoreError> {
         self.unsynced = None;
         match self.queued.batch.as_slice() {
             // All writes were made during the previous sync.
@@ -279,32 +279,33 @@ impl<F: FnMut(usize, Done, &[QueueId])> Writer<F> {
         self.store.write(&self.queued.batch)?;
         self.unsynced.get_or_insert_with(Instant::now);
         self.queued.written(&self.gauges);
-        let held = self.held.queues();
-        self.queued.to_store.tell(|shard, ticket| (self.done)(shard, Done::Written(ticket), &held));
+        let deferred = self.deferred.queues();
+        self.queued.to_store.notify(|shard, ticket| (self.done)(shard, Done::Written(ticket), &deferred));
         Ok(())
     }
 
     /// Asks the sync thread to sync all writes so far.
-    fn order(&mut self) {
+    fn request_sync(&mut self) {
         self.unsynced = None;
-        self.on_order = Some((self.gauges.begin(), std::mem::take(&mut self.queued.to_disk), self.held.queues()));
-        self.syncer.order(());
+        self.sync_in_flight =
+            Some((self.gauges.begin(), std::mem::take(&mut self.queued.to_disk), self.deferred.queues()));
+        self.syncer.submit(());
     }
 
     fn synced(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
         result?;
-        if let Some((began, mut waiting, held)) = self.on_order.take() {
+        if let Some((began, mut waiting, deferred)) = self.sync_in_flight.take() {
             self.gauges.end(began);
-            waiting.tell(|shard, ticket| (self.done)(shard, Done::Synced(ticket), &held));
+            waiting.notify(|shard, ticket| (self.done)(shard, Done::Synced(ticket), &deferred));
         }
         Ok(())
     }
 
     /// Commits the remaining writes at shutdown, without reporting completions.
     fn end(&mut self) -> Result<(), StoreError> {
-        self.queued.batch.extend(self.held.release_all());
-        let all = self.queued.batch.is_empty() && self.unsynced.is_none() && self.on_order.is_none();
-        if all { Ok(()) } else { self.put_on_disk() }
+        self.queued.batch.extend(self.deferred.release_all());
+        let all = self.queued.batch.is_empty() && self.unsynced.is_none() && self.sync_in_flight.is_none();
+        if all { Ok(()) } else { self.flush() }
     }
 }
 
@@ -322,9 +323,9 @@ impl Queued {
 
 /// Waiting shards, each with its latest ticket.
 #[derive(Default)]
-struct Waiting(Vec<(usize, u64)>);
+struct Waiters(Vec<(usize, u64)>);
 
-impl Waiting {
+impl Waiters {
     fn add(&mut self, shard: usize, ticket: u64) {
         match self.0.iter_mut().find(|(known, _)| *known == shard) {
             Some((_, latest)) => *latest = ticket.max(*latest),
@@ -332,7 +333,7 @@ impl Waiting {
         }
     }
 
-    fn tell(&mut self, mut done: impl FnMut(usize, u64)) {
+    fn notify(&mut self, mut done: impl FnMut(usize, u64)) {
         self.0.drain(..).for_each(|(shard, ticket)| done(shard, ticket));
     }
 }

@@ -25,7 +25,7 @@ impl<J: Send + 'static> Worker<J> {
         Ok(Self { running: Some((jobs, thread)) })
     }
 
-    pub(super) fn order(&self, job: J) {
+    pub(super) fn submit(&self, job: J) {
         if let Some((jobs, _)) = &self.running {
             // The thread receives jobs for as long as the commit thread runs.
             let _ = jobs.send(job);

@@ -99,7 +99,7 @@ impl Active {
 
     /// Whether the next frame should start another segment, because this one is full, or is a new file while small
     /// frames could use a spare one.
-    pub(crate) fn is_done(&self, segments: &Segments) -> bool {
+    pub(crate) fn should_rotate(&self, segments: &Segments) -> bool {
         self.file.end >= segments.size || (segments.prefers_spare.swap(false, Relaxed) && self.file.is_new)
     }
 

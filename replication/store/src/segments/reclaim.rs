@@ -113,7 +113,7 @@ impl State<'_> {
             }
         }
         self.free(&empty)?;
-        self.warming.note(logs.segments.small_frames.swap(0, Relaxed), Instant::now());
+        self.warming.record(logs.segments.small_frames.swap(0, Relaxed), Instant::now());
         logs.segments.release(self.warming.reserve());
         if !logs.segments.has_spare() && self.warming.take_spare() {
             logs.segments.prepare_spare()?;

@@ -21,7 +21,7 @@ pub(super) struct Warming {
 
 impl Warming {
     /// Counts the small frames since the last call.
-    pub(super) fn note(&mut self, frames: u32, now: Instant) {
+    pub(super) fn record(&mut self, frames: u32, now: Instant) {
         if frames > 0 {
             (self.last_frame, self.frames) = (Some(now), self.frames.saturating_add(frames));
         } else if self.last_frame.is_some_and(|last| now - last >= LINGER) {
@@ -50,15 +50,15 @@ mod tests {
     fn a_busy_period_gets_a_limited_number_of_spare_segments() {
         let (mut warming, start) = (Warming::default(), Instant::now());
         let fills = |warming: &mut Warming| (0..10).filter(|_| warming.take_spare()).count();
-        warming.note(BUSY_FRAMES - 1, start);
+        warming.record(BUSY_FRAMES - 1, start);
         assert_eq!((warming.reserve(), fills(&mut warming)), (0, 0));
-        warming.note(1, start);
+        warming.record(1, start);
         assert_eq!((warming.reserve(), fills(&mut warming)), (1, 3));
-        warming.note(0, start + LINGER / 2);
+        warming.record(0, start + LINGER / 2);
         assert_eq!((warming.reserve(), fills(&mut warming)), (1, 0));
-        warming.note(0, start + LINGER);
+        warming.record(0, start + LINGER);
         assert_eq!(warming.reserve(), 0);
-        warming.note(BUSY_FRAMES, start + LINGER * 2);
+        warming.record(BUSY_FRAMES, start + LINGER * 2);
         assert_eq!(fills(&mut warming), 3);
     }
 }

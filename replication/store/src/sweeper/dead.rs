@@ -53,7 +53,7 @@ pub(super) fn regions(gaps: &[Keys], size: impl Fn(&Keys) -> u64) -> Vec<Region>
         }
         if let Some(last) = regions.last_mut() {
             let between = size(&(last.keys.end..gap.start));
-            // A region that is too small by itself may use its dead bytes as credit to reach the next gap.
+            // A region that is too small on its own may use its dead bytes as credit to reach the next gap.
             let credit = if last.dead < MIN_DEAD { (last.dead * MAX_LIVE_RATIO).saturating_sub(last.live) } else { 0 };
             if between <= TABLE_BYTES.min(dead * MAX_LIVE_RATIO + credit) {
                 *last = Region { keys: last.keys.start..gap.end, dead: last.dead + dead, live: last.live + between };

@@ -117,10 +117,10 @@ impl State<'_> {
         let (logs, log) = (self.logs, self.logs.family(LOG)?);
         logs.vouched.lock().catch_up()?;
         let tables = logs.db.property_int_value_cf(log, LIVE_SST_FILES_SIZE)?.unwrap_or(0);
-        let is_cramped = self.watch_disk(tables)?;
+        let lacks_space = self.watch_disk(tables)?;
         let written = logs.written.load(Relaxed);
         let is_writing = written - std::mem::replace(&mut self.written, written) >= QUIET_BYTES;
-        let minimum = |is_busy: bool| if is_busy && !is_cramped { MIN_DEAD_WHILE_BUSY } else { MIN_DEAD };
+        let minimum = |is_busy: bool| if is_busy && !lacks_space { MIN_DEAD_WHILE_BUSY } else { MIN_DEAD };
         if tables < minimum(is_writing) || self.examined == Some((written, tables)) {
             return Ok(true);
         }
@@ -144,12 +144,12 @@ impl State<'_> {
             return Ok(false);
         }
         let began = Instant::now();
-        if self.sweep(&regions, tables.saturating_sub(dead), is_cramped)? {
+        if self.sweep(&regions, tables.saturating_sub(dead), lacks_space)? {
             self.residue = total(&measure());
             let bytes = dead.saturating_sub(self.residue);
             tracing::info!(bytes, took = ?began.elapsed(), "reclaimed the disk space of released messages");
         }
-        Ok(is_cramped || !is_busy)
+        Ok(lacks_space || !is_busy)
     }
 
     /// Adapts the store to the free space. Returns whether the disk is too full for RocksDB's own compactions.
@@ -160,18 +160,18 @@ impl State<'_> {
         logs.segments
             .is_disk_low
             .store(space.is_some_and(|space| is_low || space.available() < logs.segments.size), Relaxed);
-        let is_cramped = is_low || space.is_some_and(|space| space.free < tables.min(COMPACTION_ROOM));
-        self.compactions.set(&logs.db, !is_cramped)?;
+        let lacks_space = is_low || space.is_some_and(|space| space.free < tables.min(COMPACTION_ROOM));
+        self.compactions.set(&logs.db, !lacks_space)?;
         if self.keeps_reserve {
             reserve::restore(&logs.data, false)?;
         }
-        Ok(is_cramped)
+        Ok(lacks_space)
     }
 
     /// Frees the dead bytes of these regions. Returns false if the disk lacks the space to compact some of them. A
     /// compaction writes at most `live`, the live bytes of all tables.
-    fn sweep(&self, regions: &[Region], live: u64, is_cramped: bool) -> Result<bool, StoreError> {
-        if is_cramped {
+    fn sweep(&self, regions: &[Region], live: u64, lacks_space: bool) -> Result<bool, StoreError> {
+        if lacks_space {
             reserve::make_room(&self.logs.data);
             self.delete_dead_tables()?;
         }

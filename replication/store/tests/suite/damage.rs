@@ -22,8 +22,8 @@ use crate::{Q, all, checkpoint, eventually, indices, start, start_in_format_3, t
 /// The bytes of a frame with one [`large`] entry.
 const FRAME: usize = 20 << 10;
 
-fn segment(folder: &Path, number: u32) -> PathBuf {
-    folder.join(format!("segments/{number:08}.seg"))
+fn segment(dir: &Path, number: u32) -> PathBuf {
+    dir.join(format!("segments/{number:08}.seg"))
 }
 
 fn edit(file: &Path, change: impl FnOnce(&mut Vec<u8>)) {
@@ -32,8 +32,8 @@ fn edit(file: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(file, bytes).unwrap();
 }
 
-fn copy_frame(folder: &Path, from: usize, to: usize) {
-    edit(&segment(folder, 1), |bytes| bytes.copy_within(from * FRAME..(from + 1) * FRAME, to * FRAME));
+fn copy_frame(dir: &Path, from: usize, to: usize) {
+    edit(&segment(dir, 1), |bytes| bytes.copy_within(from * FRAME..(from + 1) * FRAME, to * FRAME));
 }
 
 fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
@@ -79,10 +79,10 @@ fn stored_format(store: &Database) -> u8 {
 
 #[test]
 fn an_entry_of_another_queue_is_damage() {
-    let folder = tempfile::tempdir().unwrap();
-    interleave(&start(folder.path()), 3);
-    copy_frame(folder.path(), 2, 3);
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    interleave(&start(dir.path()), 3);
+    copy_frame(dir.path(), 2, 3);
+    let store = start(dir.path());
     assert_eq!((damaged(&store, Q, large), damaged(&store, OTHER, other)), (vec![], vec![2]));
     repair(&store, OTHER, &[2], other);
     assert_eq!(damaged(&store, OTHER, other), []);
@@ -90,33 +90,33 @@ fn an_entry_of_another_queue_is_damage() {
 
 #[test]
 fn an_earlier_form_of_the_same_entry_is_damage() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     store.commit(&append(Q, 1, other(1))).unwrap();
     repair(&store, Q, &[1], large);
     drop(store);
-    copy_frame(folder.path(), 0, 1);
-    assert_eq!(damaged(&start(folder.path()), Q, large), [1]);
+    copy_frame(dir.path(), 0, 1);
+    assert_eq!(damaged(&start(dir.path()), Q, large), [1]);
 }
 
 #[test]
 fn an_older_database_neither_reads_nor_deletes_newer_segments() {
-    let (folder, older) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    start(folder.path()).commit(&append(Q, 1, large(1))).unwrap();
-    copy(folder.path(), older.path(), "db");
-    let store = start(folder.path());
+    let (dir, older) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    start(dir.path()).commit(&append(Q, 1, large(1))).unwrap();
+    copy(dir.path(), older.path(), "db");
+    let store = start(dir.path());
     store.commit(&[(Q, None)]).unwrap();
-    eventually("an empty directory", || files(&folder.path().join("segments")).is_empty());
+    eventually("an empty directory", || files(&dir.path().join("segments")).is_empty());
     drop(store);
     // The numbers of the segments begin again.
-    let store = start(folder.path());
+    let store = start(dir.path());
     (1..=10).for_each(|index| store.commit(&append(OTHER, index, other(index))).unwrap());
     drop(store);
-    fs::remove_dir_all(folder.path().join("db")).unwrap();
-    copy(older.path(), folder.path(), "db");
+    fs::remove_dir_all(dir.path().join("db")).unwrap();
+    copy(older.path(), dir.path(), "db");
 
-    let record = folder.path().join("db/manifest-checksum");
-    let store = start(folder.path());
+    let record = dir.path().join("db/manifest-checksum");
+    let store = start(dir.path());
     assert_eq!(damaged(&store, Q, large), [1]);
     // The thread that frees segments records each change of the manifest, so it has completed a pass by the third.
     for _ in 0..3 {
@@ -125,37 +125,37 @@ fn an_older_database_neither_reads_nor_deletes_newer_segments() {
         store.rocksdb().flush().unwrap();
         eventually("another pass", || fs::read(&record).is_ok_and(|now| !now.is_empty() && now != before));
     }
-    assert!(segment(folder.path(), 2).exists());
+    assert!(segment(dir.path(), 2).exists());
     store.begin_anew().unwrap();
-    eventually("the unused segment is deleted", || !segment(folder.path(), 2).exists());
+    eventually("the unused segment is deleted", || !segment(dir.path(), 2).exists());
 }
 
 #[test]
 fn an_unreadable_segment_is_damage_and_is_freed_after_the_repair() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     (1..=9).for_each(|index| store.commit(&append(Q, index, large(index))).unwrap());
     // Opening it fails with ELOOP.
-    fs::remove_file(segment(folder.path(), 1)).unwrap();
-    std::os::unix::fs::symlink(segment(folder.path(), 1), segment(folder.path(), 1)).unwrap();
+    fs::remove_file(segment(dir.path(), 1)).unwrap();
+    std::os::unix::fs::symlink(segment(dir.path(), 1), segment(dir.path(), 1)).unwrap();
     let lost = damaged(&store, Q, large);
     assert_eq!(lost, [1, 2, 3, 4, 5, 6, 7]);
     repair(&store, Q, &lost, large);
     assert_eq!(damaged(&store, Q, large), []);
-    eventually("the segment is freed", || !segment(folder.path(), 1).is_symlink());
+    eventually("the segment is freed", || !segment(dir.path(), 1).is_symlink());
 }
 
 #[test]
 fn a_misplaced_entry_is_not_moved_as_if_it_were_intact() {
     for start in [start, start_in_format_3] {
-        let folder = tempfile::tempdir().unwrap();
-        interleave(&start(folder.path()), 4);
-        copy_frame(folder.path(), 2, 3);
-        let store = start(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        interleave(&start(dir.path()), 4);
+        copy_frame(dir.path(), 2, 3);
+        let store = start(dir.path());
         store.commit(&[(Q, None)]).unwrap();
         let is_moved = |index| {
             let holds = |file: &PathBuf| position(&fs::read(file).unwrap_or_default(), &other(index)[..64]).is_some();
-            files(&folder.path().join("segments")).iter().skip(1).any(holds)
+            files(&dir.path().join("segments")).iter().skip(1).any(holds)
         };
         eventually("the intact entries are moved", || is_moved(1) && is_moved(3));
         store.allow_format_4();
@@ -166,22 +166,22 @@ fn a_misplaced_entry_is_not_moved_as_if_it_were_intact() {
 
 #[test]
 fn entries_of_format_3_are_verified_and_then_protected() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start_in_format_3(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start_in_format_3(dir.path());
     interleave(&store, 3);
     assert_eq!(stored_format(&store), 3);
     drop(store);
-    copy_frame(folder.path(), 0, 1);
+    copy_frame(dir.path(), 0, 1);
     // The padding and the batch of a frame are no part of its entry, which therefore stays readable.
-    edit(&segment(folder.path(), 1), |bytes| bytes[4 * FRAME + 17_660] ^= 1);
+    edit(&segment(dir.path(), 1), |bytes| bytes[4 * FRAME + 17_660] ^= 1);
 
-    let store = start(folder.path());
+    let store = start(dir.path());
     let db = store.rocksdb();
     eventually("the upgrade", || db.get_cf(db.cf_handle("meta").unwrap(), "t/fingerprints").unwrap().is_some());
     assert_eq!((damaged(&store, Q, large), damaged(&store, OTHER, other)), (vec![], vec![1]));
     drop(store);
-    copy_frame(folder.path(), 3, 2);
-    let store = start_in_format_3(folder.path());
+    copy_frame(dir.path(), 3, 2);
+    let store = start_in_format_3(dir.path());
     assert_eq!(damaged(&store, Q, large), [2]);
     store.commit(&append(Q, 4, large(4))).unwrap();
     assert_eq!(stored_format(&store), 4);
@@ -189,8 +189,8 @@ fn entries_of_format_3_are_verified_and_then_protected() {
 
 #[test]
 fn a_hole_is_damage() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     fill_table(&store, Q);
     let (db, key) = (store.rocksdb(), (u128::from(Q.0) << 64 | 5).to_be_bytes());
     db.delete_cf(db.cf_handle("log").unwrap(), key).unwrap();
@@ -211,12 +211,12 @@ fn fill_table(store: &Database, queue: QueueId) {
 
 /// A directory in which [`Q`] has a thousand entries in a table, and the path of that table.
 fn with_table() -> (tempfile::TempDir, PathBuf) {
-    let folder = tempfile::tempdir().unwrap();
-    fill_table(&start(folder.path()), Q);
-    start(folder.path()).commit(&append(OTHER, 1, "newer".into())).unwrap();
-    let tables = files(&folder.path().join("db")).into_iter().filter(|file| file.extension() == Some("sst".as_ref()));
+    let dir = tempfile::tempdir().unwrap();
+    fill_table(&start(dir.path()), Q);
+    start(dir.path()).commit(&append(OTHER, 1, "newer".into())).unwrap();
+    let tables = files(&dir.path().join("db")).into_iter().filter(|file| file.extension() == Some("sst".as_ref()));
     let table = tables.max_by_key(|file| file.metadata().unwrap().len()).unwrap();
-    (folder, table)
+    (dir, table)
 }
 
 fn flip_entry(table: &Path, index: u64) {
@@ -230,9 +230,9 @@ fn flip_entry(table: &Path, index: u64) {
 fn a_corrupt_block_damages_only_its_entries() {
     // The last block also hides the end of the log, and that of the next queue's.
     for index in [1, 500, 1_000] {
-        let (folder, table) = with_table();
+        let (dir, table) = with_table();
         flip_entry(&table, index);
-        let store = start(folder.path());
+        let store = start(dir.path());
         let ends: Vec<_> = store.recover().unwrap().iter().map(|stored| stored.log.1.0).collect();
         assert_eq!(ends, [1_001, 2]);
         let lost = damaged(&store, Q, small);
@@ -240,13 +240,13 @@ fn a_corrupt_block_damages_only_its_entries() {
         repair(&store, Q, &lost, small);
         assert_eq!(damaged(&store, Q, small), []);
         drop(store);
-        assert_eq!(damaged(&start(folder.path()), Q, small), []);
+        assert_eq!(damaged(&start(dir.path()), Q, small), []);
     }
 }
 
 #[test]
 fn a_misplaced_block_of_a_table_is_damage() {
-    let (folder, table) = with_table();
+    let (dir, table) = with_table();
     edit(&table, |bytes| {
         // Only the first key of a block is stored in full, after three lengths that take four bytes in total.
         let key = |index: u64| {
@@ -256,14 +256,14 @@ fn a_misplaced_block_of_a_table_is_damage() {
         assert_eq!(starts[2] - starts[1], starts[3] - starts[2], "blocks of one size");
         bytes.copy_within(starts[1]..starts[2], starts[2]);
     });
-    let lost = damaged(&start(folder.path()), Q, small);
+    let lost = damaged(&start(dir.path()), Q, small);
     assert!((1..20).contains(&lost.len()), "{lost:?}");
 }
 
 #[test]
 fn a_log_whose_end_is_unknown_ends_with_a_damaged_entry() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     fill_table(&store, Q);
     store.commit(&append(OTHER, 1, "next".into())).unwrap();
     // As in the tables of earlier releases.
@@ -273,24 +273,24 @@ fn a_log_whose_end_is_unknown_ends_with_a_damaged_entry() {
     db.flush_cf(log).unwrap();
     let table = db.live_files().unwrap().into_iter().find(|table| table.column_family_name == "log").unwrap();
     drop(store);
-    flip_entry(&folder.path().join("db").join(&table.name[1..]), 1_000);
+    flip_entry(&dir.path().join("db").join(&table.name[1..]), 1_000);
 
-    let store = start(folder.path());
+    let store = start(dir.path());
     let (last, entry) = all(&*store, Q).pop().unwrap();
     assert!(entry.is_empty() && (980..1_000).contains(&last), "{last}");
     store.commit(&[truncate(last)]).unwrap();
     store.commit(&append(Q, last, small(last))).unwrap();
     drop(store);
-    let store = start(folder.path());
+    let store = start(dir.path());
     assert_eq!((damaged(&store, Q, small), indices(&*store).pop()), (vec![], Some(last)));
 }
 
 #[test]
 fn a_table_that_stops_a_compaction_is_replaced_at_the_next_start() {
-    let (folder, table) = with_table();
+    let (dir, table) = with_table();
     flip_entry(&table, 300);
     flip_entry(&table, 600);
-    let store = start(folder.path());
+    let store = start(dir.path());
     store.commit(&append(OTHER, 2, large(2))).unwrap();
     let (repaired, left): (Vec<_>, Vec<_>) = damaged(&store, Q, small).into_iter().partition(|index| *index < 400);
     repair(&store, Q, &repaired, small);
@@ -300,17 +300,17 @@ fn a_table_that_stops_a_compaction_is_replaced_at_the_next_start() {
     assert!(is_table_damage(&error), "{error}");
     drop(store);
 
-    let store = start(folder.path());
+    let store = start(dir.path());
     store.check_age(0).unwrap();
     assert_eq!(damaged(&store, Q, small), left);
     assert_eq!(all(&*store, OTHER), [(1, "newer".into()), (2, large(2))]);
-    assert!(folder.path().join("aside").join(table.file_name().unwrap()).exists());
+    assert!(dir.path().join("aside").join(table.file_name().unwrap()).exists());
     repair(&store, Q, &left, small);
     let db = store.rocksdb();
     db.compact_range_cf(db.cf_handle("log").unwrap(), None::<&[u8]>, None::<&[u8]>);
     store.commit(&[checkpoint("c", 0)]).unwrap();
     drop(store);
-    assert_eq!(damaged(&start(folder.path()), Q, small), []);
+    assert_eq!(damaged(&start(dir.path()), Q, small), []);
 }
 
 /// Otherwise the node would fail after its replicas were verified, when another node may have lost its disk.
@@ -337,13 +337,13 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
 
     let mut rebuilt = 0;
     for seed in 0..24 {
-        let (folder, random) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(seed));
-        copy(original.path(), folder.path(), "db");
-        let mut tables = files(&folder.path().join("db"));
+        let (dir, random) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(seed));
+        copy(original.path(), dir.path(), "db");
+        let mut tables = files(&dir.path().join("db"));
         tables.retain(|file| file.extension() == Some("sst".as_ref()));
         let table = tables.choose_weighted(random, |table| table.metadata().unwrap().len().min(200_000)).unwrap();
         edit(table, |bytes| *bytes.choose_mut(random).unwrap() ^= 1);
-        let Ok(store) = warren_store::open(folder.path(), &Options::new("a")) else { continue };
+        let Ok(store) = warren_store::open(dir.path(), &Options::new("a")) else { continue };
         for family in ["raft-log", "raft-state"].map(|name| store.rocksdb().cf_handle(name).unwrap()) {
             let rows = store.rocksdb().iterator_cf(family, IteratorMode::End);
             assert_eq!(rows.map(Result::ok).take_while(Option::is_some).count(), 50, "seed {seed}");
@@ -363,7 +363,7 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
         let is_replaced = !table.exists();
         rebuilt += usize::from(compacts(&store).is_err() || is_replaced);
         drop(store);
-        let store = start(folder.path());
+        let store = start(dir.path());
         assert!(catalog(&store) == rows && damaged(&store, Q, small).len() < 40, "seed {seed}");
         compacts(&store).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
@@ -373,20 +373,20 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
 /// RocksDB deletes the tables that it has ingested if it cannot sync the manifest that refers to them.
 #[test]
 fn a_rebuild_is_completed_although_an_ingested_table_is_missing() {
-    let (folder, table) = with_table();
+    let (dir, table) = with_table();
     for family in ["log", "raft-log", "raft-state"] {
-        fs::create_dir_all(folder.path().join("rebuilt").join(family)).unwrap();
+        fs::create_dir_all(dir.path().join("rebuilt").join(family)).unwrap();
     }
     let options = rocksdb::Options::default();
     let mut rebuilt = rocksdb::SstFileWriter::create(&options);
-    rebuilt.open(folder.path().join("rebuilt/log/000001.sst")).unwrap();
+    rebuilt.open(dir.path().join("rebuilt/log/000001.sst")).unwrap();
     for index in 1..=1_000 {
         rebuilt.put((u128::from(Q.0) << 64 | u128::from(index)).to_be_bytes(), small(index)).unwrap();
     }
     rebuilt.finish().unwrap();
     fs::remove_file(table).unwrap();
     for _ in 0..2 {
-        let store = start(folder.path());
+        let store = start(dir.path());
         store.check_age(0).unwrap();
         assert_eq!((damaged(&store, Q, small), indices(&*store).len()), (vec![], 1_000));
     }

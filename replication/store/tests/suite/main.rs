@@ -27,14 +27,14 @@ trait Machine {
 }
 
 /// A database whose segments are so small that the tests fill several.
-fn start(folder: &std::path::Path) -> Arc<warren_store::Database> {
-    let store = start_in_format_3(folder);
+fn start(dir: &std::path::Path) -> Arc<warren_store::Database> {
+    let store = start_in_format_3(dir);
     store.allow_format_4();
     store
 }
 
-fn start_in_format_3(folder: &std::path::Path) -> Arc<warren_store::Database> {
-    let store = open(folder, &Options { segment_bytes: 128 << 10, ..Options::new("a") }).unwrap();
+fn start_in_format_3(dir: &std::path::Path) -> Arc<warren_store::Database> {
+    let store = open(dir, &Options { segment_bytes: 128 << 10, ..Options::new("a") }).unwrap();
     store.allow_format_3();
     store
 }
@@ -54,15 +54,15 @@ fn sized(text: &str, size: u64) -> Bytes {
 }
 
 struct Rocks {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     store: Option<Arc<warren_store::Database>>,
 }
 
 impl Rocks {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Some(start(folder.path()));
-        Self { folder, store }
+        let dir = tempfile::tempdir().unwrap();
+        let store = Some(start(dir.path()));
+        Self { dir, store }
     }
 }
 
@@ -73,7 +73,7 @@ impl Machine for Rocks {
 
     fn restart(&mut self) {
         self.store = None;
-        self.store = Some(start(self.folder.path()));
+        self.store = Some(start(self.dir.path()));
     }
 }
 
@@ -132,7 +132,7 @@ fn indices(store: &dyn LogStore) -> Vec<u64> {
 }
 
 #[test]
-fn what_is_appended_is_read_back_dense_and_bounded() {
+fn appended_entries_are_read_back_without_gaps_and_within_the_limit() {
     for machine in machines() {
         let store = machine.store();
         store.commit(&[append(1, 10)]).unwrap();
@@ -140,7 +140,7 @@ fn what_is_appended_is_read_back_dense_and_bounded() {
         assert_eq!(all(store, Q), (1..16).map(|i| (i, entry(i))).collect::<Vec<_>>());
         assert_eq!(store.read(Q, Index(3), usize::MAX).unwrap().len(), 13);
         assert_eq!(store.read(Q, Index(3), 0).unwrap(), [entry(3)], "at least one");
-        assert_eq!(store.read(Q, Index(3), 8).unwrap(), [entry(3), entry(4)], "about so many bytes");
+        assert_eq!(store.read(Q, Index(3), 8).unwrap(), [entry(3), entry(4)], "about max_bytes");
         assert!(store.read(Q, Index(16), 100).unwrap().is_empty());
         assert!(store.read(QueueId(8), Index(1), 100).unwrap().is_empty());
     }
@@ -221,7 +221,7 @@ fn a_checkpoint_releases_a_prefix() {
 }
 
 #[test]
-fn entries_are_stored_anew_in_their_places_only() {
+fn a_rewrite_replaces_only_existing_entries() {
     for mut machine in machines() {
         machine.store().commit(&[append(1, 10), checkpoint("one", 2)]).unwrap();
         let small = |index: u64| (Index(index), Bytes::from(format!("small {index}")));
@@ -235,8 +235,8 @@ fn entries_are_stored_anew_in_their_places_only() {
             let found = all(machine.store(), Q);
             assert_eq!(found.iter().map(|(index, _)| *index).collect::<Vec<_>>(), (3..=11).collect::<Vec<_>>());
             for (index, bytes) in found {
-                let anew = [3, 5, 10].contains(&index);
-                assert_eq!(bytes, if anew { small(index).1 } else { entry(index) });
+                let is_rewritten = [3, 5, 10].contains(&index);
+                assert_eq!(bytes, if is_rewritten { small(index).1 } else { entry(index) });
             }
             assert_eq!(machine.store().recover().unwrap()[0].log, (Index(3), Index(12)));
             machine.restart();
@@ -270,7 +270,7 @@ fn an_installed_checkpoint_replaces_the_copy() {
 }
 
 #[test]
-fn a_dropped_queue_leaves_nothing_and_no_other_queue_notices() {
+fn dropping_a_queue_deletes_only_its_own_data() {
     for mut machine in machines() {
         let neighbours = [QueueId(6), QueueId(8), QueueId(u64::MAX)];
         for queue in neighbours {
@@ -293,7 +293,7 @@ fn a_dropped_queue_leaves_nothing_and_no_other_queue_notices() {
 }
 
 #[test]
-fn what_is_written_is_there_and_a_sync_keeps_it() {
+fn writes_are_readable_immediately_and_durable_after_a_sync() {
     for mut machine in machines() {
         machine.store().write(&[append(1, 2)]).unwrap();
         assert_eq!(indices(machine.store()), [1, 2]);
@@ -305,7 +305,7 @@ fn what_is_written_is_there_and_a_sync_keeps_it() {
 }
 
 #[test]
-fn who_vouches_for_what_it_has_received_is_known_until_nobody_does() {
+fn the_received_marker_persists_until_it_is_cleared() {
     for mut machine in machines() {
         let received = |by: Option<u64>| (Q, Some(Write::Received(by.map(Boot))));
         for (batch, expected) in [
@@ -322,7 +322,7 @@ fn who_vouches_for_what_it_has_received_is_known_until_nobody_does() {
 }
 
 #[test]
-fn the_visitor_s_error_ends_the_stream() {
+fn an_error_of_the_visitor_ends_the_scan() {
     for machine in machines() {
         machine.store().commit(&[append(1, 3)]).unwrap();
         let mut seen = 0;
@@ -336,13 +336,13 @@ fn the_visitor_s_error_ends_the_stream() {
 }
 
 #[test]
-fn a_crash_keeps_a_prefix_of_what_was_not_synced() {
+fn a_crash_keeps_a_prefix_of_the_unsynced_writes() {
     let store = MemoryStore::new();
     store.commit(&[append(1, 1)]).unwrap();
     for index in 2..6 {
         store.write(&[append(index, 1)]).unwrap();
     }
-    assert_eq!(indices(&store), [1, 2, 3, 4, 5], "readers see what is not synced yet");
+    assert_eq!(indices(&store), [1, 2, 3, 4, 5], "readers see unsynced writes");
     store.crash(2).unwrap();
     assert_eq!(indices(&store), [1, 2, 3]);
     store.write(&[append(4, 1)]).unwrap();

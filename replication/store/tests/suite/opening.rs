@@ -44,44 +44,44 @@ fn a_damaged_or_missing_file_is_named() {
     };
     let faults: [&dyn Fn(&Path); 3] = [&remove, &overwrite, &cut];
     for (part, fault) in ["CURRENT", "MANIFEST", ".sst"].into_iter().flat_map(|part| faults.map(|it| (part, it))) {
-        let folder = tempfile::tempdir().unwrap();
-        fill(folder.path());
-        let file = find(folder.path(), part).pop().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        fill(dir.path());
+        let file = find(dir.path(), part).pop().unwrap();
         fault(&file);
-        assert_refused(folder.path(), &file, "Delete nothing");
+        assert_refused(dir.path(), &file, "Delete nothing");
     }
-    let folder = tempfile::tempdir().unwrap();
-    fill(folder.path());
-    overwrite(&folder.path().join("vouched"));
-    assert_refused(folder.path(), "vouched".as_ref(), "holds no messages");
+    let dir = tempfile::tempdir().unwrap();
+    fill(dir.path());
+    overwrite(&dir.path().join("vouched"));
+    assert_refused(dir.path(), "vouched".as_ref(), "holds no messages");
 }
 
 #[test]
 fn a_lost_database_is_not_replaced_by_an_empty_one() {
-    let folder = tempfile::tempdir().unwrap();
-    fill(folder.path());
-    fs::remove_dir_all(folder.path().join("db")).unwrap();
-    assert_refused(folder.path(), "CURRENT".as_ref(), "Delete nothing");
+    let dir = tempfile::tempdir().unwrap();
+    fill(dir.path());
+    fs::remove_dir_all(dir.path().join("db")).unwrap();
+    assert_refused(dir.path(), "CURRENT".as_ref(), "Delete nothing");
 
     // Everything is in the first write-ahead log, and that is lost.
-    let folder = tempfile::tempdir().unwrap();
-    start(folder.path()).commit(&append(Q, 1, large(1))).unwrap();
-    fs::write(find(folder.path(), ".log").pop().unwrap(), []).unwrap();
-    assert_refused(folder.path(), "db".as_ref(), "Delete nothing");
+    let dir = tempfile::tempdir().unwrap();
+    start(dir.path()).commit(&append(Q, 1, large(1))).unwrap();
+    fs::write(find(dir.path(), ".log").pop().unwrap(), []).unwrap();
+    assert_refused(dir.path(), "db".as_ref(), "Delete nothing");
 }
 
 #[test]
 fn a_newer_format_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     let db = store.rocksdb();
     db.put_cf(db.cf_handle("meta").unwrap(), "n/format", 5u64.to_be_bytes()).unwrap();
     drop(store);
-    assert_refused(folder.path(), "format 5".as_ref(), "start the newer version");
+    assert_refused(dir.path(), "format 5".as_ref(), "start the newer version");
 }
 
 #[test]
-fn wrong_permissions_are_not_taken_for_damage() {
+fn wrong_permissions_are_not_mistaken_for_damage() {
     // Root has no privileges in a namespace to which it is not mapped.
     unshared(&["--user"], |directory| {
         for (nth, part) in [".seg", ".sst", "LOCK", "MANIFEST", "vouched"].into_iter().enumerate() {
@@ -106,22 +106,22 @@ fn a_read_only_file_system_is_named() {
 
 /// §5.5: the last writes before a pause are recorded too, so that startup detects their loss.
 #[test]
-fn an_idle_store_vouches_for_its_last_writes() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+fn an_idle_store_records_its_last_sequence_number() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     (1..=3).for_each(|index| store.commit(&append(Q, index, "entry".into())).unwrap());
     let latest = store.rocksdb().latest_sequence_number().to_be_bytes();
-    eventually("vouched for", || fs::read(folder.path().join("vouched")).unwrap().starts_with(&latest));
+    eventually("the recorded sequence number", || fs::read(dir.path().join("vouched")).unwrap().starts_with(&latest));
 }
 
 /// §5.5: a node that has lost the end of its log must be able to detect that without its peers.
 #[test]
-fn others_are_told_no_more_than_the_file_holds() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+fn the_announced_sequence_number_never_exceeds_the_recorded_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     for index in 1..=20 {
         store.commit(&append(Q, index, "entry".into())).unwrap();
-        let (told, file) = (store.vouched(), fs::read(folder.path().join("vouched")).unwrap());
-        assert!(told > 0 && told.to_be_bytes()[..] <= file[..8], "{told}");
+        let (announced, file) = (store.vouched(), fs::read(dir.path().join("vouched")).unwrap());
+        assert!(announced > 0 && announced.to_be_bytes()[..] <= file[..8], "{announced}");
     }
 }

@@ -36,10 +36,10 @@ pub(crate) fn copy(from: &Path, to: &Path, part: &str) {
     }
 }
 
-fn wait_for_segments(folder: &Path, most: usize, mut meanwhile: impl FnMut()) {
+fn wait_for_segments(dir: &Path, max: usize, mut meanwhile: impl FnMut()) {
     let deadline = Instant::now() + Duration::from_secs(60);
-    while files(&folder.join("segments")).len() > most {
-        assert!(Instant::now() < deadline, "{:?}", files(&folder.join("segments")));
+    while files(&dir.join("segments")).len() > max {
+        assert!(Instant::now() < deadline, "{:?}", files(&dir.join("segments")));
         meanwhile();
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -47,14 +47,14 @@ fn wait_for_segments(folder: &Path, most: usize, mut meanwhile: impl FnMut()) {
 
 /// RocksDB is as it was after the first of four frames, as after a power loss. `between` precedes the third.
 fn after_power_loss(between: &[(QueueId, Option<Write>)]) -> tempfile::TempDir {
-    let (folder, lost) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let store = start(folder.path());
+    let (dir, lost) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = start(dir.path());
     store.commit(&append(Q, 1, large(1))).unwrap();
-    copy(folder.path(), lost.path(), "db");
+    copy(dir.path(), lost.path(), "db");
     store.commit(&[append(Q, 2, large(2)), append(OTHER, 1, "small".into())].concat()).unwrap();
     store.commit(between).unwrap();
     (3..=4).for_each(|index| store.commit(&append(Q, index, large(index))).unwrap());
-    copy(folder.path(), lost.path(), "segments");
+    copy(dir.path(), lost.path(), "segments");
     lost
 }
 
@@ -107,8 +107,8 @@ fn no_frame_is_replayed_over_a_commit_that_rocksdb_has_lost() {
 
 #[test]
 fn reused_segments_replay_nothing_of_their_previous_use() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     let number = |file: PathBuf| file.file_stem().unwrap().to_str().unwrap().parse::<u64>().unwrap();
     let (mut created, mut last) = (0, 0);
     // Seven frames fill a segment. This ends in the middle of a reused one.
@@ -116,37 +116,37 @@ fn reused_segments_replay_nothing_of_their_previous_use() {
         assert!(last < 20_000, "no segment is reused");
         last += 1;
         store.commit(&[append(Q, last, large(last))[0].clone(), checkpoint("c", last - 1)]).unwrap();
-        created = files(&folder.path().join("segments")).pop().map_or(0, number).max(created);
+        created = files(&dir.path().join("segments")).pop().map_or(0, number).max(created);
         // Fewer segments are created before the first is freed.
         std::thread::sleep(Duration::from_millis(5));
     }
     drop(store);
-    assert_eq!(all(&*start(folder.path()), Q), [(last, large(last))]);
+    assert_eq!(all(&*start(dir.path()), Q), [(last, large(last))]);
 }
 
 #[test]
 fn spare_segments_of_a_busy_store_hold_its_commits_and_are_deleted_afterwards() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     // Without a release, only a prepared spare can end a segment before its seventh frame, or be left over.
     let mut last = 0;
-    while files(&folder.path().join("segments")).len() as u64 <= last / 7 + 1 {
+    while files(&dir.path().join("segments")).len() as u64 <= last / 7 + 1 {
         assert!(last < 5_000, "no segment is prepared");
         last += 1;
         store.commit(&append(Q, last, large(last))).unwrap();
     }
     (last + 1..=last + 20).for_each(|index| store.commit(&append(Q, index, large(index))).unwrap());
     drop(store);
-    let store = start(folder.path());
+    let store = start(dir.path());
     assert!(all(&*store, Q).into_iter().eq((1..=last + 20).map(|index| (index, large(index)))));
     store.commit(&[(Q, None)]).unwrap();
-    wait_for_segments(folder.path(), 0, || {});
+    wait_for_segments(dir.path(), 0, || {});
 }
 
 #[test]
 fn a_few_live_entries_are_moved_and_a_reader_keeps_its_segments() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     for index in 1..=60 {
         store.commit(&append(Q, index, large(index))).unwrap();
         if index % 6 == 0 {
@@ -154,7 +154,7 @@ fn a_few_live_entries_are_moved_and_a_reader_keeps_its_segments() {
         }
     }
     let kept = all(&*store, OTHER);
-    assert_eq!(files(&folder.path().join("segments")).len(), 10);
+    assert_eq!(files(&dir.path().join("segments")).len(), 10);
 
     let moment = store.moment(Duration::ZERO, || {});
     // One half is released, and the other compacted.
@@ -162,7 +162,7 @@ fn a_few_live_entries_are_moved_and_a_reader_keeps_its_segments() {
     store.commit(&[checkpoint("c", 30), (Q, Some(Write::Rewrite { entries, over: None }))]).unwrap();
     // The moves need new segments, because none of the old ones may be reused yet.
     let deadline = Instant::now() + Duration::from_secs(60);
-    while files(&folder.path().join("segments")).len() < 12 {
+    while files(&dir.path().join("segments")).len() < 12 {
         assert!(Instant::now() < deadline, "nothing is moved");
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -175,49 +175,49 @@ fn a_few_live_entries_are_moved_and_a_reader_keeps_its_segments() {
     assert_eq!(count, 60);
     drop(moment);
 
-    wait_for_segments(folder.path(), 3, || assert_eq!(all(&*store, OTHER), kept));
+    wait_for_segments(dir.path(), 3, || assert_eq!(all(&*store, OTHER), kept));
     drop(store);
-    let store = start(folder.path());
+    let store = start(dir.path());
     assert_eq!(all(&*store, OTHER), kept);
     store.commit(&[(OTHER, None)]).unwrap();
-    wait_for_segments(folder.path(), 0, || {});
+    wait_for_segments(dir.path(), 0, || {});
     assert_eq!(indices(&*store).len(), 30);
 }
 
 #[test]
 fn a_staged_entry_is_written_once_and_dropped_if_its_commit_never_comes() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     let [entry, abandoned] = [1, 2].map(|byte| Bytes::from(vec![byte; STAGED_BYTES + 1]));
     store.stage(&entry).unwrap();
     store.stage(&abandoned).unwrap();
     store.commit(&append(Q, 1, entry.clone())).unwrap();
-    let in_rocksdb: u64 = files(&folder.path().join("db")).iter().map(|file| file.metadata().unwrap().len()).sum();
+    let in_rocksdb: u64 = files(&dir.path().join("db")).iter().map(|file| file.metadata().unwrap().len()).sum();
     assert!(in_rocksdb < 1 << 20);
     drop(store);
-    let store = start(folder.path());
-    wait_for_segments(folder.path(), 1, || {});
+    let store = start(dir.path());
+    wait_for_segments(dir.path(), 1, || {});
     assert!(all(&*store, Q) == [(1, entry)]);
 }
 
 /// §5.5: freeing a segment syncs RocksDB's log, and may precede the rollback check at startup.
 #[test]
 fn a_segment_that_is_freed_at_the_start_is_no_rollback() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     store.commit(&append(Q, 1, large(1))).unwrap();
     store.commit(&[(Q, None)]).unwrap();
     drop(store);
-    let store = start(folder.path());
+    let store = start(dir.path());
     store.next_boot().unwrap();
-    wait_for_segments(folder.path(), 0, || {});
+    wait_for_segments(dir.path(), 0, || {});
     store.check_age(0).unwrap();
 }
 
 #[test]
 fn the_entries_of_a_missing_segment_are_reported_at_the_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     (1..=10).for_each(|index| store.commit(&append(Q, index, large(index))).unwrap());
     let lengths_from_9 = |store: &dyn LogStore| {
         let mut lengths = Vec::new();
@@ -230,20 +230,20 @@ fn the_entries_of_a_missing_segment_are_reported_at_the_start() {
     };
     assert_eq!(lengths_from_9(&*store), [17_600; 2]);
     drop(store);
-    fs::remove_file(folder.path().join("segments/00000001.seg")).unwrap();
-    assert_eq!(lengths_from_9(&*start(folder.path())), [&[0; 7][..], &[17_600; 3]].concat());
+    fs::remove_file(dir.path().join("segments/00000001.seg")).unwrap();
+    assert_eq!(lengths_from_9(&*start(dir.path())), [&[0; 7][..], &[17_600; 3]].concat());
 }
 
 #[test]
 fn no_segment_is_written_while_a_rollback_is_possible() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path(), &Options::new("a")).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), &Options::new("a")).unwrap();
     store.stage(&vec![0; STAGED_BYTES].into()).unwrap();
     store.commit(&append(Q, 1, large(1))).unwrap();
-    assert_eq!(files(&folder.path().join("segments")), [] as [PathBuf; 0]);
+    assert_eq!(files(&dir.path().join("segments")), [] as [PathBuf; 0]);
     store.allow_format_3();
     store.commit(&append(Q, 2, large(2))).unwrap();
-    assert_eq!(files(&folder.path().join("segments")).len(), 1);
+    assert_eq!(files(&dir.path().join("segments")).len(), 1);
     assert_eq!(all(&*store, Q), [(1, large(1)), (2, large(2))]);
 }
 

@@ -64,11 +64,11 @@ fn fill_disk(file: &Path) {
 
 #[test]
 fn deleted_drained_and_shortened_logs_free_their_space() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     fill(&store, 1..21, 2);
     // Up to 12 MiB are in memtables until the flushes have caught up.
-    eventually("the flushes", || table_bytes(folder.path()) > 30 * MIB);
+    eventually("the flushes", || table_bytes(dir.path()) > 30 * MIB);
     let moment = store.moment(Duration::ZERO, || {});
     let writes = (1..20).map(|queue| match queue % 4 {
         0 => release(queue, 1),
@@ -84,7 +84,7 @@ fn deleted_drained_and_shortened_logs_free_their_space() {
     moment.entries(QueueId(2), Index(1), count).unwrap();
     assert_eq!(kept, 2 * PER_MIB);
     drop(moment);
-    eventually("smaller tables", || table_bytes(folder.path()) < 10 * MIB);
+    eventually("smaller tables", || table_bytes(dir.path()) < 10 * MIB);
     assert_eq!([1, 2, 4, 20].map(|queue| intact(&store, queue)), [0, 0, PER_MIB, 2 * PER_MIB]);
 }
 

@@ -42,7 +42,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tempfile::TempDir;
 
-use process::{FINISHED, TASK, carry_out, duplicate, spawn};
+use process::{FINISHED, TASK, duplicate, run_task, spawn};
 use trace::{Call, WRITER, read_trace, vouched};
 use trial::{FAULTS, Fault, Trial, attempt, check_reports};
 use workload::Run;
@@ -66,7 +66,7 @@ fn acknowledged_writes_survive_a_fault_at_any_system_call() {
     let seed = env::var("WARREN_FAULT_SEED").map_or(1, |seed| seed.parse().unwrap());
     let runs = workload::runs(seed);
     if let Ok(task) = env::var(TASK) {
-        return carry_out(&task, &runs);
+        return run_task(&task, &runs);
     }
     if !Command::new("strace").arg("true").output().expect("strace is required").status.success() {
         return eprintln!("skipped: strace is not permitted");

@@ -26,7 +26,7 @@ pub(super) const KILLED: Option<i32> = Some(Signal::KILL.as_raw());
 pub(super) const FINISHED: Option<i32> = Some(Signal::TERM.as_raw());
 
 /// The entry point of a child process.
-pub(super) fn carry_out(task: &str, runs: &[Run]) {
+pub(super) fn run_task(task: &str, runs: &[Run]) {
     let (directory, words) = (env::current_dir().unwrap(), task.split(' ').collect::<Vec<_>>());
     let number: usize = words[1].parse().unwrap();
     let run = &runs[number];

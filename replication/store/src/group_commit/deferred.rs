@@ -13,9 +13,9 @@ type QueueWrite = (QueueId, Option<Write>);
 /// The deferred writes of each queue in order, each with a flag for whether it waits for staging. The first write of a
 /// queue always does.
 #[derive(Default)]
-pub(super) struct Held(BTreeMap<QueueId, VecDeque<(QueueWrite, bool)>>);
+pub(super) struct DeferredWrites(BTreeMap<QueueId, VecDeque<(QueueWrite, bool)>>);
 
-impl Held {
+impl DeferredWrites {
     pub(super) fn queues(&self) -> Vec<QueueId> {
         self.0.keys().copied().collect()
     }
@@ -44,11 +44,11 @@ impl Held {
     /// Returns a queue's first write, whose staging has finished, and the following writes up to the next one that
     /// waits for staging.
     pub(super) fn release(&mut self, queue: QueueId) -> Vec<QueueWrite> {
-        let mut held = self.0.remove(&queue).unwrap_or_default();
-        let count = held.iter().skip(1).take_while(|(_, waits)| !waits).count() + 1;
-        let released = held.drain(..count.min(held.len())).map(|(write, _)| write).collect();
-        if !held.is_empty() {
-            self.0.insert(queue, held);
+        let mut deferred = self.0.remove(&queue).unwrap_or_default();
+        let count = deferred.iter().skip(1).take_while(|(_, waits)| !waits).count() + 1;
+        let released = deferred.drain(..count.min(deferred.len())).map(|(write, _)| write).collect();
+        if !deferred.is_empty() {
+            self.0.insert(queue, deferred);
         }
         released
     }

@@ -11,20 +11,20 @@ use warren_replication::step::Write;
 use warren_replication::types::{Boot, Index, QueueId};
 use warren_store::{ClusterId, Database, LogStore, Options, StoreError, node_id, open};
 
-fn start(folder: &Path) -> Arc<Database> {
-    open(folder, &Options::new("a")).unwrap()
+fn start(dir: &Path) -> Arc<Database> {
+    open(dir, &Options::new("a")).unwrap()
 }
 
 /// §3: the space of overwritten entries is reclaimed, even in a log that receives no more writes.
 #[test]
-fn the_space_of_overwritten_entries_comes_back() {
-    let folder = tempfile::tempdir().unwrap();
+fn the_space_of_overwritten_entries_is_reclaimed() {
+    let dir = tempfile::tempdir().unwrap();
     let tables = || -> u64 {
-        let files = fs::read_dir(folder.path().join("db")).unwrap().filter_map(Result::ok);
+        let files = fs::read_dir(dir.path().join("db")).unwrap().filter_map(Result::ok);
         let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
         tables.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
     };
-    let store = open(folder.path(), &Options { memtable_bytes: 1 << 20, ..Options::new("a") }).unwrap();
+    let store = open(dir.path(), &Options { memtable_bytes: 1 << 20, ..Options::new("a") }).unwrap();
     let mut noise = 1u64;
     for index in 1..=200 {
         let body: Vec<u8> = (0..64 << 10)
@@ -50,20 +50,20 @@ fn the_space_of_overwritten_entries_comes_back() {
     let again = Write::Rewrite { entries: Vec::new(), over: Some((Index(1), Index(200))) };
     store.commit(&[(QueueId(1), Some(again))]).unwrap();
     drop(store);
-    let store = open(folder.path(), &Options::new("a")).unwrap();
+    let store = open(dir.path(), &Options::new("a")).unwrap();
     assert_eq!(store.read(QueueId(1), Index(1), usize::MAX).unwrap().len(), 200);
 }
 
 #[test]
-fn identity_is_drawn_once_and_boots_are_counted() {
-    let folder = tempfile::tempdir().unwrap();
-    let first = start(folder.path());
+fn the_identity_is_created_once_and_boots_are_counted() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = start(dir.path());
     let incarnation = first.incarnation();
     assert_eq!(first.node(), node_id("a"));
     assert_eq!(first.next_boot().unwrap(), Boot(1));
     drop(first);
 
-    let second = start(folder.path());
+    let second = start(dir.path());
     assert_eq!(second.incarnation(), incarnation);
     assert_eq!(second.next_boot().unwrap(), Boot(2));
 
@@ -74,35 +74,35 @@ fn identity_is_drawn_once_and_boots_are_counted() {
 /// §5.7 †: only a killed process may have lost received entries. That is still known after later processes have shut
 /// down cleanly.
 #[test]
-fn a_copy_is_whole_if_the_process_that_vouched_for_it_was_stopped() {
+fn received_entries_count_as_synced_only_after_a_clean_shutdown() {
     let found = |database: &Database| {
         let stored = database.recover().unwrap().pop().unwrap();
         (stored.received, stored.unsynced)
     };
-    let vouch = |database: &Database| {
+    let mark_received = |database: &Database| {
         let boot = database.next_boot().unwrap();
         database.write(&[(QueueId(1), Some(Write::Received(Some(boot))))]).unwrap();
     };
-    let folder = tempfile::tempdir().unwrap();
-    vouch(&start(folder.path()));
-    let second = start(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    mark_received(&start(dir.path()));
+    let second = start(dir.path());
     assert_eq!(found(&second), (Some(Boot(1)), false));
     // A process that writes no marker changes nothing.
     second.next_boot().unwrap();
     drop(second);
-    let third = start(folder.path());
+    let third = start(dir.path());
     assert_eq!(found(&third), (Some(Boot(1)), false));
-    vouch(&third);
+    mark_received(&third);
     let killed = tempfile::tempdir().unwrap();
     third.sync().unwrap();
-    copy(folder.path(), killed.path());
+    copy(dir.path(), killed.path());
     for _ in 0..2 {
         let later = start(killed.path());
         assert_eq!(found(&later), (Some(Boot(3)), true));
         later.next_boot().unwrap();
     }
     let fourth = start(killed.path());
-    vouch(&fourth);
+    mark_received(&fourth);
     drop(fourth);
     assert!(!found(&start(killed.path())).1);
 }
@@ -116,10 +116,10 @@ fn node_ids_are_the_published_hash() {
 }
 
 #[test]
-fn a_folder_serves_one_process_node_and_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let database = start(folder.path());
-    let again = open(folder.path(), &Options::new("a")).err().unwrap();
+fn a_directory_serves_one_process_node_and_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let database = start(dir.path());
+    let again = open(dir.path(), &Options::new("a")).err().unwrap();
     assert!(matches!(again, StoreError::Locked { .. }), "{again}");
 
     assert_eq!(database.cluster().unwrap(), None);
@@ -129,9 +129,9 @@ fn a_folder_serves_one_process_node_and_cluster() {
     assert!(matches!(other, StoreError::OtherCluster { stored: ClusterId(5), given: ClusterId(6) }));
     drop(database);
 
-    let error = open(folder.path(), &Options::new("b")).err().unwrap();
+    let error = open(dir.path(), &Options::new("b")).err().unwrap();
     assert!(error.to_string().contains("holds the data of node 'a', but this node is named 'b'"), "{error}");
-    assert_eq!(start(folder.path()).cluster().unwrap(), Some(ClusterId(5)));
+    assert_eq!(start(dir.path()).cluster().unwrap(), Some(ClusterId(5)));
 }
 
 /// Copies a directory. An open store replaces files in the background, so the copy is retried if a file disappears.
@@ -149,23 +149,23 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_database_that_ends_before_what_was_vouched_for_is_another_disk() {
-    let folder = tempfile::tempdir().unwrap();
+fn a_rolled_back_database_is_detected_and_gets_a_new_identity() {
+    let dir = tempfile::tempdir().unwrap();
     let older = tempfile::tempdir().unwrap();
-    let database = start(folder.path());
+    let database = start(dir.path());
     let append = |index: u64| {
         let entries = vec![Bytes::from_static(b"x")];
         let write = Write::Append { first: Index(index), entries };
         database.commit(&[(QueueId(1), Some(write))]).unwrap();
     };
     append(1);
-    copy(folder.path(), older.path());
+    copy(dir.path(), older.path());
     append(2);
     append(3);
     drop(database);
 
     // A clean shutdown records the last sequence number, so an older database next to the newer file is detected.
-    fs::copy(folder.path().join("vouched"), older.path().join("vouched")).unwrap();
+    fs::copy(dir.path().join("vouched"), older.path().join("vouched")).unwrap();
     let database = start(older.path());
     let error = database.check_age(0).unwrap_err();
     assert!(matches!(error, StoreError::RolledBack { .. }), "{error}");
@@ -173,48 +173,48 @@ fn a_database_that_ends_before_what_was_vouched_for_is_another_disk() {
     database.set_cluster(ClusterId(5)).unwrap();
     database.begin_anew().unwrap();
     drop(database);
-    let anew = start(older.path());
-    anew.check_age(0).unwrap();
-    assert_ne!(anew.incarnation(), before);
-    assert_eq!((anew.next_boot().unwrap(), anew.cluster().unwrap()), (boot, None));
-    assert_eq!(anew.read(QueueId(1), Index(1), usize::MAX).unwrap().len(), 1, "what it has of queues stays");
-    drop(anew);
+    let reopened = start(older.path());
+    reopened.check_age(0).unwrap();
+    assert_ne!(reopened.incarnation(), before);
+    assert_eq!((reopened.next_boot().unwrap(), reopened.cluster().unwrap()), (boot, None));
+    assert_eq!(reopened.read(QueueId(1), Index(1), usize::MAX).unwrap().len(), 1, "the queues' logs are kept");
+    drop(reopened);
 
-    start(folder.path()).check_age(0).unwrap();
+    start(dir.path()).check_age(0).unwrap();
 }
 
 /// §5.5: the sequence number that other nodes receive is durable, even after a power loss. A directory that was
 /// restored from a copy lacks it.
 #[test]
-fn what_others_are_told_is_never_more_than_what_a_crash_leaves() {
-    let folder = tempfile::tempdir().unwrap();
+fn the_announced_sequence_number_survives_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
     let older = tempfile::tempdir().unwrap();
-    let database = start(folder.path());
+    let database = start(dir.path());
     let append = |index: u64| {
         let write = Write::Append { first: Index(index), entries: vec![Bytes::from_static(b"x")] };
         database.commit(&[(QueueId(1), Some(write))]).unwrap();
         database.rocksdb().latest_sequence_number()
     };
     append(1);
-    copy(folder.path(), older.path());
+    copy(dir.path(), older.path());
     let (written, deadline) = (append(2), Instant::now() + Duration::from_secs(60));
     while database.vouched() < written {
-        assert!(Instant::now() < deadline, "the last write is not vouched for");
+        assert!(Instant::now() < deadline, "the last write is not recorded");
         std::thread::sleep(Duration::from_millis(10));
     }
-    let told = database.vouched();
+    let announced = database.vouched();
     // The directory as a kill at this moment would leave it.
     let killed = tempfile::tempdir().unwrap();
-    copy(folder.path(), killed.path());
-    start(killed.path()).check_age(told).unwrap();
-    assert!(matches!(start(older.path()).check_age(told), Err(StoreError::RolledBack { .. })));
+    copy(dir.path(), killed.path());
+    start(killed.path()).check_age(announced).unwrap();
+    assert!(matches!(start(older.path()).check_age(announced), Err(StoreError::RolledBack { .. })));
 }
 
 #[test]
 fn a_torn_last_write_is_no_rollback() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let copied = tempfile::tempdir().unwrap();
-    let database = start(folder.path());
+    let database = start(dir.path());
     let commit = |index: u64| {
         let entries = vec![Bytes::from(vec![7; 5000])];
         let write = Write::Append { first: Index(index), entries };
@@ -223,11 +223,11 @@ fn a_torn_last_write_is_no_rollback() {
     commit(1);
     commit(2);
     // A power loss in the middle of a third commit, which was never acknowledged.
-    copy(folder.path(), copied.path());
+    copy(dir.path(), copied.path());
     let before = wal_end(copied.path());
     commit(3);
     fs::remove_dir_all(copied.path()).unwrap();
-    copy(folder.path(), copied.path());
+    copy(dir.path(), copied.path());
     let (wal, end) = wal_end(copied.path());
     assert!(end > before.1 + 2000, "the third commit is in the same file");
     fs::File::options().write(true).open(wal).unwrap().set_len(before.1 + 2000).unwrap();
@@ -238,8 +238,8 @@ fn a_torn_last_write_is_no_rollback() {
 }
 
 /// The newest write-ahead log file and its length.
-fn wal_end(folder: &Path) -> (std::path::PathBuf, u64) {
-    let files = fs::read_dir(folder.join("db")).unwrap().map(|file| file.unwrap().path());
+fn wal_end(dir: &Path) -> (std::path::PathBuf, u64) {
+    let files = fs::read_dir(dir.join("db")).unwrap().map(|file| file.unwrap().path());
     let newest = files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().unwrap();
     let length = fs::metadata(&newest).unwrap().len();
     (newest, length)
@@ -247,9 +247,9 @@ fn wal_end(folder: &Path) -> (std::path::PathBuf, u64) {
 
 /// A backup is consistent across nodes if no write completes on any of them while all take their snapshots.
 #[test]
-fn a_moment_stays_as_it_was_and_holds_up_writes_for_a_while() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = start(folder.path());
+fn a_snapshot_is_immutable_and_blocks_writes_during_its_hold() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = start(dir.path());
     let append = |first: u64| {
         let entries = vec![Bytes::from(format!("entry {first}"))];
         [(QueueId(1), Some(Write::Append { first: Index(first), entries }))]
