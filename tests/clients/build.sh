@@ -17,7 +17,7 @@ if [[ ! -d $built ]]; then
     # Nothing of it runs a program when it is installed.
     cp node/package.json "$new/"
     (cd "$new" && npm install --silent --ignore-scripts --no-audit --no-fund --no-package-lock)
-    GO111MODULE=off GOPATH=/usr/share/gocode GOCACHE="$new/go-cache" GOFLAGS= go build -o "$new/go-work" go/main.go
+    GO111MODULE=off GOPATH=/usr/share/gocode GOCACHE="$new/go-cache" GOFLAGS='' go build -o "$new/go-work" go/main.go
     rm -rf "$new/go-cache"
     CARGO_TARGET_DIR=$new/rust cargo build --release --locked --quiet --manifest-path rust/Cargo.toml
     mv "$new/rust/release/lapin-work" "$new/"

@@ -38,6 +38,8 @@ class Settings:
 
 
 def print_suites() -> None:
+    # The reader may be `head`.
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     for title, suites in table.SECTIONS.items():
         print(title, *(f"  {suite.name:25}{suite.purpose}" for suite in suites), "", sep="\n")
     print("Groups", *(f"  {name:25}{members}" for name, members in GROUPS.items() if name not in ("test", "soak")), sep="\n")

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034
 # Runs RabbitMQ nodes in a private directory with a private epmd, independent of the system's service. Source this file.
 #   rabbitmq_install            installs Debian's package if it is missing
 #   rabbitmq_use_4 [PREFIX]     selects RabbitMQ 4.2 instead, from a conda environment that micromamba creates if needed

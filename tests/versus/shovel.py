@@ -79,13 +79,8 @@ class Broker:
         subprocess.run(self.take_down, check=True, stdout=subprocess.DEVNULL)
 
 
-def main(cluster: Cluster) -> None:
+def compare(cluster: Cluster, options: argparse.Namespace) -> None:
     """Measures and prints."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rabbitmq", required=True, help="RabbitMQ's AMQP URI")
-    parser.add_argument("--rabbitmqctl", required=True, help="and its rabbitmqctl")
-    parser.add_argument("--rounds", type=int, default=3)
-    options = parser.parse_args()
     parameters, ctl = [WARREN, "parameters"], options.rabbitmqctl
     which, node = ["shovel", "speed"], ["--node", cluster.nodes[0].http]
     brokers = [
@@ -111,6 +106,15 @@ def main(cluster: Cluster) -> None:
     print(f"Warren's shovel against RabbitMQ's: {medians['Warren', 'shovel'] / medians['RabbitMQ', 'shovel']:.1f} times")
 
 
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rabbitmq", required=True, help="RabbitMQ's AMQP URI")
+    parser.add_argument("--rabbitmqctl", required=True, help="and its rabbitmqctl")
+    parser.add_argument("--rounds", type=int, default=3)
+    options = parser.parse_args()
+    with Cluster() as cluster:
+        compare(cluster, options)
+
+
 if __name__ == "__main__":
-    with Cluster() as started:
-        main(started)
+    main()
