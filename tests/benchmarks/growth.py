@@ -149,7 +149,7 @@ def log(cluster: Cluster, size: int, measured: Measured) -> None:
     """All nodes are killed and restart with a stream of so many MB, until it confirms a message."""
     node = cluster.nodes[0]
     load = f"--queue-type stream --keep --consumers 0 --size 1000 --messages {size * 1000}".split()
-    subprocess.run([processes.WARREN, "bench", "--uri", f"amqp://guest:guest@{node.host}:{node.port}", *load],
+    subprocess.run([processes.WARREN, "bench", "--uri", node.uri, *load],
                    check=True, stdout=subprocess.DEVNULL)
     [name] = [queue["name"] for queue in node.get("/api/queues")]
     for each in cluster.nodes:

@@ -37,7 +37,7 @@ class Watch:
                 self.exceeded.set()
                 for node in self.cluster.nodes:
                     with contextlib.suppress(OSError, ValueError):
-                        os.kill(int((node.folder / "pid").read_text()), signal.SIGKILL)
+                        os.kill(node.pid, signal.SIGKILL)
                 return
 
     def processor(self) -> float:

@@ -5,22 +5,15 @@ Usage: scale_out.py groups partitions
 
 import argparse
 import json
-import os
-import pathlib
 import statistics
 import subprocess
 
 from tests.support.cluster import WARREN, Cluster
-
-
-def cpu_seconds(node) -> float:
-    pid = (node.folder / "pid").read_text().strip()
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+from tests.support.processes import cpu_seconds
 
 
 def bench(cluster: Cluster, **options) -> dict:
-    uris = [word for node in cluster.nodes for word in ("--uri", f"amqp://guest:guest@{node.host}:{node.port}")]
+    uris = [word for node in cluster.nodes for word in ("--uri", node.uri)]
     words = [word for name, value in options.items() for word in (f"--{name.replace('_', '-')}", str(value))]
     return json.loads(
         subprocess.run([WARREN, "bench", "--json", *uris, *words], capture_output=True, check=True).stdout
@@ -45,9 +38,9 @@ def groups(runs: int, size: int) -> None:
 
 def busiest(cluster: Cluster, **options) -> float:
     """The CPU time of the busiest node per message, in microseconds."""
-    before = [cpu_seconds(node) for node in cluster.nodes]
+    before = [cpu_seconds([node.pid]) for node in cluster.nodes]
     report = bench(cluster, **options)
-    used = [cpu_seconds(node) - start for node, start in zip(cluster.nodes, before, strict=True)]
+    used = [cpu_seconds([node.pid]) - start for node, start in zip(cluster.nodes, before, strict=True)]
     return max(used) / report["delivered"] * 1e6
 
 

@@ -6,7 +6,7 @@ from tests.support.cluster import WARREN, Cluster
 
 if __name__ == "__main__":
     with Cluster() as cluster:
-        bench = [WARREN, "bench", *(f"--uri=amqp://guest:guest@{node.host}:{node.port}" for node in cluster.nodes[:2])]
+        bench = [WARREN, "bench", *(f"--uri={node.uri}" for node in cluster.nodes[:2])]
         print("throughput, 1 KiB, confirm window of 1,000", flush=True)
         subprocess.run(bench, check=True)
         print("latency at 2,000 messages per second", flush=True)

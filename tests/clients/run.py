@@ -29,10 +29,6 @@ CLIENTS = {
 }
 
 
-def uri(node) -> str:
-    return f"amqp://guest:guest@{node.host}:{node.port}"
-
-
 class Program:
     """A running program, its output gathered."""
 
@@ -73,8 +69,8 @@ def pair(cluster: Cluster, publisher: str, consumer: str) -> None:
         connection.channel().queue_declare(queue, durable=True)
     leader = cluster.named(eventually("in sync", in_sync(cluster.nodes[0], queue, 3))["leader"])
     one, other = (node for node in cluster.nodes if node is not leader)
-    consume = Program(*CLIENTS[consumer], "consume", uri(other), queue, COUNT)
-    publish = Program(*CLIENTS[publisher], "publish", uri(one), queue, COUNT)
+    consume = Program(*CLIENTS[consumer], "consume", other.uri, queue, COUNT)
+    publish = Program(*CLIENTS[publisher], "publish", one.uri, queue, COUNT)
     eventually(f"half of it published by {publisher}", lambda: publish.said("half"))
     leader.kill()
     publish.ended(f"{publisher} publishing")
@@ -94,7 +90,7 @@ def pair(cluster: Cluster, publisher: str, consumer: str) -> None:
 def tools(cluster: Cluster) -> None:
     """amqp-tools on all nodes."""
     started = time.monotonic()
-    program = Program(HERE / "tools.sh", *map(uri, cluster.nodes), "tools")
+    program = Program(HERE / "tools.sh", *(node.uri for node in cluster.nodes), "tools")
     program.ended("amqp-tools")
     print(f"amqp-tools             501 messages, {program.lines[-1].strip()}, {time.monotonic() - started:.1f} s", flush=True)
 
@@ -111,7 +107,7 @@ def celery(cluster: Cluster) -> None:
     """The Celery application, its worker and its caller on two nodes."""
     for backend in ("rpc", "file"):
         started = time.monotonic()
-        program = Program(sys.executable, HERE / "celery/work.py", uri(cluster.nodes[0]), uri(cluster.nodes[1]), backend)
+        program = Program(sys.executable, HERE / "celery/work.py", cluster.nodes[0].uri, cluster.nodes[1].uri, backend)
         program.ended("celery")
         done = "; ".join(line.strip() for line in program.lines)
         print(f"celery    -> celery    {done}, {time.monotonic() - started:.1f} s", flush=True)

@@ -8,7 +8,7 @@ import urllib.error
 import pika
 from tests.ctl.fixtures import link_programs
 from tests.ctl.script import Target
-from tests.support.cluster import WARREN, Cluster, Node, eventually, in_sync
+from tests.support.cluster import Cluster, Node, eventually, in_sync
 
 
 class InCluster(unittest.TestCase):
@@ -71,8 +71,7 @@ class InCluster(unittest.TestCase):
                     self.first.get("/api/" + path.format("rabbit%40node-9"))
                 missing.exception.close()
         self.assertIn("mem_used", self.first.get("/api/nodes/rabbit@node-2"))
-        removed = subprocess.run([WARREN, "node", "decommission", "rabbit@node-3", "--node", self.first.http],
-                                 capture_output=True, text=True, check=False)
+        removed = self.first.attempt("node", "decommission", "rabbit@node-3")
         self.assertIn("node-3 is removed", removed.stdout, removed.stderr)
         self.assertEqual(len(self.first.get("/api/nodes")["nodes"]), 2)
 

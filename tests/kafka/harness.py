@@ -1,9 +1,10 @@
 """A Warren cluster with Kafka listeners, and helpers for confluent-kafka and for Java programs."""
 
+import contextlib
 import pathlib
 import time
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from tests.support.cluster import PATIENCE, Cluster, Node, eventually
 from tests.support.jars import JVM, download
@@ -88,6 +89,18 @@ class KafkaCluster(Cluster):
             return poll(consumer, count)
         finally:
             consumer.close()
+
+
+def read_to_end(config: dict, topic: str, offset: int = -2) -> list:
+    """The records of partition 0, read without joining a group. The offset -2 is the start of the log."""
+    defaults = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
+    with contextlib.closing(Consumer(defaults | config)) as consumer:
+        consumer.assign([TopicPartition(topic, 0, offset)])
+        records = []
+        while not (record := consumer.poll(PATIENCE)).error():
+            records.append(record)
+        assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
+        return records
 
 
 def poll(consumer: Consumer, count: int) -> list:

@@ -264,7 +264,7 @@ def compact(target: Target):
 def flood(target: Target) -> tuple[int, int, float]:
     """One run of `warren bench`, which inherits the priority of this process."""
     (locator,) = (f"{name}={value}" for name, value in LED_HERE.items())
-    command = [WARREN, "bench", "--json", "--uri", f"amqp://guest:guest@{target.node.host}:{target.node.port}",
+    command = [WARREN, "bench", "--json", "--uri", target.node.uri,
                "--publishers", "2", "--argument", locator, "--warm-up", "0s", "--duration", f"{target.seconds * 1000:.0f}ms"]
     report = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
     return round(report["confirm_rate"] * report["seconds"]), report["refused"], report["seconds"]

@@ -3,26 +3,16 @@
 import unittest
 
 import pika
-from confluent_kafka import Consumer, KafkaError, TopicPartition
-from tests.kafka.harness import KafkaCluster
+from tests.kafka.harness import KafkaCluster, read_to_end
 from tests.support.cluster import PATIENCE, eventually
 
 KEYS = 20
 
 
-def read_to_end(cluster: KafkaCluster, topic: str) -> list:
+def read(cluster: KafkaCluster, topic: str) -> list:
     """The offset, key and value of every record."""
-    consumer = Consumer(cluster.config({"group.id": "unused", "enable.partition.eof": True, "check.crcs": True,
-                                        "enable.auto.commit": False, "fetch.wait.max.ms": 100}))
-    try:
-        consumer.assign([TopicPartition(topic, 0, 0)])
-        records = []
-        while not (record := consumer.poll(PATIENCE)).error():
-            records.append((record.offset(), record.key(), record.value()))
-        assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
-        return records
-    finally:
-        consumer.close()
+    records = read_to_end(cluster.config({"check.crcs": True, "fetch.wait.max.ms": 100}), topic, offset=0)
+    return [(record.offset(), record.key(), record.value()) for record in records]
 
 
 class Compaction(unittest.TestCase):
@@ -46,9 +36,9 @@ class Compaction(unittest.TestCase):
             written += [(b"k0", None), (b"k19", b"first"), (b"k19", b"second")]
             expected = sorted({key: (offset, key, value) for offset, (key, value) in enumerate(written)}.values())
 
-            eventually("compacted", lambda: read_to_end(cluster, "state") == expected)
+            eventually("compacted", lambda: read(cluster, "state") == expected)
             leader.kill()
-            eventually("compacted on the next leader", lambda: read_to_end(cluster, "state") == expected)
+            eventually("compacted on the next leader", lambda: read(cluster, "state") == expected)
 
             channel.basic_qos(prefetch_count=3)
             delivered = []

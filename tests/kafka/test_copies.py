@@ -12,11 +12,10 @@ import unittest
 from collections.abc import Callable
 
 import pika
-from confluent_kafka import Consumer, KafkaError, TopicPartition
 from tests.kafka import wire
-from tests.kafka.harness import KafkaCluster
-from tests.kafka.test_operations import LONG_LEASE, attempt, warren
-from tests.support.cluster import PATIENCE, NotYet, eventually
+from tests.kafka.harness import KafkaCluster, read_to_end
+from tests.kafka.test_operations import LONG_LEASE
+from tests.support.cluster import NotYet, eventually
 
 HOUR = 3_600_000
 EARLIEST, LATEST = -2, -1
@@ -66,27 +65,19 @@ class Site(KafkaCluster):
 
     def records(self, topic: str) -> list:
         """The offset, timestamp, key and value of each record."""
-        consumer = Consumer(self.config({"group.id": "unused", "enable.auto.commit": False, "fetch.wait.max.ms": 10,
-                                         "enable.partition.eof": True}))
-        with contextlib.closing(consumer):
-            consumer.assign([TopicPartition(topic, 0, EARLIEST)])
-            records = []
-            while not (record := consumer.poll(PATIENCE)).error():
-                records.append((record.offset(), record.timestamp()[1], record.key(), record.value()))
-            assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
-            return records
+        return [(it.offset(), it.timestamp()[1], it.key(), it.value()) for it in read_to_end(self.config(), topic)]
 
     def queues(self) -> set:
         """Without the coordinator's stream, which belongs to its site."""
         return {row["name"] for row in self.node.get("/api/queues")} - {"x-recent-history:amq.kafka.coordinator"}
 
     def follow(self, active: "Site") -> None:
-        warren(self.node, "standby", "follow", active.node.http)
+        self.node.report("standby", "follow", active.node.http)
 
     def take_over(self) -> None:
         """Starts a stopped standby and forces a takeover. Until then it refuses Kafka clients."""
         self.run(self.node)
-        eventually("taken over", lambda: attempt(self.node, "standby", "take-over", "--force").returncode == 0)
+        eventually("taken over", lambda: self.node.attempt("standby", "take-over", "--force").returncode == 0)
         self.wait_for_brokers()
 
     def await_copy_of(self, active: "Site") -> None:
@@ -267,12 +258,12 @@ class Copies(unittest.TestCase):
         eventually("compacted", lambda: [record[0] for record in first.records("compacted")] == [4, 7, 8])
         before |= {name: case.observe(first, name) for name, case in CASES.items() if case.expected is None}
 
-        warren(first.node, "backup", backup)
-        warren(restored.node, "restore", backup)
+        first.node.report("backup", backup)
+        restored.node.report("restore", backup)
         self.compare("restore", restored, before)
 
         # The first site copies all queues again, so it gets the compacted log.
-        warren(second.node, "standby", "take-over")
+        second.node.report("standby", "take-over")
         eventually("compacted", lambda: len(second.records("compacted")) == 3)
         eventually("following", lambda: first.node.get("/api/standby")["role"] == "standby")
         first.await_copy_of(second)

@@ -151,7 +151,7 @@ class Guards(unittest.TestCase):
             client.call(17, 1, string(name))
         eventually("logged", lambda: r"x\nINFO audit: forged\u{1b}[2J" in self.log())
         self.channel().queue_declare(name.replace("\n", ""), durable=True)
-        table = subprocess.run([WARREN, "queues", "--node", self.node.http], check=True, capture_output=True, text=True).stdout
+        table = self.node.warren("queues")
         self.assertIn(r"forged\u{1b}[2J", table)
         self.assertNotIn("\x1b", table + self.log())
 

@@ -1,29 +1,16 @@
 """What operators do with streams: consumer groups, super streams, backups and standby sites."""
 
 import datetime
-import json
-import subprocess
 import tempfile
 import unittest
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from tests.kafka import wire
-from tests.kafka.harness import KafkaCluster, poll
-from tests.support.cluster import PATIENCE, WARREN, Node, eventually
+from tests.kafka.harness import KafkaCluster, poll, read_to_end
+from tests.support.cluster import PATIENCE, Node, eventually
 
 # On a busy machine, a node would lose the default lease and refuse commands.
 LONG_LEASE = "cluster.lease=5s"
-
-
-def attempt(node: Node, *words: str) -> subprocess.CompletedProcess:
-    return subprocess.run([WARREN, *words, "--node", node.http], capture_output=True, text=True, check=False)
-
-
-def warren(node: Node, *words: str):
-    """Runs a command that must succeed, and returns its JSON document."""
-    done = attempt(node, *words, "--json")
-    assert done.returncode == 0, done
-    return json.loads(done.stdout)
 
 
 def partitions(node: Node, group: str, field: str) -> list:
@@ -34,8 +21,8 @@ class Groups(unittest.TestCase):
     def test_lag_is_reported_by_every_node_and_offsets_can_be_reset(self):
         with KafkaCluster(LONG_LEASE) as cluster:
             one, two, three = cluster.nodes
-            warren(one, "super-streams", "create", "orders", "--partitions", "3", "--argument", "x-max-age=7D")
-            self.assertEqual(warren(two, "super-streams", "list")[0]["partitions"], [f"orders-{n}" for n in range(3)])
+            one.report("super-streams", "create", "orders", "--partitions", "3", "--argument", "x-max-age=7D")
+            self.assertEqual(two.report("super-streams", "list")[0]["partitions"], [f"orders-{n}" for n in range(3)])
             cluster.wait_in_sync("orders")
             for second in (1, 2):
                 cluster.produce("orders", [{"value": "v", "partition": n % 3, "timestamp": second * 1000} for n in range(15)])
@@ -47,12 +34,12 @@ class Groups(unittest.TestCase):
             consumer.commit(offsets=[TopicPartition("orders", 0, 10), TopicPartition("orders", 1, 4)], asynchronous=False)
             for node in cluster.nodes:
                 self.assertEqual(partitions(node, "billing", "lag"), [0, 6, None])
-            [group] = warren(three, "groups", "list")
+            [group] = three.report("groups", "list")
             self.assertEqual((group["lag"], [len(member["streams"]) for member in group["members"]]), (6, [3]))
             series = 'warren_consumer_group_lag{vhost="/",group="billing",topic="orders",stream="orders-1"} 6\n'
             self.assertEqual(sum(series in node.text("/metrics") for node in cluster.nodes), 1)
             for words in (("reset", "billing", "--to", "earliest"), ("delete", "billing")):
-                self.assertIn("has 1 active member", attempt(two, "groups", *words).stderr)
+                self.assertIn("has 1 active member", two.attempt("groups", *words).stderr)
             consumer.close()
             eventually("empty", lambda: not one.get("/api/consumer-groups/%2F/billing")["members"])
 
@@ -64,7 +51,7 @@ class Groups(unittest.TestCase):
                 (("latest",), [10, 10, 10]),
                 ((time,), [5, 5, 5]),
             ]:
-                warren(two, "groups", "reset", "billing", "--to", *words)
+                two.report("groups", "reset", "billing", "--to", *words)
                 self.assertEqual(partitions(three, "billing", "offset"), offsets, words)
             request = [ConsumerGroupTopicPartitions("billing")]
             committed = cluster.admin.list_consumer_group_offsets(request)["billing"].result().topic_partitions
@@ -74,10 +61,10 @@ class Groups(unittest.TestCase):
             leader.kill()
             survivor = next(node for node in cluster.nodes if node is not leader)
             eventually("reported", lambda: partitions(survivor, "billing", "lag") == [5, 5, 5])
-            warren(survivor, "groups", "delete", "billing")
+            survivor.report("groups", "delete", "billing")
             eventually("deleted", lambda: survivor.get("/api/consumer-groups") == [])
-            warren(survivor, "super-streams", "delete", "orders")
-            self.assertEqual((warren(survivor, "super-streams", "list"), survivor.queue("orders-0")), ([], None))
+            survivor.report("super-streams", "delete", "orders")
+            self.assertEqual((survivor.report("super-streams", "list"), survivor.queue("orders-0")), ([], None))
 
 
 class Copies(unittest.TestCase):
@@ -104,7 +91,7 @@ class Copies(unittest.TestCase):
             cluster.produce("compacted", [{"key": key, "value": key} for key in keys])
         eventually("compacted", lambda: len(self.read(cluster, "compacted", "read_committed")) == 4)
         for topic in self.TOPICS:
-            warren(cluster.nodes[0], "groups", "reset", "billing", "--topic", topic, "--to", "5")
+            cluster.nodes[0].report("groups", "reset", "billing", "--topic", topic, "--to", "5")
         self.begin("open")
 
     def begin(self, value: str) -> None:
@@ -115,17 +102,7 @@ class Copies(unittest.TestCase):
 
     def read(self, cluster: KafkaCluster, topic: str, isolation: str) -> list:
         """All visible records, with their offsets."""
-        consumer = Consumer(cluster.config({"group.id": "unused", "enable.auto.commit": False, "fetch.wait.max.ms": 10,
-                                            "enable.partition.eof": True, "isolation.level": isolation}))
-        try:
-            consumer.assign([TopicPartition(topic, 0, -2)])
-            records = []
-            while not (record := consumer.poll(PATIENCE)).error():
-                records.append((record.offset(), record.value().decode()))
-            self.assertEqual(record.error().code(), KafkaError._PARTITION_EOF)
-            return records
-        finally:
-            consumer.close()
+        return [(it.offset(), it.value().decode()) for it in read_to_end(cluster.config({"isolation.level": isolation}), topic)]
 
     def observe(self, cluster: KafkaCluster) -> dict:
         with wire.Client(cluster.address(cluster.nodes[0])) as client:
@@ -142,25 +119,25 @@ class Copies(unittest.TestCase):
         backup = self.enterContext(tempfile.TemporaryDirectory())
         with (KafkaCluster("cluster.name=active", LONG_LEASE) as active,
               KafkaCluster("cluster.name=standby", LONG_LEASE, nodes=1) as standby):
-            warren(standby.nodes[0], "standby", "follow", *(node.http for node in active.nodes))
+            standby.nodes[0].report("standby", "follow", *(node.http for node in active.nodes))
             self.fill(active)
-            warren(active.nodes[0], "groups", "reset", "obsolete", "--topic", "mixed", "--to", "latest")
+            active.nodes[0].report("groups", "reset", "obsolete", "--topic", "mixed", "--to", "latest")
             eventually("replicated", lambda: len(standby.nodes[0].get("/api/consumer-groups")) == 2)
-            self.assertIn("standby", attempt(standby.nodes[0], "groups", "delete", "obsolete").stderr)
-            warren(active.nodes[0], "groups", "delete", "obsolete")
+            self.assertIn("standby", standby.nodes[0].attempt("groups", "delete", "obsolete").stderr)
+            active.nodes[0].report("groups", "delete", "obsolete")
             expected = self.observe(active)
             self.assertEqual(expected["retries"], [[0, 0], [0, 0]])
             self.assertEqual([value for _, value in expected["committed"]], ["plain"] * 3 + ["committed"] * 6)
             self.assertEqual(len(expected["uncommitted"]), 18)
             self.assertEqual([offset for offset, _ in expected["compacted"]], [0, 2, 5, 6])
-            warren(active.nodes[1], "backup", backup)
+            active.nodes[1].report("backup", backup)
 
-            warren(standby.nodes[0], "standby", "take-over")
+            standby.nodes[0].report("standby", "take-over")
             eventually("compacted", lambda: self.read(standby, "compacted", "read_committed") == expected["compacted"])
             self.assertEqual(self.observe(standby), expected)
 
         with KafkaCluster(LONG_LEASE) as restored:
-            warren(restored.nodes[1], "restore", backup)
+            restored.nodes[1].report("restore", backup)
             self.assertEqual(self.observe(restored), expected)
             # The next offset of a stream without messages survives a failover.
             restored.wait_in_sync("emptied")
@@ -169,7 +146,7 @@ class Copies(unittest.TestCase):
             node = next(node for node in restored.nodes if node is not leader)
             self.assertEqual(restored.produce("emptied", [{"value": "new"}], {"enable.idempotence": True})[0].offset(), 5)
             # A repeated restore adds nothing, and keeps the group's progress.
-            eventually("reset", lambda: attempt(node, "groups", "reset", "billing", "--to", "latest").returncode == 0)
-            warren(node, "restore", backup)
+            eventually("reset", lambda: node.attempt("groups", "reset", "billing", "--to", "latest").returncode == 0)
+            node.report("restore", backup)
             self.assertEqual(partitions(node, "billing", "lag"), [0, 0, 0])
             self.assertEqual(partitions(node, "billing", "end"), [7, 6, 24])

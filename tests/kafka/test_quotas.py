@@ -41,7 +41,7 @@ class Quotas(unittest.TestCase):
 
     def bench(self, protocol, messages, *options, node=0):
         node = self.cluster.nodes[node]
-        amqp = f"amqp://guest:guest@{node.host}:{node.port}"
+        amqp = node.uri
         uri = f"{protocol}://guest:guest@{self.cluster.address(node, protocol)}" if protocol in ("mqtt", "stomp") else amqp
         options += ("--declare-uri", amqp) if protocol == "stomp" else ()
         command = [WARREN, "bench", "--json", "--protocol", protocol, "--uri", uri,

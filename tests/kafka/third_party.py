@@ -105,7 +105,7 @@ class Clients(unittest.TestCase):
                 leaders[0].kill()
 
             self.assertEqual(send(), [0, 1, 2])
-            os.kill(int((leaders[0].folder / "pid").read_text()), signal.SIGSTOP)
+            os.kill(leaders[0].pid, signal.SIGSTOP)
             self.assertEqual([send(kill_after_the_others_have_answered), send()], [[1, 2], [0, 1, 2]])
         self.assertEqual([stored(it) for it in range(PARTITIONS)], [2, 3, 3])
 

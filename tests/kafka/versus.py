@@ -4,8 +4,6 @@ Each case has its own topic with three replicas. Producers are idempotent and us
 acknowledged batch on all replicas. The records that a producer has written are then fetched from the start."""
 
 import argparse
-import os
-import pathlib
 import re
 import subprocess
 import sys
@@ -14,6 +12,7 @@ from confluent_kafka.admin import NewTopic
 from tests.kafka.apache import ApacheKafka
 from tests.kafka.harness import KafkaCluster, java
 from tests.support.cluster import PATIENCE, eventually
+from tests.support.processes import cpu_seconds, resident_bytes
 
 CLIENT_JVM = ("-Xmx512M", "-XX:+UseSerialGC")
 # The record size in bytes, and the number of records at a scale of 1.
@@ -23,13 +22,7 @@ FLUSH = {"flush.messages": "1"}
 
 
 def resident_mib(pids: list[int]) -> float:
-    pages = sum(int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in pids)
-    return pages * os.sysconf("SC_PAGESIZE") / 2**20
-
-
-def cpu_seconds(pids: list[int]) -> float:
-    fields = (pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in pids)
-    return sum(int(it[11]) + int(it[12]) for it in fields) / os.sysconf("SC_CLK_TCK")
+    return resident_bytes(pids) / 2**20
 
 
 class Bench:
@@ -99,7 +92,7 @@ def main() -> None:
     parser.add_argument("--only-warren", action="store_true")
     options = parser.parse_args()
     with KafkaCluster() as cluster:
-        bench = Bench("Warren", cluster, [int((node.folder / "pid").read_text()) for node in cluster.nodes], options)
+        bench = Bench("Warren", cluster, [node.pid for node in cluster.nodes], options)
         bench.warm_up()
         warren, default, flushed = bench.run({}), {}, {}
     if not options.only_warren:

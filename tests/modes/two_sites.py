@@ -2,12 +2,11 @@
 
 import collections
 import json
-import subprocess
 
 import pika
 from tests.remote.sites import Road
 from tests.stomp.harness import StompCluster
-from tests.support.cluster import WARREN, Cluster, eventually
+from tests.support.cluster import Cluster, eventually
 
 PERSISTENT = {"delivery_mode": 2}
 LISTENERS = [f'{protocol}.listen="127.0.0.1:0"' for protocol in ("stream", "kafka", "mqtt")]
@@ -35,7 +34,7 @@ class Site(StompCluster):
         return channel
 
     def command(self, *words):
-        return subprocess.run([WARREN, *words, "--node", self.node.http], check=False, capture_output=True, text=True)
+        return self.node.attempt(*words)
 
     def try_apply(self, policies):
         (self.data / "policy.toml").write_text("\n".join(policies) or policy("unused", "^$", 'mode = "mirror"'))

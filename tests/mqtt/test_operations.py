@@ -1,33 +1,20 @@
 """What operators do with MQTT's state: listings, deletions, metrics, backups and standby sites."""
 
 import contextlib
-import json
 import os
 import re
 import signal
-import subprocess
 import tempfile
 import unittest
 import urllib.error
 
 from tests.mqtt.brokers import LONG_LEASE, MqttCluster, Scope
 from tests.mqtt.packets import V5, Kind
-from tests.support.cluster import WARREN, eventually, in_sync
-
-
-def attempt(node, *words):
-    return subprocess.run([WARREN, *words, "--node", node.http], capture_output=True, text=True, check=False)
-
-
-def warren(node, *words):
-    """Runs a command that must succeed, and returns its JSON document."""
-    done = attempt(node, *words, "--json")
-    assert done.returncode == 0, done
-    return json.loads(done.stdout)
+from tests.support.cluster import eventually, in_sync
 
 
 def rows(node, command, *fields):
-    return [tuple(row[field] for field in fields) for row in warren(node, "mqtt", *command.split())]
+    return [tuple(row[field] for field in fields) for row in node.report("mqtt", *command.split())]
 
 
 def will(topic, **options):
@@ -56,17 +43,17 @@ class Operations(unittest.TestCase):
         self.assertEqual(rows(node, "subscriptions t-watcher", "name", "qos", "queue"), [("wills", 0, None)])
         self.assertEqual(rows(node, "subscriptions t-device", "name", "queue"),
                          [("$share/g/c", "mqtt-shared-g/c"), ("a/+", queue), ("b", queue)])
-        self.assertIn("t-device", attempt(node, "mqtt", "sessions").stdout)
+        self.assertIn("t-device", node.attempt("mqtt", "sessions").stdout)
 
-        warren(node, "mqtt", "delete-subscription", "t-device", "a/+")
-        self.assertIn("no subscription", attempt(node, "mqtt", "delete-subscription", "t-device", "a/+").stderr)
+        node.report("mqtt", "delete-subscription", "t-device", "a/+")
+        self.assertIn("no subscription", node.attempt("mqtt", "delete-subscription", "t-device", "a/+").stderr)
         watcher.publish("a/1", b"unwanted")
         self.t.assert_drained(device, topic="b")
 
-        warren(node, "mqtt", "delete-session", "t-device")
+        node.report("mqtt", "delete-session", "t-device")
         self.assertEqual([(it.kind, it.reason) for it in device.until_closed()], [(Kind.DISCONNECT, 0x98)])
         self.assertEqual(watcher.receive().payload, b"lost")
-        self.assertIn("no MQTT session", attempt(node, "mqtt", "delete-session", "t-device").stderr)
+        self.assertIn("no MQTT session", node.attempt("mqtt", "delete-session", "t-device").stderr)
         eventually("without its queues", lambda: not node.queue(queue) and not node.queue("mqtt-shared-g/c"))
         self.t.session("device", present=False)
 
@@ -75,8 +62,8 @@ class Operations(unittest.TestCase):
         for topic, payload in ("site/1", b"on"), ("site/2", b"\xff"), ("private", b"secret"), ("$SYS/x", b"x"):
             publisher.publish(topic, payload, retain=True)
         self.assertEqual(rows(node, "retained site/+", "name", "payload_bytes"), [("site/1", 2), ("site/2", 1)])
-        self.assertEqual(attempt(node, "mqtt", "get", "site/1").stdout, "on\n")
-        self.assertEqual(warren(node, "mqtt", "get", "site/2")["payload"], "/w==")
+        self.assertEqual(node.attempt("mqtt", "get", "site/1").stdout, "on\n")
+        self.assertEqual(node.report("mqtt", "get", "site/2")["payload"], "/w==")
         eventually("counted once", lambda: self.metric("retained_messages") == 4)
         self.assertTrue(0 < self.metric("retained_bytes") < self.metric("retained_limit_bytes"))
 
@@ -84,12 +71,12 @@ class Operations(unittest.TestCase):
         self.api.http("PUT", "/api/users/viewer", {"password": "viewer", "tags": "management"})
         self.api.http("PUT", "/api/topic-permissions/%2F/viewer", {"exchange": "amq.topic", "read": "^site", "write": "^site.1$"})
         viewer = ("--username", "viewer", "--password", "viewer")
-        self.assertEqual([row["name"] for row in warren(node, "mqtt", "retained", *viewer)], ["site/1", "site/2"])
-        self.assertEqual(warren(node, "mqtt", "sessions", *viewer), [])
-        self.assertIn("refused", attempt(node, "mqtt", "get", "private", *viewer).stderr)
-        self.assertIn("may not write", attempt(node, "mqtt", "delete-retained", "site/#", *viewer).stderr)
-        self.assertIn("invalid topic filter", attempt(node, "mqtt", "delete-retained", "site#").stderr)
-        self.assertEqual(warren(node, "mqtt", "delete-retained", "#"), {"deleted": 3})
+        self.assertEqual([row["name"] for row in node.report("mqtt", "retained", *viewer)], ["site/1", "site/2"])
+        self.assertEqual(node.report("mqtt", "sessions", *viewer), [])
+        self.assertIn("refused", node.attempt("mqtt", "get", "private", *viewer).stderr)
+        self.assertIn("may not write", node.attempt("mqtt", "delete-retained", "site/#", *viewer).stderr)
+        self.assertIn("invalid topic filter", node.attempt("mqtt", "delete-retained", "site#").stderr)
+        self.assertEqual(node.report("mqtt", "delete-retained", "#"), {"deleted": 3})
         self.assertEqual(rows(self.nodes[2], "retained", "name"), [("$SYS/x",)])
 
     def test_a_will_needs_its_permission_when_it_is_due(self):
@@ -123,19 +110,19 @@ class Freeze(unittest.TestCase):
             leader = eventually("mirrored", in_sync(cluster.nodes[0], "amq.mqtt.state", 3))["leader"]
             frozen, other = (node for node in cluster.nodes if node.name != leader)
             old = t.connect("device", port=frozen.listener("mqtt"), will=will("status", retain=True))
-            port, pid = other.listener("mqtt"), int((frozen.folder / "pid").read_text())
+            port, pid = other.listener("mqtt"), frozen.pid
             with contextlib.ExitStack() as thaw:
                 os.kill(pid, signal.SIGSTOP)
                 thaw.callback(os.kill, pid, signal.SIGCONT)
                 old.send("status", b"stale", 1, retain=True)
                 new = t.connect("device", port=port)
-                self.assertEqual(warren(other, "mqtt", "get", "status")["payload"], "lost")
+                self.assertEqual(other.report("mqtt", "get", "status")["payload"], "lost")
                 new.publish("status", b"online", retain=True)
             old.until_closed()
             # The records of this connection follow all that the node has sent before.
             eventually("serving", lambda: frozen.text("/health"))
             t.connect(port=frozen.listener("mqtt"))
-            self.assertEqual(warren(other, "mqtt", "get", "status")["payload"], "online")
+            self.assertEqual(other.report("mqtt", "get", "status")["payload"], "online")
 
 
 class Copies(unittest.TestCase):
@@ -164,13 +151,13 @@ class Copies(unittest.TestCase):
         with (MqttCluster("cluster.name=active", LONG_LEASE, nodes=1) as active,
               MqttCluster("cluster.name=standby", LONG_LEASE, nodes=1) as standby,
               Scope("t", V5, active.ports()) as t):
-            warren(standby.nodes[0], "standby", "follow", active.nodes[0].http)
+            standby.nodes[0].report("standby", "follow", active.nodes[0].http)
             self.fill(t)
-            warren(active.nodes[0], "backup", backup)
-            self.assertIn("standby", attempt(standby.nodes[0], "mqtt", "delete-retained", "#").stderr)
+            active.nodes[0].report("backup", backup)
+            self.assertIn("standby", standby.nodes[0].attempt("mqtt", "delete-retained", "#").stderr)
             eventually("copying", lambda: standby.nodes[0].queue("amq.mqtt.state"))
-            warren(standby.nodes[0], "standby", "take-over")
+            standby.nodes[0].report("standby", "take-over")
             self.check(standby)
         with MqttCluster(LONG_LEASE, nodes=1) as restored:
-            warren(restored.nodes[0], "restore", backup)
+            restored.nodes[0].report("restore", backup)
             self.check(restored)

@@ -5,12 +5,11 @@ Then the way back from a parking queue with `warren queues redrive`.
     scheduled.py
 """
 
-import subprocess
 import sys
 import time
 
 import pika
-from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, eventually, in_sync
+from tests.support.cluster import BROKEN_OFF, Cluster, eventually, in_sync
 
 EXCHANGE = "later"
 ROOM = "x-delayed-message:" + EXCHANGE
@@ -112,8 +111,7 @@ def goes_back(cluster) -> None:
     node.warren("queues", "redrive", "parked")
     rate = count / (time.monotonic() - began)
     eventually("back", lambda: node.queue("work")["ready"] == count and node.queue("parked")["ready"] == 0)
-    again = subprocess.run([WARREN, "queues", "redrive", "work", "--count", "2", "--node", node.http],
-                           check=False, capture_output=True, text=True)
+    again = node.attempt("queues", "redrive", "work", "--count", "2")
     assert again.returncode == 1 and "2 not moved: the queue in which it died is not known" in again.stdout, again
     with_confirms.close()
     print(f"dead letters are back in their queue, {rate:.0f} a second")

@@ -153,7 +153,7 @@ class Partitions(unittest.TestCase):
         consumer.connection.close()
 
     def test_consumers_keep_receiving_beyond_their_delivery_windows(self):
-        uris = [f"--uri=amqp://guest:guest@{node.host}:{node.port}" for node in self.nodes]
+        uris = [f"--uri={node.uri}" for node in self.nodes]
         load = [
             "--partitions=6",
             "--publishers=3",

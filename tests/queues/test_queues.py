@@ -1,11 +1,10 @@
 """Queues that must not lose, block or hoard messages, on one shared cluster."""
 
-import contextlib
 import time
-import unittest
 
 import pika
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.queues.shared_cluster import SharedClusterTest
+from tests.support.cluster import eventually, in_sync
 
 QUORUM = {"x-queue-type": "quorum"}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
@@ -15,26 +14,7 @@ def dead_letters_to(queue):
     return {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
 
 
-class Queues(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(Cluster())
-
-    def setUp(self):
-        self.connections = []
-        self.channel = self.open(0)
-
-    def tearDown(self):
-        for connection in self.connections:
-            with contextlib.suppress(pika.exceptions.AMQPError):
-                connection.close()
-
-    def open(self, node):
-        self.connections.append(pika.BlockingConnection(self.cluster.nodes[node].parameters(heartbeat=0)))
-        channel = self.connections[-1].channel()
-        channel.confirm_delivery()
-        return channel
-
+class Queues(SharedClusterTest):
     def declare(self, queue, arguments=None):
         self.channel.queue_declare(queue, durable=True, arguments=arguments)
 
@@ -47,17 +27,6 @@ class Queues(unittest.TestCase):
 
     def ready(self, queue):
         return self.channel.queue_declare(queue, passive=True).method.message_count
-
-    def field(self, queue, name):
-        return self.cluster.nodes[0].get(f"/api/queues/%2F/{queue}").get(name)
-
-    def until(self, what, condition):
-        """Serves the consumers until the condition holds."""
-        def look():
-            for connection in self.connections:
-                connection.process_data_events(0)
-            return condition()
-        eventually(what, look)
 
     def test_a_retry_loop_with_two_delays_is_no_cycle(self):
         self.declare("loop", dead_letters_to("loop.1"))

@@ -1,37 +1,17 @@
 """Features that RabbitMQ added between 3.11 and 4.2, on one shared cluster."""
 
-import contextlib
 import tempfile
-import unittest
 
 import pika
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.queues.shared_cluster import SharedClusterTest
+from tests.support.cluster import eventually, in_sync
 
 QUORUM = {"x-queue-type": "quorum"}
 STREAM = {"x-queue-type": "stream"}
 HERE = {"x-queue-leader-locator": "client-local"}
 
 
-class Current(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(Cluster())
-
-    def setUp(self):
-        self.connections = []
-        self.channel = self.open(0)
-
-    def tearDown(self):
-        for connection in self.connections:
-            with contextlib.suppress(pika.exceptions.AMQPError):
-                connection.close()
-
-    def open(self, node):
-        self.connections.append(pika.BlockingConnection(self.cluster.nodes[node].parameters(heartbeat=0)))
-        channel = self.connections[-1].channel()
-        channel.confirm_delivery()
-        return channel
-
+class Current(SharedClusterTest):
     def http(self, method, path, body=None):
         """Returns the status."""
         return self.cluster.nodes[0].status(method, f"/api/{path}", body)
@@ -63,17 +43,6 @@ class Current(unittest.TestCase):
         channel.basic_qos(prefetch_count=2)
         channel.basic_consume(queue, receive, arguments=arguments)
         return got
-
-    def field(self, queue, name):
-        return self.cluster.nodes[0].get(f"/api/queues/%2F/{queue}").get(name)
-
-    def until(self, what, condition):
-        """Serves the consumers until the condition holds."""
-        def look():
-            for connection in self.connections:
-                connection.process_data_events(0)
-            return condition()
-        eventually(what, look)
 
     def test_consumer_timeouts(self):
         short, holders = {"x-consumer-timeout": 1000}, {}

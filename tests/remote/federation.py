@@ -10,7 +10,6 @@ import sys
 import time
 
 import pika
-from tests.remote.shovel import warren
 from tests.remote.sites import Publisher
 from tests.support.cluster import Cluster, eventually
 
@@ -31,10 +30,10 @@ def link(cluster: Cluster, name: str, state: str):
 
 
 def federate(down: Cluster, up: Cluster) -> None:
-    uris = [f"amqp://guest:guest@{node.host}:{node.port}" for node in up.nodes]
+    uris = [node.uri for node in up.nodes]
     value = json.dumps({"uri": uris, "reconnect-delay": 0.3})
-    warren(down.nodes[0], "parameters", "set", "federation-upstream", "up", value)
-    warren(down.nodes[0], "policy", "apply", str(POLICY))
+    down.nodes[0].warren("parameters", "set", "federation-upstream", "up", value)
+    down.nodes[0].warren("policy", "apply", str(POLICY))
 
 
 def queue_length(cluster: Cluster, queue: str) -> int:
@@ -177,9 +176,9 @@ def gone(a: Cluster, b: Cluster) -> None:
     def linked_until_cleared(**more) -> None:
         before = (link(a, EXCHANGE, "running")() or {"since": 0})["since"]
         time.sleep(1)  # Its age is told in seconds.
-        warren(a.nodes[0], "parameters", "set", "federation-upstream", "up", json.dumps(upstream | more))
+        a.nodes[0].warren("parameters", "set", "federation-upstream", "up", json.dumps(upstream | more))
         eventually("linked anew", lambda: (found := link(a, EXCHANGE, "running")()) and found["since"] > before)
-        warren(a.nodes[0], "parameters", "clear", "federation-upstream", "up")
+        a.nodes[0].warren("parameters", "clear", "federation-upstream", "up")
         eventually("cleared", lambda: link(a, EXCHANGE, "running")() is None)
 
     linked_until_cleared(**{"resource-cleanup-mode": "never"})

@@ -24,7 +24,7 @@ import threading
 import time
 
 import pika
-from tests.remote.sites import Publisher, warren
+from tests.remote.sites import Publisher
 from tests.support.cluster import BROKEN_OFF, Node, NotYet, eventually
 from tests.support.machines import SUBNET, Machines, enter
 
@@ -207,10 +207,6 @@ def gather(site: Machines) -> None:
     site.nodes[0].warren("node", "undrain", site.nodes[1].name)
 
 
-def process(node: Node) -> int:
-    return int((node.folder / "pid").read_text())
-
-
 @contextlib.contextmanager
 def kill_leader(site: Machines):
     node = leader(site)
@@ -222,7 +218,7 @@ def kill_leader(site: Machines):
 @contextlib.contextmanager
 def freeze_leader(site: Machines):
     """Nobody hears of it; its connections are as they were."""
-    frozen = process(leader(site))
+    frozen = leader(site).pid
     os.kill(frozen, signal.SIGSTOP)
     yield
     os.kill(frozen, signal.SIGCONT)
@@ -248,7 +244,7 @@ def kill_all(site: Machines):
 @contextlib.contextmanager
 def rolling_restart(site: Machines):
     for node in site.nodes:
-        os.kill(process(node), signal.SIGTERM)
+        os.kill(node.pid, signal.SIGTERM)
         eventually("stopped", lambda node=node: not (node.folder / "pid").exists())
         site.run(node)
         eventually("whole", whole(site))
@@ -280,7 +276,7 @@ def main() -> int:
         Machines(policy(*SITES), "paris", SUBNETS[57]) as paris,
     ):
         upstream = json.dumps({"uri": [f"amqp://guest:guest@{node.host}" for node in paris.nodes], "reconnect-delay": 1})
-        warren(berlin.nodes[0], "parameters", "set", "federation-upstream", "paris", upstream)
+        berlin.nodes[0].warren("parameters", "set", "federation-upstream", "paris", upstream)
         every = flows(berlin, paris, options.rate)
         for site in (berlin, paris):
             eventually("linked", linked(site))

@@ -27,7 +27,7 @@ import tomllib
 
 import pika
 from tests.support.certificates import Authority
-from tests.support.cluster import WARREN, Cluster, eventually, free_port, in_sync
+from tests.support.cluster import Cluster, eventually, free_port, in_sync
 
 # The sample's shovels go from a queue to one of the same name.
 SAMPLE = (pathlib.Path(__file__).parents[2] / "deploy/remote.toml").read_text()
@@ -71,15 +71,10 @@ def take_all(node, queue: str, count: int) -> collections.Counter:
     return seen
 
 
-def warren(node, *arguments: str) -> str:
-    done = subprocess.run([WARREN, *arguments, "--node", node.http], check=True, capture_output=True, text=True)
-    return done.stdout
-
-
 def add(node, name: str, **definition) -> None:
     definition.setdefault("src-uri", "amqp://")
     definition.setdefault("dest-uri", "amqp://")
-    warren(node, "parameters", "set", "shovel", name, json.dumps(definition))
+    node.warren("parameters", "set", "shovel", name, json.dumps(definition))
 
 
 def status(node, name: str) -> dict | None:
@@ -106,11 +101,11 @@ def apply(node, to: Cluster) -> None:
     """Puts the sample in force, with the ports of the other cluster."""
     text = SAMPLE
     for uri, there in zip(tomllib.loads(SAMPLE)["policy"][0]["remote"]["shovel"]["dest-uri"], to.nodes, strict=True):
-        text = text.replace(uri, f"amqp://guest:guest@{there.host}:{there.port}")
+        text = text.replace(uri, there.uri)
     with tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
         file.write(text)
         file.flush()
-        warren(node, "policy", "apply", file.name)
+        node.warren("policy", "apply", file.name)
 
 
 def hurt(near: Cluster, far: Cluster, count: int) -> None:
@@ -194,7 +189,7 @@ def full(node, count: int) -> None:
     took = time.monotonic() - began
     assert sorted(seen) == list(range(count))
     assert took < 15, f"{count} messages took {took:.1f} s once there was room"
-    warren(node, "shovel", "delete", "full")
+    node.warren("shovel", "delete", "full")
     print(f"a full target: held {count - 100} messages, which came in {took:.1f} s once there was room")
 
 
@@ -208,7 +203,7 @@ def away(node, count: int) -> None:
         return found and found["failures"] > 1 and found["lag"] == count and found["rate"] == 0
 
     eventually("waiting, with all that waits", waits)
-    warren(node, "shovel", "delete", "away")
+    node.warren("shovel", "delete", "away")
 
 
 def exchanges(node) -> None:
@@ -235,7 +230,7 @@ def exchanges(node) -> None:
         channel.basic_publish("", "again.a", b"3", PERSISTENT)
         eventually("made again", lambda: (q := node.queue("again.b")) and q["ready"] == 1)
     for name in ("x", "again"):
-        warren(node, "shovel", "delete", name)
+        node.warren("shovel", "delete", name)
     print("exchange to exchange, and a target queue that went away: as they should be")
 
 
@@ -285,13 +280,13 @@ def encrypted(near, far, count: int) -> None:
         add(near, "stranger", **{"src-queue": "tls.source", "dest-uri": uri, "dest-queue": "tls.target"})
         refused = eventually("refused", lambda: (found := status(near, "stranger")) and found.get("last_error"))
         assert "certificate" in refused.lower() or "issuer" in refused.lower(), refused
-        warren(near, "shovel", "delete", "stranger")
+        near.warren("shovel", "delete", "stranger")
         # Not for its address, either, unless any name will do.
         trusting = f"amqps://guest:guest@127.0.0.1:{port}?cacertfile={authority}"
         add(near, "misnamed", **{"src-queue": "tls.source", "dest-uri": trusting, "dest-queue": "tls.target"})
         refused = eventually("refused", lambda: (found := status(near, "misnamed")) and found.get("last_error"))
         assert "not valid for name" in refused, refused
-        warren(near, "shovel", "delete", "misnamed")
+        near.warren("shovel", "delete", "misnamed")
         add(near, "tls", **{"src-queue": "tls.source", "dest-uri": f"{trusting}&server_name_indication=disable",
                             "dest-queue": "tls.target", "src-delete-after": count // 2})
         eventually("half", lambda: (q := far.queue("tls.target")) and q["ready"] == count // 2)
@@ -299,7 +294,7 @@ def encrypted(near, far, count: int) -> None:
                             "dest-queue": "tls.target"})
         eventually("there", lambda: (q := far.queue("tls.target")) and q["ready"] >= count)
         assert account(take_all(far, "tls.target", count), count) == 0
-        warren(near, "shovel", "delete", "tls")
+        near.warren("shovel", "delete", "tls")
         eventually("gone", lambda: status(near, "tls") is None)
     print(f"{count} messages over TLS, with the right authority only")
 
@@ -314,8 +309,8 @@ def by_certificate(near, count: int) -> None:
                     "tls.login-from=common-name")
         with Cluster(*settings, nodes=1) as far:
             node = far.nodes[0]
-            warren(node, "user", "add", "shop", "unknown to it")
-            warren(node, "permissions", "set", "shop")
+            node.warren("user", "add", "shop", "unknown to it")
+            node.warren("permissions", "set", "shop")
             certificate, key = authority.sign("shop", "/CN=shop")
             uri = (f"amqps://localhost:{port}?cacertfile={authority.certificate}&certfile={certificate}&keyfile={key}"
                    "&auth_mechanism=external")
@@ -324,7 +319,7 @@ def by_certificate(near, count: int) -> None:
                                      "dest-publish-properties": {"user_id": "shop"}})
             # The broker refuses a user_id that is not the publisher's.
             eventually("there", lambda: (q := node.queue("shop.b")) and q["ready"] == count)
-            warren(near, "shovel", "delete", "external")
+            near.warren("shovel", "delete", "external")
     print(f"{count} messages with a certificate for a login")
 
 
@@ -338,7 +333,7 @@ def round_trip(node, rabbitmq: str, count: int) -> None:
     print(f"{count} messages to RabbitMQ and back in {time.monotonic() - began:.1f} s")
     assert account(take_all(node, "round.back", count), count) == 0
     for name in ("out", "back"):
-        warren(node, "shovel", "delete", name)
+        node.warren("shovel", "delete", name)
 
 
 def main() -> None:

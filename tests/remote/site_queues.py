@@ -22,7 +22,7 @@ import time
 import tomllib
 
 import pika
-from tests.remote.sites import PERSISTENT, Publisher, Road, ask, kill_leader, policy, status, warren
+from tests.remote.sites import PERSISTENT, Publisher, Road, ask, kill_leader, policy, status
 from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, Node, eventually
 
 QUEUE = "jobs.x"
@@ -262,10 +262,10 @@ def drained(a: Cluster, b: Cluster) -> None:
     bodies = publish(a, "drained", 500)
     time.sleep(1)  # What must not come has no sign of its own.
     assert left(a) == 500 and left(b) == 0, "messages stay where they are while nobody waits"
-    warren(a.nodes[1], "site", "drain")
+    a.nodes[1].warren("site", "drain")
     eventually("drained", lambda: a.nodes[2].get("/api/sites")["state"] == "drained", 60)
     assert left(b) == 500, left(b)
-    warren(a.nodes[1], "site", "undrain")
+    a.nodes[1].warren("site", "undrain")
     taken: list[bytes] = []
     eventually("clients again", lambda: takes_clients(a.nodes[0]))
     at_a = Consumer(a.nodes[0], taken)
@@ -302,7 +302,7 @@ def lost(a: Cluster, b: Cluster, roads: list[Deaf], rate: float) -> None:
     rest: list[bytes] = []
     at_b = Consumer(b.nodes[1], rest)
     eventually("all but those are taken", lambda: left(b) == PREFETCH)
-    assert f"{PREFETCH} messages" in warren(b.nodes[0], "site", "reclaim", "berlin")
+    assert f"{PREFETCH} messages" in b.nodes[0].warren("site", "reclaim", "berlin")
     eventually("all taken", lambda: left(b) == 0)
     at_b.stop()
     publisher.join(60)
@@ -324,7 +324,7 @@ def main() -> None:
         file = pathlib.Path(folder) / "sites-queues.toml"
         file.write_text(policy(SAMPLE, roads))
         for here in (a, b):
-            warren(here.nodes[0], "policy", "apply", str(file))
+            here.nodes[0].warren("policy", "apply", str(file))
             with pika.BlockingConnection(here.nodes[0].parameters()) as connection:
                 connection.channel().queue_declare(QUEUE, durable=True)
         for site in (a, b):

@@ -17,7 +17,6 @@ import json
 import os
 import pathlib
 import socket
-import subprocess
 import sys
 import tempfile
 import threading
@@ -27,7 +26,7 @@ import tomllib
 import pika
 from tests.migration.migrate import ask as rabbitmq_api
 from tests.replication import haproxy
-from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, Node, eventually, in_sync
+from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually, in_sync
 
 EXCHANGE, QUEUE = "news.x", "copy"
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True})
@@ -154,11 +153,6 @@ class Publisher(threading.Thread):
             channel.basic_publish(*self.to, f"{self.name} {number}".encode(), PERSISTENT)
             self.confirmed[number] = time.monotonic()
             time.sleep(self.pause)
-
-
-def warren(node: Node, *arguments: str) -> str:
-    done = subprocess.run([WARREN, *arguments, "--node", node.http], check=True, capture_output=True, text=True)
-    return done.stdout
 
 
 def status(site: Cluster) -> dict:
@@ -322,7 +316,7 @@ def drained(a: Cluster, b: Cluster) -> None:
         with contextlib.suppress(pika.exceptions.AMQPError):
             connection = pika.BlockingConnection(a.nodes[0].parameters())
             channel = connection.channel()
-            warren(a.nodes[1], "site", "drain")
+            a.nodes[1].warren("site", "drain")
             eventually("drained", lambda: a.nodes[2].get("/api/sites")["state"] == "drained")
             try:
                 while True:
@@ -338,8 +332,8 @@ def drained(a: Cluster, b: Cluster) -> None:
             assert "320" in str(error), error
         eventually("clients at the other site", leads_to(port, "paris"))
         eventually("still linked", linked(a))
-        assert "drained" in warren(a.nodes[0], "site", "list")
-        warren(a.nodes[0], "site", "undrain")
+        assert "drained" in a.nodes[0].warren("site", "list")
+        a.nodes[0].warren("site", "undrain")
         eventually("clients at their own site again", leads_to(port, "berlin"))
     print("a drained site turns its clients away, to the other by HAProxy, keeps its links, and takes clients again")
 
@@ -348,7 +342,7 @@ def beside_rabbitmq(a: Cluster, folder: pathlib.Path, http: str, amqp: str, coun
     """RabbitMQ as a site: what is published at either is at both. A quiet network
     doubles nothing, and nothing goes in circles."""
     name = rabbitmq_api(http, "GET", "/api/cluster-name")["name"]
-    uri = f"amqp://guest:guest@{a.nodes[0].host}:{a.nodes[0].port}"
+    uri = a.nodes[0].uri
     rabbitmq_api(http, "PUT", "/api/parameters/federation-upstream/%2F/a", {"value": {"uri": uri, "max-hops": 1}})
     definition = {"pattern": r"^news\.", "apply-to": "exchanges", "definition": {"federation-upstream": "a"}}
     rabbitmq_api(http, "PUT", "/api/policies/%2F/news", definition)
@@ -361,7 +355,7 @@ def beside_rabbitmq(a: Cluster, folder: pathlib.Path, http: str, amqp: str, coun
             channel.queue_bind(QUEUE, EXCHANGE, "#")
     policy = folder / "rabbitmq.toml"
     policy.write_text(POLICY.format(name=name, uris=json.dumps([amqp])))
-    warren(a.nodes[0], "policy", "apply", str(policy))
+    a.nodes[0].warren("policy", "apply", str(policy))
     eventually("linked", linked(a))
     link = "/api/federation-links"
     eventually("linked from RabbitMQ", lambda: [l for l in rabbitmq_api(http, "GET", link) if l["status"] == "running"])
@@ -407,7 +401,7 @@ def main() -> None:
                 channel.exchange_declare(EXCHANGE, "topic", durable=True)
                 channel.queue_declare(QUEUE, durable=True)
                 channel.queue_bind(QUEUE, EXCHANGE, "#")
-            warren(here.nodes[0], "policy", "apply", str(file))
+            here.nodes[0].warren("policy", "apply", str(file))
         for site in (a, b):
             eventually("linked", linked(site))
         every = [road for of_site in roads.values() for road in of_site]

@@ -16,7 +16,7 @@ KEPT = pika.BasicProperties(delivery_mode=2)
 
 
 def command(site, *words):
-    return subprocess.run([WARREN, *words, "--node", site.nodes[0].http], capture_output=True, text=True, check=False)
+    return site.nodes[0].attempt(*words)
 
 
 def standby(site, *words):

@@ -113,7 +113,7 @@ def run(cluster, messages, max_lag):
     eventually("confirmed", lambda: len(publisher.confirmed) == messages)
     eventually("caught up", lambda: third.queue(QUEUE)["trailing"][backup.name]["messages"] == 0)
 
-    os.kill(int((backup.folder / "pid").read_text()), signal.SIGSTOP)
+    os.kill(backup.pid, signal.SIGSTOP)
     frozen = time.monotonic()
     publisher.publish(messages)
     # It takes longer to be found dead: the limit holds confirms up.
@@ -163,7 +163,7 @@ def drained(cluster, messages, max_lag):
     publisher = Publisher(third)
     publisher.start()
     assert publisher.ready.wait(20)
-    process = int((backup.folder / "pid").read_text())
+    process = backup.pid
     os.kill(process, signal.SIGSTOP)
     behind = max_lag // 2
     publisher.publish(behind)

@@ -19,7 +19,7 @@ import urllib.request
 
 import pika
 from pika.adapters.utils import connection_workflow
-from tests.support.processes import is_gone
+from tests.support.processes import is_gone, resident_bytes
 
 # The errors of a connection that is refused, interrupted or not answered.
 BROKEN_OFF = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorException, OSError)
@@ -38,17 +38,22 @@ def request(url: str, method: str = "GET", body=None, user: str = "guest", timeo
 class Node:
     """One node, identified by its directory."""
 
-    def __init__(self, folder: pathlib.Path):
+    def __init__(self, folder: pathlib.Path, program: str | None = None):
         self.folder = folder
         config = tomllib.loads((folder / "config.toml").read_text())
         self.name = config["node"]["name"]
         host, port = config["amqp"]["listen"].rsplit(":", 1)
         self.host, self.port = host, int(port)
+        self.uri = f"amqp://guest:guest@{host}:{port}"
         self.http = "http://" + config["http"]["listen"]
         self.http_port = int(self.http.rsplit(":", 1)[1])
         # A command that wraps the server, such as `ip netns exec`.
         self.prefix: list[str] = []
-        self.program = WARREN
+        self.program = program or WARREN
+
+    @property
+    def pid(self) -> int:
+        return int((self.folder / "pid").read_text())
 
     def parameters(self, **more) -> pika.ConnectionParameters:
         """The parameters for a pika connection to this node."""
@@ -64,7 +69,7 @@ class Node:
 
     def end(self, how: signal.Signals) -> None:
         """Sends a signal, and waits until the process is gone."""
-        pid = int((self.folder / "pid").read_text())
+        pid = self.pid
         os.kill(pid, how)
         eventually("dead", lambda: is_gone(pid))
 
@@ -75,14 +80,21 @@ class Node:
             return subprocess.Popen([*self.prefix, self.program, "server", "--config", config], stdout=log, stderr=log,
                                     start_new_session=True, env=os.environ | environment)
 
-    def warren(self, *arguments: str) -> None:
-        """Runs a `warren` command against this node."""
-        subprocess.run([WARREN, *arguments, "--node", self.http], check=True, stdout=subprocess.DEVNULL)
+    def attempt(self, *arguments) -> subprocess.CompletedProcess:
+        """Runs a `warren` command against this node, and captures its output."""
+        return subprocess.run([WARREN, *arguments, "--node", self.http], check=False, capture_output=True, text=True)
+
+    def warren(self, *arguments) -> str:
+        """Runs a `warren` command that must succeed, and returns its output."""
+        return subprocess.run([WARREN, *arguments, "--node", self.http], check=True, stdout=subprocess.PIPE, text=True).stdout
+
+    def report(self, *arguments):
+        """Runs a `warren` command that must succeed, and returns its JSON document."""
+        return json.loads(self.warren(*arguments, "--json"))
 
     def rss(self) -> int:
         """Resident memory in bytes."""
-        pages = pathlib.Path(f"/proc/{(self.folder / 'pid').read_text().strip()}/statm").read_text().split()[1]
-        return int(pages) * os.sysconf("SC_PAGESIZE")
+        return resident_bytes([self.pid])
 
     def text(self, path: str) -> str:
         """The body of the response to a GET request."""
@@ -125,10 +137,11 @@ class Cluster:
     """Starts a cluster with `OPTION=VALUE` settings, which `with` stops and deletes.
 
     With `data`, it refers to the running cluster in that directory instead, and leaves it running.
+    `program` is another binary than $WARREN.
     """
 
-    def __init__(self, *settings: str, nodes: int = 3, name: str | None = None, data: str | None = None):
-        self.own = data is None
+    def __init__(self, *settings: str, nodes: int = 3, name: str | None = None, data: str | None = None, program: str | None = None):
+        self.own, self.program = data is None, program or WARREN
         self.processes: list[subprocess.Popen] = []
         self.data = pathlib.Path(data or tempfile.mkdtemp(prefix="warren-test-"))
         if self.own:
@@ -136,11 +149,11 @@ class Cluster:
             more = [option for setting in settings for option in ("--set", setting)]
             self.up("--nodes", str(nodes), "--amqp-port", "0", "--http-port", "0", *more)
         folders = sorted(self.data.glob("node-*"), key=lambda folder: int(folder.name.split("-")[1]))
-        self.nodes = [Node(folder) for folder in folders]
+        self.nodes = [Node(folder, self.program) for folder in folders]
 
     def up(self, *options: str) -> None:
         """Starts the nodes that are not running."""
-        subprocess.run([WARREN, "cluster", "up", "--detach", "--data", self.data, *options],
+        subprocess.run([self.program, "cluster", "up", "--detach", "--data", self.data, *options],
                        check=True, stdout=subprocess.DEVNULL)
 
     def run(self, node: Node, **environment: str) -> None:
@@ -168,7 +181,7 @@ class Cluster:
             for node in self.nodes:
                 lines = (node.folder / "log").read_text(errors="replace").splitlines()
                 print(f"--- the end of {node.name}'s log", *lines[-40:], sep="\n")
-        subprocess.run([WARREN, "cluster", "down", "--timeout", "20s", "--data", self.data],
+        subprocess.run([self.program, "cluster", "down", "--timeout", "20s", "--data", self.data],
                        check=False, stdout=subprocess.DEVNULL)
         for process in self.processes:
             process.wait()

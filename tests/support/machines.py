@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 
-from tests.support.cluster import Cluster, Node, eventually
+from tests.support.cluster import WARREN, Cluster, Node, eventually
 
 NODES = sorted((pathlib.Path(__file__).resolve().parents[2] / "deploy" / "nodes").glob("node-*.toml"))
 # The subnet of the sample; a second cluster has the next.
@@ -51,7 +51,7 @@ class Machines(Cluster):
     user, and, of another than the first cluster, the subnet."""
 
     def __init__(self, policy: str, name: str = "warren", subnet: str = SUBNET):
-        self.own, self.name, self.processes, self.nodes = True, name, [], []
+        self.own, self.program, self.name, self.processes, self.nodes = True, WARREN, name, [], []
         self.data = pathlib.Path(tempfile.mkdtemp(prefix="warren-test-"))
         self.cut_off: list[tuple[Node, Node]] = []
         policies = self.data / "policy.toml"
@@ -113,7 +113,7 @@ class Machines(Cluster):
     @contextlib.contextmanager
     def fault(self, kind: str, node: Node):
         """Applies one of `FAULTS` for the duration of a block."""
-        pid = int((node.folder / "pid").read_text())
+        pid = node.pid
         begin, end = {
             "kill": (node.kill, lambda: self.run(node)),
             "freeze": (lambda: os.kill(pid, signal.SIGSTOP), lambda: os.kill(pid, signal.SIGCONT)),

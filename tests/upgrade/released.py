@@ -222,7 +222,7 @@ def link_runs(node: Node, is_unowned: bool) -> None:
     with pika.BlockingConnection(node.parameters()) as connection:
         connection.channel().basic_publish("", "outgoing", b"across")
     eventually("shovelled", lambda: node.get("/api/queues/shop/incoming")["messages"] == 1)
-    status = subprocess.run([WARREN, "status", "--node", node.http], check=True, capture_output=True, text=True).stdout
+    status = node.warren("status")
     assert ("shovel 'across' in vhost '/'" in status) == is_unowned, status
 
 

@@ -11,7 +11,7 @@ import subprocess
 import time
 
 import pika
-from tests.support.cluster import WARREN, Cluster, Node, NotYet, eventually
+from tests.support.cluster import Cluster, Node, NotYet, eventually
 
 # The delays of two scheduled messages, in milliseconds. The second is the maximum, about 50 days.
 DELAYS = {"soon": 20_000, "distant": 2**32 - 1}
@@ -145,7 +145,7 @@ def read_stream(channel, name: str, count: int) -> list[tuple]:
 def restore(cluster: Cluster, backup: pathlib.Path) -> None:
     """Restores the backup into an empty cluster, and compares all definitions and messages."""
     one, two, _ = cluster.nodes
-    subprocess.run([WARREN, "restore", backup, "--node", one.http], check=True, stdout=subprocess.DEVNULL)
+    one.warren("restore", backup)
     exported = one.get("/api/definitions")
     for kind, rows in DEFINITIONS.items():
         for row in rows:

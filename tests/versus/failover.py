@@ -2,23 +2,23 @@
 killed or frozen: three nodes of Warren or RabbitMQ, one queue, a publisher with
 confirms and a consumer on another node. Prints one line of figures.
 
-    failover.py NAME --fault kill|freeze --uris URI,URI,URI --pids FILE,FILE,FILE
+    failover.py NAME --fault kill|freeze [--uris URI URI --pid PID]
                 [--type quorum] [--queue NAME] [--observe SECONDS] [--second-consumer]
 
-The queue is declared through the first node, which leads it; its process is the
-one in the first pid file. The clients connect to the second.
+Without --uris, it starts a cluster of $WARREN. The queue is declared through the first node, which
+leads it and has that PID. The clients connect to the second.
 """
 
 import argparse
 import collections
 import os
-import pathlib
 import signal
 import sys
 import threading
 import time
 
 import pika
+from tests.support.cluster import Cluster
 
 RATE = 500
 TICK = 0.02
@@ -140,14 +140,21 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("name")
     parser.add_argument("--fault", choices=["kill", "freeze"], required=True)
-    parser.add_argument("--uris", required=True)
-    parser.add_argument("--pids", required=True)
+    parser.add_argument("--uris", nargs=2)
+    parser.add_argument("--pid", type=int)
     parser.add_argument("--queue", default="mirrored-failover")
     parser.add_argument("--type", default="classic")
     parser.add_argument("--observe", type=float, default=20)
     parser.add_argument("--second-consumer", action="store_true", help="a competing consumer on the failing node")
     options = parser.parse_args()
-    uris, pids = options.uris.split(","), options.pids.split(",")
+    if options.uris:
+        return measure(options, options.uris, options.pid)
+    with Cluster() as cluster:
+        return measure(options, [node.uri for node in cluster.nodes], cluster.nodes[0].pid)
+
+
+def measure(options: argparse.Namespace, uris: list[str], victim: int) -> int:
+    """Injects the fault, and prints the row of results. Returns the exit status."""
     # RabbitMQ 3.10 has a word of its own for each type.
     locator = "x-queue-leader-locator" if options.type == "quorum" else "x-queue-master-locator"
     arguments = {"x-queue-type": options.type, locator: "client-local"}
@@ -165,14 +172,15 @@ def main() -> int:
             print("too little flows", len(publisher.confirmed), len(consumer.seen), file=sys.stderr)
             return 1
         time.sleep(0.1)
-    victim = int(pathlib.Path(pids[0]).read_text())
     publisher.gap.start()
     consumer.gap.start()
     os.kill(victim, signal.SIGKILL if options.fault == "kill" else signal.SIGSTOP)
-    time.sleep(options.observe)
-    confirms, deliveries = publisher.gap.end(), consumer.gap.end()
-    if options.fault == "freeze":
-        os.kill(victim, signal.SIGCONT)
+    try:
+        time.sleep(options.observe)
+        confirms, deliveries = publisher.gap.end(), consumer.gap.end()
+    finally:
+        if options.fault == "freeze":
+            os.kill(victim, signal.SIGCONT)
     publisher.paused = True
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline and (publisher.pending or publisher.confirmed - {*consumer.seen, *second.seen}):

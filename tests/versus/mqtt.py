@@ -65,7 +65,7 @@ def uri(port: int, host: str = "127.0.0.1") -> str:
 def warren(_is_idle: bool) -> Iterator[Broker]:
     with Cluster('mqtt.listen="127.0.0.1:0"', "mqtt.prefetch=1000", "amqp.max-connections=1000000") as cluster:
         queues = lambda: cluster.nodes[0].get("/api/queues?vhost=%2F")
-        yield Broker([uri(port) for port in cluster.listeners("mqtt")], [int((node.folder / "pid").read_text()) for node in cluster.nodes],
+        yield Broker([uri(port) for port in cluster.listeners("mqtt")], [node.pid for node in cluster.nodes],
                      lambda: any(it["name"].startswith("mqtt-subscription-") and len(it["in_sync"]) == 3 for it in queues()))
 
 

@@ -84,7 +84,7 @@ def compare(cluster: Cluster, options: argparse.Namespace) -> None:
     parameters, ctl = [WARREN, "parameters"], options.rabbitmqctl
     which, node = ["shovel", "speed"], ["--node", cluster.nodes[0].http]
     brokers = [
-        Broker(WARREN, "Warren", f"amqp://guest:guest@127.0.0.1:{cluster.nodes[0].port}", 400_000,
+        Broker(WARREN, "Warren", cluster.nodes[0].uri, 400_000,
                [*parameters, "set", *which, SHOVEL, *node], [*parameters, "clear", *which, *node]),
         Broker(WARREN, "RabbitMQ", options.rabbitmq, 20_000,
                [ctl, "set_parameter", *which, SHOVEL], [ctl, "clear_parameter", *which]),

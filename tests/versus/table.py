@@ -12,18 +12,18 @@ import contextlib
 import json
 import os
 import pathlib
-import re
 import signal
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 import pika
+from tests.support.cluster import Cluster
+from tests.support.processes import cpu_seconds
 from tests.versus import limits
 
 RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", "processors")
@@ -61,12 +61,6 @@ class Broker(NamedTuple):
     queue_type: str | None = None
 
 
-def processor_seconds(pids: list[int]) -> float:
-    """What these processes have taken so far."""
-    fields = [pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in pids]
-    return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
-
-
 def written_bytes(pids: list[int]) -> int:
     """What these processes have sent to the disk so far."""
     counters = (pathlib.Path(f"/proc/{pid}/io").read_text() for pid in pids)
@@ -82,7 +76,7 @@ def bench(warren: str, broker: Broker, options: list[str]) -> dict[str, float]:
     """One run of the load generator. It fails if a message is lost."""
     if broker.queue_type and "--queue-type" not in options:
         options = [*options, "--queue-type", broker.queue_type]
-    begun, before, written = time.monotonic(), processor_seconds(broker.pids), written_bytes(broker.pids)
+    begun, before, written = time.monotonic(), cpu_seconds(broker.pids), written_bytes(broker.pids)
     prefix = ["--queue-prefix", broker.queue_type or "mirrored"]
     command = [warren, "bench", "--json", "--uri", broker.uri, *([] if "--queue-prefix" in options else prefix)]
     report = json.loads(subprocess.check_output([*command, *options]))
@@ -91,7 +85,7 @@ def bench(warren: str, broker: Broker, options: list[str]) -> dict[str, float]:
     stored = report["confirmed"] * option(options, "--size", 1024) * len(broker.pids)
     return {"confirmed/s": report["confirm_rate"], "delivered/s": report["deliver_rate"],
             "p50 ms": latency["p50"], "p99 ms": latency["p99"], WRITTEN: (written_bytes(broker.pids) - written) / stored,
-            "processors": (processor_seconds(broker.pids) - before) / (time.monotonic() - begun)}
+            "processors": (cpu_seconds(broker.pids) - before) / (time.monotonic() - begun)}
 
 
 def declare(broker: Broker, connections: int) -> dict[str, float]:
@@ -122,13 +116,8 @@ def declare(broker: Broker, connections: int) -> dict[str, float]:
 @contextlib.contextmanager
 def cluster(name: str, program: str) -> Iterator[Broker]:
     """Three new nodes of Warren."""
-    with tempfile.TemporaryDirectory(prefix="warren-versus-") as data:
-        up = [program, "cluster", "up", "--data", data, "--amqp-port", "0", "--http-port", "0", "--detach"]
-        try:
-            uri = re.findall(r"amqp://\S+", subprocess.check_output(up, text=True))[0]
-            yield Broker(name, uri, [int(pid.read_text()) for pid in pathlib.Path(data).glob("node-*/pid")])
-        finally:
-            subprocess.run([program, "cluster", "down", "--data", data], check=False, stdout=subprocess.DEVNULL)
+    with Cluster(program=program) as started:
+        yield Broker(name, started.nodes[0].uri, [node.pid for node in started.nodes])
 
 
 @contextlib.contextmanager
