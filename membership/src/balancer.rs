@@ -1,5 +1,5 @@
-//! The part of the controller that moves replicas. Like the rest, it runs on every node and acts only on the
-//! Raft leader. It has its own task, so that planning never delays an election.
+//! The part of the controller that moves replicas. It runs on every node and acts only on the Raft leader. It has a
+//! separate task, so that planning never delays an election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use crate::clock;
 use crate::core::Core;
 use crate::raft_leader::Denied;
 
-/// The pause between two passes, while queues are moving and otherwise.
-const BUSY: Duration = Duration::from_millis(50);
-const IDLE: Duration = Duration::from_millis(250);
-/// How long a change of the catalog or of Raft's membership may take. The next pass tries again.
+/// The interval between two passes, with and without active moves.
+const BUSY_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout for a change of the catalog or of the Raft membership. The next pass retries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The observed liveness of the other nodes. Followers track it too, so that the timers survive a change
 /// of the controller.
 struct Observations {
     live: BTreeSet<Process>,
-    /// Since when `live` has not changed.
+    /// When `live` last changed.
     stable_since: Instant,
     down_since: BTreeMap<NodeId, Instant>,
 }
@@ -42,7 +42,7 @@ impl Observations {
         let down = state.nodes().filter(|node| !self.live.contains(&node.process)).map(|node| since(node.id()));
         self.down_since = down.collect();
         if self.down_since.len() * 2 >= state.nodes().len() && *core.lease.borrow() < clock::now() {
-            // This node may be the one that is cut off, so it cannot tell how long the others have been down.
+            // This node may be the isolated one, so it cannot know how long the others have been down.
             self.down_since.values_mut().for_each(|since| *since = Instant::now());
         }
         conditions.down = self.down_since.iter().map(|(node, since)| (*node, millis(since.elapsed()))).collect();
@@ -59,9 +59,9 @@ fn millis(span: Duration) -> u64 {
 pub(crate) fn conditions(core: &Core) -> Conditions {
     let roster = core.gossip().map(|gossip| gossip.roster().borrow().clone()).unwrap_or_default();
     let live: BTreeSet<Process> = core.liveness.live_list().into_iter().collect();
-    let is_short = |alarm: &String| alarm == crate::MEMORY_ALARM || alarm == crate::DISK_ALARM;
+    let is_resource_alarm = |alarm: &String| alarm == crate::MEMORY_ALARM || alarm == crate::DISK_ALARM;
     let alarmed =
-        live.iter().filter(|process| roster.get(process).is_some_and(|seen| seen.alarms.iter().any(is_short)));
+        live.iter().filter(|process| roster.get(process).is_some_and(|seen| seen.alarms.iter().any(is_resource_alarm)));
     Conditions { alarmed: alarmed.map(|process| process.node).collect(), live, ..Conditions::default() }
 }
 
@@ -73,20 +73,20 @@ pub(crate) async fn weights(core: &Core) -> Weights {
     }
 }
 
-/// Runs for as long as membership runs.
+/// Runs the balancer until membership stops.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut seen = Observations { live: BTreeSet::new(), stable_since: Instant::now(), down_since: BTreeMap::new() };
     loop {
         let conditions = seen.update(&core);
-        // A node that has just started may not have heard the others yet.
+        // A node that has just started may not have received gossip from the others yet.
         let is_informed = core.leading().is_some() && core.since.elapsed() >= core.config.timing.detector();
-        let mut pause = IDLE;
+        let mut pause = IDLE_INTERVAL;
         if is_informed && !core.is_stopping() && core.catalog.state().moves_replicas() {
             if let Err(error) = act(&core, &conditions, seen.stable_since.elapsed()).await {
                 tracing::debug!(%error, "cannot advance the moves of replicas yet");
             }
             if core.catalog.state().balancing().active().len() > 0 {
-                pause = BUSY;
+                pause = BUSY_INTERVAL;
             }
         }
         tokio::time::sleep(pause).await;
@@ -100,12 +100,12 @@ async fn act(core: &Core, conditions: &Conditions, stable_for: Duration) -> Resu
     commands.extend(next_dismissal(core).map(Command::Balance));
     if !commands.is_empty() {
         log(core, &commands);
-        in_time(core.commit(commands)).await?;
+        with_timeout(core.commit(commands)).await?;
     }
-    in_time(remove_dismissed(core)).await
+    with_timeout(remove_dismissed(core)).await
 }
 
-async fn in_time<T>(write: impl Future<Output = Result<T, Denied>>) -> Result<T, Denied> {
+async fn with_timeout<T>(write: impl Future<Output = Result<T, Denied>>) -> Result<T, Denied> {
     timeout(WRITE_TIMEOUT, write).await.unwrap_or_else(|_| Err(Denied::Unavailable("timed out".to_owned())))
 }
 
@@ -131,7 +131,7 @@ async fn plan(core: &Core, conditions: &Conditions, weights: &Weights, scope: Sc
     tokio::task::spawn_blocking(move || planner.plan().into()).await.ok()
 }
 
-/// Plans again when the moves of a rebalance have ended.
+/// Plans the next round of a rebalance once the moves of the current round have finished.
 async fn next_round(core: &Core, conditions: &Conditions) -> Option<Balance> {
     let rebalance = core.catalog.state().balancing().awaits_round().filter(|_| !conditions.expects_restart())?.clone();
     let scope = Scope {
@@ -170,14 +170,14 @@ async fn automatic_start(core: &Core, conditions: &Conditions, stable_for: Durat
     Some(Balance::Start { vhost: None, bandwidth: None, automatic: true, time: clock::wall(), round })
 }
 
-/// Picks an evacuated node that can stop without endangering the catalog's majority. The controller takes
-/// its vote away first. It cannot take its own, so its node is the last to stop.
+/// Picks an evacuated node that can stop without endangering the catalog's majority. The controller first demotes the
+/// node to a learner. It cannot demote itself, so its own node stops last.
 fn next_dismissal(core: &Core) -> Option<Balance> {
     let voters: BTreeSet<NodeId> =
         core.raft()?.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect();
     let others_up =
         voters.iter().filter(|voter| **voter != core.node() && core.liveness.live_process(**voter).is_some());
-    let can_lose_me = others_up.count() * 2 > voters.len();
+    let has_majority_without_self = others_up.count() * 2 > voters.len();
     let state = core.catalog.state();
     let leaving = || state.balancing().decommissions().keys().copied();
     if leaving().any(|node| state.balancing().is_dismissed(node)) {
@@ -186,12 +186,12 @@ fn next_dismissal(core: &Core) -> Option<Balance> {
     let node = leaving()
         .filter(|node| state.is_evacuated(*node))
         .min_by_key(|node| (*node == core.node(), voters.contains(node)))?;
-    let is_safe = if node == core.node() { can_lose_me } else { !voters.contains(&node) };
+    let is_safe = if node == core.node() { has_majority_without_self } else { !voters.contains(&node) };
     is_safe.then_some(Balance::Dismiss(node))
 }
 
-/// Removes a dismissed node once it has stopped: from the catalog, then from Raft. If a controller failed
-/// between the two, this completes the removal.
+/// Removes a dismissed node once it has stopped: from the catalog, then from Raft. Also completes a removal that a
+/// controller failure interrupted between the two steps.
 async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
     let Some((raft, gossip)) = core.raft().zip(core.gossip()) else { return Ok(()) };
     let (membership, roster) =
@@ -206,10 +206,10 @@ async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
         (stopped.map(|node| (node.id(), node.name.clone())), orphan)
     };
     if let Some((node, name)) = stopped {
-        if core.expel(node, false).await?.iter().all(Result::is_ok) {
+        if core.remove_node(node, false).await?.iter().all(Result::is_ok) {
             tracing::info!(node = name, "removed a decommissioned node from the cluster");
         }
-    } else if let (Some(node), Ok(_one_at_a_time)) = (orphan, core.belonging.try_lock()) {
+    } else if let (Some(node), Ok(_guard)) = (orphan, core.membership_lock.try_lock()) {
         let change = match membership.voter_ids().any(|voter| voter == node.0) {
             true => ChangeMembers::RemoveVoters([node.0].into()),
             false => ChangeMembers::RemoveNodes([node.0].into()),

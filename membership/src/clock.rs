@@ -1,13 +1,12 @@
-//! The clocks. The protocol goes by `CLOCK_BOOTTIME`, which also counts while the machine is
-//! suspended, so that no lease outlives a suspension (§6.7). The age of messages goes by the wall
-//! clock (§3).
+//! Clocks. The protocol uses `CLOCK_BOOTTIME`, which keeps running while the machine is suspended, so that no lease
+//! outlives a suspension (§6.7). Message ages use the wall clock (§3).
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 use warren_replication::types::Moment;
 
-/// The present moment.
+/// The current time on the protocol's clock.
 #[must_use]
 pub fn now() -> Moment {
     let time = clock_gettime(ClockId::Boottime);
@@ -28,7 +27,7 @@ pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// How long from now until a moment; zero if it is past.
+/// The time remaining until `moment`; zero if it has passed.
 #[must_use]
 pub fn until(moment: Moment) -> Duration {
     Duration::from_micros(moment.micros_since(now()))
@@ -39,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_runs() {
+    fn the_clock_is_monotonic() {
         let before = now();
         assert!(before.0 > 0);
         assert!(now() >= before);

@@ -11,18 +11,17 @@ pub struct MembershipConfig {
     /// The node's name, unique in the cluster. It never changes, since the node's id is
     /// [`warren_store::node_id`] of it.
     pub node_name: String,
-    /// The cluster's name. Nodes that gossip another name are ignored.
+    /// The cluster's name. Nodes that gossip a different name are ignored.
     pub cluster_name: String,
     /// Membership addresses (`host:port`) of the nodes to contact first. The node listed first forms the
     /// cluster. A node without seeds forms one alone.
     pub seeds: Vec<String>,
-    /// How many nodes must be there before the cluster is formed, and before a new node serves.
+    /// The number of nodes required before the cluster is formed, and before a new node serves clients.
     pub expected_size: usize,
     /// The address of gossip (UDP) and the catalog (TCP, same port). Port 0 picks a port that is free for
     /// both.
     pub listen: SocketAddr,
-    /// The address at which other nodes reach `listen`, if it is another one. Port 0 stands for the port
-    /// that is listened on.
+    /// The address at which other nodes reach `listen`, if it differs. Port 0 means the bound port.
     pub advertise: Option<SocketAddr>,
     /// The address at which other nodes reach this node's peer links.
     pub peer_address: SocketAddr,
@@ -32,7 +31,7 @@ pub struct MembershipConfig {
     pub amqp_address: String,
     /// The address for operators, for display.
     pub http_address: String,
-    /// The listeners whose addresses other nodes pass on to their clients.
+    /// The listener addresses that other nodes advertise to their clients.
     pub listeners: Vec<crate::Advertised>,
     /// The version of the product that runs on this node.
     pub version: String,
@@ -40,14 +39,14 @@ pub struct MembershipConfig {
     pub trust: Trust,
     /// Intervals and timeouts.
     pub timing: Timing,
-    /// When this node, as the controller, moves replicas without being asked.
+    /// When this node, as the controller, moves replicas automatically.
     pub balancing: BalancingSettings,
 }
 
-/// When the controller moves replicas without being asked. By default it never does.
+/// When the controller moves replicas automatically. By default it never does.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BalancingSettings {
-    /// Set if it rebalances after a node has joined.
+    /// Enables a rebalance after a node has joined.
     pub automatic: Option<AutomaticRebalance>,
     /// How long a node may be down before its replicas are rebuilt elsewhere.
     pub rebuild_after: Option<Duration>,
@@ -56,7 +55,7 @@ pub struct BalancingSettings {
 /// The conditions for a rebalance after a node has joined.
 #[derive(Clone, Copy, Debug)]
 pub struct AutomaticRebalance {
-    /// How long the set of live nodes must have been the same.
+    /// How long the set of live nodes must have been stable.
     pub delay: Duration,
     /// The imbalance that must be exceeded, as a fraction of the mean.
     pub threshold: f64,
@@ -65,26 +64,26 @@ pub struct AutomaticRebalance {
 /// Intervals and timeouts. The defaults suit three nodes in one data centre.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// How long a node lease runs (§6.7). It is renewed after a third of this time.
+    /// The duration of a node lease (§6.7). It is renewed after a third of this time.
     pub lease: Duration,
     /// How often the Raft leader sends a heartbeat when it has nothing else to send.
     pub heartbeat: Duration,
-    /// The Raft lease: how long after it last heard the leader a node votes for nobody else. This delays
-    /// the successor of a dead leader, so it is short; `silence` protects a live one.
+    /// The Raft lease: how long a node rejects vote requests after its last contact with the leader. It delays the
+    /// election after a leader dies, so it is short; `silence` protects a live leader.
     pub raft_lease: Duration,
-    /// How long a Raft leader that is alive by gossip may be silent before another node stands for
-    /// election. It may just be busy.
+    /// How long a Raft leader that gossip reports as alive may be silent before another node starts an election. The
+    /// leader may just be busy.
     pub silence: Duration,
-    /// How often a node gossips.
+    /// The gossip interval.
     pub gossip: Duration,
     /// A node is dead after a silence of this many mean gossip intervals.
     pub phi: f64,
-    /// How long a proposal is tried again before it fails.
+    /// How long a proposal is retried before it fails.
     pub propose: Duration,
     /// How long a new node waits for the other `expected_size` nodes to register.
     pub form: Duration,
-    /// After how many log entries the catalog writes a new snapshot. As many entries are kept for nodes
-    /// that were away for a while.
+    /// The number of log entries between two catalog snapshots. The same number of entries is retained for lagging
+    /// nodes.
     pub snapshot_entries: u64,
 }
 
@@ -109,13 +108,12 @@ impl Timing {
     /// which a node still counts as alive.
     #[must_use]
     pub fn detector(&self) -> Duration {
-        // Both requests and answers count as heartbeats, so their mean interval is about half the gossip
-        // interval.
+        // Both requests and responses count as heartbeats, so their mean interval is about half the gossip interval.
         self.gossip.mul_f64(self.phi / 2.0) + self.gossip
     }
 
-    /// How long a lease can still run by any other clock of the cluster, counted from a moment that is not
-    /// before its request was sent: L·(1+ρ)/(1−ρ) (§6.7).
+    /// An upper bound on a lease's duration as measured by any other clock in the cluster, from a time at or after its
+    /// request was sent: L·(1+ρ)/(1−ρ) (§6.7).
     #[must_use]
     pub fn lease_elsewhere(&self) -> Duration {
         self.lease.mul_f64((1.0 + CLOCK_DRIFT) / (1.0 - CLOCK_DRIFT))
@@ -130,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_runs_a_little_longer_elsewhere() {
+    fn the_remote_lease_duration_allows_for_clock_drift() {
         let timing = Timing::default();
         assert!(timing.lease_elsewhere() > timing.lease);
         assert!(timing.lease_elsewhere() < timing.lease.mul_f64(1.03));

@@ -1,6 +1,6 @@
-//! The controller (§6) runs on every node and acts only on the Raft leader. It turns liveness into
-//! elections, advances reconfigurations, and keeps the right number of Raft voters. [`decide`] is
-//! pure; the driver proposes what it returns and looks again whenever something changes.
+//! The controller (§6) runs on every node and acts only on the Raft leader. It turns liveness into elections, advances
+//! reconfigurations, and maintains the number of Raft voters. [`decide`] is pure; this driver proposes the commands
+//! that it returns, and calls it again after every change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,80 +16,78 @@ use crate::core::Core;
 use crate::gossip::Gossip;
 use crate::raft_leader::Denied;
 
-/// How often the controller looks without being notified. It waits four times as long for a
-/// proposal.
-const ROUND: Duration = Duration::from_millis(250);
-/// How soon the controller looks again after it had something to do, or while it waits for replicas
-/// to offer their logs.
-const AGAIN: Duration = Duration::from_millis(30);
-/// Two live nodes that have had no link for this long count as apart.
-const APART: Duration = Duration::from_secs(2);
-/// A learner that lacks fewer entries than this may vote.
-const CAUGHT_UP: u64 = 64;
+/// The interval between two passes when nothing changes. A proposal times out after four intervals.
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval after a pass that proposed commands, or while replicas are about to offer their logs.
+const BUSY_INTERVAL: Duration = Duration::from_millis(30);
+/// Two live nodes count as disconnected after they have had no link for this long.
+const DISCONNECTED_AFTER: Duration = Duration::from_secs(2);
+/// The number of entries by which a learner may lag and still be promoted.
+const MAX_LEARNER_LAG: u64 = 64;
 
-/// What the driver remembers while this node leads the catalog.
-struct Tenure {
+/// The driver's state for one term as the catalog leader.
+struct LeaderState {
     term: u64,
     since: Instant,
     dropped: BTreeSet<Process>,
-    /// Queues without a leader, and when this node first saw them so.
+    /// Queues without a leader, and when this node first observed that.
     down: BTreeMap<QueueId, Instant>,
-    /// Pairs of live nodes without a link, and when this node first saw them so.
+    /// Pairs of live nodes without a link, and when this node first observed that.
     apart: BTreeMap<(NodeId, NodeId), Instant>,
-    /// The dead nodes that were last named in the log.
-    told: String,
+    /// The names of the dead nodes in the last log message.
+    last_logged: String,
 }
 
-/// Runs the controller for as long as membership runs.
+/// Runs the controller until membership stops.
 pub(crate) async fn run(core: Arc<Core>) {
     let Some(raft) = core.raft() else { return };
     let mut metrics = raft.server_metrics();
-    let mut verdicts = core.liveness.verdicts();
+    let mut changes = core.liveness.changes();
     let mut nodes = core.catalog.nodes();
-    // Processes that this node has seen alive. Only if one of these is missing does that mean that it is
-    // dead: this node may have just started and not heard the others yet.
-    let mut witnessed = BTreeSet::new();
-    let mut tenure: Option<Tenure> = None;
+    // Processes that this node has seen alive. Absence from gossip means death only for these: a node that has just
+    // started may not have received gossip from the others yet.
+    let mut seen_alive = BTreeSet::new();
+    let mut leadership: Option<LeaderState> = None;
     loop {
         metrics.borrow_and_update();
-        verdicts.borrow_and_update();
+        changes.borrow_and_update();
         nodes.borrow_and_update();
-        witnessed.extend(core.liveness.live_list());
-        match (core.leading(), &mut tenure) {
-            (None, _) => tenure = None,
+        seen_alive.extend(core.liveness.live_list());
+        match (core.leading(), &mut leadership) {
+            (None, _) => leadership = None,
             (Some(term), Some(held)) if held.term == term => {}
             (Some(term), _) => {
                 tracing::info!(term, "this node is now the catalog leader");
-                tenure = Some(Tenure {
+                leadership = Some(LeaderState {
                     term,
                     since: Instant::now(),
                     dropped: BTreeSet::new(),
                     down: BTreeMap::new(),
                     apart: BTreeMap::new(),
-                    told: String::new(),
+                    last_logged: String::new(),
                 });
             }
         }
-        let mut round = ROUND;
-        if let Some(tenure) = &mut tenure {
-            let busy = act(&core, tenure, &witnessed).await;
+        let mut round = IDLE_INTERVAL;
+        if let Some(leadership) = &mut leadership {
+            let busy = act(&core, leadership, &seen_alive).await;
             // Replicas are about to offer their logs (§6.3).
-            if busy || tenure.down.keys().any(|id| core.catalog.state().asks_for_offers(*id)) {
-                round = AGAIN;
+            if busy || leadership.down.keys().any(|id| core.catalog.state().asks_for_offers(*id)) {
+                round = BUSY_INTERVAL;
             }
         }
         tokio::select! {
             changed = metrics.changed() => if changed.is_err() { return },
-            changed = verdicts.changed() => if changed.is_err() { return },
+            changed = changes.changed() => if changed.is_err() { return },
             changed = nodes.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(round) => {}
         }
     }
 }
 
-/// Proposes what has to be done. True if there was anything.
-async fn act(core: &Core, tenure: &mut Tenure, witnessed: &BTreeSet<Process>) -> bool {
-    let view = look(core, tenure, witnessed);
+/// Proposes the necessary commands. Returns whether there were any.
+async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Process>) -> bool {
+    let view = build_view(core, leadership, seen_alive);
     let commands = decide(&core.catalog.state(), &view);
     let busy = !commands.is_empty();
     if !commands.is_empty() {
@@ -97,16 +95,16 @@ async fn act(core: &Core, tenure: &mut Tenure, witnessed: &BTreeSet<Process>) ->
             Command::Elect { dead, .. } => Some(names(core, dead)),
             _ => None,
         });
-        // This does not wait until all lease holders have applied the commands: a dead one would delay the
-        // next round. Whatever failed is decided again then.
-        match tokio::time::timeout(ROUND * 4, core.commit(commands)).await {
+        // Does not wait for all lease holders to apply the commands, because a dead holder would delay the next pass.
+        // That pass also repeats any decision that failed.
+        match tokio::time::timeout(IDLE_INTERVAL * 4, core.commit(commands)).await {
             Ok(Ok(_)) => {
-                tenure.dropped.extend(view.departed);
+                leadership.dropped.extend(view.departed);
                 if let Some(nodes) = elected {
-                    if !nodes.is_empty() && nodes != tenure.told {
+                    if !nodes.is_empty() && nodes != leadership.last_logged {
                         tracing::info!(nodes, "nodes are down; electing new leaders for their queues");
                     }
-                    tenure.told = nodes;
+                    leadership.last_logged = nodes;
                 }
             }
             Ok(Err(Denied::NotLeader)) => return false,
@@ -114,7 +112,7 @@ async fn act(core: &Core, tenure: &mut Tenure, witnessed: &BTreeSet<Process>) ->
             Err(_) => tracing::debug!("the controller's proposal timed out"),
         }
     }
-    if let Err(error) = core.readmit().await.and(keep_voters(core).await) {
+    if let Err(error) = core.readmit().await.and(adjust_voters(core).await) {
         tracing::debug!(%error, "cannot update the catalog's members yet");
     }
     busy
@@ -127,53 +125,56 @@ fn names(core: &Core, processes: &[Process]) -> String {
     processes.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-fn look(core: &Core, tenure: &mut Tenure, witnessed: &BTreeSet<Process>) -> View {
-    let convicted = core.liveness.convicted();
+fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Process>) -> View {
+    let confirmed_dead = core.liveness.confirmed_dead();
     let live: BTreeSet<Process> =
-        core.liveness.live_list().into_iter().filter(|process| !convicted.contains(process)).collect();
-    let apart = apart(core, tenure, &live);
+        core.liveness.live_list().into_iter().filter(|process| !confirmed_dead.contains(process)).collect();
+    let apart = disconnected_pairs(core, leadership, &live);
     let state = core.catalog.state();
     let absent = state.nodes().map(|node| node.process).filter(|process| !live.contains(process));
-    // One detector interval after this node's election, every process that it does not hear is dead (§6.1).
-    // Until then, only those that it has heard before and then lost.
-    let settled = tenure.since.elapsed() >= core.config.timing.detector();
+    // One detector interval after this node's election, every absent process counts as dead (§6.1). Until then, only
+    // those do that a majority found dead, or that this node saw alive and then lost.
+    let settled = leadership.since.elapsed() >= core.config.timing.detector();
     let dead: BTreeSet<Process> = absent
         .filter(|process| {
-            settled || convicted.contains(process) || (witnessed.contains(process) && core.liveness.lost(process))
+            settled || confirmed_dead.contains(process) || (seen_alive.contains(process) && core.liveness.lost(process))
         })
         .collect();
     let departed = dead
         .iter()
-        .filter(|process| core.liveness.lost(process) && !tenure.dropped.contains(process))
+        .filter(|process| core.liveness.lost(process) && !leadership.dropped.contains(process))
         .copied()
         .collect();
-    tenure.down.retain(|id, _| state.queue(*id).is_some_and(|queue| queue.assignment.leader.is_none()));
+    leadership.down.retain(|id, _| state.queue(*id).is_some_and(|queue| queue.assignment.leader.is_none()));
     for id in state.down() {
-        tenure.down.entry(id).or_insert_with(Instant::now);
+        leadership.down.entry(id).or_insert_with(Instant::now);
     }
     let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-    let down = tenure.down.iter().map(|(id, since)| (*id, millis(since.elapsed()))).collect();
+    let down = leadership.down.iter().map(|(id, since)| (*id, millis(since.elapsed()))).collect();
     let time = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis);
     let readable = core.gossip().map_or(0, |gossip| gossip.readable(state.nodes().map(|node| node.process)));
     View { live, dead, departed, down, time, readable, apart }
 }
 
-/// Pairs of live nodes that have had no link for a while, by what either of them says.
-fn apart(core: &Core, tenure: &mut Tenure, live: &BTreeSet<Process>) -> BTreeSet<(NodeId, NodeId)> {
+/// Pairs of live nodes that have had no link for [`DISCONNECTED_AFTER`], according to either node.
+fn disconnected_pairs(
+    core: &Core,
+    leadership: &mut LeaderState,
+    live: &BTreeSet<Process>,
+) -> BTreeSet<(NodeId, NodeId)> {
     let roster = core.gossip().map(Gossip::roster).map(|roster| roster.borrow().clone()).unwrap_or_default();
     let linked = |a: &Process, b: &Process| roster.get(a).is_none_or(|seen| seen.links.contains(&b.node));
     let pairs = live.iter().flat_map(|a| live.iter().map(move |b| (a, b))).filter(|(a, b)| a.node != b.node);
     let now: BTreeSet<(NodeId, NodeId)> =
         pairs.filter(|(a, b)| !linked(a, b) || !linked(b, a)).map(|(a, b)| (a.node, b.node)).collect();
-    tenure.apart.retain(|pair, _| now.contains(pair));
+    leadership.apart.retain(|pair, _| now.contains(pair));
     for pair in now {
-        tenure.apart.entry(pair).or_insert_with(Instant::now);
+        leadership.apart.entry(pair).or_insert_with(Instant::now);
     }
-    tenure.apart.iter().filter(|(_, since)| since.elapsed() >= APART).map(|(pair, _)| *pair).collect()
+    leadership.apart.iter().filter(|(_, since)| since.elapsed() >= DISCONNECTED_AFTER).map(|(pair, _)| *pair).collect()
 }
 
-/// How many members of a cluster should vote: all of up to three, otherwise the largest odd number
-/// up to five.
+/// The target number of voters: all members of a cluster of up to three, otherwise the largest odd number up to five.
 pub(crate) const fn voters_wanted(members: usize) -> usize {
     match members {
         0..=3 => members,
@@ -182,13 +183,13 @@ pub(crate) const fn voters_wanted(members: usize) -> usize {
     }
 }
 
-/// Makes one learner a voter, or one voter a learner, if there are too few or too many. A decommissioned
-/// node loses its vote when it has no replicas left.
-async fn keep_voters(core: &Core) -> Result<(), Denied> {
+/// Promotes one learner or demotes one voter if the number of voters differs from the target. A decommissioned node is
+/// demoted when it has no replicas left.
+async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     let Some(raft) = core.raft() else { return Ok(()) };
-    let Ok(_one_at_a_time) = core.belonging.try_lock() else { return Ok(()) };
-    // A change of the voters has two steps. If its leader failed between them, every decision still needs a majority of
-    // the former voters too.
+    let Ok(_guard) = core.membership_lock.try_lock() else { return Ok(()) };
+    // A change of voters has two steps (joint consensus). If the leader failed between them, every decision still needs
+    // a majority of the former voters too.
     if raft.server_metrics().borrow().membership_config.membership().get_joint_config().len() > 1 {
         raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await?;
         tracing::info!("completed an interrupted change of the catalog's voters");
@@ -217,7 +218,7 @@ async fn keep_voters(core: &Core) -> Result<(), Denied> {
     if staying < wanted && !learners.is_empty() {
         let caught_up = |id: &u64| {
             let matched = replication.as_ref().and_then(|all| all.get(id).copied().flatten());
-            matched.is_some_and(|matched| matched.index + CAUGHT_UP >= last)
+            matched.is_some_and(|matched| matched.index + MAX_LEARNER_LAG >= last)
         };
         if let Some(learner) = learners.into_iter().find(caught_up) {
             raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true).await?;

@@ -36,28 +36,28 @@ pub(crate) struct Core {
     pub(crate) catalog: Catalog,
     pub(crate) peers: Arc<Peers>,
     pub(crate) liveness: Liveness,
-    /// What this process knows of leases as the Raft leader.
+    /// The leases that this process tracks as the Raft leader.
     pub(crate) leases: Leases,
     /// When this node's lease ends; `Moment(0)` if it has none.
     pub(crate) lease: watch::Sender<Moment>,
-    /// Becomes true when the lease is given up permanently.
-    pub(crate) leaseless: watch::Sender<bool>,
+    /// Becomes true when the lease is released permanently.
+    pub(crate) lease_released: watch::Sender<bool>,
     /// Becomes true when the process is asked to stop.
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) proposals: mpsc::Sender<Proposal>,
     pub(crate) writes: mpsc::Sender<Write>,
-    /// The nodes that this one has a link to.
+    /// The nodes to which this node has a link.
     pub(crate) links: Mutex<BTreeSet<NodeId>>,
-    /// Held while Raft's membership is changed.
-    pub(crate) belonging: tokio::sync::Mutex<()>,
-    /// When this process began.
+    /// Serializes changes of the Raft membership.
+    pub(crate) membership_lock: tokio::sync::Mutex<()>,
+    /// When this process started.
     pub(crate) since: Instant,
-    /// Which process this node lets form the cluster.
+    /// The process that this node has allowed to form the cluster.
     pub(crate) promise: Mutex<Promise>,
-    /// What this process waits for until it has joined its cluster.
+    /// The reason why this process has not joined its cluster yet.
     pub(crate) waiting: Waiting,
-    /// Another node has refused this one its vote, because it has more of the catalog's log.
-    pub(crate) outrun: Arc<AtomicBool>,
+    /// Set when a voter with a longer catalog log has rejected this node's vote request.
+    pub(crate) log_is_behind: Arc<AtomicBool>,
     /// The processes in gossip. Unlike [`Core::gossip`], it is set before the disk has been checked.
     pub(crate) roster: OnceLock<watch::Receiver<Arc<Roster>>>,
     raft: OnceLock<Raft>,
@@ -89,16 +89,16 @@ impl Core {
             liveness: Liveness::new(process),
             leases: Leases::new(clock::micros(config.timing.lease_elsewhere())),
             lease: watch::channel(Moment(0)).0,
-            leaseless: watch::channel(false).0,
+            lease_released: watch::channel(false).0,
             stopping: watch::channel(false).0,
             proposals,
             writes,
             links: Mutex::default(),
-            belonging: tokio::sync::Mutex::default(),
+            membership_lock: tokio::sync::Mutex::default(),
             since: Instant::now(),
             promise: Mutex::default(),
             waiting: Waiting::default(),
-            outrun: Arc::default(),
+            log_is_behind: Arc::default(),
             roster: OnceLock::new(),
             raft: OnceLock::new(),
             gossip: OnceLock::new(),
@@ -106,22 +106,22 @@ impl Core {
         }
     }
 
-    /// Raft, if it runs yet.
+    /// Raft, once it has started.
     pub(crate) fn raft(&self) -> Option<&Raft> {
         self.raft.get()
     }
 
-    /// Gossip, if it runs yet.
+    /// Gossip, once it has started.
     pub(crate) fn gossip(&self) -> Option<&Gossip> {
         self.gossip.get()
     }
 
-    /// Sets Raft once it runs. False if it was set before.
+    /// Stores the Raft handle. Returns `false` if it was already set.
     pub(crate) fn set_raft(&self, raft: Raft) -> bool {
         self.raft.set(raft).is_ok()
     }
 
-    /// Sets gossip once it runs. False if it was set before.
+    /// Stores the gossip handle. Returns `false` if it was already set.
     pub(crate) fn set_gossip(&self, gossip: Gossip) -> bool {
         self.gossip.set(gossip).is_ok()
     }
@@ -131,7 +131,7 @@ impl Core {
         self.process.node
     }
 
-    /// The Raft leader as far as this node knows. It may be gone already.
+    /// The last known Raft leader, which may have failed since.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.raft()?.server_metrics().borrow().current_leader.map(NodeId)
     }
@@ -152,28 +152,27 @@ impl Core {
 /// The lease table, and a signal that it has changed.
 pub(crate) struct Leases {
     table: Mutex<LeaseTable>,
-    moved: watch::Sender<()>,
+    changed: watch::Sender<()>,
 }
 
 impl Leases {
     fn new(span_micros: u64) -> Self {
-        Self { table: Mutex::new(LeaseTable::new(span_micros)), moved: watch::channel(()).0 }
+        Self { table: Mutex::new(LeaseTable::new(span_micros)), changed: watch::channel(()).0 }
     }
 
-    /// Reads the table.
-    pub(crate) fn read<T>(&self, look: impl FnOnce(&LeaseTable) -> T) -> T {
-        look(&self.table.lock())
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&LeaseTable) -> T) -> T {
+        read(&self.table.lock())
     }
 
-    /// Changes the table and wakes those who wait for a change.
+    /// Changes the table and notifies subscribers.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut LeaseTable) -> T) -> T {
         let result = change(&mut self.table.lock());
-        self.moved.send_replace(());
+        self.changed.send_replace(());
         result
     }
 
-    /// Is notified whenever the table changes.
-    pub(crate) fn moved(&self) -> watch::Receiver<()> {
-        self.moved.subscribe()
+    /// Subscribes to changes of the table.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
     }
 }

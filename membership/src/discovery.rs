@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of addresses to probe.
 const MAX_PROBES: usize = 32;
 
-/// The nodes that DNS and the network show.
+/// The result of probing for nodes through DNS and TCP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Discovery {
     /// Other nodes whose membership port accepts connections, but which are missing from gossip. They

@@ -1,13 +1,13 @@
-//! Decides when this node stands for election as the catalog's leader; Raft's own election timer is
-//! off. Standing too early replaces a leader that was only busy. Standing too late holds up all
-//! queues of a dead one. So a node stands as soon as the voters may vote again if the leader is
-//! dead, but gives a live one much time. After each failed election it waits longer, so that even a
-//! slow disk can write the votes in between.
+//! Decides when this node starts an election for catalog leader; Raft's own election timer is disabled.
 //!
-//! If the leader's port is closed, all voters stand immediately. That ends their Raft leases, and splits no
-//! vote: within a term, a node gives its vote to the candidate with the highest ID.
+//! An early election replaces a leader that was only busy, and a late one stalls all queues of a dead leader. So if the
+//! leader is dead, a node campaigns as soon as the voters' Raft leases have expired, but a live leader gets a long
+//! timeout. The node backs off after each failed election, so that even a slow disk has time to persist the votes.
 //!
-//! None of this affects safety: Raft alone decides who is elected.
+//! If the leader's port is closed, all voters campaign immediately. That ends their Raft leases, and does not split the
+//! vote: within a term, a node votes for the candidate with the highest ID.
+//!
+//! None of this affects safety: Raft alone decides which node is elected.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,195 +20,194 @@ use warren_replication::types::NodeId;
 use crate::config::Timing;
 use crate::core::Core;
 
-/// How much later each further voter stands, so that votes are not split.
+/// The delay between the campaigns of consecutive voters, which avoids split votes.
 const STAGGER: Duration = Duration::from_millis(60);
-/// Another voter may have heard the leader this much later than this node did. It votes for nobody
-/// before its own Raft lease is over.
+/// Another voter's last contact with the leader may be this much later than this node's. That voter rejects vote
+/// requests until its own Raft lease expires.
 const MARGIN: Duration = Duration::from_millis(10);
-/// How long an election may take before the next one is called: `FIRST` at first, doubled after
-/// each failed election, at most `LAST`.
-const FIRST: Duration = Duration::from_millis(250);
-const LAST: Duration = Duration::from_secs(3);
-/// How much longer a node waits after it was refused a vote for its shorter log.
-const OTHERS_FIRST: Duration = Duration::from_secs(6);
-/// How often to look without being notified.
-const GLANCE: Duration = Duration::from_millis(100);
+/// The election timeout starts at `MIN_TIMEOUT` and doubles after each failed election, up to `MAX_TIMEOUT`.
+const MIN_TIMEOUT: Duration = Duration::from_millis(250);
+const MAX_TIMEOUT: Duration = Duration::from_secs(3);
+/// The additional delay after a voter has rejected this node because of its shorter log.
+const SHORT_LOG_DELAY: Duration = Duration::from_secs(6);
+/// The longest interval between two polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What this node knows of the catalog's leader and voters at one moment.
-struct Sight {
+/// This node's view of the catalog's leader and voters at one instant.
+struct Observation {
     now: Instant,
     me: NodeId,
     voters: BTreeSet<NodeId>,
     live: BTreeSet<NodeId>,
     /// Whether a majority of the voters is running, registered or not.
-    quorate: bool,
+    has_quorum: bool,
     leader: Option<NodeId>,
     /// Whether the leader's streams were reset and its port is closed.
     has_crashed: bool,
     /// This node's last vote: its term, and the candidate.
     vote: (u64, NodeId),
-    /// When the leader was last heard.
-    heard: Instant,
-    /// Whether a voter has refused this node for its shorter log since the last look.
-    outrun: bool,
+    /// The last contact with the leader.
+    last_contact: Instant,
+    /// Whether a voter has rejected this node because of its shorter log since the last poll.
+    log_is_behind: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
-    Stand,
-    /// Look again at this moment, or earlier if something changes.
-    LookAt(Instant),
+    Campaign,
+    /// Poll again at this time, or earlier if something changes.
+    PollAt(Instant),
 }
 
-/// What this node remembers between two looks.
-struct Standing {
+/// The state that the election timer keeps between polls.
+struct ElectionTimer {
     lease: Duration,
     silence: Duration,
-    /// When this process started, or last woke up from a suspension longer than a leader may be silent.
+    /// When this process started, or last resumed from a suspension longer than `silence`.
     awake: Instant,
-    looked: Instant,
-    /// Nodes seen alive since `awake`. A node that has just started or woken up has not heard the others
-    /// yet, and must not take them for dead.
+    last_poll: Instant,
+    /// Nodes seen alive since `awake`. A node that has just started or resumed has no recent gossip from the others,
+    /// and must not consider them dead.
     seen: BTreeSet<NodeId>,
     /// When the reason for an election was first seen.
     since: Option<Instant>,
-    /// This node led when it stopped, and no other node is known to have stood for election since.
+    /// This node was the leader when it stopped, and no other node is known to have campaigned since.
     led: bool,
     vote: (u64, NodeId),
     /// When that vote was first seen.
     voted: Instant,
-    /// When this node asked Raft for an election after that vote. Raft has not started it yet.
-    stood: Option<Instant>,
+    /// When this node requested an election that Raft has not started yet.
+    campaigned: Option<Instant>,
     /// Elections since the last leader.
     elections: u32,
-    /// Another voter has more of the log, so this node cannot be elected while that one is there. If it
-    /// stood all the same, it would only delay the others, whose terms and waits would start again.
-    outrun: bool,
+    /// Another voter has a longer log, so this node cannot win while that voter is up. Campaigning anyway would only
+    /// delay the others, by advancing their terms and resetting their timers.
+    log_is_behind: bool,
 }
 
-impl Standing {
+impl ElectionTimer {
     fn new(now: Instant, timing: &Timing, led: bool) -> Self {
         Self {
             lease: timing.raft_lease,
             silence: timing.silence,
             awake: now,
-            looked: now,
+            last_poll: now,
             seen: BTreeSet::new(),
             since: None,
             led,
             vote: (0, NodeId(0)),
             voted: now,
-            stood: None,
+            campaigned: None,
             elections: 0,
-            outrun: false,
+            log_is_behind: false,
         }
     }
 
-    fn look(&mut self, sight: &Sight) -> Next {
-        let now = sight.now;
-        // This process was suspended, so the silence says nothing about the leader.
-        if now > self.looked + self.silence {
+    fn poll(&mut self, observed: &Observation) -> Next {
+        let now = observed.now;
+        // This process was suspended, so the silence is no evidence that the leader failed.
+        if now > self.last_poll + self.silence {
             self.awake = now;
             self.seen.clear();
             self.since = None;
         }
-        self.looked = now;
-        self.seen.extend(&sight.live);
-        self.outrun |= sight.outrun;
-        // Right after its start Raft reports no vote.
-        self.led &= sight.leader.is_none() && (sight.vote.0 == 0 || sight.vote.1 == sight.me);
-        if sight.vote != self.vote {
-            self.vote = sight.vote;
+        self.last_poll = now;
+        self.seen.extend(&observed.live);
+        self.log_is_behind |= observed.log_is_behind;
+        // Raft reports no vote immediately after it starts.
+        self.led &= observed.leader.is_none() && (observed.vote.0 == 0 || observed.vote.1 == observed.me);
+        if observed.vote != self.vote {
+            self.vote = observed.vote;
             self.voted = now;
-            self.stood = None;
+            self.campaigned = None;
             self.elections += 1;
         }
         // Raft has not started the election yet, probably because its disk is busy.
-        if let Some(until) = self.stood.map(|stood| stood + LAST).filter(|until| now < *until) {
-            return Next::LookAt(until);
+        if let Some(until) = self.campaigned.map(|campaigned| campaigned + MAX_TIMEOUT).filter(|until| now < *until) {
+            return Next::PollAt(until);
         }
-        let last_led = self.led && sight.vote.1 == sight.me && sight.quorate;
-        let free = match sight.leader {
+        let last_led = self.led && observed.vote.1 == observed.me && observed.has_quorum;
+        let earliest = match observed.leader {
             Some(leader) => {
-                let gone = self.seen.contains(&leader) && !sight.live.contains(&leader);
-                let silent_at = sight.heard.max(self.awake) + self.silence;
-                if leader == sight.me || !(gone || now >= silent_at) {
+                let gone = self.seen.contains(&leader) && !observed.live.contains(&leader);
+                let silent_at = observed.last_contact.max(self.awake) + self.silence;
+                if leader == observed.me || !(gone || now >= silent_at) {
                     self.since = None;
                     self.elections = 0;
-                    self.outrun = false;
-                    return Next::LookAt(if leader == sight.me { now + GLANCE } else { silent_at });
+                    self.log_is_behind = false;
+                    return Next::PollAt(if leader == observed.me { now + POLL_INTERVAL } else { silent_at });
                 }
-                sight.heard + self.lease + MARGIN
+                observed.last_contact + self.lease + MARGIN
             }
-            // Nobody has led since this node did, so there is no leader to disturb.
+            // This node was the last leader, so an election disrupts no other leader.
             None if last_led && self.elections < 2 => self.awake,
-            None if last_led => self.voted + self.patience(),
-            // Another node has stood for election. But a vote from before this start says nothing about the
-            // present.
-            None => (self.voted + self.patience()).max(self.awake + self.silence),
+            None if last_led => self.voted + self.election_timeout(),
+            // Another node has campaigned. But a vote from before this node started is no evidence of the current
+            // state.
+            None => (self.voted + self.election_timeout()).max(self.awake + self.silence),
         };
-        let Some(rank) = self.rank(sight) else { return Next::LookAt(now + GLANCE) };
+        let Some(rank) = self.rank(observed) else { return Next::PollAt(now + POLL_INTERVAL) };
         let since = *self.since.get_or_insert(now);
-        // After a failed election the votes are given more time.
-        let stagger = if self.elections == 0 { STAGGER } else { self.patience() / 3 };
-        let others_first = if self.outrun { OTHERS_FIRST } else { Duration::ZERO };
-        let is_urgent = sight.has_crashed && self.elections == 0;
-        let due = if is_urgent { now } else { free.max(since) + stagger * rank + others_first };
+        // After a failed election, allow more time for the votes.
+        let stagger = if self.elections == 0 { STAGGER } else { self.election_timeout() / 3 };
+        let short_log_delay = if self.log_is_behind { SHORT_LOG_DELAY } else { Duration::ZERO };
+        let is_urgent = observed.has_crashed && self.elections == 0;
+        let due = if is_urgent { now } else { earliest.max(since) + stagger * rank + short_log_delay };
         if now < due {
-            return Next::LookAt(due);
+            return Next::PollAt(due);
         }
-        self.stood = Some(now);
-        self.outrun = false;
-        Next::Stand
+        self.campaigned = Some(now);
+        self.log_is_behind = false;
+        Next::Campaign
     }
 
-    fn patience(&self) -> Duration {
-        (FIRST * 2_u32.pow(self.elections.saturating_sub(1).min(8))).min(LAST)
+    fn election_timeout(&self) -> Duration {
+        (MIN_TIMEOUT * 2_u32.pow(self.elections.saturating_sub(1).min(8))).min(MAX_TIMEOUT)
     }
 
-    /// How many live voters stand before this node. `None` if this node has no vote.
-    fn rank(&self, sight: &Sight) -> Option<u32> {
-        if !sight.voters.contains(&sight.me) {
+    /// The number of live voters that campaign before this node. `None` if this node is not a voter.
+    fn rank(&self, observed: &Observation) -> Option<u32> {
+        if !observed.voters.contains(&observed.me) {
             return None;
         }
-        let before = sight.voters.range(..sight.me).filter(|voter| sight.live.contains(voter)).count();
+        let before = observed.voters.range(..observed.me).filter(|voter| observed.live.contains(voter)).count();
         u32::try_from(before).ok()
     }
 }
 
-/// Stands for election when it is time, for as long as membership runs. `led` says whether this
-/// node led when it stopped.
+/// Starts elections when they are due, until membership stops. `led` is whether this node was the leader when it last
+/// stopped.
 pub(crate) async fn run(core: Arc<Core>, led: bool) {
     let Some(raft) = core.raft() else { return };
     let mut metrics = raft.server_metrics();
     let mut live = core.liveness.live();
-    let mut standing = Standing::new(Instant::now(), &core.config.timing, led);
+    let mut timer = ElectionTimer::new(Instant::now(), &core.config.timing, led);
     loop {
         let mut present =
             core.gossip().map(|gossip| gossip.others_of(core.peers.cluster(), core.node())).unwrap_or_default();
         present.insert(core.node());
-        let sight = {
+        let observed = {
             let metrics = metrics.borrow_and_update();
             let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
-            Sight {
+            Observation {
                 now: Instant::now(),
                 me: core.node(),
-                quorate: voters.intersection(&present).count() * 2 > voters.len(),
+                has_quorum: voters.intersection(&present).count() * 2 > voters.len(),
                 voters,
                 live: live.borrow_and_update().iter().map(|process| process.node).collect(),
                 leader: metrics.current_leader.map(NodeId),
                 has_crashed: metrics.current_leader.is_some_and(|leader| core.liveness.has_crashed(NodeId(leader))),
                 vote: (metrics.vote.leader_id.term, NodeId(metrics.vote.leader_id.node_id)),
-                heard: core.liveness.last_heard(),
-                outrun: core.outrun.swap(false, Ordering::Relaxed),
+                last_contact: core.liveness.last_leader_contact(),
+                log_is_behind: core.log_is_behind.swap(false, Ordering::Relaxed),
             }
         };
         if core.is_stopping() {
             return;
         }
-        let until = match standing.look(&sight) {
-            Next::Stand => {
-                match sight.leader {
+        let until = match timer.poll(&observed) {
+            Next::Campaign => {
+                match observed.leader {
                     Some(leader) => {
                         tracing::info!(node = %leader, "the catalog leader is down: starting an election")
                     }
@@ -218,7 +217,7 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
                 let _ = raft.trigger().elect().await;
                 continue;
             }
-            Next::LookAt(until) => until.min(sight.now + GLANCE),
+            Next::PollAt(until) => until.min(observed.now + POLL_INTERVAL),
         };
         tokio::select! {
             changed = metrics.changed() => if changed.is_err() { return },

@@ -1,8 +1,8 @@
-//! How a new cluster is formed: one node forms it, and the others join. Names and addresses suggest
-//! which node that is, but they may look different on different machines, so they do not decide.
-//! The node that tries asks every node without a cluster that it sees, and each of these promises
-//! to one process only. So there could only be two clusters if two sets of `expected-size` nodes
-//! had no node in common.
+//! Cluster formation: one node forms a new cluster, and the others join it.
+//!
+//! Names and addresses suggest a candidate, but they may resolve differently on different machines, so they are not
+//! decisive. The candidate requests a promise from every node without a cluster that it sees, and each node promises to
+//! only one process. Two clusters can therefore form only from two disjoint sets of `expected-size` nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
@@ -16,33 +16,33 @@ use warren_replication::types::{NodeId, Process};
 
 use crate::MembershipError;
 use crate::core::Core;
-use crate::gossip::{Roster, Seen};
-use crate::join::{belong, draw};
+use crate::gossip::{Announcement, Roster};
+use crate::join::{adopt_cluster, random_cluster_id};
 use crate::raft_leader::Denied;
 use crate::service::to_wire;
 
-/// How long a promise to one process holds.
-const PROMISE: Duration = Duration::from_secs(5);
-/// How much of that time the node that forms the cluster may use.
-const HASTE: Duration = Duration::from_secs(2);
-/// How long the first seed is waited for once enough other nodes are there.
-const FIRST_SEED: Duration = Duration::from_secs(3);
+/// How long a promise is valid.
+const PROMISE_TTL: Duration = Duration::from_secs(5);
+/// The time within which a candidate must collect all promises, so that none has expired.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the first seed once enough other nodes are present.
+const FIRST_SEED_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Which process this node has promised that it may form the cluster, and when.
+/// The process that this node has allowed to form the cluster, and the time of that promise.
 #[derive(Debug, Default)]
 pub(crate) struct Promise {
     to: Option<(Process, Instant)>,
-    /// All others have promised to this node, and it forms the cluster. This is final.
+    /// This node has all promises and is forming the cluster. This is final.
     sealed: bool,
 }
 
 impl Promise {
-    /// Promises to a process, unless another one holds the promise. Of two nodes that ask each other at the
-    /// same time, the one with the lower id continues.
+    /// Promises to `to`, or returns the process that already holds the promise. If two candidates ask each other at the
+    /// same time, the lower ID wins.
     fn give(&mut self, to: Process, own: Process) -> Result<(), Process> {
         if let Some((holder, since)) = self.to.filter(|(holder, _)| *holder != to) {
             let yields = holder == own && to < own;
-            if self.sealed || (since.elapsed() < PROMISE && !yields) {
+            if self.sealed || (since.elapsed() < PROMISE_TTL && !yields) {
                 return Err(holder);
             }
         }
@@ -50,84 +50,84 @@ impl Promise {
         Ok(())
     }
 
-    /// Whether this node may form the cluster. If so, that is final.
+    /// Makes this node's promise to itself final. Returns `false` if another process holds the promise.
     fn seal(&mut self, own: Process) -> bool {
         self.sealed = self.to.is_some_and(|(holder, _)| holder == own);
         self.sealed
     }
 }
 
-/// What a node without a cluster has done.
+/// The result of one attempt to form the cluster.
 pub(crate) enum Step {
-    /// It has formed the cluster.
+    /// This node has formed the cluster.
     Formed,
-    /// It waits for something.
-    Wait(Why),
+    /// The cluster cannot be formed yet.
+    Wait(WaitReason),
 }
 
-/// What a node without a cluster waits for.
-pub(crate) enum Why {
-    /// This many nodes.
+/// The reason why a node without a cluster is waiting.
+pub(crate) enum WaitReason {
+    /// Fewer than this number of nodes are present.
     Nodes(usize),
-    /// Another node, which should form the cluster.
+    /// The named node is expected to form the cluster.
     Other(String),
-    /// The node that is listed first.
+    /// The first seed is not reachable.
     FirstSeed,
-    /// The promise of another node, with the reason why it was refused.
-    Word(String),
+    /// A node has refused its promise, for the given reason.
+    Refused(String),
 }
 
-impl Why {
+impl WaitReason {
     /// The reason as text for operators.
     pub(crate) async fn text(&self, core: &Core, roster: &Roster) -> String {
-        if let Some(twin) = twin(core, roster) {
-            return twin;
+        if let Some(name_conflict) = name_conflict(core, roster) {
+            return name_conflict;
         }
-        let here = nodes(roster);
+        let present = nodes(roster);
         match self {
-            Self::Nodes(expected) => missing(core, &here, *expected).await,
+            Self::Nodes(expected) => missing(core, &present, *expected).await,
             Self::Other(name) => format!("{name} will form the cluster"),
             Self::FirstSeed => {
                 let seed = core.config.seeds.first().map_or("", String::as_str);
                 format!("the first seed, {seed}, forms the cluster and is not reachable")
             }
-            Self::Word(why) => why.clone(),
+            Self::Refused(why) => why.clone(),
         }
     }
 }
 
-/// Forms the cluster if this is the node that should and the others agree. `complete` is the moment
-/// since which enough nodes have been there.
+/// Forms the cluster if this node is the candidate and the others agree. `complete` tracks since when enough nodes have
+/// been present.
 pub(crate) async fn step(
     core: &Arc<Core>,
     roster: &Roster,
     complete: &mut Option<Instant>,
 ) -> Result<Step, MembershipError> {
-    let here = nodes(roster);
+    let present = nodes(roster);
     let expected = core.config.expected_size;
-    let first = if here.len() < expected { FirstSeed::default() } else { first_seed(core, &here).await };
+    let first = if present.len() < expected { FirstSeed::default() } else { first_seed(core, &present).await };
     let expected = expected.max(first.machines);
-    if here.len() < expected {
+    if present.len() < expected {
         *complete = None;
-        return Ok(Step::Wait(Why::Nodes(expected)));
+        return Ok(Step::Wait(WaitReason::Nodes(expected)));
     }
     let complete = complete.get_or_insert_with(Instant::now);
-    // If the first seed cannot be resolved or never comes, another node has to form the cluster. But the
-    // nodes that are here must then be a majority of the seeds, so that no second cluster can form.
-    let overdue = complete.elapsed() >= FIRST_SEED && expected > 1 && expected * 2 > core.config.seeds.len();
-    let candidates = here.values().filter(|seen| overdue || first.nodes.contains(&seen.record.process().node));
+    // If the first seed does not resolve or never starts, another node must form the cluster. The nodes present must
+    // then be a majority of the seeds, so that no second cluster can form.
+    let overdue = complete.elapsed() >= FIRST_SEED_TIMEOUT && expected > 1 && expected * 2 > core.config.seeds.len();
+    let candidates = present.values().filter(|seen| overdue || first.nodes.contains(&seen.record.process().node));
     let Some(chosen) = candidates.min_by_key(|seen| &seen.record.name) else {
-        return Ok(Step::Wait(Why::FirstSeed));
+        return Ok(Step::Wait(WaitReason::FirstSeed));
     };
     if chosen.record.process() == core.process {
-        return ask(core, roster).await;
+        return collect_promises(core, roster).await;
     }
-    Ok(Step::Wait(Why::Other(chosen.record.name.clone())))
+    Ok(Step::Wait(WaitReason::Other(chosen.record.name.clone())))
 }
 
 /// The nodes without a cluster, each with its latest process.
-fn nodes(roster: &Roster) -> BTreeMap<NodeId, &Seen> {
-    let mut seen: Vec<&Seen> = roster.values().filter(|seen| seen.record.cluster().is_none()).collect();
+fn nodes(roster: &Roster) -> BTreeMap<NodeId, &Announcement> {
+    let mut seen: Vec<&Announcement> = roster.values().filter(|seen| seen.record.cluster().is_none()).collect();
     seen.sort_by_key(|seen| seen.started);
     seen.into_iter().map(|seen| (seen.record.process().node, seen)).collect()
 }
@@ -135,46 +135,46 @@ fn nodes(roster: &Roster) -> BTreeMap<NodeId, &Seen> {
 /// What the first seed resolves to.
 #[derive(Default)]
 struct FirstSeed {
-    /// Which of the nodes that are here it stands for.
+    /// The nodes present that it resolves to.
     nodes: BTreeSet<NodeId>,
-    /// How many machines it stands for. The name of a headless service resolves to several.
+    /// The number of machines that it resolves to. The name of a headless service resolves to several.
     machines: usize,
 }
 
-async fn first_seed(core: &Core, here: &BTreeMap<NodeId, &Seen>) -> FirstSeed {
+async fn first_seed(core: &Core, present: &BTreeMap<NodeId, &Announcement>) -> FirstSeed {
     // A node without seeds forms its cluster alone.
     let Some(seed) = core.config.seeds.first() else {
         return FirstSeed { nodes: [core.node()].into(), machines: 1 };
     };
     let found = lookup_host(seed.as_str()).await;
-    let places: BTreeSet<SocketAddr> = found.map(Iterator::collect).unwrap_or_default();
-    let at = |place: &SocketAddr| here.iter().find(|(_, seen)| seen.record.catalog == *place).map(|(node, _)| *node);
-    let mut nodes: BTreeSet<NodeId> = places.iter().filter_map(at).collect();
+    let addresses: BTreeSet<SocketAddr> = found.map(Iterator::collect).unwrap_or_default();
+    let at = |addr: &SocketAddr| present.iter().find(|(_, seen)| seen.record.catalog == *addr).map(|(node, _)| *node);
+    let mut nodes: BTreeSet<NodeId> = addresses.iter().filter_map(at).collect();
     // Many machines resolve their own name to a loopback address, on which no node listens.
-    let loopback = |place: &SocketAddr| place.ip().is_loopback() && place.port() == core.address.port();
-    if nodes.is_empty() && seed.parse::<SocketAddr>().is_err() && places.iter().any(loopback) {
+    let loopback = |addr: &SocketAddr| addr.ip().is_loopback() && addr.port() == core.address.port();
+    if nodes.is_empty() && seed.parse::<SocketAddr>().is_err() && addresses.iter().any(loopback) {
         nodes.insert(core.node());
     }
-    let kin = places.iter().filter(|place| place.is_ipv4() == core.address.is_ipv4());
-    let (own, others): (Vec<&SocketAddr>, Vec<&SocketAddr>) = kin.partition(|place| is_own(core, place));
+    let same_family = addresses.iter().filter(|addr| addr.is_ipv4() == core.address.is_ipv4());
+    let (own, others): (Vec<&SocketAddr>, Vec<&SocketAddr>) = same_family.partition(|addr| is_own(core, addr));
     FirstSeed { nodes, machines: others.len() + usize::from(!own.is_empty()) }
 }
 
-/// Whether an address belongs to this machine. Several nodes may share the loopback range, so there
-/// only this node's own address counts.
-fn is_own(core: &Core, place: &SocketAddr) -> bool {
-    *place == core.address || (!place.ip().is_loopback() && UdpSocket::bind((place.ip(), 0)).is_ok())
+/// Whether an address belongs to this machine. Several nodes may share the loopback range, so within that range only
+/// this node's own address counts.
+fn is_own(core: &Core, addr: &SocketAddr) -> bool {
+    *addr == core.address || (!addr.ip().is_loopback() && UdpSocket::bind((addr.ip(), 0)).is_ok())
 }
 
-/// Describes a node that has the same name but another data directory. One that was killed a moment
-/// ago does not count.
-fn twin(core: &Core, roster: &Roster) -> Option<String> {
-    let other = |seen: &&Seen| {
+/// Describes a node that has the same name but a different data directory. Waits two detector intervals, so that a
+/// process that was just killed does not count.
+fn name_conflict(core: &Core, roster: &Roster) -> Option<String> {
+    let other = |seen: &&Announcement| {
         let process = seen.record.process();
         process.node == core.node() && process.incarnation != core.process.incarnation
     };
-    let twin = roster.values().find(other)?;
-    (core.since.elapsed() > core.config.timing.detector() * 2).then(|| same_name(core, &twin.record.catalog))
+    let name_conflict = roster.values().find(other)?;
+    (core.since.elapsed() > core.config.timing.detector() * 2).then(|| same_name(core, &name_conflict.record.catalog))
 }
 
 /// The message for a node whose name is taken.
@@ -186,19 +186,22 @@ pub(crate) fn same_name(core: &Core, at: &dyn std::fmt::Display) -> String {
     )
 }
 
-/// Says which nodes are here, how many are missing, and which seeds were not heard.
-async fn missing(core: &Core, here: &BTreeMap<NodeId, &Seen>, expected: usize) -> String {
-    let names: Vec<&str> = here.values().map(|seen| seen.record.name.as_str()).collect();
-    let mut text =
-        format!("found {} of {expected} nodes ({}); the cluster forms with {expected}", here.len(), names.join(", "));
+/// Describes which nodes are present, how many are expected, and which seeds have not responded.
+async fn missing(core: &Core, present: &BTreeMap<NodeId, &Announcement>, expected: usize) -> String {
+    let names: Vec<&str> = present.values().map(|seen| seen.record.name.as_str()).collect();
+    let mut text = format!(
+        "found {} of {expected} nodes ({}); the cluster forms with {expected}",
+        present.len(),
+        names.join(", ")
+    );
     let mut silent = Vec::new();
     for seed in &core.config.seeds {
         match lookup_host(seed.as_str()).await {
             Err(error) => silent.push(format!("{seed} ({error})")),
-            Ok(places) => {
-                let places: Vec<SocketAddr> = places.collect();
-                let speaks = here.values().any(|seen| places.contains(&seen.record.catalog));
-                if !speaks && !places.iter().any(|place| is_own(core, place)) {
+            Ok(addresses) => {
+                let addresses: Vec<SocketAddr> = addresses.collect();
+                let is_present = present.values().any(|seen| addresses.contains(&seen.record.catalog));
+                if !is_present && !addresses.iter().any(|addr| is_own(core, addr)) {
                     silent.push(seed.clone());
                 }
             }
@@ -211,39 +214,37 @@ async fn missing(core: &Core, here: &BTreeMap<NodeId, &Seen>, expected: usize) -
     text
 }
 
-/// Asks all other nodes for their promise, then forms the cluster with this node alone. The others
-/// join it.
-async fn ask(core: &Arc<Core>, roster: &Roster) -> Result<Step, MembershipError> {
-    let begun = Instant::now();
+/// Requests a promise from every other node, then forms a single-node cluster, which the others join.
+async fn collect_promises(core: &Arc<Core>, roster: &Roster) -> Result<Step, MembershipError> {
+    let started = Instant::now();
     if core.promise.lock().give(core.process, core.process).is_err() {
-        return Ok(Step::Wait(Why::Word("another node is about to form the cluster".to_owned())));
+        return Ok(Step::Wait(WaitReason::Refused("another node is about to form the cluster".to_owned())));
     }
     for other in roster.values().filter(|seen| seen.record.process() != core.process) {
-        // A node of an older version does not know this request. It forms a cluster only if it is the first
-        // seed.
+        // An older version does not support this request. It forms a cluster only if it is the first seed.
         if other.record.reads == 0 {
             continue;
         }
         let name = &other.record.name;
-        if let Err(denied) = ask_one(core, other).await {
-            return Ok(Step::Wait(Why::Word(format!(
+        if let Err(denied) = request_promise(core, other).await {
+            return Ok(Step::Wait(WaitReason::Refused(format!(
                 "{name} has not agreed that this node forms the cluster: {denied}"
             ))));
         }
     }
-    // This node may have promised to another one meanwhile.
-    if begun.elapsed() > HASTE || !core.promise.lock().seal(core.process) {
-        return Ok(Step::Wait(Why::Word("another node is about to form the cluster".to_owned())));
+    // This node may have promised to another candidate in the meantime.
+    if started.elapsed() > REQUEST_TIMEOUT || !core.promise.lock().seal(core.process) {
+        return Ok(Step::Wait(WaitReason::Refused("another node is about to form the cluster".to_owned())));
     }
     form(core).await.map(|()| Step::Formed)
 }
 
-async fn ask_one(core: &Core, other: &Seen) -> Result<(), Denied> {
+async fn request_promise(core: &Core, other: &Announcement) -> Result<(), Denied> {
     let node = other.record.process().node;
-    core.peers.heard(node, other.record.catalog);
+    core.peers.set_gossiped_address(node, other.record.catalog);
     let mut client = core.peers.client(node).map_err(|error| Denied::Unavailable(error.to_string()))?;
-    let question = to_wire(core.process, Some(core.peers.header(node)));
-    match timeout(HASTE, client.may_form(question)).await {
+    let request = to_wire(core.process, Some(core.peers.header(node)));
+    match timeout(REQUEST_TIMEOUT, client.may_form(request)).await {
         Ok(answer) => Ok(answer.map(drop)?),
         Err(_) => Err(Denied::Unavailable("no response".to_owned())),
     }
@@ -253,13 +254,13 @@ async fn form(core: &Arc<Core>) -> Result<(), MembershipError> {
     let Some(raft) = core.raft() else { return Err(MembershipError::Stopped) };
     let alone: BTreeMap<_, _> = [(core.node().0, BasicNode::new(core.address))].into();
     raft.initialize(alone).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;
-    let cluster = draw();
+    let cluster = random_cluster_id();
     tracing::info!(%cluster, "forming the cluster");
-    belong(core, cluster).await
+    adopt_cluster(core, cluster).await
 }
 
 impl Core {
-    /// Whether this node lets another process form the cluster.
+    /// Handles another process's request for a promise.
     pub(crate) fn may_form(&self, process: Process) -> Result<(), Denied> {
         if let Some(cluster) = self.peers.cluster() {
             return Err(Denied::Unavailable(format!("it belongs to cluster {cluster}")));
@@ -285,28 +286,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_promise_holds_for_one_process_until_it_is_over() {
+    async fn a_promise_is_exclusive_until_it_expires() {
         let mut promise = Promise::default();
         let own = process(9);
         assert_eq!(promise.give(process(1), own), Ok(()));
         assert_eq!(promise.give(process(1), own), Ok(()), "asked again");
         assert_eq!(promise.give(process(2), own), Err(process(1)));
-        assert_eq!(promise.give(own, own), Err(process(1)), "it does not go back on it for itself");
+        assert_eq!(promise.give(own, own), Err(process(1)), "the promise also binds the node itself");
         assert!(!promise.seal(own));
-        tokio::time::advance(PROMISE).await;
+        tokio::time::advance(PROMISE_TTL).await;
         assert_eq!(promise.give(process(2), own), Ok(()));
     }
 
     /// Two nodes that both want to form the cluster ask each other at the same time.
     #[tokio::test(start_paused = true)]
-    async fn of_two_that_ask_each_other_one_goes_on() {
+    async fn only_one_of_two_concurrent_candidates_wins() {
         let (a, b) = (process(1), process(2));
         let (mut of_a, mut of_b) = (Promise::default(), Promise::default());
         assert_eq!((of_a.give(a, a), of_b.give(b, b)), (Ok(()), Ok(())));
         assert_eq!(of_b.give(a, b), Ok(()));
         assert_eq!(of_a.give(b, a), Err(a));
         assert!(of_a.seal(a) && !of_b.seal(b));
-        tokio::time::advance(PROMISE).await;
+        tokio::time::advance(PROMISE_TTL).await;
         assert_eq!(of_a.give(b, a), Err(a), "it has formed the cluster");
     }
 }

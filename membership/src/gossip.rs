@@ -1,13 +1,12 @@
-//! Gossip (chitchat over UDP): which nodes seem alive, where they are, and how busy. Each node
-//! judges by itself, and nodes may disagree, so gossip only triggers actions and never decides
-//! them.
+//! Gossip (chitchat over UDP) spreads the liveness, addresses and load of nodes. Each node runs its own failure
+//! detector, and nodes may disagree, so gossip only triggers actions and never decides them.
 //!
-//! One key holds what stays the same for a process, and which cluster it belongs to. Load, usage
-//! and alarms have keys of their own, since they change often. Only a node's few heaviest queues are listed.
+//! One key holds a process's static data and its cluster. Load, usage and alarms change often, so they have separate
+//! keys. Only a node's heaviest queues are listed.
 //!
-//! A datagram holds 64 KiB. Chitchat does not split values, and one that does not fit also holds up
-//! everything that its node has set later. So values that may grow are cut or split here, and dead
-//! processes are forgotten within minutes, since every datagram lists them.
+//! A datagram holds 64 KiB. Chitchat does not split values, and a value that does not fit also blocks all later updates
+//! from its node. So this module truncates or splits values that may grow. It also forgets dead processes within
+//! minutes, because every datagram lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -34,21 +33,21 @@ const LOAD: &str = "load";
 const ALARMS: &str = "alarms";
 const USAGE: &str = "usage";
 const LINKS: &str = "links";
-const VOUCHED: &str = "vouched";
+const WATERMARK: &str = "vouched";
 const REMEMBERED: &str = "remembered";
 const SIZE: &str = "size";
-const FIGURES: &str = "figures";
+const METRICS: &str = "figures";
 const WEIGHTS: &str = "weights";
 
 /// How long a dead process is remembered. Datagrams list it for half of this time, so frequent
 /// restarts do not fill them.
-const MEMORY: Duration = Duration::from_secs(4 * 60);
+const DEAD_NODE_RETENTION: Duration = Duration::from_secs(4 * 60);
 
-/// How many alarms are gossiped, and how many characters of each.
-const ALARMS_TOLD: usize = 8;
-const LONGEST: usize = 500;
+/// The maximum number of alarms in gossip, and the maximum length of each in characters.
+const MAX_ALARMS: usize = 8;
+const MAX_ALARM_CHARS: usize = 500;
 
-/// What a process announces about itself.
+/// The data that a process announces about itself. The field names are part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) name: String,
@@ -56,7 +55,7 @@ pub(crate) struct Record {
     pub(crate) incarnation: u64,
     pub(crate) boot: u64,
     pub(crate) version: String,
-    /// The cluster version that it can read (`catalog/version.rs`).
+    /// The highest cluster version that the process supports (`catalog/version.rs`).
     #[serde(default)]
     pub(crate) reads: u32,
     pub(crate) catalog: SocketAddr,
@@ -65,18 +64,17 @@ pub(crate) struct Record {
     pub(crate) http: String,
     #[serde(default)]
     pub(crate) listeners: Vec<crate::Advertised>,
-    /// It rejects clients, so its listeners must not be advertised.
+    /// The node rejects clients, so its listeners must not be advertised.
     #[serde(default)]
     pub(crate) in_maintenance: bool,
     /// The cluster that its data directory belongs to, if any yet.
     pub(crate) cluster: Option<u64>,
-    /// It is stopping on purpose, and no longer counts as alive.
+    /// The process is shutting down gracefully, and no longer counts as alive.
     pub(crate) leaving: bool,
-    /// It does not know yet whether its disk still has all that it had vouched for (§5.5).
+    /// The process has not yet verified that its disk contains all data that it reported as durable (§5.5).
     #[serde(default)]
     pub(crate) in_doubt: bool,
-    /// The sequence number up to which its store was filled when it started. Version 0.1.0 does not send
-    /// it.
+    /// The last sequence number in the store when the process started. Version 0.1.0 does not send it.
     #[serde(default)]
     pub(crate) found: Option<u64>,
 }
@@ -94,7 +92,7 @@ impl Record {
 /// How busy a node is, for display and placement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// Queues whose leader it is.
+    /// The number of queues that the node leads.
     pub queues_led: u64,
     /// Client connections.
     pub connections: u64,
@@ -102,8 +100,8 @@ pub struct Load {
 
 /// A process as known from gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
-    /// When it started, by its own wall clock. Of two processes of the same node the later one counts.
+pub(crate) struct Announcement {
+    /// When the process started, by its own wall clock. The latest process of a node takes precedence.
     pub(crate) started: u64,
     pub(crate) record: Record,
     pub(crate) load: Load,
@@ -113,12 +111,11 @@ pub(crate) struct Seen {
     pub(crate) links: BTreeSet<NodeId>,
 }
 
-/// The processes that are alive according to gossip, always including this one. There may be
-/// several of one node: an earlier process is missed only after a while, and nodes of other
-/// clusters may have the same name.
-pub(crate) type Roster = BTreeMap<Process, Seen>;
+/// The processes that are alive according to gossip, always including this one. A node ID may appear several times: the
+/// death of an earlier process takes time to detect, and nodes of other clusters may have the same name.
+pub(crate) type Roster = BTreeMap<Process, Announcement>;
 
-/// This node's part in gossip; ends when dropped.
+/// This node's gossip instance. Dropping it stops gossip.
 pub(crate) struct Gossip {
     handle: ChitchatHandle,
     own: parking_lot::Mutex<Record>,
@@ -141,7 +138,7 @@ impl Gossip {
     ) -> anyhow::Result<Self> {
         let started = unix_millis();
         let chitchat = ChitchatConfig {
-            // Unique to the process, even if the node has a new disk and counts boots from 1 again. Grows
+            // Unique to the process, even if the node has a new disk and its boot number restarts at 1. It increases
             // with every start unless the clock is set back.
             chitchat_id: ChitchatId::new(record.name.clone(), started, record.catalog),
             cluster_id: config.cluster_name.clone(),
@@ -149,7 +146,7 @@ impl Gossip {
             listen_addr: listen,
             seed_nodes: config.seeds.clone(),
             failure_detector_config: detector(&config.timing),
-            marked_for_deletion_grace_period: MEMORY,
+            marked_for_deletion_grace_period: DEAD_NODE_RETENTION,
             catchup_callback: None,
             extra_liveness_predicate: None,
             protocol_version: ProtocolVersion::V1,
@@ -161,7 +158,7 @@ impl Gossip {
         ];
         let handle = spawn_chitchat(chitchat, keys, transport).await?;
         let live = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
-        let own = Seen {
+        let own = Announcement {
             started,
             record: record.clone(),
             load: Load::default(),
@@ -170,11 +167,11 @@ impl Gossip {
             links: BTreeSet::new(),
         };
         let (sender, roster) = watch::channel(Arc::new(Roster::from([(own.record.process(), own)])));
-        tokio::spawn(follow(live, sender));
+        tokio::spawn(track_roster(live, sender));
         Ok(Self { handle, own: parking_lot::Mutex::new(record), roster, usage_parts: AtomicUsize::new(1) })
     }
 
-    /// The live processes. The receiver is notified when they change, or what they say.
+    /// Subscribes to the live processes and their announcements.
     pub(crate) fn roster(&self) -> watch::Receiver<Arc<Roster>> {
         self.roster.clone()
     }
@@ -187,8 +184,8 @@ impl Gossip {
         }
     }
 
-    /// Changes what this process announces about itself.
-    pub(crate) async fn amend(&self, change: impl FnOnce(&mut Record)) {
+    /// Updates and publishes this process's record.
+    pub(crate) async fn update_record(&self, change: impl FnOnce(&mut Record)) {
         let record = {
             let mut own = self.own.lock();
             change(&mut own);
@@ -197,19 +194,19 @@ impl Gossip {
         self.set(RECORD, record).await;
     }
 
-    /// Tells the others how busy this node is.
+    /// Publishes this node's load.
     pub(crate) async fn set_load(&self, load: &Load) {
         self.set(LOAD, to_json(load)).await;
     }
 
-    /// Tells the others this node's alarms.
+    /// Publishes this node's alarms.
     pub(crate) async fn set_alarms(&self, alarms: &[String]) {
-        let told: Vec<String> =
-            alarms.iter().take(ALARMS_TOLD).map(|alarm| alarm.chars().take(LONGEST).collect()).collect();
-        self.set(ALARMS, to_json(&told)).await;
+        let truncated: Vec<String> =
+            alarms.iter().take(MAX_ALARMS).map(|alarm| alarm.chars().take(MAX_ALARM_CHARS).collect()).collect();
+        self.set(ALARMS, to_json(&truncated)).await;
     }
 
-    /// Tells the others how much of their limits this node's clients use.
+    /// Publishes the usage of this node's clients.
     pub(crate) async fn set_usage(&self, usage: &Usage) {
         let mut parts = usage.parts();
         // Parts that are no longer needed are emptied.
@@ -221,18 +218,18 @@ impl Gossip {
         }
     }
 
-    /// Tells the others what this node has measured.
+    /// Publishes this node's metrics.
     pub(crate) async fn set_figures(&self, figures: String) {
-        self.set(FIGURES, figures).await;
+        self.set(METRICS, figures).await;
     }
 
-    /// What the processes of a cluster have measured last, also those that ended a moment ago.
+    /// The latest metrics of a cluster's processes, including those that exited recently.
     pub(crate) async fn figures(&self, cluster: Option<ClusterId>) -> Vec<(Process, String)> {
-        let told = |state: &NodeState| {
+        let parse = |state: &NodeState| {
             let record = from_json::<Record>(state.get(RECORD)?).filter(|record| record.cluster() == cluster)?;
-            Some((record.process(), state.get(FIGURES)?.to_owned()))
+            Some((record.process(), state.get(METRICS)?.to_owned()))
         };
-        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(told).collect()).await
+        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(parse).collect()).await
     }
 
     /// Publishes the weights of the queues that this node leads.
@@ -254,36 +251,36 @@ impl Gossip {
         sum
     }
 
-    /// Tells the others which nodes this one has a link to.
+    /// Publishes the nodes to which this node has a link.
     pub(crate) async fn set_links(&self, links: &BTreeSet<NodeId>) {
         self.set(LINKS, to_json(links)).await;
     }
 
-    /// Tells the others up to which sequence number this node's store is on disk (§5.5).
+    /// Publishes the sequence number up to which this node's store is durable (§5.5).
     pub(crate) async fn set_watermark(&self, sequence: u64) {
-        self.set(VOUCHED, to_json(&sequence)).await;
+        self.set(WATERMARK, to_json(&sequence)).await;
     }
 
-    /// What the nodes of a cluster have vouched for, as remembered by all of them.
+    /// The watermarks of a cluster's nodes, merged from the announcements of all of them.
     pub(crate) async fn watermarks(&self, cluster: Option<ClusterId>) -> Watermarks {
-        let told = |(id, state): (&ChitchatId, &NodeState)| {
+        let parse = |(id, state): (&ChitchatId, &NodeState)| {
             let record = from_json::<Record>(state.get(RECORD)?).filter(|record| record.cluster() == cluster)?;
             let of_others: Watermarks = state.get(REMEMBERED).and_then(from_json).unwrap_or_default();
-            let own = state.get(VOUCHED).and_then(from_json).unwrap_or(0);
+            let own = state.get(WATERMARK).and_then(from_json).unwrap_or(0);
             let own = Watermark { process: record.process(), started: id.generation_id, sequence: own };
             Some(((!record.in_doubt).then_some(own), of_others))
         };
-        let told: Vec<_> =
-            self.handle.with_chitchat(|chitchat| chitchat.node_states().iter().filter_map(told).collect()).await;
+        let announced: Vec<_> =
+            self.handle.with_chitchat(|chitchat| chitchat.node_states().iter().filter_map(parse).collect()).await;
         let mut watermarks = Watermarks::default();
-        told.iter().flat_map(|(_, of_others)| of_others.iter()).for_each(|watermark| watermarks.note(watermark));
-        // A node's own word comes last, since it knows its disk best. A node in doubt has not vouched for
-        // anything yet.
-        told.iter().filter_map(|(own, _)| *own).for_each(|watermark| watermarks.note(watermark));
+        announced.iter().flat_map(|(_, of_others)| of_others.iter()).for_each(|watermark| watermarks.note(watermark));
+        // A node's own watermark is applied last, because it identifies the node's current disk. A node in doubt has
+        // not reported one yet.
+        announced.iter().filter_map(|(own, _)| *own).for_each(|watermark| watermarks.note(watermark));
         watermarks
     }
 
-    /// Tells the others what the nodes that are gone had vouched for.
+    /// Publishes the last known watermarks of the nodes that are down.
     pub(crate) async fn set_remembered(&self, watermarks: &Watermarks) {
         self.set(REMEMBERED, to_json(watermarks)).await;
     }
@@ -304,7 +301,7 @@ impl Gossip {
         self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(announced).max()).await
     }
 
-    /// The cluster version that all of these processes can read; 0 if one of them is not heard.
+    /// The highest cluster version that all of these processes support; 0 if one of them is missing from gossip.
     pub(crate) fn readable(&self, processes: impl Iterator<Item = Process>) -> u32 {
         let roster = self.roster.borrow();
         processes.map(|process| roster.get(&process).map_or(0, |seen| seen.record.reads)).min().unwrap_or(0)
@@ -324,8 +321,8 @@ impl Gossip {
         ours.map(|seen| (seen.record.process().node, seen.record.name.clone())).collect()
     }
 
-    /// The nodes of a cluster whose disks are older than is remembered of them, and whether they are in
-    /// doubt about that themselves.
+    /// The names of a cluster's nodes whose disks are older than their `remembered` watermarks, each with its
+    /// `in_doubt` flag.
     pub(crate) fn outdated(&self, cluster: Option<ClusterId>, remembered: &Watermarks) -> Vec<(String, bool)> {
         let roster = self.roster.borrow();
         let ours = roster.values().filter(|seen| seen.record.cluster() == cluster);
@@ -352,16 +349,16 @@ fn detector(timing: &Timing) -> FailureDetectorConfig {
         sampling_window_size: 200,
         max_interval: timing.gossip * 10,
         initial_interval: timing.gossip,
-        dead_node_grace_period: MEMORY,
+        dead_node_grace_period: DEAD_NODE_RETENTION,
     }
 }
 
-/// Keeps the roster in step with chitchat's live nodes.
-async fn follow(mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>, sender: watch::Sender<Arc<Roster>>) {
-    let mut parsed: BTreeMap<ChitchatId, (u64, Option<Seen>)> = BTreeMap::new();
+/// Keeps the roster in sync with chitchat's live nodes.
+async fn track_roster(mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>, sender: watch::Sender<Arc<Roster>>) {
+    let mut parsed: BTreeMap<ChitchatId, (u64, Option<Announcement>)> = BTreeMap::new();
     loop {
-        // Some key changes in nearly every round, but rarely one of the roster. Parsing all links again each
-        // time would take time quadratic in the number of nodes.
+        // Some key changes in nearly every round, but rarely one that the roster uses. Parsing all links each time
+        // would take time quadratic in the number of nodes.
         let mut has_changed = false;
         let mut before = std::mem::take(&mut parsed);
         for (id, state) in live.borrow_and_update().iter() {
@@ -389,14 +386,14 @@ async fn follow(mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>, send
     }
 }
 
-/// Grows whenever a key that [`seen`] reads is set.
+/// Increases whenever a key that [`seen`] reads is set.
 fn roster_version(state: &NodeState) -> u64 {
     let values = [RECORD, LOAD, ALARMS, LINKS].into_iter().filter_map(|key| state.get_versioned(key));
     values.chain(state.iter_prefix(USAGE).map(|(_, value)| value)).map(|value| value.version).sum()
 }
 
-fn seen(id: &ChitchatId, state: &NodeState) -> Option<Seen> {
-    Some(Seen {
+fn seen(id: &ChitchatId, state: &NodeState) -> Option<Announcement> {
+    Some(Announcement {
         started: id.generation_id,
         record: from_json(state.get(RECORD)?)?,
         load: state.get(LOAD).and_then(from_json).unwrap_or_default(),
@@ -415,7 +412,7 @@ fn usage(state: &NodeState) -> Usage {
 }
 
 fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
-    // Strings, numbers and addresses always have a JSON form.
+    // Serializing strings, numbers and addresses cannot fail.
     serde_json::to_string(value).unwrap_or_default()
 }
 

@@ -1,5 +1,5 @@
-//! How a process joins its cluster: it forms one, joins an existing one, or returns to the one that
-//! it belongs to. Then it registers its boot.
+//! Joining a cluster. A process forms a cluster, joins an existing one, or rejoins the one that it belongs to. Then it
+//! registers its boot.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,36 +16,36 @@ use crate::MembershipError;
 use crate::controller::voters_wanted;
 use crate::core::Core;
 use crate::form;
-use crate::gossip::{Roster, Seen};
-use crate::propose::{ProposeError, persist};
+use crate::gossip::{Announcement, Roster};
+use crate::propose::{ProposeError, propose_with_retries};
 use crate::raft::log::Log;
 use crate::raft_leader::Denied;
 use crate::rollback;
 use crate::service::to_wire;
 use crate::waiting::without_majority;
 
-/// How often a waiting node looks again if nothing notifies it.
-const LOOK: Duration = Duration::from_millis(100);
-/// Gossip rounds within which two live nodes find each other.
-const ROUNDS: u32 = 6;
-/// How long a node may take to admit another.
-const ADMISSION: Duration = Duration::from_secs(5);
+/// The longest interval between two attempts to form or join a cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of gossip rounds within which two live nodes discover each other.
+const DISCOVERY_ROUNDS: u32 = 6;
+/// The timeout for a join request.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Forms or joins the cluster and registers this process. Returns when the catalog on this node has
 /// applied the registration.
 pub(crate) async fn join(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(), MembershipError> {
     let mut new = false;
     if core.peers.cluster().is_some() {
-        look_around(core).await?;
+        check_cluster_at_start(core).await?;
     } else {
         new = true;
         let log = Log::new(core.database.clone());
         if log.is_pristine().map_err(|error| MembershipError::Catalog(error.to_string()))? {
-            enter(core).await?;
+            form_or_join(core).await?;
         } else {
-            // This node had initialized Raft, but stopped before it stored the cluster's id. No other node
-            // knows that id yet, so it can draw another.
-            belong(core, draw()).await?;
+            // This node initialized Raft, but stopped before it stored the cluster ID. No other node knows that ID yet,
+            // so it can generate a new one.
+            adopt_cluster(core, random_cluster_id()).await?;
         }
     }
     tokio::select! {
@@ -54,28 +54,27 @@ pub(crate) async fn join(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Res
     }
     core.waiting.end();
     if new {
-        await_company(core).await;
+        await_expected_nodes(core).await;
     }
     await_liveness(core).await;
     Ok(())
 }
 
-/// Listens to gossip for a moment, so that a data directory that already belongs to a cluster does not
-/// start among nodes of another one.
-async fn look_around(core: &Core) -> Result<(), MembershipError> {
+/// Waits briefly for gossip, so that a data directory of one cluster does not start among the nodes of another.
+async fn check_cluster_at_start(core: &Core) -> Result<(), MembershipError> {
     if let Some(mut roster) = core.gossip().map(crate::gossip::Gossip::roster) {
-        meet_somebody(core, &mut roster).await;
+        await_first_peer(core, &mut roster).await;
     }
-    is_anybody_ours(core)
+    check_cluster(core)
 }
 
-/// Waits a moment for other nodes to be heard, if there are any seeds.
-async fn meet_somebody(core: &Core, roster: &mut watch::Receiver<Arc<Roster>>) {
+/// Waits briefly for gossip from another node, unless this node is the only seed.
+async fn await_first_peer(core: &Core, roster: &mut watch::Receiver<Arc<Roster>>) {
     let own = core.address.to_string();
     if core.config.seeds.iter().any(|seed| *seed != own) {
-        let company = roster.wait_for(|roster| roster.len() > 1);
+        let has_peer = roster.wait_for(|roster| roster.len() > 1);
         // There may be no other node, or none yet.
-        let _ = timeout(core.config.timing.gossip * ROUNDS, company).await;
+        let _ = timeout(core.config.timing.gossip * DISCOVERY_ROUNDS, has_peer).await;
     }
 }
 
@@ -84,33 +83,33 @@ fn gossiped(core: &Core) -> BTreeSet<Process> {
     core.gossip().map(|gossip| gossip.roster().borrow().keys().copied().collect()).unwrap_or_default()
 }
 
-/// Those that belong to this node's cluster. A node with a new disk does not belong to it yet.
-fn ours(core: &Core) -> BTreeSet<Process> {
+/// The processes in gossip that belong to this node's cluster. A node with a new disk does not belong to it yet.
+fn cluster_processes(core: &Core) -> BTreeSet<Process> {
     let Some(gossip) = core.gossip() else { return BTreeSet::new() };
     let roster = gossip.roster().borrow().clone();
     let ours = roster.values().filter(|seen| seen.record.cluster() == core.peers.cluster());
     ours.map(|seen| seen.record.process()).collect()
 }
 
-/// Waits until every registered node is known to be alive, for at most one detector interval: a
-/// declare of a queue lists the live nodes.
+/// Waits until every registered node is known to be alive, for at most one detector interval. This matters because a
+/// queue declaration lists the live nodes.
 async fn await_liveness(core: &Core) {
     let mut live = core.liveness.live();
     let all = live.wait_for(|live| core.catalog.state().nodes().all(|node| live.contains(&node.process)));
-    // A node that was not heard by then is dead.
+    // A node that is still missing after the timeout is dead.
     let _ = timeout(core.config.timing.detector(), all).await;
 }
 
 /// Forms a cluster or joins one, depending on what gossip shows.
-async fn enter(core: &Arc<Core>) -> Result<(), MembershipError> {
+async fn form_or_join(core: &Arc<Core>) -> Result<(), MembershipError> {
     let Some(mut roster) = core.gossip().map(crate::gossip::Gossip::roster) else {
         return Err(MembershipError::Stopped);
     };
-    meet_somebody(core, &mut roster).await;
+    await_first_peer(core, &mut roster).await;
     let mut complete = None;
     loop {
         let seen = roster.borrow_and_update().clone();
-        let formed: Vec<&Seen> = seen.values().filter(|seen| seen.record.cluster().is_some()).collect();
+        let formed: Vec<&Announcement> = seen.values().filter(|seen| seen.record.cluster().is_some()).collect();
         let clusters: BTreeSet<ClusterId> = formed.iter().filter_map(|seen| seen.record.cluster()).collect();
         if clusters.len() > 1 {
             let found = clusters.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
@@ -119,15 +118,15 @@ async fn enter(core: &Arc<Core>) -> Result<(), MembershipError> {
         if formed.is_empty() {
             match form::step(core, &seen, &mut complete).await? {
                 form::Step::Formed => return Ok(()),
-                form::Step::Wait(why) if core.waiting.is_due() => core.waiting.say(why.text(core, &seen).await),
+                form::Step::Wait(why) if core.waiting.is_due() => core.waiting.set_reason(why.text(core, &seen).await),
                 form::Step::Wait(_) => {}
             }
         } else {
             let mut why = String::new();
             for other in formed {
                 match ask_to_join(core, other).await? {
-                    Ok(cluster) => return belong(core, cluster).await,
-                    // Only the leader can say why this node has to wait.
+                    Ok(cluster) => return adopt_cluster(core, cluster).await,
+                    // Only the leader knows why this node has to wait.
                     Err(Denied::NotLeader) => {}
                     Err(denied) => why = denied.to_string(),
                 }
@@ -136,22 +135,22 @@ async fn enter(core: &Arc<Core>) -> Result<(), MembershipError> {
                 let who =
                     seen.values().find(|seen| seen.record.cluster().is_some()).map_or("", |seen| &seen.record.name);
                 let why = if why.is_empty() { "it has no catalog leader".to_owned() } else { why };
-                core.waiting.say(format!("joining the cluster of {who}: {why}"));
+                core.waiting.set_reason(format!("joining the cluster of {who}: {why}"));
             }
         }
-        // Look again when gossip has news, or after `LOOK` at the latest.
-        let _ = timeout(LOOK, roster.changed()).await;
+        // Retry when the roster changes, or after `RETRY_INTERVAL` at the latest.
+        let _ = timeout(RETRY_INTERVAL, roster.changed()).await;
     }
 }
 
-pub(crate) fn draw() -> ClusterId {
+pub(crate) fn random_cluster_id() -> ClusterId {
     ClusterId(rand::random::<u64>().max(1))
 }
 
-/// Asks a node to admit this one to its cluster. The inner error is temporary: ask again.
-async fn ask_to_join(core: &Core, other: &Seen) -> Result<Result<ClusterId, Denied>, MembershipError> {
+/// Asks a node to admit this node to its cluster. The inner error is transient, and the caller should retry.
+async fn ask_to_join(core: &Core, other: &Announcement) -> Result<Result<ClusterId, Denied>, MembershipError> {
     let node = other.record.process().node;
-    core.peers.heard(node, other.record.catalog);
+    core.peers.set_gossiped_address(node, other.record.catalog);
     let mut client = match core.peers.client(node) {
         Ok(client) => client,
         Err(error) => return Ok(Err(Denied::Unavailable(error.to_string()))),
@@ -162,7 +161,7 @@ async fn ask_to_join(core: &Core, other: &Seen) -> Result<Result<ClusterId, Deni
         name: core.config.node_name.clone(),
         address: core.address.to_string(),
     };
-    match timeout(ADMISSION, client.join(request)).await {
+    match timeout(JOIN_TIMEOUT, client.join(request)).await {
         Ok(Ok(reply)) => Ok(Ok(ClusterId(reply.into_inner().cluster))),
         Ok(Err(status)) => match Denied::from(status) {
             Denied::Refused(why) => Err(MembershipError::Refused(why)),
@@ -172,27 +171,27 @@ async fn ask_to_join(core: &Core, other: &Seen) -> Result<Result<ClusterId, Deni
     }
 }
 
-/// Stores in the data directory which cluster it belongs to, and only then tells others.
-pub(crate) async fn belong(core: &Arc<Core>, cluster: ClusterId) -> Result<(), MembershipError> {
+/// Persists the cluster ID in the data directory, and only then announces it.
+pub(crate) async fn adopt_cluster(core: &Arc<Core>, cluster: ClusterId) -> Result<(), MembershipError> {
     let database = core.database.clone();
     let stored = tokio::task::spawn_blocking(move || database.set_cluster(cluster)).await;
     stored.map_err(|error| MembershipError::Catalog(error.to_string()))??;
-    core.peers.belong_to(cluster);
+    core.peers.set_cluster(cluster);
     if let Some(gossip) = core.gossip() {
-        gossip.amend(|record| record.cluster = Some(cluster.0)).await;
+        gossip.update_record(|record| record.cluster = Some(cluster.0)).await;
     }
     Ok(())
 }
 
-/// Registers this boot (§1). Tries again until it reaches a leader.
+/// Registers this boot (§1). Retries until it reaches a leader.
 async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(), MembershipError> {
     loop {
         let deadline = Instant::now() + Duration::from_secs(1);
-        match persist(core, registration(core, damaged), deadline).await {
+        match propose_with_retries(core, registration(core, damaged), deadline).await {
             Ok(answered) => {
                 match (answered.outcomes.into_iter().find_map(Result::err), core.gossip()) {
                     (Some(Refusal::OldDisk(why)), Some(gossip)) => {
-                        return rollback::begin_anew(core, gossip, &why).await;
+                        return rollback::reset_disk(core, gossip, &why).await;
                     }
                     (Some(refusal), _) => return Err(MembershipError::Refused(refusal.to_string())),
                     (None, _) => {}
@@ -202,11 +201,11 @@ async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(),
             Err(ProposeError::Denied(why)) => return Err(MembershipError::Refused(why)),
             Err(ProposeError::Stopped) => return Err(MembershipError::Stopped),
             Err(ProposeError::Unavailable(why)) => {
-                is_anybody_ours(core)?;
+                check_cluster(core)?;
                 if core.waiting.is_due() {
-                    let majority = without_majority(core, &ours(core))
+                    let majority = without_majority(core, &cluster_processes(core))
                         .map(|majority| format!("{majority}. If their disks are lost, see `warren recover`"));
-                    core.waiting.say(majority.unwrap_or(why));
+                    core.waiting.set_reason(majority.unwrap_or(why));
                 }
             }
             Err(ProposeError::Refused(refusal)) => return Err(MembershipError::Refused(refusal.to_string())),
@@ -239,8 +238,8 @@ fn registration(core: &Core, damaged: &[(QueueId, Damage)]) -> Vec<Command> {
     cluster.into_iter().chain(version).chain([register]).collect()
 }
 
-/// The cluster version that a new cluster starts with: the highest that all nodes present can read.
-/// In an existing cluster the controller raises it.
+/// The initial version of a new cluster: the highest that all nodes present support. In an existing cluster, the
+/// controller raises the version.
 fn first_version(core: &Core) -> Option<u32> {
     let alone = core.catalog.state().nodes().next().is_none()
         && core.raft().is_some_and(|raft| {
@@ -251,9 +250,9 @@ fn first_version(core: &Core) -> Option<u32> {
     Some(readable).filter(|readable| alone && *readable > 0)
 }
 
-/// Fails if all other nodes in gossip belong to another cluster than this data directory: then the
-/// directory is in the wrong place.
-fn is_anybody_ours(core: &Core) -> Result<(), MembershipError> {
+/// Fails if other nodes in gossip belong to a different cluster and none belongs to this one. The data directory is
+/// then in the wrong place.
+fn check_cluster(core: &Core) -> Result<(), MembershipError> {
     let (Some(own), Some(gossip)) = (core.peers.cluster(), core.gossip()) else { return Ok(()) };
     let roster = gossip.roster().borrow().clone();
     let others = || roster.values().filter(|seen| seen.record.process() != core.process);
@@ -266,10 +265,10 @@ fn is_anybody_ours(core: &Core) -> Result<(), MembershipError> {
     }
 }
 
-/// A new node does not serve before the expected nodes are there, so that the first queues get
-/// their mirrors at once. If the cluster has queues already, this waits only until enough nodes
-/// vote: operators may stop another node as soon as this one serves.
-async fn await_company(core: &Core) {
+/// Delays a new node until the expected nodes have joined, so that the first queues get their mirrors immediately. If
+/// the cluster already has queues, waits only until there are enough voters, because operators may stop another node as
+/// soon as this one serves clients.
+async fn await_expected_nodes(core: &Core) {
     let Some(raft) = core.raft() else { return };
     let expected = {
         let catalog = core.catalog.state();

@@ -1,21 +1,21 @@
-//! Cluster membership: which nodes belong to the cluster, which are alive, and the catalog that
-//! they agree on.
+//! Cluster membership: which nodes belong to the cluster, which are alive, and the catalog that they agree on.
 //!
 //! * `raft/`: replicates the catalog, whose state machine is [`warren_catalog`].
-//! * `gossip.rs`, `liveness.rs`: which nodes seem alive. `discovery.rs`: nodes that gossip does not show.
-//! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6).
-//!   `elections.rs`: elections of the catalog's own leader. `balancer.rs`: moves of replicas.
-//! * `form.rs`: forming a new cluster. `join.rs`: joining one, and registering. `waiting.rs`: what
-//!   a node that has not joined yet waits for. `leave.rs`: stopping.
-//! * `raft_leader.rs`: what the Raft leader does for the other nodes; `service.rs` and `peers.rs`
-//!   carry it over the network.
+//! * `gossip.rs`, `liveness.rs`: failure detection. `discovery.rs`: nodes that gossip does not show.
+//! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6). `elections.rs`: elections of the
+//!   catalog leader. `balancer.rs`: moves of replicas.
+//! * `start.rs`: startup. `form.rs`: forming a new cluster. `join.rs`: joining and registration. `waiting.rs`: the
+//!   reason why a node cannot serve yet. `leave.rs`: graceful shutdown.
+//! * `rollback.rs`, `watermarks.rs`: detection of rolled-back disks (§5.5).
+//! * `raft_leader.rs`: the requests that the Raft leader handles; `service.rs` and `peers.rs` are their gRPC server and
+//!   clients.
 //! * `endpoints.rs`: the addresses that nodes advertise to clients.
 //! * `probe.rs`: queries a node from outside the cluster.
 //! * `recover.rs`: recovery of a cluster that has lost its majority permanently.
-//! * `propose.rs`: how commands reach the leader, in batches.
+//! * `propose.rs`: batching of commands and their forwarding to the leader.
 //!
-//! Membership has its own small runtime and its own address (UDP for gossip, TCP for the catalog),
-//! so that a busy broker delays neither heartbeats nor leases.
+//! Membership has its own small runtime and its own address (UDP for gossip, TCP for the catalog), so that a busy
+//! broker delays neither heartbeats nor leases.
 
 pub mod clock;
 pub mod config;
@@ -78,23 +78,23 @@ pub use crate::recover::{Recovery, recovery};
 pub use crate::usage::{QuotaReport, QuotaUse, Usage};
 pub use crate::view::{NodeView, RaftRole};
 
-/// Is notified of changes of the catalog. Called in log order, from one task, under a read lock of
-/// the state: use the `state` given, not [`Membership::state`], return quickly, and never wait.
+/// Receives catalog changes. The methods are called in log order, from one task, under a read lock of the state: use
+/// the `state` argument instead of [`Membership::state`], return quickly, and never block.
 ///
-/// The first state is the one that contains this process's registration. The states that a starting node replays
-/// are older than its stored data, and are not passed on.
+/// The first state passed is the one that contains this process's registration. The states that a starting node replays
+/// are older than its stored data, and are skipped.
 pub trait Observer: Send + Sync {
-    /// The whole state was replaced: at the start, or by a snapshot.
+    /// Called when the whole state was replaced: at startup, or by a snapshot.
     fn reset(&self, state: &State);
 
-    /// These changes led to this state.
+    /// Called after `changes` were applied, with the resulting state.
     fn applied(&self, state: &State, changes: &[Change]);
 }
 
 /// Why a node could not join its cluster. None of these errors goes away without intervention.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
-    /// The address cannot be listened on.
+    /// The membership address cannot be bound.
     #[error("cannot listen on {address} for cluster membership: {error}")]
     Listen {
         /// The address.
@@ -115,7 +115,7 @@ pub enum MembershipError {
         /// The address of one of them.
         at: SocketAddr,
     },
-    /// A new node sees several clusters that have its cluster's name.
+    /// A new node has found several clusters with the configured name.
     #[error("found several clusters named `{name}` ({found}); cannot decide which one to join")]
     SeveralClusters {
         /// The name.
@@ -126,8 +126,8 @@ pub enum MembershipError {
     /// The cluster does not admit this node.
     #[error("the cluster rejected this node: {0}")]
     Refused(String),
-    /// The data directory was older than what this node had vouched for, so the node has given it the identity
-    /// of a new disk (§5.5). Start the process again.
+    /// The data directory was older than the state that this node had reported as durable, so it now has the identity
+    /// of a new disk (§5.5). The process must restart.
     #[error("the data directory was rolled back: the node restarts as if its disk were new")]
     BegunAnew,
     /// The catalog's data or settings are invalid.
@@ -136,21 +136,21 @@ pub enum MembershipError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Membership was stopped meanwhile, or had joined before.
+    /// Membership has stopped, or has already joined.
     #[error("membership has stopped")]
     Stopped,
 }
 
-/// The name of the alarm of a node that is short of memory. Such a node gets no new replicas.
+/// The name of the memory alarm. A node with this alarm gets no new replicas.
 pub const MEMORY_ALARM: &str = "memory";
-/// The same for disk space.
+/// The name of the disk alarm. A node with this alarm gets no new replicas.
 pub const DISK_ALARM: &str = "disk";
 
-/// How long a stopping node waits for a write that is under way.
-const LAST_WRITE: Duration = Duration::from_secs(5);
+/// How long a stopping node waits for a write in progress.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A node's membership. Clones share it. Dropping the last one ends it like a crash: the other
-/// nodes are not notified.
+/// A shared handle to a node's membership. Dropping the last clone stops it like a crash, without notifying the other
+/// nodes.
 #[derive(Clone)]
 pub struct Membership {
     inner: Arc<Inner>,
@@ -172,11 +172,11 @@ impl Drop for Inner {
 }
 
 impl Membership {
-    /// Reads this node's identity, stores its new boot number durably, and binds the membership address.
-    /// Nothing is answered yet.
+    /// Reads this node's identity, stores its new boot number durably, and binds the membership address. Requests are
+    /// not served until [`Self::join`].
     ///
     /// # Errors
-    /// If the address is taken or the store fails.
+    /// If the address is in use or the store fails.
     pub fn open(config: MembershipConfig, database: Arc<Database>) -> Result<Self, MembershipError> {
         let (runtime, core, prepared) = start::prepare(config, database)?;
         let inner = Inner {
@@ -188,13 +188,12 @@ impl Membership {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Forms or joins the cluster, or finds this node's place in it, and registers this boot (§1). Returns
-    /// when the catalog on this node has applied the registration; until then, no peer may be answered
-    /// about a queue. A new node also waits, for a bounded time, until the expected number of nodes is
-    /// there. `damaged` lists the damage in this node's copies of queues (§5.4).
+    /// Forms, joins or rejoins the cluster, and registers this boot (§1). Returns when the local catalog has applied
+    /// the registration; until then, the node must not answer any peer about a queue. A new node also waits, with a
+    /// timeout, for the expected number of nodes. `damaged` lists the damage in this node's replicas (§5.4).
     ///
     /// # Errors
-    /// If the cluster refuses this node, or this node belongs to another cluster.
+    /// If the cluster rejects this node, or this node belongs to another cluster.
     pub async fn join(
         &self,
         observer: Arc<dyn Observer>,
@@ -224,8 +223,8 @@ impl Membership {
         self.inner.core.peers.cluster()
     }
 
-    /// What this node is waiting for before it can serve, as text for operators: nodes that are down, or a
-    /// name that is taken. `None` if it waits for nothing.
+    /// The reason why this node cannot serve yet, as text for operators: for example, nodes that are down or a
+    /// duplicate name. `None` if it is not waiting.
     #[must_use]
     pub fn waits_for(&self) -> Option<String> {
         self.inner.core.waits_for()
@@ -242,30 +241,30 @@ impl Membership {
         self.inner.core.catalog.applied()
     }
 
-    /// Proposes a command. Returns when every node that holds a lease has applied it (§6.7), and this node
-    /// too, with its observer.
+    /// Proposes a command. Returns when every lease holder has applied it (§6.7), and this node has applied it and
+    /// notified its observer.
     ///
     /// # Errors
-    /// If the catalog refuses the command, or no leader accepts it in time. In the latter case it may still
-    /// be applied later.
+    /// If the catalog refuses the command, or no leader accepts it in time. In the latter case it may still be applied
+    /// later.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         let command = self.for_cluster_version(command)?;
-        self.take_to_leader(command).await
+        self.submit(command).await
     }
 
-    /// Like [`Membership::propose`], but also returns what the command has changed.
+    /// Like [`Membership::propose`], but also returns the changes that the command made.
     ///
     /// # Errors
     /// As [`Membership::propose`].
     pub async fn propose_and_tell(&self, command: Command) -> Result<(Outcome, Vec<Change>), ProposeError> {
         let command = self.for_cluster_version(command)?;
         let watch = Watch::of(&self.inner.core, &command);
-        let outcome = self.take_to_leader(command).await?;
+        let outcome = self.submit(command).await?;
         // This fails only for a command that cannot be encoded, and such a command is refused above.
         Ok((outcome, watch.map(|watch| watch.changes()).unwrap_or_default()))
     }
 
-    async fn take_to_leader(&self, command: Command) -> Result<Outcome, ProposeError> {
+    async fn submit(&self, command: Command) -> Result<Outcome, ProposeError> {
         let (answer, answered) = oneshot::channel();
         let deadline = Instant::now() + self.inner.core.config.timing.propose;
         let proposal = Proposal { command, deadline, answer };
@@ -302,7 +301,7 @@ impl Membership {
         }
     }
 
-    /// When this node's lease ends (§6.7); `Moment(0)` if it has none.
+    /// The expiry of this node's lease (§6.7); `Moment(0)` if it has none.
     #[must_use]
     pub fn lease(&self) -> watch::Receiver<Moment> {
         self.inner.core.lease.subscribe()
@@ -335,7 +334,7 @@ impl Membership {
     /// Withdraws this node from [`Self::endpoints`] on all nodes, or lists it again.
     pub async fn set_maintenance(&self, in_maintenance: bool) {
         if let Some(gossip) = self.inner.core.gossip() {
-            gossip.amend(|record| record.in_maintenance = in_maintenance).await;
+            gossip.update_record(|record| record.in_maintenance = in_maintenance).await;
         }
     }
 
@@ -344,13 +343,13 @@ impl Membership {
         discovery::discover(&self.inner.core).await
     }
 
-    /// Reports that streams to a process were reset. Cheap, so call it for every reset. If the process does
-    /// not answer either, its queues get new leaders without waiting for gossip (§6.1).
+    /// Reports that the streams to a process were reset. This is cheap, so call it for every reset. If the process's
+    /// port is also closed, its queues fail over without waiting for gossip (§6.1).
     pub fn suspect(&self, process: Process) {
         self.inner.handle.spawn(liveness::suspect(self.inner.core.clone(), process));
     }
 
-    /// Tells the other nodes how busy this one is.
+    /// Publishes this node's load.
     pub fn set_load(&self, load: Load) {
         let core = self.inner.core.clone();
         self.inner.handle.spawn(async move {
@@ -360,7 +359,7 @@ impl Membership {
         });
     }
 
-    /// Tells the other nodes this node's alarms; an empty list clears them.
+    /// Publishes this node's alarms; an empty list clears them.
     pub fn set_alarms(&self, alarms: Vec<String>) {
         let core = self.inner.core.clone();
         self.inner.handle.spawn(async move {
@@ -370,7 +369,7 @@ impl Membership {
         });
     }
 
-    /// Tells the other nodes how much of their limits the clients of this node use.
+    /// Publishes how much of their limits this node's clients use.
     pub fn set_usage(&self, usage: Usage) {
         let core = self.inner.core.clone();
         self.inner.handle.spawn(async move {
@@ -380,7 +379,7 @@ impl Membership {
         });
     }
 
-    /// Tells the other nodes what this one has measured. They keep the text for [`Membership::figures_elsewhere`].
+    /// Publishes this node's encoded metrics. Other nodes read them with [`Membership::figures_elsewhere`].
     pub fn set_figures(&self, figures: String) {
         let core = self.inner.core.clone();
         self.inner.handle.spawn(async move {
@@ -390,12 +389,12 @@ impl Membership {
         });
     }
 
-    /// What the other processes of the cluster have told last of what they measure.
+    /// The latest encoded metrics of the cluster's other processes.
     pub async fn figures_elsewhere(&self) -> Vec<(Process, String)> {
         let Some(gossip) = self.inner.core.gossip() else { return Vec::new() };
-        let mut told = gossip.figures(self.cluster()).await;
-        told.retain(|(process, _)| *process != self.process());
-        told
+        let mut metrics = gossip.figures(self.cluster()).await;
+        metrics.retain(|(process, _)| *process != self.process());
+        metrics
     }
 
     /// Publishes the weights of the queues that this node leads, for rebalancing.
@@ -419,8 +418,8 @@ impl Membership {
         balancer::conditions(&self.inner.core)
     }
 
-    /// Returns when this node is decommissioned and has no replicas left, or was removed while it was unreachable. It
-    /// must stop then.
+    /// Returns when this node is decommissioned and has no replicas left, or was removed while it was unreachable. The
+    /// node must then stop.
     pub async fn dismissed(&self) {
         let (mut applied, node) = (self.applied(), self.process().node);
         let emptied = async {
@@ -436,21 +435,21 @@ impl Membership {
         }
     }
 
-    /// Tells the other nodes which nodes this one has a link to. A queue whose leader some nodes cannot
-    /// reach is handed over to one that more nodes can (§6.8).
+    /// Publishes the nodes to which this node has a link. If some nodes cannot reach a queue's leader, the queue is
+    /// handed over to a replica that more nodes can reach (§6.8).
     pub fn set_links(&self, links: BTreeSet<NodeId>) {
         let core = self.inner.core.clone();
         *core.links.lock() = links;
         self.inner.handle.spawn(async move {
             if let Some(gossip) = core.gossip() {
-                // Read again: two of these tasks may overtake each other.
+                // Read the current value, because these tasks may run out of order.
                 let links = core.links.lock().clone();
                 gossip.set_links(&links).await;
             }
         });
     }
 
-    /// How much of their limits the clients of the other live nodes use, by the last report of each.
+    /// The total usage of the clients on the other live nodes, as last reported by each node.
     #[must_use]
     pub fn usage_elsewhere(&self) -> Usage {
         view::usage_elsewhere(&self.inner.core)
@@ -468,57 +467,56 @@ impl Membership {
         forgotten.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
-    /// Returns the reason when Raft or gossip has failed on this node, for instance because its disk has.
-    /// The process must end then. Never returns otherwise.
+    /// Returns the reason when Raft or gossip fails on this node, for example after a disk error. The process must then
+    /// exit. Never returns otherwise.
     pub async fn failed(&self) -> String {
         start::failed(&self.inner.core).await
     }
 
-    /// The first step of a stop: hands everything that this node leads to other nodes (§6.5). Waits up to
-    /// `wait` for mirrors that are not in sync yet. Returns what this node still leads.
+    /// The first step of a shutdown: hands over all queues that this node leads (§6.5). Waits up to `wait` for mirrors
+    /// that are not in sync yet. Returns the counts of the queues that this node still leads.
     pub async fn stop_leading(&self, wait: Duration) -> Led {
         let core = self.inner.core.clone();
         let stopped = self.inner.handle.spawn(async move { leave::stop_leading(&core, wait).await });
         stopped.await.unwrap_or_default()
     }
 
-    /// Leaves the in-sync sets of queues that others lead, so that they stop waiting for this node. Call it
-    /// when this node leads nothing and its clients are gone, and close its peer links next, before those
-    /// leaders add it again.
+    /// Leaves the in-sync sets of queues that other nodes lead, so that their leaders stop waiting for this node. Call
+    /// it when this node leads no queue and has no clients. Close the peer links next, before the leaders add this node
+    /// again.
     pub async fn depart(&self) {
         let core = self.inner.core.clone();
-        // If the runtime has ended, there is nobody to tell.
+        // This fails only if the runtime has already stopped.
         let _ = self.inner.handle.spawn(async move { leave::depart(&core).await }).await;
     }
 
     /// Gives up this node's lease permanently: [`Membership::lease`] is `Moment(0)` from then on. Call
-    /// [`Membership::shutdown`] once the shards have seen that too.
+    /// [`Membership::shutdown`] once the shards have observed that.
     pub fn give_up_lease(&self) {
         lease::keeper::give_up(&self.inner.core);
     }
 
-    /// Stops in an orderly way: hands what this node still leads to in-sync mirrors, tells the other nodes,
-    /// and ends. If the lease was given up before, the shards must have seen that already, and no other
-    /// node waits for it. Otherwise it is given up here, and the others wait until it would have expired.
+    /// Shuts down gracefully: hands the remaining queues to in-sync mirrors, notifies the other nodes, and stops. If
+    /// the lease was given up earlier, the shards must already have observed that, and no other node waits for the
+    /// lease. Otherwise it is given up here, and the other nodes wait for its expiry.
     pub async fn shutdown(&self) {
         let core = self.inner.core.clone();
-        // If the runtime has ended, there is nobody to tell.
-        let _ = self.inner.handle.spawn(async move { leave::farewell(&core).await }).await;
+        // This fails only if the runtime has already stopped.
+        let _ = self.inner.handle.spawn(async move { leave::shut_down(&core).await }).await;
         self.end().await;
     }
 
-    /// Ends without telling the other nodes, but waits for a write that is under way: RocksDB aborts a
-    /// process that exits during one.
+    /// Stops without notifying the other nodes. Waits for a write in progress, because RocksDB aborts a process that
+    /// exits during one.
     pub async fn end(&self) {
         let runtime = self.inner.runtime.lock().take();
         if let Some(runtime) = runtime {
             // The blocking task cannot panic, and the caller's runtime is still running.
-            let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(LAST_WRITE)).await;
+            let _ = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(SHUTDOWN_TIMEOUT)).await;
         }
     }
 
-    /// Ends at once, like a crash: tells nobody, hands nothing over, and does not wait for a write that is
-    /// under way.
+    /// Stops immediately, like a crash: without notification or handover, and without waiting for a write in progress.
     pub fn halt(&self) {
         if let Some(runtime) = self.inner.runtime.lock().take() {
             runtime.shutdown_background();

@@ -1,9 +1,9 @@
-//! Which processes this node takes for alive: those that are alive according to gossip, except
-//! those whose streams were reset and whose catalog port then refused a connection. So a killed
-//! process is noticed within milliseconds, and a silent one through gossip.
+//! Failure detection. A process counts as alive if gossip reports it, unless its streams were reset and its catalog
+//! port then refused a connection. So a killed process is detected within milliseconds, and an unresponsive one through
+//! gossip.
 //!
-//! The controller asks for more: a majority of the other live nodes must have found the same
-//! (§6.1). All this only triggers actions. What is safe is decided by the catalog.
+//! The controller also requires a majority of the other live nodes to agree (§6.1). Liveness only triggers actions; the
+//! catalog decides whether they are safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,14 +22,14 @@ use crate::core::Core;
 use crate::gossip::Roster;
 use crate::service::to_wire;
 
-/// The pauses before each attempt to connect to a suspect. There are several because a process that
-/// dies closes its streams a little before its ports.
-const PROBES: [Duration; 4] =
+/// The delay before each attempt to connect to a suspect. There are several attempts because a dying process closes its
+/// streams slightly before its ports.
+const PROBE_DELAYS: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(30), Duration::from_millis(80)];
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How often to remove old suspicions.
-const SWEEP: Duration = Duration::from_millis(200);
-/// What this node knows of the other processes.
+/// The interval at which expired suspicions are removed.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+/// This node's view of the other processes.
 pub(crate) struct Liveness {
     me: Process,
     live: watch::Sender<BTreeSet<Process>>,
@@ -37,21 +37,21 @@ pub(crate) struct Liveness {
     gossiped: Mutex<BTreeSet<Process>>,
     links: watch::Sender<Vec<(NodeId, SocketAddr)>>,
     suspicions: Mutex<Suspicions>,
-    /// Wakes [`run`] to look again.
-    poke: Notify,
-    /// Tells the controller that the result may have changed.
-    verdicts: watch::Sender<()>,
-    /// When the Raft leader was last heard.
-    heard: Mutex<Instant>,
-    /// How many messages of the Raft leader are being handled here, which includes writing them to disk.
-    hearing: AtomicUsize,
+    /// Wakes [`run`] to recompute the live set.
+    wake: Notify,
+    /// Notifies the controller that liveness may have changed.
+    changes: watch::Sender<()>,
+    /// The last contact with the Raft leader.
+    last_contact: Mutex<Instant>,
+    /// The number of messages from the Raft leader that are being handled, which includes writing them to disk.
+    in_progress: AtomicUsize,
 }
 
 #[derive(Default)]
 struct Suspicions {
     /// Processes that this node found dead.
     found: BTreeMap<Process, Instant>,
-    /// Processes that other nodes found dead, as they told this one as the Raft leader.
+    /// Processes that other nodes reported as dead to this node as the Raft leader.
     reports: BTreeMap<Process, BTreeMap<NodeId, Instant>>,
     probing: BTreeSet<Process>,
 }
@@ -64,10 +64,10 @@ impl Liveness {
             gossiped: Mutex::default(),
             links: watch::channel(Vec::new()).0,
             suspicions: Mutex::default(),
-            poke: Notify::new(),
-            verdicts: watch::channel(()).0,
-            heard: Mutex::new(Instant::now()),
-            hearing: AtomicUsize::new(0),
+            wake: Notify::new(),
+            changes: watch::channel(()).0,
+            last_contact: Mutex::new(Instant::now()),
+            in_progress: AtomicUsize::new(0),
         }
     }
 
@@ -84,22 +84,22 @@ impl Liveness {
         self.live.borrow().iter().find(|process| process.node == node).copied()
     }
 
-    /// A message from a Raft leader has arrived. The leader counts as heard until the result is dropped:
-    /// handling the message may take as long as the disk does.
-    pub(crate) fn hear(&self) -> Hearing<'_> {
-        self.hearing.fetch_add(1, Ordering::AcqRel);
-        Hearing { liveness: self, believed: false }
+    /// Records the arrival of a message from a Raft leader. The contact lasts until the guard is dropped, because
+    /// handling the message may wait for a slow disk.
+    pub(crate) fn begin_contact(&self) -> ContactGuard<'_> {
+        self.in_progress.fetch_add(1, Ordering::AcqRel);
+        ContactGuard { liveness: self, is_confirmed: false }
     }
 
-    /// When the Raft leader, whoever it is, was last heard.
-    pub(crate) fn last_heard(&self) -> Instant {
-        match self.hearing.load(Ordering::Acquire) {
-            0 => *self.heard.lock(),
+    /// The last contact with any Raft leader.
+    pub(crate) fn last_leader_contact(&self) -> Instant {
+        match self.in_progress.load(Ordering::Acquire) {
+            0 => *self.last_contact.lock(),
             _ => Instant::now(),
         }
     }
 
-    /// Whether gossip takes a process for dead, or has not heard of it.
+    /// Whether gossip considers a process dead, or does not know it.
     pub(crate) fn lost(&self, process: &Process) -> bool {
         *process != self.me && !self.gossiped.lock().contains(process)
     }
@@ -109,25 +109,25 @@ impl Liveness {
         self.links.subscribe()
     }
 
-    /// Is notified when the controller should look again.
-    pub(crate) fn verdicts(&self) -> watch::Receiver<()> {
-        self.verdicts.subscribe()
+    /// Subscribes to the changes that the controller must evaluate.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 
-    /// Another node found a process dead.
+    /// Records that the node `by` found a process dead.
     pub(crate) fn reported(&self, suspect: Process, by: NodeId) {
         if suspect != self.me {
             self.suspicions.lock().reports.entry(suspect).or_default().insert(by, Instant::now());
-            self.verdicts.send_replace(());
+            self.changes.send_replace(());
         }
     }
 
     /// Processes that a majority of the other live nodes, this one included, found dead.
-    pub(crate) fn convicted(&self) -> BTreeSet<Process> {
+    pub(crate) fn confirmed_dead(&self) -> BTreeSet<Process> {
         let suspicions = self.suspicions.lock();
         let suspects: BTreeSet<Process> = suspicions.found.keys().chain(suspicions.reports.keys()).copied().collect();
         let live = self.live.borrow();
-        let convicts = suspects.into_iter().filter(|suspect| {
+        let confirmed = suspects.into_iter().filter(|suspect| {
             let found_it = |node: NodeId| {
                 (node == self.me.node && suspicions.found.contains_key(suspect))
                     || suspicions.reports.get(suspect).is_some_and(|by| by.contains_key(&node))
@@ -136,21 +136,21 @@ impl Liveness {
                 live.iter().map(|process| process.node).filter(|node| *node != suspect.node).collect();
             2 * others.iter().filter(|node| found_it(**node)).count() > others.len()
         });
-        convicts.collect()
+        confirmed.collect()
     }
 
-    fn condemn(&self, suspect: Process) {
+    fn mark_dead(&self, suspect: Process) {
         self.suspicions.lock().found.insert(suspect, Instant::now());
-        self.verdicts.send_replace(());
-        self.poke.notify_one();
+        self.changes.send_replace(());
+        self.wake.notify_one();
     }
 
-    /// Forgets findings that gossip did not confirm in time.
-    fn sweep(&self, memory: Duration) {
+    /// Removes suspicions that gossip did not confirm in time.
+    fn sweep(&self, retention: Duration) {
         let mut suspicions = self.suspicions.lock();
-        suspicions.found.retain(|_, at| at.elapsed() < memory);
+        suspicions.found.retain(|_, at| at.elapsed() < retention);
         for by in suspicions.reports.values_mut() {
-            by.retain(|_, at| at.elapsed() < memory);
+            by.retain(|_, at| at.elapsed() < retention);
         }
         suspicions.reports.retain(|_, by| !by.is_empty());
     }
@@ -165,30 +165,29 @@ impl Liveness {
     }
 }
 
-/// See [`Liveness::hear`].
-pub(crate) struct Hearing<'a> {
+/// See [`Liveness::begin_contact`].
+pub(crate) struct ContactGuard<'a> {
     liveness: &'a Liveness,
-    believed: bool,
+    is_confirmed: bool,
 }
 
-impl Hearing<'_> {
-    /// The message was from the present leader.
-    pub(crate) fn believe(mut self) {
-        self.believed = true;
+impl ContactGuard<'_> {
+    /// Confirms that the message came from the current leader.
+    pub(crate) fn confirm(mut self) {
+        self.is_confirmed = true;
     }
 }
 
-impl Drop for Hearing<'_> {
+impl Drop for ContactGuard<'_> {
     fn drop(&mut self) {
-        if self.believed {
-            *self.liveness.heard.lock() = Instant::now();
+        if self.is_confirmed {
+            *self.liveness.last_contact.lock() = Instant::now();
         }
-        self.liveness.hearing.fetch_sub(1, Ordering::AcqRel);
+        self.liveness.in_progress.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-/// Streams to a process were reset. Checks whether it still answers. If not, it counts as dead
-/// here, and the Raft leader is notified.
+/// Probes a process whose streams were reset. If its port is closed, marks it as dead and notifies the Raft leader.
 pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
     let liveness = &core.liveness;
     if suspect == liveness.me || !liveness.live.borrow().contains(&suspect) {
@@ -197,18 +196,18 @@ pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
     if !liveness.suspicions.lock().probing.insert(suspect) {
         return;
     }
-    let refused = refuses(&core, suspect.node).await;
+    let refused = is_port_closed(&core, suspect.node).await;
     liveness.suspicions.lock().probing.remove(&suspect);
     if refused {
         tracing::info!(node = %suspect.node, "node is down: its streams were reset and its port is closed");
-        liveness.condemn(suspect);
-        tell_leader(&core, suspect).await;
+        liveness.mark_dead(suspect);
+        report_to_leader(&core, suspect).await;
     }
 }
 
-async fn refuses(core: &Core, node: NodeId) -> bool {
+async fn is_port_closed(core: &Core, node: NodeId) -> bool {
     let Some(address) = core.peers.address(node) else { return true };
-    for pause in PROBES {
+    for pause in PROBE_DELAYS {
         tokio::time::sleep(pause).await;
         match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address)).await {
             Ok(Ok(_)) => {}
@@ -218,12 +217,12 @@ async fn refuses(core: &Core, node: NodeId) -> bool {
     false
 }
 
-async fn tell_leader(core: &Core, suspect: Process) {
+async fn report_to_leader(core: &Core, suspect: Process) {
     let Some(leader) = core.leader().filter(|leader| *leader != suspect.node && *leader != core.node()) else { return };
     let Ok(mut client) = core.peers.client(leader) else { return };
     let header = Some(core.peers.header(leader));
     let report = SuspectReport { header, suspect: Some(to_wire(suspect, None)) };
-    // If this leader does not get the report, the next one will.
+    // A lost report is sent again when the leader changes.
     let _ = tokio::time::timeout(PROBE_TIMEOUT, client.suspect(report)).await;
 }
 
@@ -235,9 +234,9 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut leader = None;
     let mut last_links = BTreeMap::new();
     let mut foreign = BTreeSet::new();
-    let memory = core.config.timing.detector() * 2;
+    let retention = core.config.timing.detector() * 2;
     loop {
-        core.liveness.sweep(memory);
+        core.liveness.sweep(retention);
         let seen = roster.borrow_and_update().clone();
         nodes.borrow_and_update();
         refresh(&core, &seen, &mut last_links);
@@ -246,15 +245,15 @@ pub(crate) async fn run(core: Arc<Core>) {
         if current != leader {
             leader = current;
             for suspect in core.liveness.found() {
-                tell_leader(&core, suspect).await;
+                report_to_leader(&core, suspect).await;
             }
         }
         tokio::select! {
             changed = roster.changed() => if changed.is_err() { return },
             changed = nodes.changed() => if changed.is_err() { return },
             changed = raft.changed() => if changed.is_err() { return },
-            () = core.liveness.poke.notified() => {}
-            () = tokio::time::sleep(SWEEP) => {}
+            () = core.liveness.wake.notified() => {}
+            () = tokio::time::sleep(SWEEP_INTERVAL) => {}
         }
     }
 }
@@ -268,7 +267,7 @@ fn refresh(core: &Core, roster: &Roster, last_links: &mut BTreeMap<NodeId, Socke
     for seen in ours {
         let process = seen.record.process();
         if process.node != core.node() {
-            core.peers.heard(process.node, seen.record.catalog);
+            core.peers.set_gossiped_address(process.node, seen.record.catalog);
             last_links.insert(process.node, seen.record.peer);
             seen_live.insert(process);
         }
@@ -286,14 +285,14 @@ fn refresh(core: &Core, roster: &Roster, last_links: &mut BTreeMap<NodeId, Socke
     for suspect in core.liveness.found() {
         seen_live.remove(&suspect);
     }
-    let news = core.liveness.live.send_if_modified(|live| replace(live, seen_live));
+    let has_changed = core.liveness.live.send_if_modified(|live| replace(live, seen_live));
     core.liveness.links.send_if_modified(|current| replace(current, links));
-    if news {
-        core.liveness.verdicts.send_replace(());
+    if has_changed {
+        core.liveness.changes.send_replace(());
     }
 }
 
-/// Logs once for each node of another cluster that it gossips here.
+/// Logs each process of another cluster that appears in gossip, once.
 fn log_foreign_nodes(core: &Core, roster: &Roster, known: &mut BTreeSet<Process>) {
     let Some(own) = core.peers.cluster() else { return };
     for seen in roster.values() {
@@ -311,9 +310,9 @@ fn log_foreign_nodes(core: &Core, roster: &Roster, known: &mut BTreeSet<Process>
     }
 }
 
-fn replace<T: PartialEq>(place: &mut T, value: T) -> bool {
-    let changed = *place != value;
-    *place = value;
+fn replace<T: PartialEq>(slot: &mut T, value: T) -> bool {
+    let changed = *slot != value;
+    *slot = value;
     changed
 }
 
@@ -324,18 +323,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_heard_for_as_long_as_the_disk_takes_for_its_word() {
+    fn contact_with_the_leader_lasts_until_its_message_is_handled() {
         let liveness = Liveness::new(Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) });
-        let before = liveness.last_heard();
-        let hearing = liveness.hear();
+        let before = liveness.last_leader_contact();
+        let contact = liveness.begin_contact();
         std::thread::sleep(Duration::from_millis(2));
-        assert!(liveness.last_heard() > before);
+        assert!(liveness.last_leader_contact() > before);
         // A message from a former leader does not count.
-        drop(hearing);
-        assert_eq!(liveness.last_heard(), before);
-        liveness.hear().believe();
-        let heard = liveness.last_heard();
-        assert!(heard > before);
-        assert_eq!(liveness.last_heard(), heard);
+        drop(contact);
+        assert_eq!(liveness.last_leader_contact(), before);
+        liveness.begin_contact().confirm();
+        let after = liveness.last_leader_contact();
+        assert!(after > before);
+        assert_eq!(liveness.last_leader_contact(), after);
     }
 }

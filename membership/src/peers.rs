@@ -13,7 +13,7 @@ use warren_replication::types::NodeId;
 use warren_store::ClusterId;
 use warren_trust::{Trust, dialer};
 
-/// Larger than any Raft message: a read of the log, or one entry of a full batch.
+/// The message size limit. It exceeds any Raft message: one read of the log, or one entry with a full batch.
 pub(crate) const MAX_MESSAGE: usize = 64 << 20;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -22,7 +22,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// The catalog client of one node.
 pub(crate) type Client = CatalogClient<Channel>;
 
-/// No address of this node is known yet.
+/// The node's address is not known yet.
 #[derive(Debug, thiserror::Error)]
 #[error("no usable address of node {0} is known")]
 pub(crate) struct NoAddress(pub(crate) NodeId);
@@ -32,21 +32,21 @@ pub(crate) struct Peers {
     me: NodeId,
     trust: Trust,
     cluster: AtomicU64,
-    book: Mutex<BTreeMap<NodeId, Place>>,
+    entries: Mutex<BTreeMap<NodeId, PeerEntry>>,
 }
 
 #[derive(Default)]
-struct Place {
+struct PeerEntry {
     /// From Raft's membership: the address at which the node joined.
     joined: String,
-    /// From gossip; if there is one, it is newer.
+    /// From gossip. It is more recent than `joined`, and takes precedence.
     gossiped: Option<SocketAddr>,
     client: Option<(String, Client)>,
 }
 
 impl Peers {
     pub(crate) fn new(me: NodeId, cluster: Option<ClusterId>, trust: Trust) -> Self {
-        Self { me, trust, cluster: AtomicU64::new(cluster.map_or(0, |id| id.0)), book: Mutex::default() }
+        Self { me, trust, cluster: AtomicU64::new(cluster.map_or(0, |id| id.0)), entries: Mutex::default() }
     }
 
     /// The cluster that this node belongs to, if any yet.
@@ -58,7 +58,7 @@ impl Peers {
     }
 
     /// Sets the cluster that this node belongs to, which must be on disk already.
-    pub(crate) fn belong_to(&self, cluster: ClusterId) {
+    pub(crate) fn set_cluster(&self, cluster: ClusterId) {
         self.cluster.store(cluster.0, Ordering::Release);
     }
 
@@ -67,28 +67,28 @@ impl Peers {
         Header { cluster: self.cluster.load(Ordering::Acquire), from: self.me.0, to: to.0 }
     }
 
-    /// Notes the address at which a node joined.
-    pub(crate) fn remember(&self, node: NodeId, address: &str) {
-        let mut book = self.book.lock();
-        let place = book.entry(node).or_default();
-        if place.joined != address {
-            address.clone_into(&mut place.joined);
+    /// Records the address at which a node joined.
+    pub(crate) fn set_joined_address(&self, node: NodeId, address: &str) {
+        let mut entries = self.entries.lock();
+        let entry = entries.entry(node).or_default();
+        if entry.joined != address {
+            address.clone_into(&mut entry.joined);
         }
     }
 
-    /// Notes the address that a node gossips.
-    pub(crate) fn heard(&self, node: NodeId, address: SocketAddr) {
-        self.book.lock().entry(node).or_default().gossiped = Some(address);
+    /// Records the address that a node gossips.
+    pub(crate) fn set_gossiped_address(&self, node: NodeId, address: SocketAddr) {
+        self.entries.lock().entry(node).or_default().gossiped = Some(address);
     }
 
-    /// The address at which a node's catalog should answer.
+    /// The current address of a node's catalog service.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
-        let book = self.book.lock();
-        let place = book.get(&node)?;
-        match place.gossiped {
+        let entries = self.entries.lock();
+        let entry = entries.get(&node)?;
+        match entry.gossiped {
             Some(address) => Some(address.to_string()),
-            None if place.joined.is_empty() => None,
-            None => Some(place.joined.clone()),
+            None if entry.joined.is_empty() => None,
+            None => Some(entry.joined.clone()),
         }
     }
 
@@ -99,13 +99,13 @@ impl Peers {
     /// If no usable address is known.
     pub(crate) fn client(&self, node: NodeId) -> Result<Client, NoAddress> {
         let address = self.address(node).ok_or(NoAddress(node))?;
-        let mut book = self.book.lock();
-        let place = book.entry(node).or_default();
-        match &place.client {
+        let mut entries = self.entries.lock();
+        let entry = entries.entry(node).or_default();
+        match &entry.client {
             Some((at, client)) if *at == address => Ok(client.clone()),
             _ => {
                 let client = connect(&address, &self.trust).ok_or(NoAddress(node))?;
-                place.client = Some((address, client.clone()));
+                entry.client = Some((address, client.clone()));
                 Ok(client)
             }
         }

@@ -12,7 +12,7 @@ use warren_trust::Trust;
 use crate::clock;
 use crate::peers::connect;
 
-/// How long to wait for an answer.
+/// The timeout for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a node could not be probed.
@@ -38,7 +38,7 @@ pub struct NodeInfo {
     pub cluster: String,
     /// Where other nodes reach its replication port.
     pub peer: String,
-    /// By how many milliseconds its clock is ahead of the one here.
+    /// The offset of its clock from the local clock, in milliseconds; positive if it is ahead.
     pub ahead: i64,
 }
 
@@ -49,15 +49,15 @@ pub struct NodeInfo {
 /// The node does not respond, or rejects the secret.
 pub async fn probe(address: &str, trust: &Trust) -> Result<Option<NodeInfo>, ProbeError> {
     let mut client = connect(address, trust).ok_or(ProbeError::InvalidAddress)?;
-    let asked = clock::wall();
+    let sent_at = clock::wall();
     let answer = timeout(TIMEOUT, client.greet(Nothing {})).await.map_err(|_| ProbeError::Timeout)?;
-    let answered = clock::wall();
+    let received_at = clock::wall();
     match answer {
         Ok(greeting) => {
             let greeting = greeting.into_inner();
-            // The answer was given about half-way between.
-            let here = asked.midpoint(answered);
-            let ahead = i64::try_from(greeting.clock).unwrap_or(i64::MAX).saturating_sub_unsigned(here);
+            // Assume that the node read its clock halfway through the round trip.
+            let local = sent_at.midpoint(received_at);
+            let ahead = i64::try_from(greeting.clock).unwrap_or(i64::MAX).saturating_sub_unsigned(local);
             Ok(Some(NodeInfo { name: greeting.name, cluster: greeting.cluster, peer: greeting.peer, ahead }))
         }
         Err(status) if status.code() == Code::Unimplemented => Ok(None),

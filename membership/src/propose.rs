@@ -1,10 +1,9 @@
-//! How a command gets into the catalog. Each node gathers the proposals of its callers into batches
-//! and sends them to the Raft leader, again and again until one answers ([`forward`]). The leader
-//! gathers the batches of all nodes into log entries ([`write()`]). So one round trip and one write
-//! serve many commands.
+//! Proposals. Each node collects its callers' commands into batches and sends them to the Raft leader, retrying until a
+//! leader responds ([`forward`]). The leader combines the batches of all nodes into log entries ([`write()`]). One
+//! round trip and one write therefore serve many commands.
 //!
-//! A batch whose answer is lost is proposed again. Commands are made so that this does no harm:
-//! declaring twice has the effect of declaring once, and a compare-and-set fails the second time.
+//! A batch is proposed again if its response is lost. Commands are designed to make this harmless: declarations are
+//! idempotent, and a compare-and-set fails the second time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +18,22 @@ use crate::core::Core;
 use crate::raft::{Batch, LogId, Outcomes};
 use crate::raft_leader::{Denied, stopped};
 
-/// The most commands in one batch.
-const BATCH: usize = 512;
-/// The most batches of a node that are on their way to the leader.
-const FORWARDED: usize = 32;
-/// How long the next batch waits for the answer to the one before, and grows meanwhile. It is short,
-/// because that answer may wait for the end of a lease, and the next batch may be an election.
-const GATHER: Duration = Duration::from_millis(5);
-/// The most entries in progress in Raft: one is written while the next one is gathered.
-const WRITTEN: usize = 2;
-/// How many proposals can wait to be gathered. When there are more, callers wait.
-pub(crate) const QUEUED: usize = 4096;
-/// How long to wait before asking a leader again, unless another one is elected first.
-const PAUSE: Duration = Duration::from_millis(20);
-/// How long a leader may take for one batch. It answers when all lease holders have applied it,
-/// which takes no longer than a lease.
-const ANSWER: Duration = Duration::from_secs(3);
+/// The maximum number of commands in one batch.
+const MAX_BATCH: usize = 512;
+/// The maximum number of batches that a node has in flight to the leader.
+const MAX_BATCHES_IN_FLIGHT: usize = 32;
+/// How long the next batch accumulates while it waits for the response to the previous one. It is short, because that
+/// response may wait for a lease to expire, and the next batch may contain an election.
+const LINGER: Duration = Duration::from_millis(5);
+/// The maximum number of entries in progress in Raft: one is written while the next one accumulates.
+const MAX_WRITES_IN_FLIGHT: usize = 2;
+/// The capacity of the proposal queue. Callers wait when it is full.
+pub(crate) const QUEUE_CAPACITY: usize = 4096;
+/// The retry delay. A change of leader ends it early.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The timeout for one batch. The leader responds when all lease holders have applied it, which takes no longer than a
+/// lease.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a proposal failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -54,7 +53,7 @@ pub enum ProposeError {
     Stopped,
 }
 
-/// A command, and where its outcome goes.
+/// A command, and the channel for its outcome.
 pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(crate) deadline: Instant,
@@ -73,38 +72,38 @@ pub(crate) struct Written {
     pub(crate) outcomes: Outcomes,
 }
 
-/// The outcomes of a batch, and the log index at which it is in the catalog.
-pub(crate) struct Answered {
+/// The outcomes of a batch, and the index of its log entry.
+pub(crate) struct BatchResponse {
     pub(crate) outcomes: Outcomes,
     index: u64,
 }
 
 /// Sends this node's proposals to the leader.
 pub(crate) async fn forward(core: Arc<Core>, mut inbox: mpsc::Receiver<Proposal>) {
-    let permits = Arc::new(Semaphore::new(FORWARDED));
+    let permits = Arc::new(Semaphore::new(MAX_BATCHES_IN_FLIGHT));
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let mut batch = Vec::new();
-        if inbox.recv_many(&mut batch, BATCH).await == 0 {
+        if inbox.recv_many(&mut batch, MAX_BATCH).await == 0 {
             return;
         }
         let core = core.clone();
-        let settled = tokio::spawn(async move {
-            settle(&core, batch).await;
+        let submitted = tokio::spawn(async move {
+            submit_batch(&core, batch).await;
             drop(permit);
         });
-        let _ = tokio::time::timeout(GATHER, settled).await;
+        let _ = tokio::time::timeout(LINGER, submitted).await;
     }
 }
 
-/// Proposes a batch until it is answered or its time is up.
-async fn settle(core: &Core, batch: Vec<Proposal>) {
+/// Proposes a batch and sends each outcome to its caller.
+async fn submit_batch(core: &Core, batch: Vec<Proposal>) {
     let Some(deadline) = batch.iter().map(|proposal| proposal.deadline).max() else { return };
     let commands: Vec<Command> = batch.iter().map(|proposal| proposal.command.clone()).collect();
-    let result = match persist(core, commands, deadline).await {
-        // The caller expects to find the result on this node. But the leader waits only for nodes with a
-        // lease, and this node may have lost its lease.
-        Ok(answered) => match tokio::time::timeout_at(deadline, core.applies(answered.index)).await {
+    let result = match propose_with_retries(core, commands, deadline).await {
+        // The caller expects to read its write on this node. But the leader waits only for lease holders, and this node
+        // may have lost its lease.
+        Ok(answered) => match tokio::time::timeout_at(deadline, core.await_applied(answered.index)).await {
             Ok(()) => Ok(answered.outcomes),
             Err(_) => Err(ProposeError::Unavailable(
                 "the change is committed, but this node has not applied it yet".to_owned(),
@@ -115,7 +114,7 @@ async fn settle(core: &Core, batch: Vec<Proposal>) {
     match result {
         Ok(outcomes) => {
             for (proposal, outcome) in batch.into_iter().zip(outcomes) {
-                // The caller may have gone away.
+                // The caller may have been cancelled.
                 let _ = proposal.answer.send(outcome.map_err(ProposeError::Refused));
             }
         }
@@ -127,30 +126,34 @@ async fn settle(core: &Core, batch: Vec<Proposal>) {
     }
 }
 
-/// Proposes commands until they are answered or the deadline has passed.
-pub(crate) async fn persist(core: &Core, commands: Vec<Command>, deadline: Instant) -> Result<Answered, ProposeError> {
+/// Proposes commands, and retries until a leader responds or the deadline passes.
+pub(crate) async fn propose_with_retries(
+    core: &Core,
+    commands: Vec<Command>,
+    deadline: Instant,
+) -> Result<BatchResponse, ProposeError> {
     loop {
         let denied = match attempt(core, &commands, deadline).await {
             Ok(answered) => return Ok(answered),
             Err(Denied::Refused(why)) => return Err(ProposeError::Denied(why)),
             Err(denied) => denied,
         };
-        if Instant::now() + PAUSE >= deadline {
+        if Instant::now() + RETRY_DELAY >= deadline {
             return Err(ProposeError::Unavailable(denied.to_string()));
         }
-        core.leader_moves(PAUSE).await;
+        core.await_leader_change(RETRY_DELAY).await;
     }
 }
 
-async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result<Answered, Denied> {
+async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result<BatchResponse, Denied> {
     let Some(leader) = core.leader() else { return Err(Denied::Unavailable("no leader is known".to_owned())) };
-    let until = deadline.min(Instant::now() + ANSWER);
+    let until = deadline.min(Instant::now() + REQUEST_TIMEOUT);
     let answered = async {
         if leader == core.node() {
             let written = core.write(commands.to_vec()).await?;
-            return Ok(Answered { outcomes: written.outcomes, index: written.log_id.index });
+            return Ok(BatchResponse { outcomes: written.outcomes, index: written.log_id.index });
         }
-        let answer = core.ask_to_write(leader, commands).await?;
+        let answer = core.send_to_leader(leader, commands).await?;
         if answer.outcomes.len() == commands.len() {
             Ok(answer)
         } else {
@@ -163,23 +166,23 @@ async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result
 }
 
 impl Core {
-    async fn ask_to_write(&self, leader: NodeId, commands: &[Command]) -> Result<Answered, Denied> {
+    async fn send_to_leader(&self, leader: NodeId, commands: &[Command]) -> Result<BatchResponse, Denied> {
         let body = postcard::to_stdvec(commands).map_err(|error| Denied::Refused(error.to_string()))?;
         let mut client = self.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
         let payload = Payload { header: Some(self.peers.header(leader)), body: body.into(), index: 0 };
         let answer = client.propose(payload).await.map_err(Denied::from)?.into_inner();
         let outcomes = postcard::from_bytes(&answer.body).map_err(|error| Denied::Unavailable(error.to_string()))?;
-        Ok(Answered { outcomes, index: answer.index })
+        Ok(BatchResponse { outcomes, index: answer.index })
     }
 
     /// Waits until this node has applied the catalog up to an index.
-    async fn applies(&self, index: u64) {
-        // This fails only when the node ends.
+    async fn await_applied(&self, index: u64) {
+        // This fails only when the node stops.
         let _ = self.catalog.applied().wait_for(|applied| *applied >= index).await;
     }
 
-    /// Waits until another leader is known, for at most this long.
-    pub(crate) async fn leader_moves(&self, at_most: Duration) {
+    /// Waits until the leader changes, or for `at_most`.
+    pub(crate) async fn await_leader_change(&self, at_most: Duration) {
         let Some(raft) = self.raft() else {
             tokio::time::sleep(at_most).await;
             return;
@@ -187,7 +190,7 @@ impl Core {
         let mut metrics = raft.server_metrics();
         let before = metrics.borrow_and_update().current_leader;
         let moved = metrics.wait_for(|metrics| metrics.current_leader != before);
-        // The caller tries again in either case.
+        // The caller retries in either case.
         let _ = tokio::time::timeout(at_most, moved).await;
     }
 }
@@ -198,7 +201,7 @@ pub(crate) async fn forget(core: &Core, node: NodeId, force: bool, deadline: Ins
         let asked = async {
             let leader = core.leader().ok_or_else(|| Denied::Unavailable("no leader is known".to_owned()))?;
             if leader == core.node() {
-                return core.expel(node, force).await;
+                return core.remove_node(node, force).await;
             }
             let mut client = core.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
             let request = ForgetRequest { header: Some(core.peers.header(leader)), node: node.0, force };
@@ -212,61 +215,61 @@ pub(crate) async fn forget(core: &Core, node: NodeId, force: bool, deadline: Ins
                 return refusal.map_or(Ok(()), |refusal| Err(ProposeError::Refused(refusal)));
             }
             Err(Denied::Refused(why)) => return Err(ProposeError::Denied(why)),
-            Err(denied) if Instant::now() + PAUSE >= deadline => {
+            Err(denied) if Instant::now() + RETRY_DELAY >= deadline => {
                 return Err(ProposeError::Unavailable(denied.to_string()));
             }
-            Err(_) => core.leader_moves(PAUSE).await,
+            Err(_) => core.await_leader_change(RETRY_DELAY).await,
         }
     }
 }
 
 /// Writes the batches that reach this node as the Raft leader.
 pub(crate) async fn write(core: Arc<Core>, mut inbox: mpsc::Receiver<Write>) {
-    let permits = Arc::new(Semaphore::new(WRITTEN));
+    let permits = Arc::new(Semaphore::new(MAX_WRITES_IN_FLIGHT));
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let mut writes = Vec::new();
-        if inbox.recv_many(&mut writes, BATCH).await == 0 {
+        if inbox.recv_many(&mut writes, MAX_BATCH).await == 0 {
             return;
         }
         let mut commands = Vec::new();
-        let mut shares = Vec::with_capacity(writes.len());
+        let mut waiters = Vec::with_capacity(writes.len());
         for write in writes {
-            shares.push((write.commands.len(), write.answer));
+            waiters.push((write.commands.len(), write.answer));
             commands.extend(write.commands);
         }
         let Some(raft) = core.raft().cloned() else {
-            deny(shares, &Denied::NotLeader);
+            deny(waiters, &Denied::NotLeader);
             continue;
         };
         match raft.client_write_ff(Batch(commands)).await {
             Ok(receiver) => {
                 tokio::spawn(async move {
                     match receiver.await {
-                        Ok(Ok(response)) => divide(shares, response.log_id, response.data),
-                        Ok(Err(error)) => deny(shares, &Denied::from(openraft::error::RaftError::APIError(error))),
-                        Err(_) => deny(shares, &stopped()),
+                        Ok(Ok(response)) => distribute_outcomes(waiters, response.log_id, response.data),
+                        Ok(Err(error)) => deny(waiters, &Denied::from(openraft::error::RaftError::APIError(error))),
+                        Err(_) => deny(waiters, &stopped()),
                     }
                     drop(permit);
                 });
             }
-            Err(_) => deny(shares, &stopped()),
+            Err(_) => deny(waiters, &stopped()),
         }
     }
 }
 
-type Share = (usize, oneshot::Sender<Result<Written, Denied>>);
+type Waiter = (usize, oneshot::Sender<Result<Written, Denied>>);
 
-fn divide(shares: Vec<Share>, log_id: LogId, outcomes: Outcomes) {
+fn distribute_outcomes(waiters: Vec<Waiter>, log_id: LogId, outcomes: Outcomes) {
     let mut outcomes = outcomes.into_iter();
-    for (count, answer) in shares {
+    for (count, answer) in waiters {
         let outcomes = outcomes.by_ref().take(count).collect();
         let _ = answer.send(Ok(Written { log_id, outcomes }));
     }
 }
 
-fn deny(shares: Vec<Share>, denied: &Denied) {
-    for (_, answer) in shares {
+fn deny(waiters: Vec<Waiter>, denied: &Denied) {
+    for (_, answer) in waiters {
         let _ = answer.send(Err(denied.clone()));
     }
 }

@@ -1,6 +1,5 @@
-//! What the Raft leader does for all nodes: writing to the catalog, granting leases, and adding and
-//! removing nodes. Any node can be asked, and refuses if it does not lead. `service.rs` carries the
-//! requests over the network.
+//! The requests that the Raft leader handles for all nodes: catalog writes, lease grants, and the addition and removal
+//! of nodes. A node that is not the leader rejects them. `service.rs` exposes them over the network.
 
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
@@ -15,16 +14,16 @@ use crate::core::Core;
 use crate::propose::{Write, Written};
 use crate::raft::Outcomes;
 
-/// Why a node did not do what it was asked to. Tells the caller what to do next.
+/// Why a request failed, and whether the caller should retry.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Denied {
-    /// This node does not lead: ask another one.
+    /// This node is not the leader: retry on another node.
     #[error("not the catalog leader")]
     NotLeader,
-    /// It cannot be done at the moment: ask again.
+    /// A transient failure: retry later.
     #[error("{0}")]
     Unavailable(String),
-    /// It will never be done: do not ask again.
+    /// A permanent failure: do not retry.
     #[error("{0}")]
     Refused(String),
 }
@@ -76,8 +75,8 @@ impl Core {
         let (answer, written) = oneshot::channel();
         self.writes.send(Write { commands, answer }).await.map_err(|_| stopped())?;
         let written = written.await.map_err(|_| stopped())??;
-        // Before anything is answered in a new term, the table must know that leases of earlier terms may
-        // still run.
+        // Before any write is acknowledged in a new term, the table must record that leases of earlier terms may still
+        // be valid.
         self.leases.change(|table| {
             table.begin_term(written.log_id.leader_id.term, clock::now());
             table.applied(self.process, written.log_id.index);
@@ -87,9 +86,9 @@ impl Core {
 
     /// Waits until every node that may hold a lease has applied the log up to this index.
     async fn applied_by_holders(&self, index: u64) {
-        let mut moved = self.leases.moved();
+        let mut changes = self.leases.subscribe();
         loop {
-            moved.borrow_and_update();
+            changes.borrow_and_update();
             let blocked = {
                 let state = self.catalog.state();
                 let nodes = state.nodes().map(|node| (node.process.member(), Some(node.process.boot)));
@@ -98,13 +97,13 @@ impl Core {
             };
             let Some(end) = blocked else { return };
             tokio::select! {
-                _ = moved.changed() => {}
+                _ = changes.changed() => {}
                 () = tokio::time::sleep(clock::until(end)) => {}
             }
         }
     }
 
-    /// Grants a lease to a process. It counts once the process has applied the catalog up to the returned
+    /// Grants a lease to a process. The lease is valid once the process has applied the catalog up to the returned
     /// index.
     pub(crate) async fn grant(&self, process: Process, applied: u64) -> Result<u64, Denied> {
         let term = self.leading().ok_or(Denied::NotLeader)?;
@@ -136,8 +135,8 @@ impl Core {
         }
     }
 
-    /// A process has applied the catalog up to here.
-    pub(crate) fn note_applied(&self, process: Process, applied: u64) -> Result<(), Denied> {
+    /// Records a process's applied index.
+    pub(crate) fn record_applied(&self, process: Process, applied: u64) -> Result<(), Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let state = self.catalog.state();
         if state.is_registered(&process) && self.leases.read(|table| table.lacks(process, applied)) {
@@ -146,8 +145,8 @@ impl Core {
         Ok(())
     }
 
-    /// A process has given up its lease.
-    pub(crate) fn note_released(&self, process: Process) -> Result<(), Denied> {
+    /// Records that a process has released its lease.
+    pub(crate) fn record_released(&self, process: Process) -> Result<(), Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let state = self.catalog.state();
         if state.is_registered(&process) {
@@ -156,8 +155,8 @@ impl Core {
         Ok(())
     }
 
-    /// Admits a node without a cluster to this one. It becomes a learner, and the controller makes it a
-    /// voter when it has caught up.
+    /// Admits a node that has no cluster yet. It becomes a learner, and the controller promotes it when it has caught
+    /// up.
     pub(crate) async fn admit(&self, process: Process, name: &str, address: &str) -> Result<ClusterId, Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let raft = self.raft().ok_or(Denied::NotLeader)?;
@@ -177,7 +176,7 @@ impl Core {
                 "a node named `{name}` is already running with another data directory"
             )));
         }
-        let _one_at_a_time = self.belonging.lock().await;
+        let _guard = self.membership_lock.lock().await;
         let membership = raft.server_metrics().borrow().membership_config.clone();
         let id = process.node.0;
         if membership.nodes().any(|(member, _)| *member == id) {
@@ -198,12 +197,12 @@ impl Core {
         Ok(cluster)
     }
 
-    /// Makes a running node a learner again if it was admitted, but Raft no longer lists it. A node that takes
-    /// the name of a removed one looks like a leftover of that removal until it has registered, so it can be
-    /// dropped by mistake. It already belongs to the cluster then, and does not ask again.
+    /// Adds a running node as a learner again if it was admitted, but Raft no longer lists it. Until it has registered,
+    /// a node that reuses a removed node's name looks like a leftover of that removal, so it can be dropped by mistake.
+    /// It already belongs to the cluster then, and does not repeat its join request.
     pub(crate) async fn readmit(&self) -> Result<(), Denied> {
         let Some((raft, gossip)) = self.raft().zip(self.gossip()) else { return Ok(()) };
-        let Ok(_one_at_a_time) = self.belonging.try_lock() else { return Ok(()) };
+        let Ok(_guard) = self.membership_lock.try_lock() else { return Ok(()) };
         let membership = raft.server_metrics().borrow().membership_config.clone();
         let roster = gossip.roster().borrow().clone();
         let dropped = roster.values().map(|seen| &seen.record).find(|record| {
@@ -220,7 +219,7 @@ impl Core {
     }
 
     /// Removes a node from the cluster permanently: from the catalog, then from Raft.
-    pub(crate) async fn expel(&self, node: NodeId, force: bool) -> Result<Outcomes, Denied> {
+    pub(crate) async fn remove_node(&self, node: NodeId, force: bool) -> Result<Outcomes, Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let raft = self.raft().ok_or(Denied::NotLeader)?;
         if self.liveness.live_process(node).is_some() {
@@ -230,19 +229,19 @@ impl Core {
         if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now()))) {
             return Err(Denied::Unavailable("the node still holds a lease".to_owned()));
         }
-        // Operators may stop another node as soon as the catalog shows the removal. A decommissioned catalog leader
-        // still has its vote, which would then be missing for a majority.
+        // Operators may stop another node as soon as the catalog shows the removal. A decommissioned catalog leader is
+        // still a voter, so demote it first; otherwise the majority could be lost.
         if self.catalog.state().balancing().is_dismissed(node) {
-            let _one_at_a_time = self.belonging.lock().await;
+            let _guard = self.membership_lock.lock().await;
             if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {
                 raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true).await?;
             }
         }
         let live = self.liveness.live_list();
-        // The catalog refuses if the node has the last copy of a queue. Then it stays in Raft too.
+        // The catalog refuses if the node has the last copy of a queue. The node then also stays in Raft.
         let outcomes = self.write(vec![Command::Forget { node, live, force }]).await?.outcomes;
         if outcomes.iter().all(Result::is_ok) {
-            let _one_at_a_time = self.belonging.lock().await;
+            let _guard = self.membership_lock.lock().await;
             let membership = raft.server_metrics().borrow().membership_config.clone();
             if membership.voter_ids().any(|voter| voter == node.0) {
                 raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), false).await?;

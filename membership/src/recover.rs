@@ -13,24 +13,24 @@ use warren_replication::types::{Member, QueueId};
 use warren_store::{ClusterId, Database, LogStore};
 
 use crate::MembershipError;
-use crate::join::draw;
+use crate::join::random_cluster_id;
 use crate::raft::log::{self, Log};
 use crate::raft::snapshots::{self, Snapshots, pack, unpack};
 use crate::raft::{LogId, SnapshotMeta, StorageError, StoredMembership};
 
-/// What a stopped node would continue with on its own.
+/// The planned recovery of a stopped node as a single-node cluster.
 pub struct Recovery {
     database: Arc<Database>,
     state: State,
     cluster: ClusterId,
     last: Option<LogId>,
-    /// Its queues.
+    /// The queues in the recovered catalog.
     pub queues: Vec<Kept>,
-    /// The nodes that would be given up, with their disks.
+    /// The nodes that the recovery abandons, together with their disks.
     pub others: Vec<String>,
 }
 
-/// Works out what a stopped node would continue with on its own. Changes nothing.
+/// Plans the recovery of a stopped node without changing anything.
 ///
 /// # Errors
 /// If the directory belongs to no cluster, or cannot be read.
@@ -45,17 +45,17 @@ pub fn recovery(database: Arc<Database>) -> Result<Recovery, MembershipError> {
     let stored: BTreeMap<QueueId, _> =
         database.recover()?.into_iter().map(|stored| (stored.queue, stored.epoch)).collect();
     let others = state.nodes().filter(|node| node.id() != disk.node).map(|node| node.name.clone()).collect();
-    let cluster = draw();
+    let cluster = random_cluster_id();
     let queues = state.recover_from_disk(disk, cluster.to_string(), |id| stored.get(&id).copied());
     Ok(Recovery { database, state, cluster, last, queues, others })
 }
 
 impl Recovery {
-    /// Carries out the recovery. From then on the disks of the other nodes belong to another cluster.
-    /// `address` is this node's membership address.
+    /// Performs the recovery. Afterwards, the other nodes' disks belong to a different cluster. `address` is this
+    /// node's membership address.
     ///
     /// # Errors
-    /// If the directory has no log of the catalog, or cannot be written.
+    /// If the directory has no catalog log, or cannot be written.
     pub fn carry_out(self, address: &str) -> Result<(), MembershipError> {
         let Self { database, state, cluster, last, .. } = self;
         let failed = |error: StorageError| MembershipError::Catalog(error.to_string());
@@ -75,8 +75,8 @@ impl Recovery {
     }
 }
 
-/// The catalog as far as this disk has it, committed or not: there is no other node left that knows
-/// more.
+/// Replays the whole catalog log on this disk, including uncommitted entries: no other node remains that could have
+/// newer state.
 fn read(database: &Arc<Database>) -> Result<(State, Option<LogId>), StorageError> {
     let snapshot = Snapshots::open(database.clone())?.last()?;
     let (meta, mut state) = match snapshot {

@@ -1,5 +1,5 @@
-//! How a node learns that the cluster has removed it in its absence. Raft no longer replicates to such a node, so its own
-//! catalog never shows the removal.
+//! Detects that the cluster removed this node while it was unreachable. Raft no longer replicates to a removed node, so
+//! its own catalog never shows the removal.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::core::Core;
 use crate::raft_leader::Denied;
 use crate::service::to_wire;
 
-/// How often a node without a lease asks the other nodes, and how long it waits for each.
+/// The polling interval of a node without a lease, and the timeout of each request.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Core {

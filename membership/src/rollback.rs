@@ -1,16 +1,16 @@
-//! Detects that this node's disk is older than what the node has vouched for (§5.5): its directory was
-//! restored from a copy, or its write-ahead log has lost more than the last write. Every node
-//! gossips up to where its store is on disk. The others remember this of dead nodes too, and across
-//! restarts of their own. So a process that starts asks them before it takes part in anything, even
-//! in votes of the catalog.
+//! Detects that this node's disk is older than the state that the node reported as durable (§5.5): its directory was
+//! restored from a copy, or its write-ahead log lost more than the last write.
 //!
-//! A disk that is too old is treated as a new disk: it gets a new incarnation and joins like a
-//! replaced one. But this is done only while the other nodes have a majority without this one, and
-//! not while another process still runs on the original disk.
+//! Every node gossips its *watermark*, the sequence number up to which its store is durable. The other nodes persist
+//! it, so it survives both the node's death and their own restarts. A starting process checks its disk against them
+//! before it participates in anything, including catalog elections.
 //!
-//! It can also be the other way round: this process may remember more of the other nodes than their
-//! disks contained when they started. Then theirs are too old, and it does not join them, because
-//! what only this node has would be dropped.
+//! A rolled-back disk is treated as a new disk: it gets a new incarnation and joins like a replacement. This happens
+//! only while the other nodes have a majority without this node, and no other process is running on the original disk.
+//!
+//! The reverse is also possible: this process may have watermarks for other nodes that exceed what their disks
+//! contained at startup. Their disks were then rolled back, and this process does not join them, because joining would
+//! discard the data that only this node has.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,40 +23,41 @@ use crate::gossip::Gossip;
 use crate::raft::watermarks;
 use crate::watermarks::Watermarks;
 
-/// Gossip rounds within which nodes find each other, and learn what is remembered of dead ones.
-const ROUNDS: u32 = 8;
-/// How often a waiting node looks again.
-const LOOK: Duration = Duration::from_millis(100);
-/// How often to store what the other nodes have vouched for.
-const REMEMBER: Duration = Duration::from_millis(400);
-/// How often to tell the other nodes up to where this node's store is on disk.
-const TELL: Duration = Duration::from_millis(200);
+/// The number of gossip rounds within which nodes discover each other and receive the watermarks of dead nodes.
+const DISCOVERY_ROUNDS: u32 = 8;
+/// The polling interval of a waiting node.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which the other nodes' watermarks are stored.
+const STORE_INTERVAL: Duration = Duration::from_millis(400);
+/// The interval at which this node publishes its own watermark.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Checks the disk before this node answers anything. `remembered` is what this disk knows of the
-/// others.
+/// Checks the disk for a rollback, before this node serves any request. `remembered` holds the other nodes' watermarks
+/// as stored on this disk.
 ///
 /// # Errors
-/// [`MembershipError::BegunAnew`] if the disk was too old and has become a new one.
-pub(crate) async fn look(core: &Core, gossip: &Gossip, remembered: &Watermarks) -> Result<(), MembershipError> {
+/// [`MembershipError::BegunAnew`] if the disk was rolled back and has been reset.
+pub(crate) async fn check_disk(core: &Core, gossip: &Gossip, remembered: &Watermarks) -> Result<(), MembershipError> {
     if core.peers.cluster().is_none() {
         return Ok(());
     }
     let own = core.address.to_string();
     if core.config.seeds.iter().any(|seed| *seed != own) {
         let mut roster = gossip.roster();
-        // Any of them may know more than this one. A node that is not there by then is down.
+        // Any node may have a higher watermark for this disk. A node that is still missing after the timeout is down.
         let all = cluster_size(core, gossip).await;
-        let _ = timeout(core.config.timing.gossip * ROUNDS, roster.wait_for(|roster| roster.len() >= all)).await;
+        let _ =
+            timeout(core.config.timing.gossip * DISCOVERY_ROUNDS, roster.wait_for(|roster| roster.len() >= all)).await;
     }
-    let (last, told) = gossip.watermarks(core.peers.cluster()).await.of(core.process.member()).unwrap_or_default();
-    match core.database.check_age(told) {
-        // The other nodes know no such boot, and no later one.
+    let (last, watermark) = gossip.watermarks(core.peers.cluster()).await.of(core.process.member()).unwrap_or_default();
+    match core.database.check_age(watermark) {
+        // The other nodes know neither this boot nor a later one.
         Ok(()) if last < core.process.boot => {
             await_newer_disks(core, gossip, remembered).await;
             Ok(())
         }
-        Ok(()) => begin_anew(core, gossip, "the other nodes have seen a later start of this node").await,
-        Err(error) => begin_anew(core, gossip, &error.to_string()).await,
+        Ok(()) => reset_disk(core, gossip, "the other nodes have seen a later start of this node").await,
+        Err(error) => reset_disk(core, gossip, &error.to_string()).await,
     }
 }
 
@@ -69,48 +70,47 @@ async fn cluster_size(core: &Core, gossip: &Gossip) -> usize {
     }
 }
 
-/// Returns when no other node runs with a disk that is older than it was. Operators may stop such
-/// nodes, or these notice it themselves.
+/// Waits until no other node is running on a rolled-back disk: operators stop such nodes, or the nodes detect the
+/// rollback themselves.
 async fn await_newer_disks(core: &Core, gossip: &Gossip, remembered: &Watermarks) {
-    // By then, nodes in doubt have learned that their disks are too old. They wait for nodes that are not
-    // in doubt, such as this one, so it must not wait for them.
-    let heard = Instant::now() + core.config.timing.gossip * ROUNDS;
+    // By this time, nodes in doubt have learned that their disks were rolled back. They wait for nodes that are not in
+    // doubt, such as this one, so waiting longer for them would deadlock.
+    let deadline = Instant::now() + core.config.timing.gossip * DISCOVERY_ROUNDS;
     loop {
         let outdated = gossip.outdated(core.peers.cluster(), remembered);
-        let in_force: Vec<&str> =
+        let active: Vec<&str> =
             outdated.iter().filter(|(_, in_doubt)| !in_doubt).map(|(name, _)| name.as_str()).collect();
-        if in_force.is_empty() && (outdated.is_empty() || Instant::now() >= heard) {
+        if active.is_empty() && (outdated.is_empty() || Instant::now() >= deadline) {
             break;
         }
-        if !in_force.is_empty() && core.waiting.is_due() {
-            core.waiting.say(format!(
+        if !active.is_empty() && core.waiting.is_due() {
+            core.waiting.set_reason(format!(
                 "the data directories of {} were rolled back, and this node's data is newer: joining them \
                  would discard the data that only this node has. To keep this node's data, stop the other \
                  nodes and run `warren recover` here; to keep theirs, empty this node's data directory",
-                in_force.join(" and ")
+                active.join(" and ")
             ));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     core.waiting.end();
 }
 
-/// Turns the directory into that of a new disk, once the other nodes have a majority without this one.
-pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Result<(), MembershipError> {
+/// Gives the data directory the identity of a new disk, once the other nodes have a majority without this node.
+pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Result<(), MembershipError> {
     if let Some(raft) = core.raft() {
-        // Raft runs already if only the catalog knew that the disk is too old. This node must not vote any
-        // more.
+        // Raft is already running if only the catalog detected the rollback. This node must stop voting.
         let _ = raft.shutdown().await;
     }
-    gossip.amend(|record| record.in_doubt = true).await;
+    gossip.update_record(|record| record.in_doubt = true).await;
     // Gossip takes a while to notice that a process was killed.
-    let gone = Instant::now() + core.config.timing.detector() * 3;
+    let grace_end = Instant::now() + core.config.timing.detector() * 3;
     loop {
         let copied = gossip.roster().borrow().keys().any(|process| {
             let original = process.member() == core.process.member();
             original && *process != core.process
         });
-        if copied && Instant::now() >= gone {
+        if copied && Instant::now() >= grace_end {
             return Err(MembershipError::Refused(format!(
                 "this data directory is a copy of one that another running process uses ({why})"
             )));
@@ -121,50 +121,49 @@ pub(crate) async fn begin_anew(core: &Core, gossip: &Gossip, why: &str) -> Resul
             break;
         }
         if core.waiting.is_due() {
-            core.waiting.say(format!(
+            core.waiting.set_reason(format!(
                 "this node's data directory was rolled back ({why}): it rejoins as if its disk were new once \
                  a majority of the other nodes is up ({others} up, {all} in total). If their data is also \
                  lost or outdated, run `warren recover` on the node with the newest data"
             ));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     tracing::error!(%why, "this node's data directory is outdated: restarting as if its disk were new");
-    // So that nobody waits for this process when the next one starts.
-    gossip.amend(|record| record.leaving = true).await;
+    // Announce the exit, so that no node waits for this process when the next one starts.
+    gossip.update_record(|record| record.leaving = true).await;
     tokio::time::sleep(core.config.timing.gossip * 2).await;
     let database = core.database.clone();
-    let begun = tokio::task::spawn_blocking(move || database.begin_anew()).await;
-    begun.map_err(|error| MembershipError::Catalog(error.to_string()))??;
+    let reset = tokio::task::spawn_blocking(move || database.begin_anew()).await;
+    reset.map_err(|error| MembershipError::Catalog(error.to_string()))??;
     Err(MembershipError::BegunAnew)
 }
 
-/// Tells the other nodes up to where this node's store is on disk, and remembers what they tell,
-/// for as long as membership runs.
-pub(crate) async fn tell(core: Arc<Core>) {
-    let mut told = 0;
-    let mut noted = (Instant::now(), Watermarks::default());
+/// Publishes this node's watermark and stores those of the other nodes, until membership stops.
+pub(crate) async fn exchange_watermarks(core: Arc<Core>) {
+    let mut published = 0;
+    let mut stored = (Instant::now(), Watermarks::default());
     loop {
         if let Some(gossip) = core.gossip() {
-            if noted.0.elapsed() >= REMEMBER {
-                noted = (Instant::now(), remember(&core, gossip, &noted.1).await);
+            if stored.0.elapsed() >= STORE_INTERVAL {
+                stored = (Instant::now(), store_watermarks(&core, gossip, &stored.1).await);
                 if core.catalog.is_current() {
                     let nodes = core.catalog.state().nodes().len();
                     gossip.set_size(nodes).await;
                 }
             }
-            let vouched = core.database.vouched();
-            if vouched > told {
-                gossip.set_watermark(vouched).await;
-                told = vouched;
+            let durable = core.database.vouched();
+            if durable > published {
+                gossip.set_watermark(durable).await;
+                published = durable;
             }
         }
-        tokio::time::sleep(TELL).await;
+        tokio::time::sleep(PUBLISH_INTERVAL).await;
     }
 }
 
-/// Stores what all nodes have vouched for, and gossips it for those that are gone.
-pub(crate) async fn remember(core: &Core, gossip: &Gossip, before: &Watermarks) -> Watermarks {
+/// Stores the watermarks of all nodes, and gossips those of the nodes that are down. Returns the merged watermarks.
+pub(crate) async fn store_watermarks(core: &Core, gossip: &Gossip, before: &Watermarks) -> Watermarks {
     let mut watermarks = before.clone();
     gossip.watermarks(core.peers.cluster()).await.iter().for_each(|watermark| watermarks.note(watermark));
     {
@@ -175,15 +174,15 @@ pub(crate) async fn remember(core: &Core, gossip: &Gossip, before: &Watermarks) 
     let present = gossip.others_of(core.peers.cluster(), core.node());
     let mut of_others = watermarks.clone();
     of_others.retain(|node| node != core.node() && !present.contains(&node));
-    // Needed even if nothing is new: one of the nodes may have gone.
+    // Needed even if no watermark has changed, because a node may have gone down.
     gossip.set_remembered(&of_others).await;
     if watermarks == *before {
         return watermarks;
     }
     let (database, written) = (core.database.clone(), watermarks.clone());
-    // Not awaited, since the disk may stall. The next write contains all of this.
+    // Not awaited, because the disk may stall. The next write supersedes this one.
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = watermarks::remember(&database, &written) {
+        if let Err(error) = watermarks::store(&database, &written) {
             tracing::warn!(%error, "cannot record the durable positions of the other nodes");
         }
     });

@@ -1,5 +1,5 @@
-//! The network side of the catalog: checks who calls and which node they mean, and passes calls on
-//! to Raft or to what its leader does.
+//! The catalog's gRPC service. It checks the cluster and the target node of each call, and dispatches the call to Raft
+//! or to the leader's handlers.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ use crate::raft::{Raft, TypeConfig};
 /// The service of one node.
 pub(crate) struct Service {
     core: Arc<Core>,
-    /// A Raft that starts acts as if it had just heard its last leader, and refuses votes until this moment.
+    /// After startup, Raft behaves as if it had just had contact with its last leader, and rejects vote requests until
+    /// this time.
     votes_from: Instant,
 }
 
@@ -38,8 +39,8 @@ impl Service {
         server.max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
     }
 
-    /// Accepts only calls that come from the same cluster and are meant for this node. A node without a
-    /// cluster accepts none, since they are meant for an earlier owner of its name or address.
+    /// Accepts only calls from the same cluster that are addressed to this node. A node without a cluster accepts none,
+    /// because they are addressed to an earlier owner of its name or address.
     fn check(&self, header: Option<Header>) -> Result<(), Status> {
         let header = self.addressed(header)?;
         match self.core.peers.cluster() {
@@ -97,35 +98,35 @@ fn from_wire(process: Option<WireProcess>) -> Result<(Process, Option<Header>), 
 #[tonic::async_trait]
 impl Catalog for Service {
     async fn append_entries(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let question: AppendEntriesRequest<TypeConfig> = self.payload(request)?;
-        let hearing = self.core.liveness.hear();
-        let answered = self.raft()?.append_entries(question).await.map_err(failed)?;
+        let rpc: AppendEntriesRequest<TypeConfig> = self.payload(request)?;
+        let contact = self.core.liveness.begin_contact();
+        let answered = self.raft()?.append_entries(rpc).await.map_err(failed)?;
         if !matches!(answered, AppendEntriesResponse::HigherVote(_)) {
-            hearing.believe();
+            contact.confirm();
         }
         answer(&answered)
     }
 
     async fn vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let question: VoteRequest<u64> = self.payload(request)?;
-        // A late answer costs the candidate less than a second election.
+        let rpc: VoteRequest<u64> = self.payload(request)?;
+        // A delayed response costs the candidate less than a second election.
         if Instant::now() <= self.votes_from {
             tokio::time::sleep_until(self.votes_from).await;
         }
-        // The candidate may have noticed the leader's crash a moment before this node, whose Raft would
-        // refuse the vote until it stands itself or its lease is over.
+        // The candidate may have detected the leader's crash slightly before this node, whose Raft would reject the
+        // vote until it campaigns itself or its lease expires.
         if let Some(leader) = self.core.leader().filter(|leader| *leader != self.core.node()) {
             let mut metrics = self.raft()?.server_metrics();
             let is_over = metrics.wait_for(|metrics| metrics.current_leader != Some(leader.0));
-            let lease_end = self.core.liveness.last_heard() + self.core.config.timing.raft_lease;
+            let lease_end = self.core.liveness.last_leader_contact() + self.core.config.timing.raft_lease;
             let _ = tokio::time::timeout_at(lease_end, is_over).await;
         }
-        answer(&self.raft()?.vote(question).await.map_err(failed)?)
+        answer(&self.raft()?.vote(rpc).await.map_err(failed)?)
     }
 
     async fn install_snapshot(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let question: InstallSnapshotRequest<TypeConfig> = self.payload(request)?;
-        let answered: SnapshotAnswer = match self.raft()?.install_snapshot(question).await {
+        let rpc: InstallSnapshotRequest<TypeConfig> = self.payload(request)?;
+        let answered: SnapshotAnswer = match self.raft()?.install_snapshot(rpc).await {
             Ok(installed) => Ok(installed),
             Err(openraft::error::RaftError::APIError(mismatch)) => Err(mismatch),
             Err(error) => return Err(failed(error)),
@@ -153,14 +154,14 @@ impl Catalog for Service {
         let request = request.into_inner();
         let (process, header) = from_wire(request.process)?;
         self.check(header)?;
-        self.core.note_applied(process, request.applied)?;
+        self.core.record_applied(process, request.applied)?;
         Ok(Response::new(Nothing {}))
     }
 
     async fn release(&self, request: Request<WireProcess>) -> Result<Response<Nothing>, Status> {
         let (process, header) = from_wire(Some(request.into_inner()))?;
         self.check(header)?;
-        self.core.note_released(process)?;
+        self.core.record_released(process)?;
         Ok(Response::new(Nothing {}))
     }
 
@@ -215,6 +216,6 @@ impl Catalog for Service {
     async fn forget(&self, request: Request<ForgetRequest>) -> Result<Response<Payload>, Status> {
         let request = request.into_inner();
         self.check(request.header)?;
-        answer(&self.core.expel(NodeId(request.node), request.force).await?)
+        answer(&self.core.remove_node(NodeId(request.node), request.force).await?)
     }
 }

@@ -1,4 +1,4 @@
-//! How a process's membership starts; `leave.rs` is about its end.
+//! Starts a process's membership. See `leave.rs` for the shutdown.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::core::{Core, Parts};
 use crate::gossip::{Gossip, Record};
 use crate::lease::keeper;
 use crate::peers::Peers;
-use crate::propose::{self, Proposal, QUEUED, Write};
+use crate::propose::{self, Proposal, QUEUE_CAPACITY, Write};
 use crate::raft::log::Log;
 use crate::raft::machine::Machine;
 use crate::raft::network::Network;
@@ -28,7 +28,7 @@ const THREADS: usize = 2;
 /// How many ports to try until one is free for both TCP and UDP.
 const PORT_TRIES: usize = 32;
 
-/// What [`prepare`] leaves for [`run`].
+/// The resources that [`prepare`] passes to [`run`].
 pub(crate) struct Prepared {
     listener: TcpListener,
     listen: SocketAddr,
@@ -50,8 +50,8 @@ pub(crate) fn prepare(
     }
     let process = Process { node: database.node(), incarnation: database.incarnation(), boot: database.next_boot()? };
     let peers = Arc::new(Peers::new(process.node, database.cluster()?, config.trust.clone()));
-    let (proposals, proposed) = mpsc::channel(QUEUED);
-    let (writes, written) = mpsc::channel(QUEUED);
+    let (proposals, proposed) = mpsc::channel(QUEUE_CAPACITY);
+    let (writes, written) = mpsc::channel(QUEUE_CAPACITY);
     let core = Core::new(Parts { config, process, address, database, peers, proposals, writes });
     // Created last: an error above would drop it inside the caller's runtime, which panics.
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -92,13 +92,13 @@ pub(crate) async fn run(
         return Err(MembershipError::Stopped);
     }
     let remembered =
-        raft::watermarks::remembered(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
+        raft::watermarks::load(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
     let transport = Sealed(core.config.trust.clone());
     let gossip = Gossip::start(&core.config, listen, record(&core), &remembered, &transport).await;
     let gossip = gossip.map_err(MembershipError::Gossip)?;
     core.roster.get_or_init(|| gossip.roster());
-    rollback::look(&core, &gossip, &remembered).await?;
-    gossip.amend(|record| record.in_doubt = false).await;
+    rollback::check_disk(&core, &gossip, &remembered).await?;
+    gossip.update_record(|record| record.in_doubt = false).await;
     let (raft, led) = start_raft(&core).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;
     if !core.set_gossip(gossip) || !core.set_raft(raft) {
         return Err(MembershipError::Stopped);
@@ -114,7 +114,7 @@ pub(crate) async fn run(
     tokio::spawn(propose::forward(core.clone(), proposals));
     tokio::spawn(propose::write(core.clone(), writes));
     tokio::spawn(liveness::run(core.clone()));
-    tokio::spawn(rollback::tell(core.clone()));
+    tokio::spawn(rollback::exchange_watermarks(core.clone()));
     tokio::spawn(elections::run(core.clone(), led));
     tokio::spawn(controller::run(core.clone()));
     tokio::spawn(balancer::run(core.clone()));
@@ -127,12 +127,12 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Starts Raft. Also returns whether this node led when it stopped.
+/// Starts Raft. Also returns whether this node was the leader when it stopped.
 async fn start_raft(core: &Arc<Core>) -> Result<(Raft, bool), Box<dyn std::error::Error + Send + Sync>> {
     let config = raft::config(&core.config.cluster_name, &core.config.timing)?;
-    let network = Network { peers: core.peers.clone(), outrun: core.outrun.clone() };
+    let network = Network { peers: core.peers.clone(), log_is_behind: core.log_is_behind.clone() };
     let machine = Machine::load(core.clone())?;
-    let mut log = Log::new(core.database.clone()).behind(machine.covered());
+    let mut log = Log::new(core.database.clone()).with_purge_limit(machine.covered());
     let led = log.end_term_of(core.node()).await?;
     Ok((openraft::Raft::<TypeConfig>::new(core.node().0, config, network, log, machine).await?, led))
 }
@@ -179,7 +179,7 @@ async fn raft_failed(core: &Core) -> String {
     std::future::pending().await
 }
 
-/// Without gossip the other nodes take this one for dead, and it would not notice.
+/// Returns the reason when gossip fails. The other nodes would consider this node dead, and it would not notice.
 async fn gossip_ended(core: &Core) -> String {
     if let Some(gossip) = core.gossip() {
         let reason = gossip.ended().await;

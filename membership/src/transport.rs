@@ -1,9 +1,8 @@
-//! Gossip's transport: chitchat's messages in datagrams that only nodes of this cluster can make.
+//! The gossip transport: chitchat's messages in datagrams that are sealed with the cluster secret.
 //!
-//! Chitchat keeps the encoding of its messages to itself and to its own UDP socket. So one of those
-//! sockets serves as the codec. It listens at the loopback address and exchanges datagrams with a
-//! second one, `tap`, in this process only. What comes out of `tap` is sealed and sent, and what is
-//! received and opened goes into it.
+//! Chitchat exposes its message encoding only through its own UDP socket, so one such socket serves as the codec. It is
+//! bound to the loopback address, and exchanges datagrams with a second socket in this process, `tap`. Datagrams read
+//! from `tap` are sealed and sent; received datagrams are unsealed and written to `tap`.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,14 +14,13 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 use warren_trust::{Datagrams, Trust};
 
-/// What chitchat's traits want.
+/// The result type of chitchat's traits.
 type Outcome<T> = Result<T, anyhow::Error>;
 
-/// A UDP datagram holds less than this.
-const LONGEST: usize = 1 << 16;
-/// How long decoding may take. It needs no time, but a message that chitchat cannot read never comes
-/// out of its socket.
-const DECODING: Duration = Duration::from_secs(1);
+/// An upper bound on the size of a UDP datagram.
+const MAX_DATAGRAM: usize = 1 << 16;
+/// The timeout for decoding. Decoding is immediate, but chitchat's socket silently drops a malformed message.
+const DECODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens gossip's socket.
 pub(crate) struct Sealed(pub(crate) Trust);
@@ -30,51 +28,51 @@ pub(crate) struct Sealed(pub(crate) Trust);
 #[tonic::async_trait]
 impl Transport for Sealed {
     async fn open(&self, listen: SocketAddr) -> Outcome<Box<dyn Socket>> {
-        Ok(Box::new(Wire {
+        Ok(Box::new(SealedSocket {
             wire: UdpSocket::bind(listen).await?,
-            coding: Coding::new(listen).await?,
+            loopback_codec: LoopbackCodec::new(listen).await?,
             datagrams: Datagrams::new(self.0.clone()),
-            buffer: vec![0; LONGEST].into(),
+            buffer: vec![0; MAX_DATAGRAM].into(),
             decoding: None,
         }))
     }
 }
 
-/// The codec and the socket that it talks to.
-struct Coding {
+/// Chitchat's socket, which acts as the codec, and the socket that is connected to it.
+struct LoopbackCodec {
     codec: Codec,
     tap: UdpSocket,
     at: SocketAddr,
 }
 
-impl Coding {
+impl LoopbackCodec {
     async fn new(listen: SocketAddr) -> Outcome<Self> {
         let loopback = if listen.is_ipv4() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { IpAddr::V6(Ipv6Addr::LOCALHOST) };
         let codec = Codec::open((loopback, 0).into()).await?;
         let tap = UdpSocket::bind((loopback, 0)).await?;
-        // From now on it receives nothing from others.
+        // A connected socket receives no datagrams from other senders.
         tap.connect(codec.local_addr()?).await?;
         let at = tap.local_addr()?;
         Ok(Self { codec, tap, at })
     }
 }
 
-struct Wire {
+struct SealedSocket {
     wire: UdpSocket,
-    coding: Coding,
+    loopback_codec: LoopbackCodec,
     datagrams: Datagrams,
     buffer: Box<[u8]>,
-    /// Who has sent the message that the codec decodes, and until when it may do so. Chitchat may stop
-    /// waiting in between, and then asks again.
+    /// The sender of the message that is being decoded, and the deadline for decoding. They are stored because chitchat
+    /// may cancel `recv` and call it again.
     decoding: Option<(SocketAddr, Instant)>,
 }
 
-impl Wire {
+impl SealedSocket {
     async fn send_all(&self, datagrams: Vec<(SocketAddr, Vec<u8>)>) -> usize {
         let mut sent = 0;
         for (to, datagram) in datagrams {
             match self.wire.send_to(&datagram, to).await {
-                Ok(octets) => sent += octets,
+                Ok(bytes) => sent += bytes,
                 // Gossip continues with the next round, and with other nodes.
                 Err(error) => tracing::debug!(%to, %error, "cannot send a datagram"),
             }
@@ -82,7 +80,7 @@ impl Wire {
         sent
     }
 
-    /// Waits for a datagram with a message, and passes that to the codec.
+    /// Waits for a datagram that contains a message, and passes the message to the codec.
     async fn receive(&mut self) -> Outcome<SocketAddr> {
         loop {
             let (length, from) = match self.wire.recv_from(&mut self.buffer).await {
@@ -98,7 +96,7 @@ impl Wire {
                 self.send_all(opened.answers).await;
             }
             if let Some(message) = opened.payload {
-                self.coding.tap.send(&message).await?;
+                self.loopback_codec.tap.send(&message).await?;
                 return Ok(from);
             }
         }
@@ -106,15 +104,15 @@ impl Wire {
 }
 
 #[tonic::async_trait]
-impl Socket for Wire {
+impl Socket for SealedSocket {
     fn local_addr(&self) -> Outcome<SocketAddr> {
         Ok(self.wire.local_addr()?)
     }
 
     async fn send(&mut self, to: SocketAddr, message: ChitchatEnvelope) -> Outcome<SendOutcome> {
-        self.coding.codec.send(self.coding.at, message).await?;
-        let mut encoded = vec![0; LONGEST];
-        let length = self.coding.tap.recv(&mut encoded).await?;
+        self.loopback_codec.codec.send(self.loopback_codec.at, message).await?;
+        let mut encoded = vec![0; MAX_DATAGRAM];
+        let length = self.loopback_codec.tap.recv(&mut encoded).await?;
         encoded.truncate(length);
         let sealed = self.datagrams.seal(to, encoded);
         let num_bytes_sent = self.send_all(sealed.into_iter().map(|datagram| (to, datagram)).collect()).await;
@@ -126,21 +124,21 @@ impl Socket for Wire {
             let (from, until) = match self.decoding {
                 Some(decoding) => decoding,
                 None => {
-                    let decoding = (self.receive().await?, Instant::now() + DECODING);
+                    let decoding = (self.receive().await?, Instant::now() + DECODE_TIMEOUT);
                     *self.decoding.insert(decoding)
                 }
             };
-            match timeout_at(until, self.coding.codec.recv()).await {
+            match timeout_at(until, self.loopback_codec.codec.recv()).await {
                 Ok(received) => {
                     let received = received?;
-                    if received.from_addr == self.coding.at {
+                    if received.from_addr == self.loopback_codec.at {
                         self.decoding = None;
                         return Ok(RecvOutcome { from_addr: from, ..received });
                     }
                 }
                 Err(_) => {
                     tracing::debug!(%from, "ignoring malformed gossip");
-                    self.coding = Coding::new(self.wire.local_addr()?).await?;
+                    self.loopback_codec = LoopbackCodec::new(self.wire.local_addr()?).await?;
                     self.decoding = None;
                 }
             }
@@ -160,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_arrive_with_their_senders_address_even_after_one_that_cannot_be_read() {
+    async fn messages_keep_their_sender_address_after_a_malformed_datagram() {
         let secret = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(secret.path(), warren_trust::draw().unwrap()).unwrap();
         for trust in [Trust::everybody(), Trust::read(secret.path(), false).unwrap()] {
@@ -174,7 +172,7 @@ mod tests {
                     assert_eq!((received.from_addr, &received.envelope), (at_one, &bad_cluster()));
                 }
             });
-            // Whoever is sealed out needs a round to tell its session.
+            // With a secret, the first round only establishes the session.
             let listens = async {
                 for _ in 0..2 {
                     one.send(at_other, bad_cluster()).await.unwrap();

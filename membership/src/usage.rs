@@ -7,12 +7,12 @@ use rustc_hash::FxHasher;
 use serde::{Deserialize, Serialize};
 use warren_catalog::{Quota, Tenant};
 
-/// The size in bytes that a part should not exceed, since gossip can only send small values.
-const PART: usize = 8 << 10;
-/// About how many bytes an entry takes besides its name.
-const NUMBERS: usize = 16;
-/// The same for the use of a quota.
-const QUOTA_NUMBERS: usize = 80;
+/// The target size of one part in bytes, because gossip can only send small values.
+const PART_BYTES: usize = 8 << 10;
+/// The approximate encoded size of an entry without its name, in bytes.
+const ENTRY_OVERHEAD: usize = 16;
+/// The approximate encoded size of a quota entry without its name, in bytes.
+const QUOTA_OVERHEAD: usize = 80;
 
 /// How much of their limits the clients of a node use. Lists only vhosts and users that have a
 /// limit, so that it stays small.
@@ -94,14 +94,14 @@ impl Usage {
         }
     }
 
-    /// Splits this into parts for gossip. A name changes its part only when the number of parts changes, so
-    /// that a small change means little to send.
+    /// Splits the usage into parts for gossip. A name moves to another part only when the number of parts changes, so a
+    /// small change causes little traffic.
     pub(crate) fn parts(&self) -> Vec<Self> {
         let names = self.vhosts.keys().chain(self.users.keys());
-        let quotas = self.quotas.keys().map(|tenant| tenant.name().len() + QUOTA_NUMBERS);
-        let size: usize = names.map(|name| name.len() + NUMBERS).chain(quotas).sum();
+        let quotas = self.quotas.keys().map(|tenant| tenant.name().len() + QUOTA_OVERHEAD);
+        let size: usize = names.map(|name| name.len() + ENTRY_OVERHEAD).chain(quotas).sum();
         // Twice as many as seem necessary, since hashing does not fill them evenly.
-        let mut parts = vec![Self::default(); size * 2 / PART + 1];
+        let mut parts = vec![Self::default(); size * 2 / PART_BYTES + 1];
         let part = |name: &str, count: usize| {
             let mut hasher = FxHasher::default();
             name.hash(&mut hasher);
@@ -126,14 +126,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn much_is_told_in_small_parts() {
+    fn large_usage_is_split_into_small_parts() {
         let users = (0..20_000).map(|number| (format!("a-user-of-many-{number}"), (1, 2))).collect();
         let used = QuotaUse { rates: [5_000_000, 5_000_000_000], nodes: 1, stored: 1 << 40 };
         let quotas = (0..2_000).map(|number| (Tenant::Vhost(format!("vhost-{number}")), used)).collect();
         let usage = Usage { vhosts: [("/".to_owned(), 5)].into(), users, quotas };
         let parts = usage.parts();
         let longest = parts.iter().filter_map(|part| serde_json::to_string(part).ok()).map(|text| text.len()).max();
-        assert!(longest.is_some_and(|longest| longest < 2 * PART), "{longest:?}");
+        assert!(longest.is_some_and(|longest| longest < 2 * PART_BYTES), "{longest:?}");
         let mut sum = Usage::default();
         parts.iter().for_each(|part| sum.add(&serde_json::from_value(serde_json::json!(part)).unwrap_or_default()));
         assert_eq!(sum, usage);

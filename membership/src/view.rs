@@ -12,13 +12,13 @@ use crate::usage::Usage;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RaftRole {
-    /// It leads.
+    /// The Raft leader.
     Leader,
-    /// It votes.
+    /// A follower that votes.
     Voter,
-    /// It follows the log but does not vote.
+    /// Replicates the log but does not vote.
     Learner,
-    /// It is registered, but not (or no longer) in the Raft group.
+    /// Registered, but not in the Raft group.
     None,
 }
 
@@ -35,7 +35,7 @@ pub struct NodeView {
     pub addresses: Addresses,
     /// Its version, if it gossips.
     pub version: Option<String>,
-    /// Whether this node takes it for alive.
+    /// Whether this node considers it alive.
     pub alive: bool,
     /// Its role in the catalog's Raft group.
     pub role: RaftRole,

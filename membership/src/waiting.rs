@@ -1,4 +1,4 @@
-//! What a node is waiting for: logged from time to time, and reported to whoever asks.
+//! The reason why a node cannot serve yet. It is logged periodically and available on request.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,66 +12,66 @@ use crate::clock;
 use crate::core::Core;
 
 /// Shorter waits are not logged.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How often the same reason is logged again.
-const AGAIN: Duration = Duration::from_secs(30);
-/// How often to find out what the node waits for.
-const LOOK: Duration = Duration::from_secs(1);
+const LOG_AFTER: Duration = Duration::from_secs(5);
+/// The interval at which an unchanged reason is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval at which the reason is recomputed.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a node waits for that has not joined its cluster yet.
+/// The reason why a node has not joined its cluster yet.
 #[derive(Default)]
 pub(crate) struct Waiting(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    what: Option<String>,
+    reason: Option<String>,
     since: Option<Instant>,
-    looked: Option<Instant>,
-    said: Option<(Instant, String)>,
+    updated: Option<Instant>,
+    logged: Option<(Instant, String)>,
 }
 
 impl Waiting {
-    /// Whether it is time to call [`Self::say`] again.
+    /// Whether it is time to call [`Self::set_reason`] again.
     pub(crate) fn is_due(&self) -> bool {
         let mut inner = self.0.lock();
-        let due = inner.looked.is_none_or(|looked| looked.elapsed() >= LOOK);
+        let due = inner.updated.is_none_or(|updated| updated.elapsed() >= UPDATE_INTERVAL);
         if due {
-            inner.looked = Some(Instant::now());
+            inner.updated = Some(Instant::now());
         }
         due
     }
 
-    /// Sets what the node waits for, and logs it if that is due.
-    pub(crate) fn say(&self, what: String) {
+    /// Sets the reason, and logs it if a log message is due.
+    pub(crate) fn set_reason(&self, reason: String) {
         let mut inner = self.0.lock();
         let since = *inner.since.get_or_insert_with(Instant::now);
-        let news = inner.said.as_ref().is_none_or(|(at, said)| at.elapsed() >= AGAIN || *said != what);
-        if news && since.elapsed() >= PATIENCE {
-            tracing::warn!("waiting: {what}");
-            inner.said = Some((Instant::now(), what.clone()));
+        let is_new = inner.logged.as_ref().is_none_or(|(at, logged)| at.elapsed() >= LOG_INTERVAL || *logged != reason);
+        if is_new && since.elapsed() >= LOG_AFTER {
+            tracing::warn!("waiting: {reason}");
+            inner.logged = Some((Instant::now(), reason.clone()));
         }
-        inner.what = Some(what);
+        inner.reason = Some(reason);
     }
 
-    /// The node no longer waits.
+    /// Clears the reason.
     pub(crate) fn end(&self) {
         *self.0.lock() = Inner::default();
     }
 
-    fn what(&self) -> Option<String> {
-        self.0.lock().what.clone()
+    fn reason(&self) -> Option<String> {
+        self.0.lock().reason.clone()
     }
 }
 
 impl Core {
-    /// What this node waits for before it can serve, as text for operators.
+    /// The reason why this node cannot serve yet, as text for operators.
     pub(crate) fn waits_for(&self) -> Option<String> {
         let leased = *self.lease.borrow() > clock::now();
         if leased || self.is_stopping() {
             return None;
         }
         let majority = || without_majority(self, &self.liveness.live().borrow());
-        self.waiting.what().or_else(majority).or_else(|| {
+        self.waiting.reason().or_else(majority).or_else(|| {
             self.raft()?;
             Some("a catalog leader election is in progress".to_owned())
         })
@@ -100,8 +100,7 @@ pub(crate) fn without_majority(core: &Core, live: &BTreeSet<Process>) -> Option<
     missing_for_majority(voters.len(), &down, &doubtful.into_values().collect())
 }
 
-/// `down` are the names of the missing voters, `doubtful` those of nodes that run but are still in
-/// doubt about their disks.
+/// `down` lists the missing voters, and `doubtful` the running nodes that are still in doubt about their disks.
 fn missing_for_majority(voters: usize, down: &[String], doubtful: &BTreeSet<String>) -> Option<String> {
     let up = voters.saturating_sub(down.len());
     let needed = (voters / 2 + 1).saturating_sub(up);
@@ -132,18 +131,18 @@ mod tests {
 
     #[test]
     fn the_nodes_to_start_are_named() {
-        let said = |voters, down: &[&str]| {
+        let describe = |voters, down: &[&str]| {
             let down: Vec<String> = down.iter().map(|name| (*name).to_owned()).collect();
             missing_for_majority(voters, &down, &BTreeSet::from(["old".to_owned()]))
         };
-        assert_eq!(said(3, &["b"]), None);
-        assert_eq!(said(3, &["a", "c"]).as_deref(), Some("2 of 3 nodes are down or unreachable: start a or c"));
-        assert_eq!(said(2, &["b"]).as_deref(), Some("1 of 2 nodes is down or unreachable: start b"));
-        let four = said(5, &["a", "b", "c", "d"]);
+        assert_eq!(describe(3, &["b"]), None);
+        assert_eq!(describe(3, &["a", "c"]).as_deref(), Some("2 of 3 nodes are down or unreachable: start a or c"));
+        assert_eq!(describe(2, &["b"]).as_deref(), Some("1 of 2 nodes is down or unreachable: start b"));
+        let four = describe(5, &["a", "b", "c", "d"]);
         assert_eq!(four.as_deref(), Some("4 of 5 nodes are down or unreachable: start 2 of a, b, c, d"));
-        assert_eq!(said(0, &[]), None);
-        assert_eq!(said(3, &["a", "old"]).as_deref(), Some("2 of 3 nodes are down or unreachable: start a"));
-        let doubted = said(2, &["old"]).unwrap_or_default();
+        assert_eq!(describe(0, &[]), None);
+        assert_eq!(describe(3, &["a", "old"]).as_deref(), Some("2 of 3 nodes are down or unreachable: start a"));
+        let doubted = describe(2, &["old"]).unwrap_or_default();
         assert!(
             doubted.starts_with("1 of 2 nodes cannot vote yet: the data directory of old may have been rolled back"),
             "{doubted}"

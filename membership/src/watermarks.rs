@@ -1,11 +1,11 @@
-//! The watermark of each disk in a cluster (§5.5): its last process, and the sequence number that it
-//! has vouched for as durable. Every node stores the others' watermarks, and gossips those of nodes that
-//! are down. A disk that was restored from a copy is thus detected even after all nodes were down.
+//! The watermark of each disk in a cluster (§5.5): its last process, and the sequence number that it has reported as
+//! durable. Every node stores the others' watermarks, and gossips those of nodes that are down. A disk that was
+//! restored from a copy is thus detected even after all nodes were down.
 
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{Boot, Member, NodeId, Process};
 
-/// One entry per node, for its present disk.
+/// One entry per node, for its current disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Watermarks(Vec<Watermark>);
 
@@ -14,10 +14,10 @@ pub(crate) struct Watermarks(Vec<Watermark>);
 pub(crate) struct Watermark {
     /// The last process that ran with the disk.
     pub(crate) process: Process,
-    /// When that process started, by its own clock; 0 if it was never heard. The boot alone is not enough:
-    /// a restored disk counts the same boots again.
+    /// When that process started, by its own clock; 0 if it never appeared in gossip. The boot number alone is not
+    /// enough, because a restored disk reuses boot numbers.
     pub(crate) started: u64,
-    /// The sequence number up to which the store was on disk.
+    /// The sequence number up to which the store was durable.
     pub(crate) sequence: u64,
 }
 
@@ -37,18 +37,18 @@ impl Watermarks {
         }
     }
 
-    /// The catalog has registered this process. So its boot must not appear again, even if the process
-    /// itself was never heard.
+    /// Records a process that the catalog has registered. Its boot number must not be reused, even if the process never
+    /// appeared in gossip.
     pub(crate) fn registered(&mut self, process: Process) {
-        let unheard = Watermark { process, started: 0, sequence: 0 };
+        let registered = Watermark { process, started: 0, sequence: 0 };
         match self.0.iter().find(|known| known.process.node == process.node) {
             // This is a newer disk, which the catalog does not know yet.
             Some(known) if known.process.member() != process.member() => {}
-            _ => self.note(unheard),
+            _ => self.note(registered),
         }
     }
 
-    /// The last known boot of a disk, and up to where its store was on disk.
+    /// The last known boot of a disk, and its durable sequence number.
     pub(crate) fn of(&self, disk: Member) -> Option<(Boot, u64)> {
         let known = self.0.iter().find(|known| known.process.member() == disk);
         known.map(|known| (known.process.boot, known.sequence))
@@ -102,14 +102,14 @@ mod tests {
     fn a_restored_disk_is_detected_by_its_state_at_startup() {
         let process = |boot| Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(boot) };
         let mut watermarks = Watermarks::default();
-        assert!(!watermarks.is_rollback(process(1), 10, 0), "nothing is known of it");
+        assert!(!watermarks.is_rollback(process(1), 10, 0), "no watermark");
         watermarks.note(Watermark { process: process(3), started: 30, sequence: 500 });
-        assert!(!watermarks.is_rollback(process(3), 30, 100), "it is the process that has said so");
-        assert!(!watermarks.is_rollback(process(4), 40, 500), "it has found everything");
+        assert!(!watermarks.is_rollback(process(3), 30, 100), "this process reported the watermark");
+        assert!(!watermarks.is_rollback(process(4), 40, 500), "the store is complete");
         assert!(watermarks.is_rollback(process(4), 40, 499));
-        assert!(watermarks.is_rollback(process(3), 40, 100), "another process counts the same boot");
-        assert!(watermarks.is_rollback(process(2), 40, 900), "an earlier boot comes again");
+        assert!(watermarks.is_rollback(process(3), 40, 100), "another process reuses the boot number");
+        assert!(watermarks.is_rollback(process(2), 40, 900), "an earlier boot number is reused");
         watermarks.registered(process(4));
-        assert!(!watermarks.is_rollback(process(4), 40, 100), "of this boot nothing else is known");
+        assert!(!watermarks.is_rollback(process(4), 40, 100), "only the registration is known");
     }
 }

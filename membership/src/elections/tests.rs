@@ -1,4 +1,4 @@
-//! Tests with one node in a simulated cluster, and whole elections by Raft's rules.
+//! Tests of one node's election timer in a simulated cluster, and of whole elections under Raft's voting rules.
 
 use super::*;
 
@@ -8,13 +8,13 @@ const OTHER: NodeId = NodeId(3);
 
 struct World {
     began: Instant,
-    standing: Standing,
+    timer: ElectionTimer,
     timing: Timing,
     leader: Option<NodeId>,
     has_crashed: bool,
     live: Vec<NodeId>,
     term: u64,
-    heard: u64,
+    last_contact: u64,
 }
 
 impl World {
@@ -22,37 +22,37 @@ impl World {
     fn new() -> Self {
         let began = Instant::now();
         let timing = Timing::default();
-        let standing = Standing::new(began, &timing, false);
+        let timer = ElectionTimer::new(began, &timing, false);
         let live = vec![ME, LEADER, OTHER];
         let mut world =
-            Self { began, standing, timing, leader: Some(LEADER), live, term: 1, heard: 0, has_crashed: false };
+            Self { began, timer, timing, leader: Some(LEADER), live, term: 1, last_contact: 0, has_crashed: false };
         for time in (0..=10_000).step_by(75) {
-            world.heard = time;
-            assert_ne!(world.look(time), Next::Stand);
+            world.last_contact = time;
+            assert_ne!(world.poll(time), Next::Campaign);
         }
         world
     }
 
-    fn look(&mut self, time: u64) -> Next {
+    fn poll(&mut self, time: u64) -> Next {
         let at = |time| self.began + Duration::from_millis(time);
-        let sight = Sight {
+        let observed = Observation {
             now: at(time),
             me: ME,
             voters: [LEADER, ME, OTHER].into(),
             live: self.live.iter().copied().collect(),
-            quorate: self.live.len() > 1,
+            has_quorum: self.live.len() > 1,
             leader: self.leader,
             has_crashed: self.has_crashed,
             vote: (self.term, self.leader.unwrap_or(ME)),
-            heard: at(self.heard),
-            outrun: false,
+            last_contact: at(self.last_contact),
+            log_is_behind: false,
         };
-        self.standing.look(&sight)
+        self.timer.poll(&observed)
     }
 
-    /// Looks every millisecond. Returns when the node stands for election.
-    fn stands(&mut self, from: u64, to: u64) -> Option<u64> {
-        (from..to).find(|time| self.look(*time) == Next::Stand)
+    /// Polls every millisecond. Returns the time at which the node campaigns.
+    fn campaigns_at(&mut self, from: u64, to: u64) -> Option<u64> {
+        (from..to).find(|time| self.poll(*time) == Next::Campaign)
     }
 }
 
@@ -61,140 +61,140 @@ fn millis(span: Duration) -> u64 {
 }
 
 #[test]
-fn a_dead_leader_is_followed_when_its_raft_lease_is_over() {
+fn a_dead_leader_is_replaced_when_its_raft_lease_expires() {
     let mut world = World::new();
     world.live = vec![ME, OTHER];
-    let free = world.heard + millis(world.timing.raft_lease + MARGIN);
-    assert_eq!(world.stands(world.heard + 5, 60_000), Some(free));
+    let earliest = world.last_contact + millis(world.timing.raft_lease + MARGIN);
+    assert_eq!(world.campaigns_at(world.last_contact + 5, 60_000), Some(earliest));
 }
 
 #[test]
-fn a_crashed_leader_is_followed_at_once() {
+fn a_crashed_leader_is_replaced_immediately() {
     let mut world = World::new();
     (world.live, world.has_crashed) = (vec![ME, OTHER], true);
-    assert_eq!(world.stands(world.heard + 5, 60_000), Some(world.heard + 5));
+    assert_eq!(world.campaigns_at(world.last_contact + 5, 60_000), Some(world.last_contact + 5));
 }
 
 #[test]
-fn a_live_leader_is_left_alone_until_it_is_silent_for_long() {
+fn a_live_leader_is_replaced_only_after_a_long_silence() {
     let mut world = World::new();
-    let silent = world.heard + millis(world.timing.silence);
-    // One live voter stands before this node.
-    assert_eq!(world.stands(world.heard, 60_000), Some(silent + millis(STAGGER)));
+    let silent = world.last_contact + millis(world.timing.silence);
+    // One live voter campaigns before this node.
+    assert_eq!(world.campaigns_at(world.last_contact, 60_000), Some(silent + millis(STAGGER)));
 }
 
 #[test]
-fn a_node_that_slept_listens_before_it_stands() {
+fn a_resumed_node_waits_for_heartbeats_before_it_campaigns() {
     let mut world = World::new();
-    // The node was suspended for five seconds, so gossip has heard nobody else in that time.
-    let woken = world.heard + 5_000;
+    // The node was suspended for five seconds, so it has received no gossip in that time.
+    let woken = world.last_contact + 5_000;
     world.live = vec![ME];
     let silence = millis(world.timing.silence);
-    assert_eq!(world.stands(woken, woken + silence), None);
+    assert_eq!(world.campaigns_at(woken, woken + silence), None);
     world.live = vec![ME, LEADER, OTHER];
-    world.heard = woken + silence;
-    assert_eq!(world.stands(woken + silence, woken + 2 * silence), None);
-    // If it still hears nothing, the leader's silence counts from the moment when the node woke up.
+    world.last_contact = woken + silence;
+    assert_eq!(world.campaigns_at(woken + silence, woken + 2 * silence), None);
+    // If the leader remains silent, the timeout counts from the time when the node resumed.
     let mut world = World::new();
     world.live = vec![ME];
-    assert_eq!(world.stands(woken, 60_000), Some(woken + silence));
+    assert_eq!(world.campaigns_at(woken, 60_000), Some(woken + silence));
 }
 
 #[test]
-fn a_leader_that_is_heard_is_not_gone_whatever_gossip_says() {
+fn heartbeats_from_the_leader_override_gossip() {
     let mut world = World::new();
     world.live = vec![ME, OTHER];
-    for time in world.heard..world.heard + 5_000 {
-        world.heard = time - time % 75;
-        assert_ne!(world.look(time), Next::Stand);
+    for time in world.last_contact..world.last_contact + 5_000 {
+        world.last_contact = time - time % 75;
+        assert_ne!(world.poll(time), Next::Campaign);
     }
 }
 
 #[test]
-fn elections_go_on_until_there_is_a_leader_and_become_rarer() {
+fn elections_repeat_with_backoff_until_there_is_a_leader() {
     let mut world = World::new();
     world.live = vec![ME, OTHER];
-    let mut stood = Vec::new();
-    let mut time = world.heard;
+    let mut campaigned = Vec::new();
+    let mut time = world.last_contact;
     for _ in 0..8 {
-        time = world.stands(time, time + 60_000).unwrap();
-        stood.push(time);
-        // Raft has held the election, and nobody was elected.
+        time = world.campaigns_at(time, time + 60_000).unwrap();
+        campaigned.push(time);
+        // Raft has held the election without a winner.
         world.leader = None;
         world.term += 1;
         time += 1;
     }
-    let waits: Vec<u64> = stood.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    let waits: Vec<u64> = campaigned.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert!(waits.is_sorted() && waits[0] < 400, "{waits:?}");
     assert!(waits.iter().all(|wait| *wait < 4_000) && waits[6] > 1_000, "{waits:?}");
-    // It also waits for the election of another node.
+    // The node also waits for another node's election to finish.
     world.term += 1;
     let seen = time + 100;
-    assert!(world.stands(seen, seen + 60_000).unwrap() >= seen + 1_000);
-    // When the next leader dies, the node stands quickly again.
-    (world.leader, world.term, world.heard) = (Some(OTHER), world.term + 1, 100_000);
+    assert!(world.campaigns_at(seen, seen + 60_000).unwrap() >= seen + 1_000);
+    // When the next leader dies, the backoff has been reset.
+    (world.leader, world.term, world.last_contact) = (Some(OTHER), world.term + 1, 100_000);
     world.live = vec![ME, OTHER];
-    world.look(100_000);
+    world.poll(100_000);
     world.live = vec![ME];
-    assert!(world.stands(100_010, 160_000).unwrap() < 100_200);
+    assert!(world.campaigns_at(100_010, 160_000).unwrap() < 100_200);
 }
 
 #[test]
-fn raft_that_has_not_got_to_it_is_not_asked_again() {
+fn a_pending_election_is_not_requested_again() {
     let mut world = World::new();
     world.live = vec![ME, OTHER];
-    let stood = world.stands(world.heard, 60_000).unwrap();
-    assert_eq!(world.stands(stood + 1, stood + millis(LAST)), None);
+    let campaigned = world.campaigns_at(world.last_contact, 60_000).unwrap();
+    assert_eq!(world.campaigns_at(campaigned + 1, campaigned + millis(MAX_TIMEOUT)), None);
 }
 
 #[test]
-fn a_node_that_has_just_started_takes_nobody_for_gone() {
+fn a_starting_node_considers_no_node_dead() {
     let began = Instant::now();
     let timing = Timing::default();
     for leader in [Some(LEADER), None] {
-        let standing = Standing::new(began, &timing, false);
+        let timer = ElectionTimer::new(began, &timing, false);
         let mut world =
-            World { began, standing, timing, leader, live: vec![ME], term: 7, heard: 0, has_crashed: false };
-        let stands = world.stands(0, 60_000).unwrap();
-        assert!(stands >= millis(timing.silence), "{leader:?}: {stands}");
+            World { began, timer, timing, leader, live: vec![ME], term: 7, last_contact: 0, has_crashed: false };
+        let campaigns_at = world.campaigns_at(0, 60_000).unwrap();
+        assert!(campaigns_at >= millis(timing.silence), "{leader:?}: {campaigns_at}");
     }
 }
 
 /// No other node has led since, so a restart of all nodes need not wait for `silence`.
 #[test]
-fn who_led_last_stands_as_soon_as_a_majority_is_there() {
+fn the_last_leader_campaigns_as_soon_as_a_majority_is_up() {
     let began = Instant::now();
     let timing = Timing::default();
-    let standing = Standing::new(began, &timing, true);
+    let timer = ElectionTimer::new(began, &timing, true);
     let mut world =
-        World { began, standing, timing, leader: None, live: vec![ME], term: 7, heard: 0, has_crashed: false };
-    assert_eq!(world.stands(0, 500), None);
+        World { began, timer, timing, leader: None, live: vec![ME], term: 7, last_contact: 0, has_crashed: false };
+    assert_eq!(world.campaigns_at(0, 500), None);
     world.live = vec![ME, OTHER];
-    assert_eq!(world.stands(500, 60_000), Some(500));
+    assert_eq!(world.campaigns_at(500, 60_000), Some(500));
 }
 
-/// A node in an election: its Raft state, and its decision when to stand.
+/// A node in an election: its Raft state and its election timer.
 struct Voter {
-    standing: Standing,
+    timer: ElectionTimer,
     vote: (u64, NodeId),
     log: u64,
     /// The nodes that have voted for it in its own election.
     granted: BTreeSet<NodeId>,
-    outrun: bool,
+    log_is_behind: bool,
 }
 
-/// After how many milliseconds one of three nodes is elected. All have just started, with these
-/// votes and logs; those that are `alone` have not heard of the others yet.
+/// The milliseconds until one of three nodes is elected. All have just started, with the given votes and log lengths.
+/// Nodes that are `alone` have no gossip from the others yet.
 fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u64) -> Option<u64> {
     let (began, timing) = (Instant::now(), Timing::default());
     let all = [LEADER, ME, OTHER];
     let mut voters: Vec<Voter> = (0..3)
         .map(|i| Voter {
-            standing: Standing::new(began, &timing, votes[i].1 == all[i]),
+            timer: ElectionTimer::new(began, &timing, votes[i].1 == all[i]),
             vote: votes[i],
             log: logs[i],
             granted: BTreeSet::new(),
-            outrun: false,
+            log_is_behind: false,
         })
         .collect();
     // The time, the candidate, the voter that it asks, and the candidate's vote.
@@ -202,19 +202,19 @@ fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u
     for time in (0..limit).step_by(10) {
         for me in 0..3 {
             let voter = &mut voters[me];
-            let sight = Sight {
+            let observed = Observation {
                 now: began + Duration::from_millis(time),
                 me: all[me],
                 voters: all.into(),
                 live: if alone[me] { [all[me]].into() } else { all.into() },
-                quorate: !alone[me],
+                has_quorum: !alone[me],
                 leader: None,
                 has_crashed: false,
                 vote: voter.vote,
-                heard: began,
-                outrun: std::mem::take(&mut voter.outrun),
+                last_contact: began,
+                log_is_behind: std::mem::take(&mut voter.log_is_behind),
             };
-            if voter.standing.look(&sight) == Next::Stand {
+            if voter.timer.poll(&observed) == Next::Campaign {
                 voter.vote = (voter.vote.0 + 1, all[me]);
                 voter.granted = [all[me]].into();
                 asked.extend((0..3).filter(|other| *other != me).map(|other| (time + 10, me, other, voter.vote)));
@@ -232,7 +232,7 @@ fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u
             }
             let (theirs, longer) = (asked.vote, asked.log > log);
             let asker = &mut voters[me];
-            asker.outrun |= longer;
+            asker.log_is_behind |= longer;
             if granted && asker.vote == vote {
                 asker.granted.insert(all[other]);
                 if asker.granted.len() > 1 {
@@ -246,10 +246,10 @@ fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u
     None
 }
 
-/// Only the node with the longest log can be elected. The others do not keep it from standing,
-/// whatever votes a crash has left.
+/// Only the node with the longest log can win. The others must not prevent its campaign, whichever votes were stored at
+/// the crash.
 #[test]
-fn who_can_be_elected_comes_to_stand() {
+fn the_node_with_the_longest_log_is_eventually_elected() {
     let choices = [(1, LEADER), (1, OTHER), (2, ME), (2, OTHER)];
     let mut slowest = (0, String::new());
     for number in 0..27 * 64 * 8 {

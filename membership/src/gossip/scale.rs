@@ -64,7 +64,7 @@ struct Simulation {
 }
 
 impl Simulation {
-    /// One gossip interval, in which every node publishes what a busy one does.
+    /// Runs one gossip interval, in which every node publishes the updates of a busy node.
     async fn step(&mut self) {
         self.round += 1;
         for (node, gossip) in (0..).zip(&self.nodes) {
@@ -107,7 +107,7 @@ async fn simulate(count: usize) {
     for gossip in &simulation.nodes {
         gossip.set_links(&all).await;
     }
-    simulation.rounds_until("have everybody's links", |roster| roster.values().all(|seen| seen.links == all)).await;
+    simulation.rounds_until("have all links", |roster| roster.values().all(|seen| seen.links == all)).await;
 
     let before = transport.statistics();
     for _ in 0..SAMPLE_ROUNDS {

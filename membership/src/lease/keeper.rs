@@ -1,7 +1,6 @@
-//! This node's lease (§6.7). The node asks for it at a moment t0, and the leader answers with a
-//! read index that a majority has confirmed after the request. The lease runs until t0 + L, and
-//! counts only once this node has applied the catalog up to that index. This module also tells the
-//! Raft leader how far this node has applied the catalog.
+//! This node's lease (§6.7). The node requests it at time t0, and the leader responds with a read index that a majority
+//! confirmed after the request. The lease expires at t0 + L, and is valid only once this node has applied the catalog
+//! up to that index. This module also reports the node's applied index to the Raft leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,43 +14,43 @@ use crate::core::Core;
 use crate::raft_leader::Denied;
 use crate::service::to_wire;
 
-/// How long to wait before asking again after a failure.
-const RETRY: Duration = Duration::from_millis(20);
+/// The retry delay after a failed request.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Keeps renewing the lease until it is given up.
+/// Renews the lease until it is released.
 pub(crate) async fn keep(core: Arc<Core>) {
     let lease = core.config.timing.lease;
-    let mut leaseless = core.leaseless.subscribe();
+    let mut lease_released = core.lease_released.subscribe();
     loop {
-        let asked = clock::now();
+        let requested_at = clock::now();
         let granted = timeout(lease / 2, obtain(&core)).await;
         let pause = match granted {
             Ok(Ok(())) => {
-                let until = asked.plus_micros(clock::micros(lease));
+                let until = requested_at.plus_micros(clock::micros(lease));
                 core.lease.send_if_modified(|current| {
-                    // Checked while `lease` is locked, so that a lease that was given up stays so.
-                    let longer = until > *current && !*core.leaseless.borrow();
+                    // Checked while `lease` is locked, so that a released lease is never extended.
+                    let longer = until > *current && !*core.lease_released.borrow();
                     if longer {
                         *current = until;
                     }
                     longer
                 });
-                clock::until(asked.plus_micros(clock::micros(lease / 3)))
+                clock::until(requested_at.plus_micros(clock::micros(lease / 3)))
             }
             Ok(Err(error)) => {
                 tracing::debug!(%error, "no lease yet");
-                RETRY
+                RETRY_DELAY
             }
             Err(_) => Duration::ZERO,
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            _ = leaseless.wait_for(|leaseless| *leaseless) => return,
+            _ = lease_released.wait_for(|lease_released| *lease_released) => return,
         }
     }
 }
 
-/// Asks the leader for a lease, and waits until the lease counts.
+/// Requests a lease from the leader, and waits until it is valid.
 async fn obtain(core: &Core) -> Result<(), Denied> {
     let mut applied = core.catalog.applied();
     let index = *applied.borrow();
@@ -67,8 +66,8 @@ async fn obtain(core: &Core) -> Result<(), Denied> {
     reached.map(|_| ()).map_err(|_| crate::raft_leader::stopped())
 }
 
-/// Tells the Raft leader whenever this node has applied more of the catalog. The leader answers a
-/// change only when all lease holders have applied it.
+/// Reports every advance of this node's applied index to the Raft leader, which acknowledges a change only when all
+/// lease holders have applied it.
 pub(crate) async fn report(core: Arc<Core>) {
     let Some(raft) = core.raft() else { return };
     let mut applied = core.catalog.applied();
@@ -76,8 +75,8 @@ pub(crate) async fn report(core: Arc<Core>) {
     loop {
         let index = *applied.borrow_and_update();
         metrics.borrow_and_update();
-        // If a report is lost, the next report or renewal makes up for it.
-        if let Err(error) = timeout(core.config.timing.lease / 2, tell(&core, index)).await.unwrap_or(Ok(())) {
+        // The next report or renewal supersedes a lost report.
+        if let Err(error) = timeout(core.config.timing.lease / 2, send_report(&core, index)).await.unwrap_or(Ok(())) {
             tracing::trace!(%error, "cannot report the applied index to the leader");
         }
         tokio::select! {
@@ -87,10 +86,10 @@ pub(crate) async fn report(core: Arc<Core>) {
     }
 }
 
-async fn tell(core: &Core, index: u64) -> Result<(), Denied> {
+async fn send_report(core: &Core, index: u64) -> Result<(), Denied> {
     let Some(leader) = core.leader() else { return Ok(()) };
     if leader == core.node() {
-        return core.note_applied(core.process, index);
+        return core.record_applied(core.process, index);
     }
     let mut client = core.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
     let process = Some(to_wire(core.process, Some(core.peers.header(leader))));
@@ -98,25 +97,25 @@ async fn tell(core: &Core, index: u64) -> Result<(), Denied> {
     Ok(())
 }
 
-/// Gives up this node's lease permanently. False if that was done before.
+/// Gives up this node's lease permanently. Returns `false` if it was already given up.
 pub(crate) fn give_up(core: &Core) -> bool {
-    let news = !core.leaseless.send_replace(true);
+    let is_first = !core.lease_released.send_replace(true);
     core.lease.send_replace(Moment(0));
-    news
+    is_first
 }
 
-/// Tells the leader that this node no longer uses a lease.
+/// Notifies the leader that this node no longer uses its lease.
 pub(crate) async fn release(core: &Core) {
     let Some(leader) = core.leader() else { return };
-    let told = async {
+    let request = async {
         if leader == core.node() {
-            return core.note_released(core.process);
+            return core.record_released(core.process);
         }
         let mut client = core.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
         client.release(to_wire(core.process, Some(core.peers.header(leader)))).await?;
         Ok(())
     };
-    if let Ok(Err(error)) = timeout(core.config.timing.lease, told).await {
+    if let Ok(Err(error)) = timeout(core.config.timing.lease, request).await {
         tracing::debug!(%error, "cannot release the lease; the leader will wait for it to expire");
     }
 }

@@ -1,28 +1,26 @@
-//! The Raft leader's table of node leases (§6.7): which nodes may hold one, until when, and how far
-//! each has applied the catalog. A catalog change is answered only when every node that may hold a
-//! lease has applied it. Pure: time is an argument.
+//! The Raft leader's table of node leases (§6.7): which nodes may hold a lease, until when, and how far each has
+//! applied the catalog. A catalog change is acknowledged only when every possible lease holder has applied it. The
+//! table is pure: time is an argument.
 //!
-//! Why this is enough: a lease is granted with a read index that a majority has confirmed after the
-//! request, and counts only once its node has applied the catalog up to that index. So a lease
-//! whose read index is at or above a change is never used without that change. A lease that an
-//! earlier Raft leader granted was requested before this one was elected, so it has ended
-//! `lease_elsewhere` after that.
+//! This is sufficient because a lease is granted with a read index that a majority confirmed after the request, and is
+//! valid only once its node has applied the catalog up to that index. A lease whose read index is at or above a change
+//! is therefore never used without that change. A lease from an earlier Raft leader was requested before the current
+//! leader was elected, so it expires at most `lease_elsewhere` after the election.
 
 use std::collections::BTreeMap;
 
 use warren_replication::types::{Boot, Member, Moment, Process};
 
-/// The table.
 #[derive(Debug)]
 pub(crate) struct LeaseTable {
-    /// How long a lease can run after its request has arrived, by this node's clock (µs).
+    /// The longest time from the arrival of a request to the expiry of its lease, by this node's clock (µs).
     span: u64,
     term: u64,
     /// Until this moment every registered node may hold a lease of an earlier term.
     earlier_until: Moment,
     next_grant: u64,
-    /// Keyed by disk: a later boot on the same disk proves that the earlier process is gone, a boot on
-    /// another disk proves nothing.
+    /// Keyed by disk: a later boot on the same disk proves that the earlier process has exited, but a boot on another
+    /// disk does not.
     holders: BTreeMap<Member, Holder>,
 }
 
@@ -54,8 +52,8 @@ impl LeaseTable {
         Self { span: span_micros, term: 0, earlier_until: Moment(0), next_grant: 1, holders: BTreeMap::new() }
     }
 
-    /// This process leads in a term. If it is a new one, `earlier_until` covers all leases of earlier
-    /// terms, this process's own grants included.
+    /// Records that this process leads in `term`. In a new term, `earlier_until` covers all leases of earlier terms,
+    /// including those that this process granted.
     pub(crate) fn begin_term(&mut self, term: u64, now: Moment) {
         if term > self.term {
             self.term = term;
@@ -66,8 +64,8 @@ impl LeaseTable {
         }
     }
 
-    /// A request for a lease has arrived. It counts from here on, before its read index is taken, so that a
-    /// change committed in between waits for this node.
+    /// Records a lease request. The grant counts from now, before its read index is taken, so that a change committed
+    /// in between waits for the requesting node.
     pub(crate) fn request(&mut self, process: Process, now: Moment) -> GrantId {
         let number = self.next_grant;
         self.next_grant += 1;
@@ -81,7 +79,7 @@ impl LeaseTable {
         GrantId { process, number }
     }
 
-    /// A majority has confirmed this read index after the request.
+    /// Records the read index that a majority confirmed after the request.
     pub(crate) fn confirm(&mut self, id: GrantId, read_index: u64) {
         let holder = self.holder(id.process);
         if let Some(grant) = holder.grants.iter_mut().find(|grant| grant.number == id.number) {
@@ -89,12 +87,12 @@ impl LeaseTable {
         }
     }
 
-    /// The request did not lead to a lease.
+    /// Cancels a request that did not result in a lease.
     pub(crate) fn refuse(&mut self, id: GrantId) {
         self.holder(id.process).grants.retain(|grant| grant.number != id.number);
     }
 
-    /// A process has applied the catalog up to here.
+    /// Records a process's applied index.
     pub(crate) fn applied(&mut self, process: Process, index: u64) {
         let holder = self.holder(process);
         if holder.boot == process.boot {
@@ -107,7 +105,7 @@ impl LeaseTable {
         self.holders.get(&process.member()).is_none_or(|holder| holder.boot < process.boot || holder.applied < index)
     }
 
-    /// A process gave its lease up and will not ask again.
+    /// Records that a process has released its lease permanently.
     pub(crate) fn release(&mut self, process: Process) {
         let holder = self.holder(process);
         if holder.boot == process.boot {
@@ -121,9 +119,8 @@ impl LeaseTable {
         self.holders.get(&disk).is_some_and(|holder| holder.grants.iter().any(|grant| grant.until > now))
     }
 
-    /// When the last lease ends whose holder lacks the change at this index; `None` if there is no such
-    /// lease. `disks` are the disks of all nodes with their registered boots, and the disks that nodes had
-    /// earlier, without a boot.
+    /// The latest expiry among the leases whose holders have not applied `index`; `None` if there is no such lease.
+    /// `disks` lists each node's current disk with its registered boot, and retired disks without a boot.
     pub(crate) fn blocked(
         &self,
         index: u64,
@@ -133,8 +130,8 @@ impl LeaseTable {
         disks.filter_map(|(disk, boot)| self.lease_end(disk, boot, index)).filter(|end| *end > now).max()
     }
 
-    /// When the last lease of a disk's process ends, if that process lacks the index. A registered boot
-    /// voids the leases of earlier boots.
+    /// The expiry of the last lease on a disk, if its process has not applied `index`. A registered boot voids the
+    /// leases of earlier boots.
     fn lease_end(&self, disk: Member, boot: Option<Boot>, index: u64) -> Option<Moment> {
         let holder = self.holders.get(&disk).filter(|holder| boot.is_none_or(|boot| holder.boot == boot));
         let Some(holder) = holder else { return Some(self.earlier_until) };
@@ -145,7 +142,7 @@ impl LeaseTable {
         lacking.chain([self.earlier_until]).max()
     }
 
-    /// The entry for a process's disk. A later boot starts with a new one.
+    /// The entry for a process's disk. A later boot resets it.
     fn holder(&mut self, process: Process) -> &mut Holder {
         let fresh = || Holder { boot: process.boot, applied: 0, released: false, grants: Vec::new() };
         let holder = self.holders.entry(process.member()).or_insert_with(fresh);
@@ -213,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn renewing_without_applying_does_not_block_for_ever() {
+    fn renewing_without_applying_does_not_block_forever() {
         let mut table = table();
         let mut now = Moment(10_000);
         let first = table.request(process(1, 1), now);
@@ -229,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_takes_every_registered_node_for_a_holder() {
+    fn a_new_leader_assumes_that_every_registered_node_holds_a_lease() {
         let mut table = table();
         let now = Moment(10_000);
         table.begin_term(2, now);
@@ -256,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_lease_blocks_nobody() {
+    fn a_released_lease_does_not_block() {
         let mut table = table();
         let now = Moment(10_000);
         table.begin_term(2, now);

@@ -1,7 +1,6 @@
-//! The Raft log and vote in the node's RocksDB. Column family `raft-log` holds the entries by index
-//! (big endian). `raft-state` holds the vote, the last purged log id, and the last log id known to
-//! be committed. Appends, votes and truncations are on disk before they are reported as done; the
-//! committed log id is written later.
+//! The Raft log and vote in the node's RocksDB. Column family `raft-log` holds the entries by index (big endian).
+//! `raft-state` holds the vote, the last purged log ID, and the last log ID known to be committed. Appends, votes and
+//! truncations are durable before they complete; the committed log ID is written asynchronously.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -26,7 +25,7 @@ const VOTE: &[u8] = b"vote";
 const PURGED: &[u8] = b"purged";
 const COMMITTED: &[u8] = b"committed";
 
-/// About how many bytes are read for one message to a follower.
+/// The approximate size limit of one read for a follower.
 const READ_BYTES: usize = 1 << 20;
 
 /// The log; clones share the database.
@@ -38,8 +37,8 @@ pub(crate) struct Log {
     committed: Arc<Committed>,
 }
 
-/// How far the log is known to be committed. A node that starts alone applies that much, and so
-/// knows its users, nodes and queues.
+/// The last log ID known to be committed. A node that starts without a majority applies the log up to it, and so knows
+/// its users, nodes and queues.
 #[derive(Default)]
 struct Committed {
     last: Mutex<Option<LogId>>,
@@ -51,10 +50,10 @@ impl Log {
         Self { database, covered: None, committed: Arc::default() }
     }
 
-    /// The same log, but purged only as far as a snapshot on disk covers it. Raft purges the log as soon as
-    /// it decides to install a snapshot from the leader. A process that ended before that snapshot was on
-    /// disk could not start again.
-    pub(crate) fn behind(self, covered: watch::Receiver<Option<LogId>>) -> Self {
+    /// Makes purges wait until a durable snapshot covers the purged entries. Raft purges the log as soon as it decides
+    /// to install a snapshot from the leader. If the process crashed before that snapshot was durable, it could not
+    /// restart.
+    pub(crate) fn with_purge_limit(self, covered: watch::Receiver<Option<LogId>>) -> Self {
         Self { covered: Some(covered), ..self }
     }
 
@@ -66,9 +65,10 @@ impl Log {
         Ok(self.get::<Vote>(VOTE)?.is_none() && self.last()?.is_none() && self.get::<LogId>(PURGED)?.is_none())
     }
 
-    /// Makes a node that led when it stopped stand for election like any other. Returns whether it led.
-    /// Raft would let it keep leading, but its disk may have been restored from before its last entries
-    /// (§5.5). It would then write other entries under the same indexes, and nobody would notice.
+    /// Forces a node that was the leader when it stopped to win a new election. Returns whether it was the leader.
+    ///
+    /// Raft would let it resume its term, but its disk may have been restored from before its last entries (§5.5). It
+    /// would then write different entries under the same log IDs, undetected.
     ///
     /// # Errors
     /// If the disk fails.
@@ -80,27 +80,27 @@ impl Log {
         Ok(led.is_some())
     }
 
-    /// Writes the committed log id, until it has written the latest one.
-    fn note_committed(&self) {
-        let mut noted = None;
+    /// Writes the committed log ID, and repeats until the stored value is the latest.
+    fn write_committed(&self) {
+        let mut stored = None;
         loop {
             let last = *self.committed.last.lock();
-            if last == noted {
+            if last == stored {
                 self.committed.writing.store(false, Ordering::Release);
                 // Another log id may have been set before `writing` was cleared.
-                if *self.committed.last.lock() == noted || self.committed.writing.swap(true, Ordering::AcqRel) {
+                if *self.committed.last.lock() == stored || self.committed.writing.swap(true, Ordering::AcqRel) {
                     return;
                 }
                 continue;
             }
             let written = last.as_ref().map(|last| {
                 let value = encode(last)?;
-                self.db().put_cf(family(self.db(), STATE)?, COMMITTED, value).map_err(|error| wrote(&error))
+                self.db().put_cf(family(self.db(), STATE)?, COMMITTED, value).map_err(|error| write_error(&error))
             });
             if let Some(Err(error)) = written {
                 tracing::warn!(%error, "cannot store the catalog's commit index");
             }
-            noted = last;
+            stored = last;
         }
     }
 
@@ -110,7 +110,7 @@ impl Log {
 
     fn get<T: DeserializeOwned>(&self, key: &[u8]) -> Result<Option<T>, StorageError> {
         let family = family(self.db(), STATE)?;
-        let value = self.db().get_pinned_cf(family, key).map_err(|error| read(&error))?;
+        let value = self.db().get_pinned_cf(family, key).map_err(|error| read_error(&error))?;
         value.map(|bytes| decode(&bytes)).transpose()
     }
 
@@ -118,7 +118,7 @@ impl Log {
         let mut entries = self.db().iterator_cf(family(self.db(), LOG)?, IteratorMode::End);
         match entries.next() {
             Some(Ok((_, value))) => Ok(Some(*decode::<Entry>(&value)?.get_log_id())),
-            Some(Err(error)) => Err(read(&error)),
+            Some(Err(error)) => Err(read_error(&error)),
             None => Ok(None),
         }
     }
@@ -131,7 +131,7 @@ impl Log {
         let start = first.to_be_bytes();
         let mode = IteratorMode::From(&start, Direction::Forward);
         for row in self.db().iterator_cf(family(self.db(), LOG)?, mode) {
-            let (key, value) = row.map_err(|error| read(&error))?;
+            let (key, value) = row.map_err(|error| read_error(&error))?;
             if index_of(&key)? >= end || size >= bytes {
                 break;
             }
@@ -151,7 +151,7 @@ impl Log {
             let db = database.rocksdb();
             let mut batch = WriteBatch::default();
             fill(db, &mut batch)?;
-            db.write_opt(batch, &synced()).map_err(|error| wrote(&error))
+            db.write_opt(batch, &synced()).map_err(|error| write_error(&error))
         });
         written.await.map_err(|error| StorageIOError::write_logs(AnyError::new(&error)))?
     }
@@ -206,13 +206,12 @@ impl RaftLogStorage<TypeConfig> for Log {
         self.get(VOTE)
     }
 
-    /// Commits do not wait for this write. If the last one is lost, the node just knows less when it
-    /// starts.
+    /// Commits do not wait for this write. If it is lost, the node only applies fewer entries at startup.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         *self.committed.last.lock() = committed;
         if !self.committed.writing.swap(true, Ordering::AcqRel) {
             let log = self.clone();
-            tokio::task::spawn_blocking(move || log.note_committed());
+            tokio::task::spawn_blocking(move || log.write_committed());
         }
         Ok(())
     }
@@ -271,12 +270,12 @@ impl RaftLogStorage<TypeConfig> for Log {
 /// A row of `raft-state`.
 pub(crate) type Row = (&'static [u8], Vec<u8>);
 
-/// The row that says up to where the log is purged.
+/// The row that stores the last purged log ID.
 pub(crate) fn purged(last: &LogId) -> Result<Row, StorageError> {
     Ok((PURGED, encode(last)?))
 }
 
-/// Write options for everything that Raft relies on.
+/// Write options for all data that Raft requires to be durable.
 pub(crate) fn synced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
@@ -290,22 +289,22 @@ pub(crate) fn family<'a>(db: &'a DB, name: &str) -> Result<&'a ColumnFamily, Sto
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, StorageError> {
-    postcard::to_stdvec(value).map_err(|error| wrote(&error))
+    postcard::to_stdvec(value).map_err(|error| write_error(&error))
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StorageError> {
-    postcard::from_bytes(bytes).map_err(|error| read(&error))
+    postcard::from_bytes(bytes).map_err(|error| read_error(&error))
 }
 
 fn index_of(key: &[u8]) -> Result<u64, StorageError> {
-    let bytes = key.try_into().map_err(|error| read::<std::array::TryFromSliceError>(&error))?;
+    let bytes = key.try_into().map_err(|error| read_error::<std::array::TryFromSliceError>(&error))?;
     Ok(u64::from_be_bytes(bytes))
 }
 
-fn read<E: std::error::Error + 'static>(error: &E) -> StorageError {
+fn read_error<E: std::error::Error + 'static>(error: &E) -> StorageError {
     StorageIOError::new(ErrorSubject::Logs, ErrorVerb::Read, AnyError::new(error)).into()
 }
 
-fn wrote<E: std::error::Error + 'static>(error: &E) -> StorageError {
+fn write_error<E: std::error::Error + 'static>(error: &E) -> StorageError {
     StorageIOError::new(ErrorSubject::Logs, ErrorVerb::Write, AnyError::new(error)).into()
 }

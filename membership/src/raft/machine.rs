@@ -19,10 +19,10 @@ use super::{Entry, LogId, Outcomes, SnapshotMeta, StorageError, StoredMembership
 use crate::Observer;
 use crate::core::Core;
 
-/// How long a reader gives way to a change that waits for earlier readers.
-const GIVE_WAY: Duration = Duration::from_millis(50);
+/// How long a reader yields to a writer that is waiting for earlier readers.
+const WRITER_PRIORITY: Duration = Duration::from_millis(50);
 
-/// The catalog's state and how far it is applied, for all of this node.
+/// The catalog's state and applied index, shared by the whole node.
 pub(crate) struct Catalog {
     state: RwLock<State>,
     registration: Registration,
@@ -49,9 +49,9 @@ impl Catalog {
 
     /// The state, applied at least up to [`Self::applied`].
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
-        // An earlier reader may wait for this one: for another lock that it holds, or because it is the
-        // same thread. Giving way for ever would then stop the whole node.
-        self.state.try_read_for(GIVE_WAY).unwrap_or_else(|| self.state.read_recursive())
+        // An earlier reader may be waiting for this one: for another lock that it holds, or because it is the same
+        // thread. Yielding to the writer indefinitely would then deadlock the node.
+        self.state.try_read_for(WRITER_PRIORITY).unwrap_or_else(|| self.state.read_recursive())
     }
 
     /// The log index up to which the state is applied and the observer has seen it.
@@ -59,7 +59,7 @@ impl Catalog {
         self.applied.subscribe()
     }
 
-    /// Is notified when a node registers or is removed.
+    /// Subscribes to the registration and removal of nodes.
     pub(crate) fn nodes(&self) -> watch::Receiver<()> {
         self.nodes.subscribe()
     }
@@ -97,18 +97,18 @@ impl Catalog {
 
     /// Replaces the whole state.
     fn reset(&self, state: State, index: u64) {
-        let mut place = self.state.write();
-        *place = state;
-        let place = RwLockWriteGuard::downgrade(place);
-        self.notify(&place, None);
-        drop(place);
+        let mut guard = self.state.write();
+        *guard = state;
+        let guard = RwLockWriteGuard::downgrade(guard);
+        self.notify(&guard, None);
+        drop(guard);
         self.nodes.send_replace(());
         self.applied.send_replace(index);
     }
 
-    /// Applies one entry. The observer runs under a read lock, so that it sees exactly the state that the
-    /// changes led to. It runs before `applied` moves, so that whoever waits for the index finds its work
-    /// done (§6.7: a change is answered when every node with a lease has applied it).
+    /// Applies one entry. The observer runs under a read lock, so that it sees exactly the state that the changes
+    /// produced. It runs before `applied` advances, so that its work is visible to any task that waits for the index
+    /// (§6.7: a change is acknowledged when every lease holder has applied it).
     fn apply(&self, entry: Entry) -> Outcomes {
         let index = entry.log_id.index;
         let mut outcomes = Vec::new();
@@ -143,7 +143,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Starts from the last snapshot on disk, or from nothing.
+    /// Loads the last snapshot on disk, or starts with an empty state.
     ///
     /// # Errors
     /// If the snapshot cannot be read.
@@ -251,13 +251,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_that_waits_for_another_one_does_not_stop_the_node() {
+    fn nested_readers_do_not_deadlock_with_a_waiting_writer() {
         let catalog = Catalog::new(Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) }, 0);
         let (read, has_read) = std::sync::mpsc::channel();
         std::thread::scope(|threads| {
             let first = catalog.state();
             threads.spawn(|| catalog.reset(State::default(), 7));
-            // Until the change waits for the first reader.
+            // Wait until the writer is blocked by the first reader.
             while catalog.state.try_read().is_some() {
                 std::thread::yield_now();
             }

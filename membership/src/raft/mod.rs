@@ -3,13 +3,12 @@
 //! * [`log`]: the Raft log and vote on disk;
 //! * [`machine`]: the catalog's state, applied in log order;
 //! * [`snapshots`]: the last snapshot of that state on disk;
-//! * [`network`]: Raft's calls to other nodes;
-//! * [`watermarks`]: what is known of the other nodes' disks;
-//! * [`watched`]: what single commands have changed;
-//! * [`runtime`]: how long Raft waits for the answers of other nodes.
+//! * [`network`]: Raft's RPCs to other nodes;
+//! * [`watermarks`]: the stored watermarks of the other nodes' disks;
+//! * [`watched`]: the changes made by individual commands;
+//! * [`runtime`]: the minimum timeout of RPCs.
 //!
-//! Everything here runs on membership's own small runtime, so that a busy broker does not delay
-//! heartbeats.
+//! Everything here runs on membership's own small runtime, so that a busy broker does not delay heartbeats.
 #![allow(clippy::result_large_err)] // openraft's traits prescribe its error types
 
 pub(crate) mod log;
@@ -44,7 +43,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = BasicNode,
         SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = runtime::Patient,
+        AsyncRuntime = runtime::MinTimeoutRuntime,
 );
 
 /// The commands of one entry.
@@ -59,11 +58,10 @@ pub(crate) type StoredMembership = openraft::StoredMembership<u64, BasicNode>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, BasicNode>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 
-/// Raft's settings. A node that lags gets log entries while they are kept, and a snapshot after
-/// that.
+/// Raft's settings. A lagging node receives log entries if they are still retained, and a snapshot otherwise.
 ///
 /// # Errors
-/// If the times contradict each other.
+/// If the timeouts are inconsistent.
 pub(crate) fn config(cluster: &str, timing: &Timing) -> Result<Arc<Config>, openraft::ConfigError> {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
@@ -72,7 +70,7 @@ pub(crate) fn config(cluster: &str, timing: &Timing) -> Result<Arc<Config>, open
         // The Raft lease. The minimum only matters to Raft's own election timer, which is off.
         election_timeout_max: millis(timing.raft_lease),
         election_timeout_min: millis(timing.raft_lease.saturating_sub(Duration::from_millis(1))),
-        // `elections.rs` decides when this node stands for election.
+        // `elections.rs` decides when this node starts an election.
         enable_elect: false,
         // For one chunk of a snapshot, including its fsync at the receiver.
         install_snapshot_timeout: 10_000,

@@ -19,30 +19,30 @@ use warren_replication::types::NodeId;
 use super::TypeConfig;
 use crate::peers::Peers;
 
-/// How long Raft waits before it calls an unreachable node again.
-const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
+/// The retry delay for an unreachable node.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Creates a [`Line`] to each node.
+/// Creates a [`Connection`] to each node.
 pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
-    /// Set when another node refuses this one its vote because it has more of the log.
-    pub(crate) outrun: Arc<AtomicBool>,
+    /// Set when a voter with a longer log rejects this node's vote request.
+    pub(crate) log_is_behind: Arc<AtomicBool>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Line;
+    type Network = Connection;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Line {
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
         let target = NodeId(target);
-        self.peers.remember(target, &node.addr);
-        Line { peers: self.peers.clone(), outrun: self.outrun.clone(), target }
+        self.peers.set_joined_address(target, &node.addr);
+        Connection { peers: self.peers.clone(), log_is_behind: self.log_is_behind.clone(), target }
     }
 }
 
 /// Raft's connection to one node.
-pub(crate) struct Line {
+pub(crate) struct Connection {
     peers: Arc<Peers>,
-    outrun: Arc<AtomicBool>,
+    log_is_behind: Arc<AtomicBool>,
     target: NodeId,
 }
 
@@ -54,65 +54,65 @@ enum Call {
     Snapshot,
 }
 
-impl Line {
+impl Connection {
     async fn call<Q: Serialize, A: DeserializeOwned, E: std::error::Error>(
         &self,
         call: Call,
-        question: &Q,
+        request: &Q,
     ) -> Result<A, Failed<E>> {
         let unreachable = |error: &dyn std::error::Error| {
             RPCError::Unreachable(Unreachable::new(&AnyError::error(error.to_string())))
         };
-        let body = postcard::to_stdvec(question).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        let body = postcard::to_stdvec(request).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let mut client = self.peers.client(self.target).map_err(|error| unreachable(&error))?;
         let payload = Payload { header: Some(self.peers.header(self.target)), body: body.into(), index: 0 };
-        let answer = match call {
+        let response = match call {
             Call::Append => client.append_entries(payload).await,
             Call::Vote => client.vote(payload).await,
             Call::Snapshot => client.install_snapshot(payload).await,
         };
-        let answer = answer.map_err(|status| unreachable(&status))?.into_inner();
-        postcard::from_bytes(&answer.body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
+        let response = response.map_err(|status| unreachable(&status))?.into_inner();
+        postcard::from_bytes(&response.body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 }
 
-impl RaftNetwork<TypeConfig> for Line {
+impl RaftNetwork<TypeConfig> for Connection {
     async fn append_entries(
         &mut self,
-        question: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed<RaftError<u64>>> {
-        self.call(Call::Append, &question).await
+        self.call(Call::Append, &request).await
     }
 
     async fn install_snapshot(
         &mut self,
-        question: InstallSnapshotRequest<TypeConfig>,
+        request: InstallSnapshotRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Failed<RaftError<u64, InstallSnapshotError>>> {
-        let answer: SnapshotAnswer = self.call(Call::Snapshot, &question).await?;
-        answer.map_err(|error| {
+        let response: SnapshotAnswer = self.call(Call::Snapshot, &request).await?;
+        response.map_err(|error| {
             RPCError::RemoteError(openraft::error::RemoteError::new(self.target.0, RaftError::APIError(error)))
         })
     }
 
     async fn vote(
         &mut self,
-        question: VoteRequest<u64>,
+        request: VoteRequest<u64>,
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, Failed<RaftError<u64>>> {
-        let answer: VoteResponse<u64> = self.call(Call::Vote, &question).await?;
-        if answer.last_log_id > question.last_log_id {
-            self.outrun.store(true, Ordering::Relaxed);
+        let response: VoteResponse<u64> = self.call(Call::Vote, &request).await?;
+        if response.last_log_id > request.last_log_id {
+            self.log_is_behind.store(true, Ordering::Relaxed);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
+        Backoff::new(std::iter::repeat(RETRY_DELAY))
     }
 }
 
-/// The answer to a chunk of a snapshot. A receiver that has lost its place returns an error, and
-/// the sender starts again.
+/// The response to a snapshot chunk. A receiver that expects a different chunk returns an error, and the sender
+/// restarts the transfer.
 pub(crate) type SnapshotAnswer = Result<InstallSnapshotResponse<u64>, InstallSnapshotError>;

@@ -1,19 +1,18 @@
-//! The runtime for Raft: tokio's, but with a minimum for the time that other nodes get to answer.
-//! openraft gives an append the time of a heartbeat, and a vote that of an election. With a disk
-//! that takes longer to write, nobody would ever be elected.
+//! Tokio's runtime for Raft, with a minimum RPC timeout. openraft uses the heartbeat interval as the timeout of an
+//! append, and the election timeout for a vote. If a disk write took longer, no leader could ever be elected.
 
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 
-/// The shortest timeout for an answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The minimum RPC timeout.
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
+/// Delegates to Tokio, but raises every timeout to at least [`MIN_TIMEOUT`].
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Patient;
+pub(crate) struct MinTimeoutRuntime;
 
-impl AsyncRuntime for Patient {
+impl AsyncRuntime for MinTimeoutRuntime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
@@ -42,7 +41,7 @@ impl AsyncRuntime for Patient {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(PATIENCE), future)
+        TokioRuntime::timeout(duration.max(MIN_TIMEOUT), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
@@ -70,8 +69,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_that_a_slow_disk_holds_up_is_still_heard() {
-        let answer = Patient::sleep(Duration::from_millis(100));
-        assert!(Patient::timeout(Duration::from_millis(1), answer).await.is_ok());
+    async fn a_response_delayed_by_a_slow_disk_does_not_time_out() {
+        let answer = MinTimeoutRuntime::sleep(Duration::from_millis(100));
+        assert!(MinTimeoutRuntime::timeout(Duration::from_millis(1), answer).await.is_ok());
     }
 }

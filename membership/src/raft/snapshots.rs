@@ -1,8 +1,8 @@
 //! The catalog's last snapshot on this node's disk, in column family `raft-state`.
 //!
-//! Snapshots are built while the state machine continues, and one from the leader may be installed
-//! meanwhile. Whichever is finished last, the newest one is kept: the log behind it is purged, so
-//! an older one in its place would leave a gap, and the node could not start again.
+//! Snapshots are built in the background, and a snapshot from the leader may be installed meanwhile. The newer one is
+//! kept, whichever finishes last. The log that it covers is purged, so replacing it with an older snapshot would leave
+//! a gap, and the node could not restart.
 
 use std::sync::Arc;
 
@@ -43,22 +43,20 @@ impl Snapshots {
         self.covered.subscribe()
     }
 
-    /// The last snapshot. Both rows are read as of the same moment, since another one may be saved
-    /// meanwhile.
+    /// The last snapshot. Both rows are read from one RocksDB snapshot, because a save may run concurrently.
     pub(crate) fn last(&self) -> Result<Option<(SnapshotMeta, Vec<u8>)>, StorageError> {
         let db = self.database.rocksdb();
-        let (column, moment) = (family(db, STATE)?, db.snapshot());
-        let read = |key| {
-            moment.get_cf(column, key).map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))
-        };
+        let (column, view) = (family(db, STATE)?, db.snapshot());
+        let read =
+            |key| view.get_cf(column, key).map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)));
         match (read(META)?, read(DATA)?) {
             (Some(meta), Some(data)) => Ok(Some((decode(&meta)?, data))),
             _ => Ok(None),
         }
     }
 
-    /// Replaces the last snapshot, unless that one is newer. The new one is on disk when this returns,
-    /// because the log behind it may be purged then.
+    /// Replaces the stored snapshot, unless that is newer. The write is durable when this returns, because Raft may
+    /// then purge the log that it covers.
     pub(crate) async fn save(self: &Arc<Self>, meta: SnapshotMeta, data: Vec<u8>) -> Result<(), StorageError> {
         let snapshots = Arc::clone(self);
         let saved = tokio::task::spawn_blocking(move || snapshots.replace(&meta, data));
@@ -66,7 +64,7 @@ impl Snapshots {
     }
 
     fn replace(&self, meta: &SnapshotMeta, data: Vec<u8>) -> Result<(), StorageError> {
-        let _alone = self.saving.lock();
+        let _guard = self.saving.lock();
         if meta.last_log_id < *self.covered.borrow() {
             return Ok(());
         }

@@ -1,5 +1,5 @@
-//! Runs openraft's own tests of log stores and state machines on ours, and tests what they leave
-//! out: a snapshot that is built while another one is installed.
+//! Runs openraft's storage test suite, and tests the races that it omits, such as a snapshot that is built while
+//! another is installed.
 #![allow(clippy::unwrap_used)]
 
 use std::io::Cursor;
@@ -62,7 +62,7 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
 }
 
 #[test]
-fn the_log_and_the_machine_are_what_raft_expects() {
+fn openraft_storage_suite_passes() {
     Suite::test_all(Builder).unwrap();
 }
 
@@ -77,7 +77,7 @@ async fn install(machine: &mut Machine, index: u64) {
 }
 
 #[tokio::test]
-async fn an_older_snapshot_never_takes_the_place_of_a_newer_one() {
+async fn an_older_snapshot_never_replaces_a_newer_one() {
     let (_dir, _, mut machine) = Builder.build().await.unwrap();
     install(&mut machine, 3).await;
     let mut late = machine.get_snapshot_builder().await;
@@ -90,10 +90,10 @@ async fn an_older_snapshot_never_takes_the_place_of_a_newer_one() {
 #[tokio::test]
 async fn the_log_is_kept_until_a_snapshot_on_disk_covers_it() {
     let (_dir, log, mut machine) = Builder.build().await.unwrap();
-    let mut log = log.behind(machine.covered());
+    let mut log = log.with_purge_limit(machine.covered());
     install(&mut machine, 3).await;
     log.purge(entry(3)).await.unwrap();
-    // The snapshot that should cover the next purge never comes.
+    // The snapshot that would cover the next purge is never saved.
     drop(machine);
     log.purge(entry(8)).await.unwrap_err();
     assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id, Some(entry(3)));

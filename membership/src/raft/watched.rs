@@ -1,4 +1,4 @@
-//! Collects what single commands have changed, for the callers that proposed them.
+//! Collects the changes that individual commands made, for the callers that proposed them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ pub(crate) struct Watched(Mutex<BTreeMap<Encoded, Entry>>);
 #[derive(Default)]
 struct Entry {
     watchers: usize,
-    /// What the command has changed, until one of the watchers takes it.
+    /// The command's changes, until a watcher takes them.
     changes: Vec<Change>,
 }
 
 impl Watched {
-    /// A command was applied.
+    /// Records the changes of an applied command, if it is watched.
     pub(crate) fn note(&self, command: &Command, changes: &[Change]) {
         let mut watched = self.0.lock();
         if watched.is_empty() || changes.is_empty() {
@@ -52,8 +52,8 @@ impl Watch {
         Ok(Self { core: Arc::clone(core), command })
     }
 
-    /// What the command has changed on this node. If several callers proposed the same command, only the
-    /// first one gets it.
+    /// Takes the changes that the command made on this node. If several callers proposed the same command, only the
+    /// first receives them.
     pub(crate) fn changes(&self) -> Vec<Change> {
         let mut watched = self.core.catalog.watched.0.lock();
         watched.get_mut(&self.command).map(|entry| std::mem::take(&mut entry.changes)).unwrap_or_default()

@@ -4,12 +4,12 @@ use std::time::Instant;
 
 use warren_membership::Timing;
 
-use crate::cluster::{Cluster, PATIENCE, eventually, vhost};
+use crate::cluster::{Cluster, TIMEOUT, eventually, vhost};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_declares_share_entries() {
     const DECLARES: u64 = 400;
-    let cluster = Cluster::with(3, Timing { propose: PATIENCE, ..Timing::default() }).await;
+    let cluster = Cluster::with(3, Timing { propose: TIMEOUT, ..Timing::default() }).await;
     let leader = cluster.raft_leader().await;
     let node = &cluster.nodes[(leader + 1) % 3];
     node.propose(vhost("/")).await.unwrap();

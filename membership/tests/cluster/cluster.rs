@@ -14,14 +14,14 @@ use warren_replication::types::{Assignment, Process, QueueId};
 use warren_store::{Database, Options};
 use warren_trust::Trust;
 
-/// How long anything may take on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for any step, on a busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the condition holds.
-pub(crate) async fn eventually(what: &str, mut so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !so() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
+pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -30,7 +30,7 @@ pub(crate) fn vhost(name: &str) -> Command {
     Command::PutVhost { name: name.to_owned() }
 }
 
-/// An observer that holds up changes while a test has closed the gate.
+/// An observer that blocks changes while a test holds the gate closed.
 #[derive(Default)]
 pub(crate) struct Gate {
     gate: Mutex<()>,
@@ -112,7 +112,7 @@ impl Node {
     }
 
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
-        tokio::time::timeout(PATIENCE, self.membership().propose(command)).await.unwrap()
+        tokio::time::timeout(TIMEOUT, self.membership().propose(command)).await.unwrap()
     }
 
     pub(crate) fn has_vhost(&self, name: &str) -> bool {
@@ -171,14 +171,14 @@ impl Node {
     pub(crate) async fn shutdown(&mut self) {
         if let Some(membership) = self.membership.take() {
             membership.give_up_lease();
-            tokio::time::timeout(PATIENCE, membership.shutdown()).await.unwrap();
+            tokio::time::timeout(TIMEOUT, membership.shutdown()).await.unwrap();
         }
     }
 
     /// Waits until the database is closed.
     async fn close(&mut self) {
         if let Some(database) = self.database.take() {
-            eventually("the database to be let go", || Arc::strong_count(&database) == 1).await;
+            eventually("the database to be released", || Arc::strong_count(&database) == 1).await;
         }
     }
 
@@ -186,11 +186,11 @@ impl Node {
     pub(crate) async fn copy(&mut self) -> TempDir {
         self.close().await;
         let copy = tempfile::tempdir().unwrap();
-        copy_folder(self.dir.path(), copy.path());
+        copy_directory(self.dir.path(), copy.path());
         copy
     }
 
-    pub(crate) fn put_back(&mut self, copy: TempDir) {
+    pub(crate) fn restore(&mut self, copy: TempDir) {
         self.dir = copy;
     }
 
@@ -198,10 +198,10 @@ impl Node {
         self.database.as_ref().unwrap()
     }
 
-    /// Makes a killed node forget what the others have vouched for, as if it had had no time to store it.
+    /// Deletes a killed node's stored watermarks, as if it had crashed before it stored them.
     pub(crate) async fn forget_watermarks(&mut self) {
         let database = self.database.as_ref().unwrap();
-        eventually("the database to be let go", || Arc::strong_count(database) == 1).await;
+        eventually("the database to be released", || Arc::strong_count(database) == 1).await;
         let rocksdb = database.rocksdb();
         rocksdb.delete_cf(rocksdb.cf_handle("raft-state").unwrap(), "vouches").unwrap();
     }
@@ -221,12 +221,12 @@ impl Node {
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let to = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
             std::fs::create_dir(&to).unwrap();
-            copy_folder(&entry.path(), &to);
+            copy_directory(&entry.path(), &to);
         } else {
             std::fs::copy(entry.path(), to).unwrap();
         }
@@ -270,7 +270,7 @@ impl Cluster {
             })
             .collect();
         for joined in joining {
-            tokio::time::timeout(PATIENCE, joined).await.unwrap().unwrap().unwrap();
+            tokio::time::timeout(TIMEOUT, joined).await.unwrap().unwrap().unwrap();
         }
         // Changes do not wait for a node without a lease, so tests begin when all nodes have one.
         let leases: Vec<_> = self.nodes.iter().map(|node| node.membership().lease()).collect();
@@ -290,12 +290,12 @@ impl Cluster {
         let mut node = Node::new(name, self.addresses());
         node.open(self.size, self.timing);
         let joined =
-            tokio::time::timeout(PATIENCE, node.membership().join(node.observer.clone(), Vec::new())).await.unwrap();
+            tokio::time::timeout(TIMEOUT, node.membership().join(node.observer.clone(), Vec::new())).await.unwrap();
         self.nodes.push(node);
         joined.map(|()| self.nodes.len() - 1)
     }
 
-    /// Starts a stopped node again, at another address.
+    /// Restarts a stopped node at another address.
     pub(crate) async fn restart(&mut self, index: usize) -> Result<(), MembershipError> {
         let mut seeds = self.addresses();
         let (size, timing) = (self.size, self.timing);
@@ -307,25 +307,25 @@ impl Cluster {
         node.seeds = seeds;
         node.open(size, timing);
         let membership = node.membership().clone();
-        tokio::time::timeout(PATIENCE, membership.join(node.observer.clone(), Vec::new())).await.unwrap()
+        tokio::time::timeout(TIMEOUT, membership.join(node.observer.clone(), Vec::new())).await.unwrap()
     }
 
-    /// Starts all nodes again, at other addresses.
+    /// Restarts all nodes at other addresses.
     pub(crate) async fn restart_all(&mut self) {
-        self.open_again(self.nodes.len()).await;
+        self.reopen(self.nodes.len()).await;
         self.join_all().await;
     }
 
-    /// Starts the first nodes again, without waiting until they have joined.
+    /// Restarts the first `count` nodes, without waiting until they have joined.
     pub(crate) async fn begin_restart(&mut self, count: usize) {
-        self.open_again(count).await;
+        self.reopen(count).await;
         for node in self.running() {
             let (membership, observer) = (node.membership().clone(), node.observer.clone());
             tokio::spawn(async move { membership.join(observer, Vec::new()).await });
         }
     }
 
-    async fn open_again(&mut self, count: usize) {
+    async fn reopen(&mut self, count: usize) {
         let mut first = None;
         for node in self.nodes.iter_mut().take(count) {
             node.close().await;
@@ -356,7 +356,7 @@ impl Drop for Cluster {
         for node in &mut self.nodes {
             node.kill();
             let Some(database) = node.database.take() else { continue };
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while Arc::strong_count(&database) > 1 && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(1));
             }

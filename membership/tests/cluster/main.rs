@@ -23,10 +23,10 @@ use crate::cluster::{Cluster, Node, config, eventually, vhost};
 
 /// The membership is opened inside a runtime, where no other runtime may be dropped.
 #[tokio::test]
-async fn a_taken_address_is_an_error_that_says_so() {
+async fn an_address_in_use_is_reported() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let database = warren_store::open(folder.path(), &warren_store::Options::new("node-1")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let database = warren_store::open(directory.path(), &warren_store::Options::new("node-1")).unwrap();
     let listen = taken.local_addr().unwrap();
     let error = Membership::open(MembershipConfig { listen, ..config("node-1") }, database).err().unwrap();
     assert!(error.to_string().starts_with(&format!("cannot listen on {listen} for cluster membership: ")), "{error}");
@@ -48,28 +48,28 @@ async fn three_nodes_form_a_cluster_and_each_may_propose() {
     assert_eq!(cluster.nodes[1].membership().peers().borrow().len(), 2);
 }
 
-/// `warren doctor` compares clocks by this.
+/// `warren doctor` uses the probe to compare clocks.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_says_who_it_is_and_what_time_it_is() {
+async fn a_probe_returns_the_node_name_and_clock() {
     let cluster = Cluster::of(1).await;
     let node = cluster.nodes[0].membership();
-    let told = probe(&node.address().to_string(), &Trust::everybody()).await.unwrap().unwrap();
-    assert_eq!((told.name, told.cluster), (cluster.nodes[0].name.clone(), config("node-1").cluster_name));
-    assert!(told.ahead.abs() < 1_000, "{}", told.ahead);
-    let nobody = probe("127.0.0.9:1", &Trust::everybody()).await.unwrap_err();
-    assert!(nobody.to_string().contains("refused"), "{nobody}");
+    let info = probe(&node.address().to_string(), &Trust::everybody()).await.unwrap().unwrap();
+    assert_eq!((info.name, info.cluster), (cluster.nodes[0].name.clone(), config("node-1").cluster_name));
+    assert!(info.ahead.abs() < 1_000, "{}", info.ahead);
+    let unreachable = probe("127.0.0.9:1", &Trust::everybody()).await.unwrap_err();
+    assert!(unreachable.to_string().contains("refused"), "{unreachable}");
 }
 
-/// A datagram is limited in size, and a value that does not fit would hold up all later ones.
+/// Datagrams are limited in size, and a value that does not fit would block all later updates.
 #[tokio::test(flavor = "multi_thread")]
-async fn however_much_a_node_tells_the_others_hear_of_it() {
+async fn oversized_values_do_not_block_gossip() {
     let cluster = Cluster::of(2).await;
     let (one, other) = (cluster.nodes[0].membership(), cluster.nodes[1].membership());
     one.set_alarms((0..100).map(|number| format!("alarm-{number}: {}", "x".repeat(10_000))).collect());
     let users = (0..5_000).map(|number| (format!("user-{number}"), (1, 2))).collect();
     one.set_usage(Usage { users, ..Usage::default() });
     one.set_load(Load { connections: 7, ..Load::default() });
-    eventually("all that the other node told", || {
+    eventually("the other node's updates", || {
         let seen = other.nodes().into_iter().find(|node| node.process == one.process());
         seen.is_some_and(|seen| {
             seen.load.connections == 7 && seen.alarms.iter().any(|it| it.starts_with("alarm-0: xxx"))
@@ -77,11 +77,11 @@ async fn however_much_a_node_tells_the_others_hear_of_it() {
     })
     .await;
     one.set_usage(Usage::default());
-    eventually("what has changed since", || other.usage_elsewhere() == Usage::default()).await;
+    eventually("the cleared usage", || other.usage_elsewhere() == Usage::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_of_a_killed_raft_leader_get_other_leaders() {
+async fn queues_of_a_killed_raft_leader_fail_over() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.raft_leader().await;
     let queue = cluster.nodes[leader].declare_queue("q").await;
@@ -106,7 +106,7 @@ async fn queues_of_a_killed_raft_leader_get_other_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_of_a_killed_follower_get_other_leaders_at_once() {
+async fn queues_of_a_killed_follower_fail_over_immediately() {
     let mut cluster = Cluster::of(3).await;
     let raft_leader = cluster.raft_leader().await;
     let follower = (raft_leader + 1) % 3;
@@ -173,7 +173,7 @@ async fn all_nodes_restart() {
     }
 }
 
-/// The Raft lease is long here, so that the node is certainly asked within its first one.
+/// The Raft lease is long here, so that the vote request certainly arrives during the node's first lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_just_started_refuses_no_vote() {
     let timing = Timing { raft_lease: Duration::from_secs(1), ..Timing::default() };
@@ -187,8 +187,8 @@ async fn a_node_that_has_just_started_refuses_no_vote() {
     let voter = cluster.nodes[0].membership();
     let header = Some(Header { cluster: voter.cluster().unwrap().0, from: candidate, to: voter.process().node.0 });
     let vote = Vote::new(100, candidate);
-    let question = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
-    let body = postcard::to_stdvec(&question).unwrap().into();
+    let request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
+    let body = postcard::to_stdvec(&request).unwrap().into();
     let mut client = CatalogClient::connect(format!("http://{}", voter.address())).await.unwrap();
     let answer = client.vote(Payload { header, body, index: 0 }).await.unwrap().into_inner();
     assert!(postcard::from_bytes::<VoteResponse<u64>>(&answer.body).unwrap().vote_granted);
@@ -231,7 +231,7 @@ async fn a_fourth_node_joins_and_is_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_an_emptied_folder_joins_anew() {
+async fn a_node_with_an_emptied_directory_rejoins() {
     let mut cluster = Cluster::of(3).await;
     let before = cluster.nodes[2].membership().process();
     cluster.nodes[2].kill();
@@ -240,7 +240,7 @@ async fn a_node_with_an_emptied_folder_joins_anew() {
     let after = cluster.nodes[2].membership().process();
     assert_eq!(after.node, before.node);
     assert_ne!(after.incarnation, before.incarnation);
-    cluster.nodes[2].propose(vhost("anew")).await.unwrap();
+    cluster.nodes[2].propose(vhost("rejoined")).await.unwrap();
     eventually("it to vote again", || {
         let nodes = cluster.nodes[0].membership().nodes();
         nodes.iter().filter(|node| matches!(node.role, RaftRole::Voter | RaftRole::Leader)).count() == 3
@@ -249,7 +249,7 @@ async fn a_node_with_an_emptied_folder_joins_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_data_folder_of_another_cluster_is_refused() {
+async fn a_data_directory_of_another_cluster_is_refused() {
     let cluster = Cluster::of(1).await;
     let mut other = Cluster::of(1).await;
     other.nodes[0].kill();
@@ -270,9 +270,9 @@ async fn calls_of_another_cluster_or_for_another_node_are_refused() {
         let header = Some(Header { cluster, from: 7, to });
         client.propose(Payload { header, ..Payload::default() }).await.unwrap_err()
     };
-    let stranger = call(own + 1, node.process().node.0).await;
-    assert_eq!(stranger.code(), Code::FailedPrecondition);
-    assert!(stranger.message().contains("this data directory belongs to cluster"), "{stranger}");
+    let foreign = call(own + 1, node.process().node.0).await;
+    assert_eq!(foreign.code(), Code::FailedPrecondition);
+    assert!(foreign.message().contains("this data directory belongs to cluster"), "{foreign}");
     assert_eq!(call(own, 7).await.code(), Code::Unavailable);
 }
 
@@ -321,7 +321,7 @@ async fn a_busy_machine_does_not_change_the_raft_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_runs_out_without_a_majority() {
+async fn a_lease_expires_without_a_majority() {
     let mut cluster = Cluster::of(3).await;
     let lease = cluster.nodes[0].membership().lease();
     eventually("a lease", || *lease.borrow() > clock::now()).await;
@@ -335,7 +335,7 @@ async fn a_lease_runs_out_without_a_majority() {
 
 /// Only the catalog knows that there was a newer disk, so the node still votes when it starts.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_hears_of_its_old_disk_from_the_catalog_votes_no_more() {
+async fn a_node_stops_voting_when_the_catalog_detects_its_rollback() {
     let mut cluster = Cluster::of(3).await;
     cluster.nodes[2].kill();
     cluster.nodes[0].kill();
@@ -343,7 +343,7 @@ async fn a_node_that_hears_of_its_old_disk_from_the_catalog_votes_no_more() {
     cluster.restart(0).await.unwrap();
     cluster.nodes[0].kill();
     cluster.nodes[1].kill();
-    cluster.nodes[0].put_back(old);
+    cluster.nodes[0].restore(old);
     cluster.nodes[1].forget_watermarks().await;
 
     cluster.begin_restart(2).await;
@@ -358,7 +358,7 @@ async fn a_node_that_hears_of_its_old_disk_from_the_catalog_votes_no_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::await_holding_lock)] // The gate stays closed while it waits.
-async fn a_change_waits_for_those_who_hold_a_lease() {
+async fn a_change_waits_for_lease_holders() {
     let cluster = Cluster::of(3).await;
     let raft_leader = cluster.raft_leader().await;
     let slow = &cluster.nodes[(raft_leader + 1) % 3];
@@ -381,7 +381,7 @@ async fn a_change_waits_for_those_who_hold_a_lease() {
 /// A node may be too busy to renew its lease, and still serve its clients.
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::await_holding_lock)] // The gate stays closed while it waits.
-async fn whoever_proposes_finds_it_done_at_its_own_node() {
+async fn a_proposal_is_applied_on_the_proposing_node_before_it_returns() {
     let cluster = Cluster::of(3).await;
     let raft_leader = cluster.raft_leader().await;
     let slow = &cluster.nodes[(raft_leader + 1) % 3];
@@ -394,13 +394,13 @@ async fn whoever_proposes_finds_it_done_at_its_own_node() {
     // The leader no longer waits for the slow node, since it answers a later proposal.
     cluster.nodes[raft_leader].propose(vhost("later")).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert!(!proposed.is_finished(), "answered before the node that was asked had heard of it");
+    assert!(!proposed.is_finished(), "answered before the node that was asked had applied it");
     drop(gate);
     proposed.await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stops_on_purpose_holds_nobody_up() {
+async fn a_graceful_shutdown_delays_no_other_node() {
     let mut cluster = Cluster::of(3).await;
     let raft_leader = cluster.raft_leader().await;
     let leaving = (raft_leader + 1) % 3;

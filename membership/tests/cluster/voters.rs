@@ -9,7 +9,7 @@ use rocksdb::IteratorMode;
 use warren_catalog::Command;
 use warren_catalog::balance::Balance;
 
-use crate::cluster::{Cluster, Node, PATIENCE, eventually, vhost};
+use crate::cluster::{Cluster, Node, TIMEOUT, eventually, vhost};
 
 openraft::declare_raft_types!(Types: D = Vec<Command>, R = (), NodeId = u64, Node = BasicNode);
 
@@ -71,12 +71,12 @@ async fn a_decommissioned_leader_has_no_vote_when_the_catalog_removes_it() {
     eventually("four live nodes", || leaving.live().borrow().len() == 4).await;
     let live: Vec<_> = leaving.live().borrow().iter().copied().collect();
     let decommission = Command::Balance(Balance::Decommission { nodes: [id].into(), bandwidth: None, live });
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     // The command is refused until all nodes have reported that they know it.
     while let Err(error) = cluster.nodes[leader].propose(decommission.clone()).await {
         assert!(tokio::time::Instant::now() < deadline, "{error}");
     }
-    tokio::time::timeout(PATIENCE, leaving.dismissed()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, leaving.dismissed()).await.unwrap();
     drop(leaving);
     cluster.nodes[leader].shutdown().await;
 

@@ -1,5 +1,5 @@
-//! Messages for direct reply-to: replies that go to a requester's channel without a queue, and
-//! questions whether that channel still exists.
+//! Messages for direct reply-to: replies that go to a requester's channel without a queue, and queries whether that
+//! channel still exists.
 
 use bytes::Bytes;
 use warren_message::{EncodedEnvelope, Message};
@@ -21,11 +21,11 @@ pub struct DirectMessage {
 pub enum Say {
     /// A reply, published to the default exchange. It travels as a bare message.
     Reply(Message),
-    /// Asks whether the requester is still there. The answer has the same number.
+    /// Asks whether the requester still exists. The response has the same number.
     Ask(u64),
-    /// The requester is there.
+    /// The requester exists.
     Present(u64),
-    /// The requester is gone.
+    /// The requester no longer exists.
     Absent(u64),
 }
 
@@ -49,7 +49,7 @@ pub fn encode(message: DirectMessage) -> wire::Direct {
 /// Converts a message from its wire form.
 ///
 /// # Errors
-/// [`MessageError`] if it is not one that [`encode`] makes.
+/// [`MessageError`] if the message is malformed.
 pub fn decode(message: wire::Direct) -> Result<DirectMessage, MessageError> {
     let secret = <[u8; 16]>::try_from(message.secret.as_ref()).map_err(|_| MessageError("no secret of an address"))?;
     let say = match message.kind.ok_or(MessageError("a direct message of unknown kind"))? {
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_back_as_they_were_and_garbage_is_refused() {
+    fn messages_round_trip_and_garbage_is_rejected() {
         let message = Message::bare(Bytes::new(), "k".into(), Bytes::from_static(&[0, 0]), "body".into());
         for say in [Say::Reply(message), Say::Ask(7), Say::Present(8), Say::Absent(0)] {
             let message = DirectMessage { secret: 1 << 100 | 5, say };

@@ -1,5 +1,4 @@
-//! How nodes talk to each other: the code generated from the `.proto` files,
-//! and the conversion of queues' messages.
+//! The wire format between nodes: the code generated from the `.proto` files, and the conversions of queue messages.
 
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all)]
 pub mod link {

@@ -1,7 +1,5 @@
-//! Converts the messages about queues to their wire form and back. Nothing
-//! that comes in is trusted: garbage causes an error, never a panic, and takes no more memory
-//! than a small multiple of its own size. Messages that come in are slices of the received
-//! buffer.
+//! Converts queue messages to and from their wire form. Input is untrusted: malformed data causes an error, never a
+//! panic, and allocates at most a small multiple of its own size. Decoded messages are slices of the receive buffer.
 
 mod fields;
 mod lists;
@@ -27,7 +25,7 @@ use lists::{
 };
 use mirror::{decode_mirror, encode_mirror};
 
-/// A malformed message. The connection that it came on cannot be used any further.
+/// A malformed message. The connection that carried it must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed message: {0}")]
 pub struct MessageError(pub &'static str);
@@ -99,7 +97,7 @@ pub fn encode(queue: QueueId, message: QueueMessage) -> wire::QueueMessage {
 /// Converts a message from its wire form.
 ///
 /// # Errors
-/// [`MessageError`] if it is not one that [`encode`] makes.
+/// [`MessageError`] if the message is malformed.
 pub fn decode(message: wire::QueueMessage) -> Result<(QueueId, QueueMessage), MessageError> {
     let epoch = Epoch(message.epoch);
     let kind = message.kind.ok_or(MessageError("a message of unknown kind"))?;
@@ -139,7 +137,7 @@ fn encode_to_leader(message: ToLeader) -> Kind {
             let weight = messages.iter().map(|(_, message)| message.weight()).sum();
             let mut packer = Packer::new(messages.len(), weight);
             for (sequence, message) in &messages {
-                packer.table.near(*sequence);
+                packer.table.delta(*sequence);
                 packer.message(0, message);
             }
             let (table, payload) = packer.finish();
@@ -200,7 +198,7 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
             let mut unpacker = Unpacker::new(&publish.table, publish.payload);
             let mut messages = Vec::with_capacity(unpacker.capacity(3));
             while !unpacker.rows.is_empty() {
-                let sequence = unpacker.rows.near()?;
+                let sequence = unpacker.rows.delta()?;
                 messages.push((sequence, unpacker.message()?.1));
             }
             unpacker.finish()?;

@@ -1,8 +1,8 @@
 //! Deliveries to a mirror's node refer to bodies in the log entries that the link has just carried.
 //!
-//! Both ends of a stream keep the same list of recent entries: the sender marks the entries to add, and says when
-//! to drop the oldest. A reference therefore always resolves, whatever state the receiver's replica is in. Bodies
-//! that are not in the list, such as those of a backlog, are sent as they are.
+//! Both ends of a stream keep the same list of recent entries: the sender marks the entries to add, and decides when to
+//! drop the oldest. A reference therefore always resolves, regardless of the state of the receiver's replica. Bodies
+//! that are not in the list, such as those of a backlog, are sent inline.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -84,9 +84,9 @@ impl Sent {
         true
     }
 
-    /// Empties the bodies that the receiver has, and returns the table from which it restores them. Each delivery
-    /// has a length, which is 0 if it keeps its body, and otherwise the entry's place in the list and the body's in
-    /// the entry.
+    /// Empties the bodies that the receiver already has, and returns the table from which it restores them. Each
+    /// delivery's row has the body's length, or 0 if the body is inline. A nonzero length is followed by the entry's
+    /// index in the list and the body's offset in the entry.
     pub(crate) fn replace_bodies(&mut self, queue: QueueId, message: &mut QueueMessage) -> Bytes {
         let (mut table, mut is_delivery, mut is_used) = (Table::default(), false, false);
         let mut last = (0, 0, 0);
@@ -101,7 +101,7 @@ impl Sent {
             if last.0 <= start && end <= last.1 && !body.is_empty() {
                 table.number(std::mem::take(body).len() as u64);
                 table.number(last.2 - self.dropped);
-                table.near((start - last.0) as u64);
+                table.delta((start - last.0) as u64);
                 is_used = true;
             } else {
                 table.number(0);
@@ -145,7 +145,7 @@ impl Received {
         for_each_body(message, |body| {
             let length: usize = rows.small()?;
             if length > 0 {
-                let (entry, start) = (self.entries.get(rows.small()?), rows.near()? as usize);
+                let (entry, start) = (self.entries.get(rows.small()?), rows.delta()? as usize);
                 let entry = entry.filter(|entry| start.saturating_add(length) <= entry.len());
                 *body = entry.ok_or(MessageError("a body is not in a recent entry"))?.slice(start..start + length);
             }

@@ -1,9 +1,8 @@
-//! Compact tables of numbers, with the messages' contents beside them. Reading a table copies
-//! nothing, and trusts nothing in it.
+//! Compact tables of numbers, with the messages' contents in a separate payload. Reading a table is zero-copy, and
+//! validates all input.
 //!
-//! A table is a sequence of LEB128 varints. Growing numbers are written as differences from the
-//! previous one. A message that has the same route (exchange and routing key) or the same
-//! properties as the previous one, as most have, does not repeat them.
+//! A table is a sequence of LEB128 varints. Increasing numbers are delta-encoded. Most messages have the same route
+//! (exchange and routing key) or the same properties as the previous one, and do not repeat them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_message::{EncodedEnvelope, Message};
@@ -14,7 +13,7 @@ use crate::messages::MessageError;
 
 const SAME_ROUTE: u64 = 1;
 const SAME_PROPERTIES: u64 = 2;
-/// How many bits the flags above take. The caller's flags follow them.
+/// The number of bits that the flags above occupy. The caller's flags follow them.
 const OWN_BITS: u32 = 2;
 /// An envelope precedes the properties. This flag follows the caller's three, and is set only when all nodes
 /// use storage format 3.
@@ -41,8 +40,8 @@ impl Table {
         self.bytes.put_u8(value as u8);
     }
 
-    /// Writes a number as its difference from the last one that was written this way.
-    pub(crate) fn near(&mut self, value: u64) {
+    /// Writes a number as the zigzag-encoded difference from the previous number written by this method.
+    pub(crate) fn delta(&mut self, value: u64) {
         let difference = value.wrapping_sub(self.last) as i64;
         self.last = value;
         self.number(((difference << 1) ^ (difference >> 63)) as u64);
@@ -90,7 +89,7 @@ impl<'a> Rows<'a> {
         Err(MessageError("a number is too long"))
     }
 
-    pub(crate) fn near(&mut self) -> Result<u64, MessageError> {
+    pub(crate) fn delta(&mut self) -> Result<u64, MessageError> {
         let number = self.number()?;
         let difference = (number >> 1) ^ (number & 1).wrapping_neg();
         self.last = self.last.wrapping_add(difference);

@@ -11,7 +11,7 @@ use crate::link::{self as wire, Attachment, Turn, queue_message::Kind};
 use crate::messages::{self, MessageError};
 use crate::recent::{Received, Sent};
 
-/// Smaller fields are encoded in the turn, in bytes.
+/// The minimum size of an attachment in bytes. Smaller fields are encoded in the turn.
 pub const MIN_ATTACHMENT: usize = 16 << 10;
 
 /// The fields of a message that may be attached, and whether they are log entries.
@@ -61,7 +61,7 @@ impl Encoder {
         (turn, attachments)
     }
 
-    /// Call this about once per second. The next turns free the entries that were kept for longer.
+    /// Call this about once per second, so that later turns free the expired entries.
     pub fn tick(&mut self) {
         self.recent.tick();
     }
@@ -74,10 +74,10 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// The queues' messages in a turn. `attachments` are the bytes that its list announces.
+    /// Decodes the queue messages in a turn. `attachments` holds the bytes of the attachments that the turn lists.
     ///
     /// # Errors
-    /// [`MessageError`] if the turn is not one that an [`Encoder`] or [`encode_plain`] makes.
+    /// [`MessageError`] if the turn is malformed.
     pub fn decode(
         &mut self,
         turn: Turn,
@@ -92,8 +92,8 @@ impl Decoder {
             if keep {
                 self.recent.add(bytes.clone())?;
             }
-            let place = messages.get_mut(message as usize).and_then(|it| large_fields(it).0.get_mut(field as usize));
-            *place.ok_or(MessageError("an attachment belongs to no field"))? = bytes;
+            let slot = messages.get_mut(message as usize).and_then(|it| large_fields(it).0.get_mut(field as usize));
+            *slot.ok_or(MessageError("an attachment belongs to no field"))? = bytes;
         }
         let decode = |mut message: wire::QueueMessage| {
             let bodies = std::mem::take(&mut message.bodies);

@@ -1,5 +1,4 @@
-//! Messages are decoded as they were encoded, and as slices of what was received; garbage is an
-//! error.
+//! Tests that messages round-trip without copies, and that malformed input is an error.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use bytes::Bytes;
@@ -21,8 +20,8 @@ use warren_replication::types::{
 };
 use warren_selector::Dialect;
 
-fn bytes(most: usize) -> impl Strategy<Value = Bytes> {
-    vec(any::<u8>(), 0..most).prop_map(Bytes::from)
+fn bytes(max_len: usize) -> impl Strategy<Value = Bytes> {
+    vec(any::<u8>(), 0..max_len).prop_map(Bytes::from)
 }
 
 fn message() -> impl Strategy<Value = Message> {
@@ -342,7 +341,7 @@ fn deliver(consumer: ConsumerKey, bodies: impl IntoIterator<Item = Bytes>) -> (Q
 }
 
 /// Passes a turn through both ends of a stream, and returns its size on the wire.
-fn carry((encoder, decoder): &mut (Encoder, Decoder), sent: Vec<(QueueId, QueueMessage)>) -> usize {
+fn transmit((encoder, decoder): &mut (Encoder, Decoder), sent: Vec<(QueueId, QueueMessage)>) -> usize {
     let (turn, attachments) = encoder.encode(sent.clone());
     let turn = Bytes::from(prost::Message::encode_to_vec(&turn));
     let size = turn.len() + attachments.iter().map(Bytes::len).sum::<usize>();
@@ -357,12 +356,13 @@ fn a_delivery_refers_to_a_recent_entry_until_that_is_dropped() {
     let consumer = ConsumerKey { process, connection: 4, channel: 5, number: 6 };
     let entries: Vec<Bytes> = (0..20).map(|seed| (0..=255 - seed).collect::<Vec<u8>>().repeat(4_500).into()).collect();
     let mut ends = Default::default();
-    let refers = |ends: &mut _, nth: usize| carry(ends, vec![deliver(consumer, [entries[nth].slice(7..5_000)])]) < 100;
+    let refers =
+        |ends: &mut _, nth: usize| transmit(ends, vec![deliver(consumer, [entries[nth].slice(7..5_000)])]) < 100;
 
-    carry(&mut ends, vec![append(entries[0].clone())]);
+    transmit(&mut ends, vec![append(entries[0].clone())]);
     assert!(!refers(&mut ends, 0), "the queue had no consumer there");
     for (nth, entry) in entries.iter().enumerate().skip(1) {
-        carry(&mut ends, vec![append(entry.clone())]);
+        transmit(&mut ends, vec![append(entry.clone())]);
         assert!(refers(&mut ends, nth));
     }
     assert!(refers(&mut ends, 10) && !refers(&mut ends, 1), "the oldest entries make room");
@@ -388,14 +388,14 @@ proptest! {
                 0 => append(entries[entry].clone()),
                 _ => deliver(consumer, bodies.iter().map(|(of, at, length)| entries[*of].slice(*at..at + length))),
             };
-            carry(&mut ends, turn.into_iter().map(message).collect());
+            transmit(&mut ends, turn.into_iter().map(message).collect());
         }
     }
 
     #[test]
     fn a_wrong_reference_is_an_error_or_a_slice(consumer in key(), table in vec(any::<u8>(), 0..12)) {
         let mut ends: (Encoder, Decoder) = Default::default();
-        carry(&mut ends, vec![deliver(consumer, [Bytes::new()]), append(vec![1; MIN_ATTACHMENT].into())]);
+        transmit(&mut ends, vec![deliver(consumer, [Bytes::new()]), append(vec![1; MIN_ATTACHMENT].into())]);
         let (mut turn, attachments) = ends.0.encode(vec![deliver(consumer, [Bytes::new()])]);
         turn.messages[0].bodies = table.into();
         for (_, message) in ends.1.decode(turn, attachments).unwrap_or_default() {
@@ -457,7 +457,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_turn_is_an_error_or_shorter(message in queue_message(), keep in 0.0..1.0f64) {
+    fn a_truncated_turn_is_an_error_or_empty(message in queue_message(), keep in 0.0..1.0f64) {
         let sent = vec![(QueueId(1), message)];
         let turn = send(sent.clone());
         let cut = turn.slice(..(turn.len() as f64 * keep) as usize);
@@ -468,7 +468,7 @@ proptest! {
 }
 
 #[test]
-fn messages_are_slices_of_what_was_received() {
+fn decoded_messages_share_the_receive_buffer() {
     let body = Bytes::from(vec![7; 3000]);
     let message = Message { exchange: Bytes::from_static(b"x"), body, ..Message::default() };
     let publish = ToLeader::Publish {
@@ -506,7 +506,7 @@ fn messages_are_slices_of_what_was_received() {
 }
 
 #[test]
-fn a_batch_costs_a_few_bytes_a_message() {
+fn a_batch_costs_a_few_bytes_per_message() {
     let message = Message::bare(
         Bytes::from_static(b"amq.topic"),
         Bytes::from_static(b"orders.new"),

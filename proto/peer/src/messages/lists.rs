@@ -22,7 +22,7 @@ const RESERVED: u64 = 4;
 
 pub(super) fn offsets_out(offsets: &[Offset]) -> Bytes {
     let mut table = Table::with_rows(offsets.len());
-    offsets.iter().for_each(|offset| table.near(offset.0));
+    offsets.iter().for_each(|offset| table.delta(offset.0));
     table.finish()
 }
 
@@ -31,7 +31,7 @@ pub(super) fn offsets_in(table: &[u8]) -> Result<Vec<Offset>, MessageError> {
     // Each offset takes at least one byte.
     let mut offsets = Vec::with_capacity(table.len());
     while !rows.is_empty() {
-        offsets.push(Offset(rows.near()?));
+        offsets.push(Offset(rows.delta()?));
     }
     Ok(offsets)
 }
@@ -39,15 +39,15 @@ pub(super) fn offsets_in(table: &[u8]) -> Result<Vec<Offset>, MessageError> {
 pub(super) fn sequences_out(session: Session, ranges: impl ExactSizeIterator<Item = (u64, u64)>) -> wire::Sequences {
     let mut table = Table::with_rows(ranges.len());
     for (first, last) in ranges {
-        table.near(first);
-        table.near(last);
+        table.delta(first);
+        table.delta(last);
     }
     wire::Sequences { session: Some(session_out(session)), ranges: table.finish(), ..wire::Sequences::default() }
 }
 
 pub(super) fn confirms_out(session: Session, confirms: &[Confirm]) -> wire::Sequences {
     let mut offsets = Table::with_rows(confirms.len());
-    confirms.iter().for_each(|confirm| offsets.near(confirm.offset.map_or(0, |offset| offset.0.wrapping_add(1))));
+    confirms.iter().for_each(|confirm| offsets.delta(confirm.offset.map_or(0, |offset| offset.0.wrapping_add(1))));
     wire::Sequences { offsets: offsets.finish(), ..sequences_out(session, confirms.iter().map(Confirm::range)) }
 }
 
@@ -55,7 +55,7 @@ pub(super) fn confirms_in(mut sequences: wire::Sequences) -> Result<ToEntry, Mes
     let table = std::mem::take(&mut sequences.offsets);
     let (mut offsets, (session, ranges)) = (Rows::new(&table), sequences_in(sequences)?);
     let confirms = ranges.into_iter().map(|(first, last)| {
-        let offset = if table.is_empty() { None } else { offsets.near()?.checked_sub(1).map(Offset) };
+        let offset = if table.is_empty() { None } else { offsets.delta()?.checked_sub(1).map(Offset) };
         Ok(Confirm { first, last, offset })
     });
     Ok(ToEntry::Confirmed { session, confirms: confirms.collect::<Result<_, MessageError>>()? })
@@ -65,7 +65,7 @@ pub(super) fn sequences_in(sequences: wire::Sequences) -> Result<(Session, Vec<(
     let mut rows = Rows::new(&sequences.ranges);
     let mut ranges = Vec::new();
     while !rows.is_empty() {
-        ranges.push((rows.near()?, rows.near()?));
+        ranges.push((rows.delta()?, rows.delta()?));
     }
     Ok((session_in(sequences.session)?, ranges))
 }
@@ -98,7 +98,7 @@ pub(super) fn held_out(held: &[Held]) -> Bytes {
             table.consumer(&held.consumer);
         }
         last = Some(held.consumer);
-        table.near(held.offset.0);
+        table.delta(held.offset.0);
         table.number(u64::from(held.count));
     }
     table.finish()
@@ -111,7 +111,7 @@ pub(super) fn held_in(table: &[u8]) -> Result<Vec<Held>, MessageError> {
     while !rows.is_empty() {
         let flags = rows.number()?;
         let consumer = consumer_in(&mut rows, flags, &mut last)?;
-        held.push(Held { consumer, offset: Offset(rows.near()?), count: rows.small()? });
+        held.push(Held { consumer, offset: Offset(rows.delta()?), count: rows.small()? });
     }
     Ok(held)
 }
@@ -137,7 +137,7 @@ pub(super) fn deliveries_out(deliveries: &[Delivery]) -> wire::Deliveries {
             packer.table.consumer(&delivery.consumer);
         }
         last = Some(delivery.consumer);
-        packer.table.near(delivery.offset.0);
+        packer.table.delta(delivery.offset.0);
         packer.table.number(u64::from(delivery.count));
         if let Some(Reservation { number, floor }) = delivery.reservation {
             packer.table.number(number);
@@ -156,7 +156,7 @@ pub(super) fn deliveries_in(deliveries: wire::Deliveries) -> Result<Vec<Delivery
         let (flags, message): (u64, Message) = unpacker.message()?;
         found.push(Delivery {
             consumer: consumer_in(&mut unpacker.rows, flags, &mut last)?,
-            offset: Offset(unpacker.rows.near()?),
+            offset: Offset(unpacker.rows.delta()?),
             count: unpacker.rows.small()?,
             redelivered: flags & REDELIVERED != 0,
             reservation: if flags & RESERVED == 0 {
@@ -175,7 +175,7 @@ pub(super) fn read_out(consumer: ConsumerKey, next: Offset, messages: &[(Offset,
     let weight = messages.iter().map(|(_, message)| message.weight()).sum();
     let mut packer = Packer::new(messages.len(), weight);
     for (offset, message) in messages {
-        packer.table.near(offset.0);
+        packer.table.delta(offset.0);
         packer.message(0, message);
     }
     let (table, payload) = packer.finish();
@@ -186,7 +186,7 @@ pub(super) fn read_in(read: wire::Read) -> Result<ToEntry, MessageError> {
     let mut unpacker = Unpacker::new(&read.table, read.payload);
     let mut messages = Vec::with_capacity(unpacker.capacity(3));
     while !unpacker.rows.is_empty() {
-        let offset = Offset(unpacker.rows.near()?);
+        let offset = Offset(unpacker.rows.delta()?);
         messages.push((offset, unpacker.message()?.1));
     }
     unpacker.finish()?;
@@ -197,7 +197,7 @@ pub(super) fn read_in(read: wire::Read) -> Result<ToEntry, MessageError> {
 pub(super) fn counts_out(offsets: &[(Offset, u32)]) -> Bytes {
     let mut table = Table::with_rows(offsets.len());
     for (offset, count) in offsets {
-        table.near(offset.0);
+        table.delta(offset.0);
         table.number(u64::from(*count));
     }
     table.finish()
@@ -206,7 +206,7 @@ pub(super) fn counts_out(offsets: &[(Offset, u32)]) -> Bytes {
 pub(super) fn counts_in(table: &[u8]) -> Result<Vec<(Offset, u32)>, MessageError> {
     let (mut rows, mut offsets) = (Rows::new(table), Vec::new());
     while !rows.is_empty() {
-        offsets.push((Offset(rows.near()?), rows.small()?));
+        offsets.push((Offset(rows.delta()?), rows.small()?));
     }
     Ok(offsets)
 }

@@ -23,7 +23,7 @@ pub(super) fn fetched_out(request: u64, mut fetched: Fetched) -> wire::StreamFet
     let mut packer = Packer::new(messages.len(), messages.iter().map(|stored| stored.message.weight()).sum());
     let mut time = 0;
     for stored in &messages {
-        packer.table.near(stored.offset.0);
+        packer.table.delta(stored.offset.0);
         packer.table.number(stored.time.wrapping_sub(std::mem::replace(&mut time, stored.time)));
         packer.message(0, &stored.message);
     }
@@ -36,7 +36,7 @@ pub(super) fn fetched_in(fetched: wire::StreamFetched) -> Result<ToEntry, Messag
     let mut unpacker = Unpacker::new(&fetched.table, fetched.payload);
     let (mut messages, mut time) = (Vec::with_capacity(unpacker.capacity(4)), 0u64);
     while !unpacker.rows.is_empty() {
-        let offset = Offset(unpacker.rows.near()?);
+        let offset = Offset(unpacker.rows.delta()?);
         time = time.wrapping_add(unpacker.rows.number()?);
         messages.push(Stored { offset, time, message: unpacker.message()?.1 });
     }
