@@ -3,7 +3,7 @@
 use warren_amqp::{FieldTable, Value as Wire};
 use warren_catalog::{Arguments, Value};
 
-/// Converts a table for the catalog. If a name occurs twice, the first field counts.
+/// Converts a table for the catalog. If a name occurs twice, the first field wins.
 #[must_use]
 pub fn from_wire(table: &FieldTable) -> Arguments {
     let mut arguments = Arguments::new();
@@ -16,10 +16,10 @@ pub fn from_wire(table: &FieldTable) -> Arguments {
 /// Converts one value. Bytes are copied, so that no read buffer is kept alive.
 #[must_use]
 pub fn value_from_wire(value: Wire) -> Value {
-    let detached = |octets: bytes::Bytes| bytes::Bytes::copy_from_slice(&octets);
+    let detached = |bytes: bytes::Bytes| bytes::Bytes::copy_from_slice(&bytes);
     match value {
         Wire::Void => Value::Void,
-        Wire::Bool(truth) => Value::Bool(truth),
+        Wire::Bool(flag) => Value::Bool(flag),
         Wire::I8(n) => Value::I8(n),
         Wire::U8(n) => Value::U8(n),
         Wire::I16(n) => Value::I16(n),
@@ -30,8 +30,8 @@ pub fn value_from_wire(value: Wire) -> Value {
         Wire::F32(n) => Value::F32(n.to_bits()),
         Wire::F64(n) => Value::F64(n.to_bits()),
         Wire::Decimal { scale, value } => Value::Decimal(scale, value),
-        Wire::LongStr(octets) => Value::Text(detached(octets)),
-        Wire::Octets(octets) => Value::Binary(detached(octets)),
+        Wire::LongStr(bytes) => Value::Text(detached(bytes)),
+        Wire::Octets(bytes) => Value::Binary(detached(bytes)),
         Wire::Timestamp(seconds) => Value::Timestamp(seconds),
         Wire::Array(values) => Value::Array(values.iter().map(value_from_wire).collect()),
         Wire::Table(table) => Value::Table(from_wire(&table)),
@@ -49,7 +49,7 @@ pub fn to_wire(arguments: &Arguments) -> FieldTable {
 fn value_to_wire(value: &Value) -> Wire {
     match value {
         Value::Void => Wire::Void,
-        Value::Bool(truth) => Wire::Bool(*truth),
+        Value::Bool(flag) => Wire::Bool(*flag),
         Value::I8(n) => Wire::I8(*n),
         Value::U8(n) => Wire::U8(*n),
         Value::I16(n) => Wire::I16(*n),
@@ -60,8 +60,8 @@ fn value_to_wire(value: &Value) -> Wire {
         Value::F32(bits) => Wire::F32(f32::from_bits(*bits)),
         Value::F64(bits) => Wire::F64(f64::from_bits(*bits)),
         Value::Decimal(scale, value) => Wire::Decimal { scale: *scale, value: *value },
-        Value::Text(octets) => Wire::LongStr(octets.clone()),
-        Value::Binary(octets) => Wire::Octets(octets.clone()),
+        Value::Text(bytes) => Wire::LongStr(bytes.clone()),
+        Value::Binary(bytes) => Wire::Octets(bytes.clone()),
         Value::Timestamp(seconds) => Wire::Timestamp(*seconds),
         Value::Array(values) => Wire::Array(values.iter().map(value_to_wire).collect()),
         Value::Table(table) => Wire::Table(to_wire(table)),

@@ -30,13 +30,13 @@ pub struct Credentials {
 pub enum Proof {
     /// The user's password.
     Password(Bytes),
-    /// A TLS certificate that was verified and stands for the user.
+    /// A verified TLS certificate that identifies the user.
     Certificate,
     /// The result of a SCRAM exchange, which only users of the catalog can complete.
     Scram(ClientKey),
 }
 
-/// Who a client is.
+/// An authenticated client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Identity {
     /// The user's name.
@@ -122,14 +122,14 @@ pub async fn renew(broker: &dyn Broker, token: &Bytes) -> Result<Grants, TokenEr
     tokens.verify(&String::from_utf8_lossy(token)).await
 }
 
-/// Whether a user may connect from this address. Loopback users may only do so from this machine.
+/// Whether a user may connect from this address. Loopback users may only connect from this machine.
 #[must_use]
 pub fn is_allowed_from(loopback_users: &[String], user: &str, address: IpAddr) -> bool {
     address.to_canonical().is_loopback() || !loopback_users.iter().any(|name| name == user)
 }
 
-/// Authenticates a client. As in RabbitMQ, an access token may stand in place of the password, and
-/// then also determines the user's name.
+/// Authenticates a client. As in RabbitMQ, the password may be an access token, which then also determines the user's
+/// name.
 ///
 /// # Errors
 /// The proof is invalid, or the client is throttled.
@@ -164,13 +164,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listed_users_come_from_this_machine_only() {
+    fn loopback_users_connect_only_from_this_machine() {
         let listed = ["guest".to_owned()];
-        let far = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+        let remote = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
         assert!(is_allowed_from(&listed, "guest", IpAddr::V4(Ipv4Addr::LOCALHOST)));
         assert!(is_allowed_from(&listed, "guest", IpAddr::V6(Ipv6Addr::LOCALHOST)));
         assert!(is_allowed_from(&listed, "guest", IpAddr::V6(Ipv4Addr::LOCALHOST.to_ipv6_mapped())));
-        assert!(!is_allowed_from(&listed, "guest", far));
-        assert!(is_allowed_from(&listed, "other", far));
+        assert!(!is_allowed_from(&listed, "guest", remote));
+        assert!(is_allowed_from(&listed, "other", remote));
     }
 }

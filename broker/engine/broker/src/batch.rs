@@ -31,8 +31,8 @@ impl Batch {
     /// Adds a publish. A channel's session must not change within a batch, except across [`Batch::push`].
     #[inline]
     pub fn publish(&mut self, queue: QueueId, session: Session, sequence: u64, message: Message) {
-        let request =
-            self.joined(queue, Kind::Publish(session.channel), || Local::Publish { session, messages: Vec::new() });
+        let request = self
+            .merge_target(queue, Kind::Publish(session.channel), || Local::Publish { session, messages: Vec::new() });
         if let Local::Publish { messages, .. } = request {
             messages.push((sequence, message));
         }
@@ -40,7 +40,7 @@ impl Batch {
 
     /// Settles a message.
     pub fn settle(&mut self, queue: QueueId, offset: Offset, reason: SettleReason) {
-        let request = self.joined(queue, Kind::Settle(reason), || Local::Settle(Vec::new(), reason));
+        let request = self.merge_target(queue, Kind::Settle(reason), || Local::Settle(Vec::new(), reason));
         if let Local::Settle(offsets, _) = request {
             offsets.push(offset);
         }
@@ -48,7 +48,7 @@ impl Batch {
 
     /// Returns a message to its queue.
     pub fn give_back(&mut self, queue: QueueId, offset: Offset) {
-        let request = self.joined(queue, Kind::Return, || Local::Return(Vec::new()));
+        let request = self.merge_target(queue, Kind::Return, || Local::Return(Vec::new()));
         if let Local::Return(offsets) = request {
             offsets.push(offset);
         }
@@ -56,14 +56,14 @@ impl Batch {
 
     /// Returns a message to its queue without counting its delivery.
     pub fn release(&mut self, queue: QueueId, offset: Offset) {
-        if let Local::Release(offsets) = self.joined(queue, Kind::Release, || Local::Release(Vec::new())) {
+        if let Local::Release(offsets) = self.merge_target(queue, Kind::Release, || Local::Release(Vec::new())) {
             offsets.push(offset);
         }
     }
 
     /// Reports deliveries of a consumer that were written to the client.
     pub fn written(&mut self, queue: QueueId, consumer: ConsumerKey, messages: u32) {
-        let request = self.joined(queue, Kind::Written(consumer.number), || Local::Written(consumer, 0));
+        let request = self.merge_target(queue, Kind::Written(consumer.number), || Local::Written(consumer, 0));
         if let Local::Written(_, sum) = request {
             *sum += messages;
         }
@@ -71,7 +71,7 @@ impl Batch {
 
     /// Reports an acknowledgement by a consumer of a stream.
     pub fn credit(&mut self, queue: QueueId, consumer: ConsumerKey) {
-        let request = self.joined(queue, Kind::Credit(consumer.number), || Local::Acknowledged(consumer, 0));
+        let request = self.merge_target(queue, Kind::Credit(consumer.number), || Local::Acknowledged(consumer, 0));
         if let Local::Acknowledged(_, sum) = request {
             *sum += 1;
         }
@@ -97,17 +97,17 @@ impl Batch {
         std::mem::take(&mut self.requests)
     }
 
-    fn joined(&mut self, queue: QueueId, kind: Kind, new: impl FnOnce() -> Local) -> &mut Local {
+    fn merge_target(&mut self, queue: QueueId, kind: Kind, new: impl FnOnce() -> Local) -> &mut Local {
         let key = (queue, kind);
-        let place = match self.last {
-            Some((last, place)) if last == key => place,
+        let index = match self.last {
+            Some((last, index)) if last == key => index,
             _ => *self.open.entry(key).or_insert_with(|| {
                 self.requests.push((queue, new()));
                 self.requests.len() - 1
             }),
         };
-        self.last = Some((key, place));
-        &mut self.requests[place].1
+        self.last = Some((key, index));
+        &mut self.requests[index].1
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_before_another_request() {
+    fn requests_are_not_merged_across_another_request() {
         let mut batch = Batch::default();
         batch.settle(QueueId(1), Offset(1), SettleReason::Acked);
         batch.push(QueueId(1), Local::Count { connection: 1, channel: 1, request: 9 });

@@ -104,7 +104,7 @@ impl Login<'_> {
         Ok(identity)
     }
 
-    /// Applies login throttling to the password, unless that is done.
+    /// Applies login throttling to the password, at most once per login.
     fn admit(&mut self) -> Result<(), PasswordError> {
         if let (Some(password), None) = (self.password, &self.admitted) {
             let hash = self.broker.catalog().user(self.user).map(|user| user.password_hash.clone());

@@ -5,8 +5,7 @@ use std::time::Duration;
 use warren_catalog::{Arguments, State, Value};
 use warren_replication::types::QueueId;
 
-/// The `x-consumer-timeout` in the arguments of a queue or a consumer. As in RabbitMQ, an invalid
-/// value is no error.
+/// The `x-consumer-timeout` in the arguments of a queue or a consumer. As in RabbitMQ, an invalid value is ignored.
 #[must_use]
 pub fn of_arguments(arguments: &Arguments) -> Option<Duration> {
     let millis = arguments.get("x-consumer-timeout").and_then(Value::as_integer)?;

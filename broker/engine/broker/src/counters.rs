@@ -160,9 +160,9 @@ impl ExchangeStats {
     }
 
     /// Published and routed messages by vhost and name. Forgets exchanges that no longer exist.
-    pub fn sums(&self, is_there: impl Fn(&str, &str) -> bool) -> Vec<(String, String, u64, u64)> {
+    pub fn sums(&self, exists: impl Fn(&str, &str) -> bool) -> Vec<(String, String, u64, u64)> {
         let mut exchanges = self.0.lock();
-        exchanges.retain(|(vhost, name), _| is_there(vhost, name));
+        exchanges.retain(|(vhost, name), _| exists(vhost, name));
         let sums = exchanges.iter().map(|((vhost, name), counters)| {
             (vhost.clone(), name.clone(), counters.published.load(Relaxed), counters.routed.load(Relaxed))
         });
@@ -177,11 +177,11 @@ mod tests {
     #[test]
     fn counts_are_added_only_once() {
         let stats = SharedCounters::default();
-        let mut mine = Counters { published: 3, requeued: 1, ..Counters::default() };
-        stats.take(&mut mine);
-        assert_eq!(mine, Counters::default());
-        mine.published = 2;
-        stats.take(&mut mine);
+        let mut local = Counters { published: 3, requeued: 1, ..Counters::default() };
+        stats.take(&mut local);
+        assert_eq!(local, Counters::default());
+        local.published = 2;
+        stats.take(&mut local);
         assert_eq!(stats.sum(), Counters { published: 5, requeued: 1, ..Counters::default() });
     }
 

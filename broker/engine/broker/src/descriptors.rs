@@ -1,17 +1,16 @@
-//! How many files and sockets the process may have open (`ulimit -n`, systemd's `LimitNOFILE`), and
-//! how they are divided among the parts of a node. Whatever clients do, some are left for the
-//! store and the other nodes.
+//! The process's limit of open files and sockets (`ulimit -n`, systemd's `LimitNOFILE`), and its division among the
+//! parts of a node. Clients can never use the descriptors that are reserved for the store and for peers.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// More than any node needs. Higher limits count as this one.
-const PLENTY: usize = 1 << 20;
+/// Higher limits are capped at this value, which is more than any node needs.
+const MAX_LIMIT: usize = 1 << 20;
 
 /// Raises the limit as far as the system allows without privileges.
 pub fn raise() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
-        // If this fails, the old limit stays. Those who need more report it.
+        // On failure the old limit stays in effect. Components that need more report that themselves.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     }
 }
@@ -20,7 +19,7 @@ pub fn raise() {
 #[must_use]
 pub fn limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
-    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(PLENTY).min(PLENTY)
+    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(MAX_LIMIT).min(MAX_LIMIT)
 }
 
 /// The number of open descriptors, if the system reports it.
@@ -30,8 +29,8 @@ pub fn open() -> Option<usize> {
     std::fs::read_dir("/proc/self/fd").ok().map(|open| open.count().saturating_sub(1))
 }
 
-/// How many files and sockets the parts of a node may have open. The rest is for the other nodes,
-/// links to other brokers, and short-lived files.
+/// The number of descriptors that each part of a node may have open. The remainder is for peers, links to other
+/// brokers, and short-lived files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
     /// Table files of the store.
@@ -62,8 +61,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_leave_something_for_the_others() {
-        for limit in [256, 1024, 4096, 65_536, PLENTY] {
+    fn descriptors_are_reserved_for_peers() {
+        for limit in [256, 1024, 4096, 65_536, MAX_LIMIT] {
             let Shares { store, http, clients } = Shares::of(limit);
             let taken = usize::try_from(store).unwrap_or(0) + http + clients;
             assert!(taken + 32 <= limit && clients * 2 >= limit, "{limit}: {taken}");
@@ -72,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_is_counted() {
+    fn open_descriptors_are_counted() {
         let before = open();
         let files: Vec<_> = (0..50).filter_map(|_| std::fs::File::open("/proc/self/status").ok()).collect();
         // Other tests of this process open and close files, too.

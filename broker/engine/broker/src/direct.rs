@@ -1,12 +1,11 @@
-//! Direct reply-to: replies go straight from the replier's connection to the requester's channel,
-//! over the link between their nodes if these differ. They pass no queue.
+//! Direct reply-to: replies go straight from the replier's connection to the requester's channel, over a peer link if
+//! they are on different nodes. They pass through no queue.
 //!
-//! A channel that consumes from the pseudo-queue [`QUEUE`] gets an [`Address`], and its publishes
-//! carry that address as `reply-to`. A message that is published to an address through the default
-//! exchange is a reply.
+//! A channel that consumes from the pseudo-queue [`QUEUE`] gets an [`Address`], and its publishes carry that address as
+//! `reply-to`. A message that is published to an address through the default exchange is a reply.
 //!
-//! Replies are never stored. As in RabbitMQ, a reply is lost if the requester is gone, the link
-//! breaks, or the requester does not read. The replies that wait for a connection are bounded.
+//! Replies are never stored. As in RabbitMQ, a reply is lost if the requester is gone, the link breaks, or the
+//! requester does not read. Each connection has a bounded buffer for replies.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,14 +28,14 @@ pub const QUEUE: &str = "amq.rabbitmq.reply-to";
 /// The prefix of every [`Address`] in its text form.
 const PREFIX: &str = "amq.rabbitmq.reply-to.";
 
-/// The most replies that may wait for one connection.
-const WAITING: usize = 4096;
-/// The most octets that these replies may have in total.
-const WAITING_BYTES: usize = 4 << 20;
+/// The maximum number of buffered replies per connection.
+const MAX_BUFFERED: usize = 4096;
+/// The maximum total size of a connection's buffered replies, in bytes.
+const MAX_BUFFERED_BYTES: usize = 4 << 20;
 /// Replies that wait behind this many others are copied, because each may keep a whole read buffer alive.
 const MAX_SHARED: usize = 256;
-/// How long another node may take to answer whether a requester is still there.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// The timeout for asking another node whether a requester exists.
+const PRESENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Identifies a channel that consumes direct replies: its node, and a secret by which that node
 /// finds the channel. Its text form is `amq.rabbitmq.reply-to.NODE.SECRET`, both in hexadecimal.
@@ -93,7 +92,7 @@ pub struct Inbox {
 
 impl Default for Inbox {
     fn default() -> Self {
-        let (sender, receiver) = mpsc::channel(WAITING);
+        let (sender, receiver) = mpsc::channel(MAX_BUFFERED);
         Self { sender, receiver, bytes: Arc::default() }
     }
 }
@@ -133,7 +132,7 @@ pub struct Direct {
 struct State {
     requesters: FxHashMap<u128, Requester>,
     links: FxHashMap<NodeId, LinkHandle>,
-    asked: FxHashMap<u64, oneshot::Sender<bool>>,
+    queries: FxHashMap<u64, oneshot::Sender<bool>>,
 }
 
 impl fmt::Debug for State {
@@ -152,13 +151,13 @@ struct Requester {
 impl Requester {
     fn take(&self, message: Message) {
         let weight = message.weight();
-        let has_room = self.bytes.fetch_add(weight, Relaxed) <= WAITING_BYTES;
+        let has_room = self.bytes.fetch_add(weight, Relaxed) <= MAX_BUFFERED_BYTES;
         let Some(permit) = self.sender.try_reserve().ok().filter(|_| has_room) else {
             self.bytes.fetch_sub(weight, Relaxed);
             debug!("dropped a direct reply: the requester is not reading");
             return;
         };
-        let message = if WAITING - self.sender.capacity() > MAX_SHARED { message.detached() } else { message };
+        let message = if MAX_BUFFERED - self.sender.capacity() > MAX_SHARED { message.detached() } else { message };
         permit.send(Reply { channel: self.channel, consumer: self.consumer, message });
     }
 }
@@ -185,24 +184,24 @@ impl Direct {
 
     /// Sends replies. Those whose requester or link is gone are dropped.
     pub fn send(&self, replies: Vec<(Address, Message)>) {
-        let mut away: FxHashMap<NodeId, Vec<DirectMessage>> = FxHashMap::default();
+        let mut remote: FxHashMap<NodeId, Vec<DirectMessage>> = FxHashMap::default();
         let state = self.state.lock();
         for (address, message) in replies {
             if address.node != self.node {
                 let message = DirectMessage { secret: address.secret, say: Say::Reply(message) };
-                away.entry(address.node).or_default().push(message);
+                remote.entry(address.node).or_default().push(message);
             } else if let Some(requester) = state.requesters.get(&address.secret) {
                 requester.take(message);
             }
         }
-        for (node, messages) in away {
+        for (node, messages) in remote {
             if let Some(link) = state.links.get(&node) {
                 link.send_direct(messages);
             }
         }
     }
 
-    /// Whether the requester is still there. An unreachable node counts as no.
+    /// Whether the requester still exists. Returns `false` if its node is unreachable.
     pub fn is_present(&self, address: Address) -> impl Future<Output = bool> + Send + use<> {
         let mut state = self.state.lock();
         let (answer, answered) = oneshot::channel();
@@ -214,12 +213,12 @@ impl Direct {
             Some(link) => {
                 let request = self.requests.fetch_add(1, Relaxed);
                 link.send_direct(vec![DirectMessage { secret: address.secret, say: Say::Ask(request) }]);
-                state.asked.retain(|_, asked| !asked.is_closed());
-                state.asked.insert(request, answer);
+                state.queries.retain(|_, query| !query.is_closed());
+                state.queries.insert(request, answer);
             }
             None => {}
         }
-        async move { matches!(timeout(PATIENCE, answered).await, Ok(Ok(true))) }
+        async move { matches!(timeout(PRESENCE_TIMEOUT, answered).await, Ok(Ok(true))) }
     }
 
     /// Registers the link to a node when it is up.
@@ -232,7 +231,7 @@ impl Direct {
         self.state.lock().links.remove(&node);
     }
 
-    /// Handles replies, questions and answers from another node.
+    /// Handles replies, presence queries and their responses from another node.
     pub fn messages(&self, from: NodeId, messages: Vec<DirectMessage>) {
         let mut answers = Vec::new();
         let mut state = self.state.lock();
@@ -244,14 +243,14 @@ impl Direct {
                     }
                 }
                 Say::Ask(request) => {
-                    let is_there = state.requesters.contains_key(&secret);
-                    let say = if is_there { Say::Present(request) } else { Say::Absent(request) };
+                    let exists = state.requesters.contains_key(&secret);
+                    let say = if exists { Say::Present(request) } else { Say::Absent(request) };
                     answers.push(DirectMessage { secret, say });
                 }
                 Say::Present(request) | Say::Absent(request) => {
-                    if let Some(asked) = state.asked.remove(&request) {
-                        // The receiver is gone if the question has timed out.
-                        let _ = asked.send(matches!(say, Say::Present(_)));
+                    if let Some(query) = state.queries.remove(&request) {
+                        // The receiver is gone if the query has timed out.
+                        let _ = query.send(matches!(say, Say::Present(_)));
                     }
                 }
             }
@@ -269,12 +268,12 @@ mod tests {
 
     use super::*;
 
-    fn message(octets: usize) -> Message {
-        Message { body: Bytes::from(vec![7; octets]), ..Message::default() }
+    fn message(size: usize) -> Message {
+        Message { body: Bytes::from(vec![7; size]), ..Message::default() }
     }
 
     #[test]
-    fn addresses_are_read_back_and_nothing_else_is_one() {
+    fn addresses_round_trip_and_other_names_are_rejected() {
         let address = Address { node: NodeId(0xabc), secret: 17 };
         assert_eq!(Address::parse(address.to_string().as_bytes()), Some(address));
         for other in ["", QUEUE, "amq.rabbitmq.reply-to.", "amq.rabbitmq.reply-to.1.2", "amq.gen-x"] {
@@ -284,33 +283,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_reaches_the_requester_of_its_address_while_it_is_there() {
+    async fn a_reply_reaches_only_its_registered_requester() {
         let direct = Direct::new(NodeId(1));
         let mut inbox = Inbox::default();
         let address = direct.open(&inbox, 3, 9);
         assert!(direct.is_present(address).await);
-        let stranger = Address { secret: address.secret ^ 1, ..address };
-        direct.send(vec![(stranger, message(1)), (address, message(2))]);
+        let unknown = Address { secret: address.secret ^ 1, ..address };
+        direct.send(vec![(unknown, message(1)), (address, message(2))]);
         let reply = inbox.next().await;
         assert_eq!((reply.channel, reply.consumer, reply.message), (3, 9, message(2)));
         direct.close(address);
         assert!(!direct.is_present(address).await);
-        assert!(!direct.is_present(Address { node: NodeId(2), ..address }).await, "nobody knows a way");
+        assert!(!direct.is_present(Address { node: NodeId(2), ..address }).await, "there is no link to that node");
         direct.send(vec![(address, message(1))]);
         assert!(inbox.next_now().is_none());
     }
 
     #[test]
-    fn what_waits_for_a_requester_that_does_not_read_is_bounded() {
+    fn the_buffer_of_a_requester_that_does_not_read_is_bounded() {
         let direct = Direct::new(NodeId(1));
         let mut inbox = Inbox::default();
         let address = direct.open(&inbox, 1, 1);
-        let large = WAITING_BYTES / 4;
+        let large = MAX_BUFFERED_BYTES / 4;
         direct.send((0..100).map(|_| (address, message(large))).collect());
         let taken = std::iter::from_fn(|| inbox.next_now()).count();
         assert!((4..=6).contains(&taken), "{taken}");
-        direct.send((0..2 * WAITING).map(|_| (address, message(0))).collect());
-        assert_eq!(std::iter::from_fn(|| inbox.next_now()).count(), WAITING);
+        direct.send((0..2 * MAX_BUFFERED).map(|_| (address, message(0))).collect());
+        assert_eq!(std::iter::from_fn(|| inbox.next_now()).count(), MAX_BUFFERED);
         assert_eq!(inbox.bytes.load(Relaxed), 0);
     }
 

@@ -1,6 +1,6 @@
-//! The firehose: while a virtual host is traced, copies of the messages that its clients publish
-//! and get go to the exchange `amq.rabbitmq.trace`, with the keys `publish.EXCHANGE` and
-//! `deliver.QUEUE` and with RabbitMQ's headers. The client's connection makes the copies.
+//! The firehose: while a virtual host is traced, copies of the messages that its clients publish and receive go to the
+//! exchange `amq.rabbitmq.trace`, with the keys `publish.EXCHANGE` and `deliver.QUEUE` and with RabbitMQ's headers. The
+//! client's connection makes the copies.
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
@@ -44,7 +44,7 @@ impl Traced {
         if message.exchange == EXCHANGE {
             return None;
         }
-        let text = |octets: &Bytes| Value::LongStr(octets.clone());
+        let text = |bytes: &Bytes| Value::LongStr(bytes.clone());
         // This cannot fail, because unreadable properties are refused when a message is published.
         let properties = Properties::parse(&message.properties).ok();
         let headers = properties.as_ref().and_then(Properties::headers);
@@ -54,7 +54,7 @@ impl Traced {
         let headers = FieldTable::from([
             ("exchange_name", text(&message.exchange)),
             ("routing_keys", Value::Array(keys.collect())),
-            ("properties", Value::Table(properties.map(|properties| said(&properties)).unwrap_or_default())),
+            ("properties", Value::Table(properties.map(|properties| property_table(&properties)).unwrap_or_default())),
             ("node", Value::text(self.node.as_str())),
             ("vhost", Value::text(self.vhost.as_str())),
             ("connection", Value::text(self.connection.as_str())),
@@ -73,26 +73,26 @@ impl Traced {
 }
 
 /// A message's properties by name, as clients may see them.
-fn said(properties: &Properties) -> FieldTable {
+fn property_table(properties: &Properties) -> FieldTable {
     let shown = Properties::parse(&copies::shown_unqueued(properties.as_bytes())).ok();
-    let said = shown.as_ref().unwrap_or(properties).to_builder();
+    let visible = shown.as_ref().unwrap_or(properties).to_builder();
     let number =
         |n: u64| i32::try_from(n).map_or_else(|_| Value::I64(i64::try_from(n).unwrap_or(i64::MAX)), Value::I32);
     let fields = [
-        ("content_type", said.content_type.map(Value::LongStr)),
-        ("content_encoding", said.content_encoding.map(Value::LongStr)),
-        ("headers", said.headers.map(Value::Table)),
-        ("delivery_mode", said.delivery_mode.map(|mode| number(mode.into()))),
-        ("priority", said.priority.map(|priority| number(priority.into()))),
-        ("correlation_id", said.correlation_id.map(Value::LongStr)),
-        ("reply_to", said.reply_to.map(Value::LongStr)),
-        ("expiration", said.expiration.map(Value::LongStr)),
-        ("message_id", said.message_id.map(Value::LongStr)),
-        ("timestamp", said.timestamp.map(number)),
-        ("type", said.kind.map(Value::LongStr)),
-        ("user_id", said.user_id.map(Value::LongStr)),
-        ("app_id", said.app_id.map(Value::LongStr)),
-        ("cluster_id", said.cluster_id.map(Value::LongStr)),
+        ("content_type", visible.content_type.map(Value::LongStr)),
+        ("content_encoding", visible.content_encoding.map(Value::LongStr)),
+        ("headers", visible.headers.map(Value::Table)),
+        ("delivery_mode", visible.delivery_mode.map(|mode| number(mode.into()))),
+        ("priority", visible.priority.map(|priority| number(priority.into()))),
+        ("correlation_id", visible.correlation_id.map(Value::LongStr)),
+        ("reply_to", visible.reply_to.map(Value::LongStr)),
+        ("expiration", visible.expiration.map(Value::LongStr)),
+        ("message_id", visible.message_id.map(Value::LongStr)),
+        ("timestamp", visible.timestamp.map(number)),
+        ("type", visible.kind.map(Value::LongStr)),
+        ("user_id", visible.user_id.map(Value::LongStr)),
+        ("app_id", visible.app_id.map(Value::LongStr)),
+        ("cluster_id", visible.cluster_id.map(Value::LongStr)),
     ];
     fields.into_iter().filter_map(|(name, value)| Some((ShortStr::from_static(name), value?))).collect()
 }

@@ -1,9 +1,9 @@
-//! Where a dead letter died first, which is where a redrive returns it.
+//! The origin of a dead letter: the queue in which it first died, to which a redrive returns it.
 //!
-//! The headers `x-death` and `x-first-death-queue` normally answer this. But publishers can send them
-//! too, and consumers expect to get them unchanged. If a publisher that may not write to every queue
-//! sends them, the broker adds the hidden header [`HEADER`], which takes their place: it is void until
-//! the message really dies, and then records that death.
+//! The headers `x-death` and `x-first-death-queue` normally record this. But publishers can set them too, and consumers
+//! expect to receive them unchanged. If they come from a publisher that may not write to every queue, the broker adds
+//! the hidden header [`HEADER`], which overrides them: it is void until the message is really dead-lettered, and then
+//! records that death.
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Value};
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_distrusted_claim_gives_way_to_the_first_real_death() {
+    fn the_first_real_death_overrides_an_untrusted_claim() {
         let claimed = FieldTable::from([(FIRST_QUEUE, Value::from("victim"))]);
         assert_eq!(read(&claimed).map(|death| death.queue).as_deref(), Some("victim"));
         let distrusted = distrust(&claimed);

@@ -1,5 +1,5 @@
-//! Work that takes much longer than reading its request, such as unpacking a highly compressed batch. It leaves the
-//! threads of the runtime, which all clients share, and uses at most half of the cores.
+//! CPU-intensive work that takes much longer than reading its request, such as unpacking a highly compressed batch. It
+//! runs off the runtime's worker threads, which all clients share, and uses at most half of the cores.
 
 use std::sync::LazyLock;
 use std::thread::available_parallelism;

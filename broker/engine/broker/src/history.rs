@@ -17,13 +17,13 @@ use crate::local_channel::{Gone, LocalChannel};
 use crate::mqtt::Outbox;
 use crate::ports::{Addressed, Broker, Proposal, ProposalError};
 
-/// The most messages that are replayed at a time. The stream's delivery window limits their bytes.
+/// The maximum number of messages that are replayed at a time. The stream's delivery window limits their size.
 const BATCH: u32 = 256;
-/// How long the history's stream may take to answer. This covers a failover.
+/// The timeout for a request to the history's stream. It covers a failover.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Proposes a client's command. For a binding to a recent-history exchange, the answer comes when the
-/// destination has the history.
+/// Proposes a client's command. A binding to a recent-history exchange completes when the destination has received the
+/// history.
 pub fn propose(broker: &Arc<dyn Broker>, by: &str, command: Command) -> Proposal {
     let replay = if let Command::Bind(bind) = &command { Replay::of(broker, bind) } else { None };
     let proposal = broker.propose(by, command);
@@ -56,7 +56,8 @@ struct Replay {
 }
 
 impl Replay {
-    /// `None` if the source has no history, or if a link binds: it does that again whenever it connects.
+    /// Returns `None` if the source has no history, or if the binding comes from a link, which rebinds on every
+    /// connection.
     fn of(broker: &Arc<dyn Broker>, bind: &Bind) -> Option<Self> {
         if bind.arguments.contains_key(warren_catalog::links::BOUND_FROM) {
             return None;
@@ -69,14 +70,14 @@ impl Replay {
 
     async fn run(&self) -> Result<(), Stopped> {
         let mut channel = LocalChannel::open(Arc::clone(&self.broker));
-        if answer(channel.count(self.stream)).await? == 0 {
+        if with_timeout(channel.count(self.stream)).await? == 0 {
             return Ok(());
         }
-        let newest = answer(channel.read(self.stream, ReadFrom::Last, 1)).await?;
+        let newest = with_timeout(channel.read(self.stream, ReadFrom::Last, 1)).await?;
         let end = newest.last().map_or(0, |(offset, _)| offset.0 + 1);
         let mut next = end.saturating_sub(self.length);
         loop {
-            let messages = answer(channel.read(self.stream, ReadFrom::Offset(Offset(next)), BATCH)).await?;
+            let messages = with_timeout(channel.read(self.stream, ReadFrom::Offset(Offset(next)), BATCH)).await?;
             next = messages.last().map_or(end, |(offset, _)| offset.0 + 1);
             let messages = messages.into_iter().filter(|(offset, _)| offset.0 < end);
             let mut outbox = Outbox::default();
@@ -87,7 +88,7 @@ impl Replay {
             if next >= end {
                 return Ok(());
             }
-            // The first batch passes an alarm, because consumers have to bind before they can relieve it.
+            // The first batch ignores an alarm, because consumers must bind before they can relieve it.
             let _ = self.broker.blocked().wait_for(Option::is_none).await;
         }
     }
@@ -109,6 +110,6 @@ impl Replay {
     }
 }
 
-async fn answer<T>(request: impl Future<Output = Result<T, Gone>>) -> Result<T, Stopped> {
+async fn with_timeout<T>(request: impl Future<Output = Result<T, Gone>>) -> Result<T, Stopped> {
     timeout(READ_TIMEOUT, request).await.map_err(|_| Stopped::Timeout)?.map_err(|Gone| Stopped::Deleted)
 }

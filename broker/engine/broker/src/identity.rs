@@ -13,14 +13,14 @@ pub const WARREN: &str = "Warren";
 /// The product name of Warren's links.
 pub const LINK_PRODUCT: &str = "warren link";
 
-/// Whether a broker with these properties is a Warren. Early versions identify themselves in `product`.
+/// Whether a broker with these properties is Warren. Early versions identify themselves in `product`.
 #[must_use]
 pub fn is_warren(server: &FieldTable) -> bool {
     says(server, BROKER, WARREN) || says(server, PRODUCT, WARREN)
 }
 
-/// Whether the property has this text.
+/// Whether the property `name` has the value `expected`.
 #[must_use]
-pub fn says(properties: &FieldTable, name: &str, what: &str) -> bool {
-    properties.get(name).is_some_and(|value| value.as_str() == Some(what))
+pub fn says(properties: &FieldTable, name: &str, expected: &str) -> bool {
+    properties.get(name).is_some_and(|value| value.as_str() == Some(expected))
 }

@@ -19,7 +19,7 @@ pub use warren_shard::step::IncidentKind;
 
 /// The name of the file in the data directory. Earlier releases ignore it.
 const FILE: &str = "incidents.json";
-/// The number of incidents from which further queues share one incident per kind.
+/// Once there are this many incidents, further queues share one incident per kind.
 const MAX_INCIDENTS: usize = 100;
 /// The maximum length of an incident's text, in characters.
 const MAX_TEXT: usize = 500;
@@ -31,7 +31,7 @@ const ALWAYS_LOGGED: u64 = 16;
 pub struct Incident {
     /// A random ID, by which operators acknowledge the incident.
     pub id: String,
-    /// A description of the incident.
+    /// The kind of incident.
     pub kind: IncidentKind,
     /// The affected queue; `None` if the incident concerns the node, or several queues.
     pub queue: Option<QueueId>,

@@ -1,29 +1,28 @@
-//! The broker behind its protocols: where messages go, who may do what, and a node's queues and its
-//! links to the other nodes. Nothing here depends on a client's protocol. Code that speaks one uses
-//! the traits in [`ports`].
+//! The protocol-independent broker: routing, authorization, a node's queues, and its links to the other nodes. Protocol
+//! code uses it through the traits in [`ports`].
 //!
-//! - `ports.rs`: what connections need from their node; `batch.rs`: their requests to queues;
-//!   `local_channel.rs`: a channel for the broker's own transfers; `update.rs`: atomic changes of the catalog
-//! - `counters.rs`: counters of what clients do; `alarm.rs`: the check for resource alarms;
-//!   `incidents.rs`: the record of suspected loss, violated invariants and skipped data
-//! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes;
-//!   `chain.rs`: logins through configured backends; `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
-//! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links
-//!   recognize each other; `vhosts.rs`: metadata of virtual hosts
-//! - `authorization.rs`: the one place that decides who may do what; `owned.rs`: the owners of links
-//! - `operations`: what users do to exchanges, queues and bindings; `consumer_timeout.rs`: how long
-//!   they may hold a delivery; `history.rs`: what a new binding to a recent-history exchange gets
-//! - `routing`: from an exchange to queues; `delivery.rs`: a stored message as readers see it;
-//!   `arguments.rs`: conversion of field tables
-//! - `shard`: the queues' threads and their disk; `peer`: links to the other nodes; `direct.rs`:
-//!   direct reply-to; `mqtt`: MQTT subscriptions, with and without a queue
-//! - `transfer`: dead letters, and other messages that move from queue to queue; `redrive.rs`: dead
-//!   letters that go back; `first_death.rs`: where they go back to
-//! - `events`: events as messages; `firehose.rs`: copies of all messages of a virtual host;
-//!   `traces.rs`: what happened to single messages
-//! - `backup`: messages read out of the store for backups, and brought back; `integrity`: verified reads and scrubbing
-//! - `descriptors.rs`: limits for open files; `spill.rs`: the file for the state of large backlogs;
-//!   `restart.rs`: restarts the program
+//! - `ports.rs`: the node's interface for connections; `batch.rs`: their requests to queues; `local_channel.rs`: a
+//!   channel for the broker's own transfers; `update.rs`: atomic changes of the catalog
+//! - `counters.rs`: counters of client activity; `alarm.rs`: the check for resource alarms; `incidents.rs`: the record
+//!   of suspected loss, violated invariants and skipped data
+//! - `auth.rs`: authentication; `passwords.rs`: password checks; `hashes.rs`: imported password hashes; `chain.rs`:
+//!   logins through configured backends; `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
+//! - `sites.rs`: multi-active sites that are drained or lost; `identity.rs`: how brokers and links recognize each
+//!   other; `vhosts.rs`: metadata of virtual hosts
+//! - `authorization.rs`: the single authorization point; `owned.rs`: the owners of links
+//! - `operations`: user operations on exchanges, queues and bindings; `consumer_timeout.rs`: the acknowledgement
+//!   timeout; `history.rs`: the replay of recent-history exchanges
+//! - `routing`: from an exchange to queues; `delivery.rs`: a stored message as readers see it; `arguments.rs`:
+//!   conversion of field tables
+//! - `shard`: the shards' tasks and their storage; `peer`: links to the other nodes; `direct.rs`: direct reply-to;
+//!   `mqtt`: MQTT subscriptions, with and without a queue
+//! - `transfer`: dead letters and other messages that move between queues; `redrive.rs`: returns dead letters to their
+//!   origin; `first_death.rs`: finds that origin
+//! - `events`: events as messages; `firehose.rs`: copies of all messages of a virtual host; `traces.rs`: traces of
+//!   individual messages
+//! - `backup`: reads messages for backups; `integrity`: verified reads and scrubbing
+//! - `descriptors.rs`: limits for open files; `spill.rs`: the file for the state of large backlogs; `restart.rs`:
+//!   restarts the program
 
 pub mod alarm;
 pub mod arguments;

@@ -19,23 +19,23 @@ use warren_shard::step::{Local, ToChannel};
 use crate::batch::Batch;
 use crate::ports::Broker;
 
-/// The first connection number of local channels. Client connections count up from 1 and never get here.
+/// The first connection number of local channels. Client connections count up from 1 and never reach it.
 const FIRST_CONNECTION: u64 = 1 << 60;
 /// Separates the numbers of requests, consumers and gets in the same way.
-const REQUESTS: u64 = 1 << 62;
+const FIRST_REQUEST: u64 = 1 << 62;
 /// The channel number; each local connection has only one channel.
-const NUMBER: u16 = 1;
+const CHANNEL: u16 = 1;
 
-/// The last number given to any connection or request of this process.
-static LAST: AtomicU64 = AtomicU64::new(0);
+/// The last number assigned to a local connection or request in this process.
+static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// An open channel. Messages that it got and did not settle return to their queues when it is dropped.
+/// An open channel. When it is dropped, its unsettled messages return to their queues.
 pub struct LocalChannel {
     broker: Arc<dyn Broker>,
     session: Session,
     events: mpsc::UnboundedReceiver<Vec<(u16, ToChannel)>>,
-    /// Events that arrived together with the last answer and have not been looked at.
-    early: Vec<ToChannel>,
+    /// Events that were received but not processed yet.
+    buffered: Vec<ToChannel>,
     queues: FxHashSet<QueueId>,
     sequence: u64,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Got {
 pub enum Outcome {
     /// Every queue has confirmed it.
     Kept,
-    /// It was to change messages that wait in a delayed-message exchange, and there is none.
+    /// The publish was a schedule command, and no delayed message matched it.
     Missed,
     /// A queue is full or was deleted, or did not answer in time.
     Refused,
@@ -73,8 +73,8 @@ impl LocalChannel {
         Self::of_kind(broker, SessionKind::Client)
     }
 
-    /// Opens a channel that brings messages back from a backup. Each says where it comes from
-    /// (`warren_convert::amqp091::origin`), and is taken once, however often it is published.
+    /// Opens a channel for restoring messages from a backup. Each message carries its origin
+    /// (`warren_convert::amqp091::origin`), by which queues drop duplicates.
     #[must_use]
     pub fn restoring(broker: Arc<dyn Broker>) -> Self {
         Self::of_kind(broker, SessionKind::Restore)
@@ -84,8 +84,8 @@ impl LocalChannel {
         let connection = FIRST_CONNECTION + next();
         let (to, events) = mpsc::unbounded_channel();
         broker.register(connection, to);
-        let session = Session { kind, ..Session::new(broker.process(), connection, NUMBER, 0) };
-        Self { broker, session, events, early: Vec::new(), queues: FxHashSet::default(), sequence: 0 }
+        let session = Session { kind, ..Session::new(broker.process(), connection, CHANNEL, 0) };
+        Self { broker, session, events, buffered: Vec::new(), queues: FxHashSet::default(), sequence: 0 }
     }
 
     /// Publishes messages, each to its own queues. Returns whether all of them are confirmed.
@@ -93,10 +93,10 @@ impl LocalChannel {
         self.publish_each(messages).await.into_iter().all(|outcome| outcome == Outcome::Kept)
     }
 
-    /// Publishes messages, each to its own queues, and returns what became of each.
+    /// Publishes messages, each to its own queues, and returns the outcome of each.
     pub async fn publish_each(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> Vec<Outcome> {
         let mut batch = Batch::default();
-        let mut waits = FxHashSet::default();
+        let mut unconfirmed = FxHashSet::default();
         let mut sequences = Vec::with_capacity(messages.len());
         let mut outcomes = vec![Outcome::Kept; messages.len()];
         for (queues, message) in messages {
@@ -105,12 +105,12 @@ impl LocalChannel {
             sequences.push(sequence);
             for queue in queues {
                 batch.publish(queue, self.session, sequence, message.clone());
-                waits.insert((queue, sequence));
+                unconfirmed.insert((queue, sequence));
                 self.queues.insert(queue);
             }
         }
         self.broker.submit(batch.take());
-        while !waits.is_empty() {
+        while !unconfirmed.is_empty() {
             let answered = self.next(|event| match event {
                 ToChannel::Confirmed(queue, confirms) => {
                     Some((*queue, confirms.iter().map(Confirm::range).collect(), Outcome::Kept))
@@ -119,14 +119,14 @@ impl LocalChannel {
                 ToChannel::Missed(queue, ranges) => Some((*queue, ranges.clone(), Outcome::Missed)),
                 _ => None,
             });
-            // Without an answer the node is stopping.
+            // The event channel closes only when the node is stopping.
             let Some((queue, ranges, outcome)) = answered.await else { return vec![Outcome::Refused; outcomes.len()] };
             for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
-                if waits.remove(&(queue, sequence))
-                    && let Some(so_far) =
+                if unconfirmed.remove(&(queue, sequence))
+                    && let Some(worst) =
                         sequences.binary_search(&sequence).ok().and_then(|place| outcomes.get_mut(place))
                 {
-                    *so_far = outcome.max(*so_far);
+                    *worst = outcome.max(*worst);
                 }
             }
         }
@@ -146,18 +146,17 @@ impl LocalChannel {
     }
 
     async fn store(&mut self, queue: QueueId, named: NamedRequest) -> bool {
-        let (request, Session { connection, channel, .. }) = (REQUESTS | next(), self.session);
+        let (request, Session { connection, channel, .. }) = (FIRST_REQUEST | next(), self.session);
         let answer = self.ask(queue, request, Local::Named { connection, channel, request, named: named.into() }).await;
         matches!(answer, Ok(ToChannel::Named { answer: NamedAnswer::Stored, .. }))
     }
 
-    /// The number of ready messages in a queue. Everything that this channel said to it before has
-    /// taken effect.
+    /// The number of ready messages in a queue, after all earlier requests of this channel have taken effect.
     ///
     /// # Errors
     /// The queue is gone.
     pub(crate) async fn count(&mut self, queue: QueueId) -> Result<u64, Gone> {
-        let request = REQUESTS | next();
+        let request = FIRST_REQUEST | next();
         let Session { connection, channel, .. } = self.session;
         match self.ask(queue, request, Local::Count { connection, channel, request }).await? {
             ToChannel::Counted { ready, .. } => Ok(ready),
@@ -165,13 +164,13 @@ impl LocalChannel {
         }
     }
 
-    /// Takes the next messages from the queue, at most so many, with all requests under way together.
+    /// Gets up to `max` messages from the queue, with pipelined requests.
     ///
     /// # Errors
     /// The queue is gone.
-    pub(crate) async fn get_some(&mut self, queue: QueueId, most: usize) -> Result<Vec<Got>, Gone> {
+    pub(crate) async fn get_some(&mut self, queue: QueueId, max: usize) -> Result<Vec<Got>, Gone> {
         let Session { process, connection, channel, .. } = self.session;
-        let numbers: Vec<u64> = (0..most).map(|_| REQUESTS | next()).collect();
+        let numbers: Vec<u64> = (0..max).map(|_| FIRST_REQUEST | next()).collect();
         self.queues.insert(queue);
         let gets = numbers
             .iter()
@@ -193,7 +192,7 @@ impl LocalChannel {
         Ok(got)
     }
 
-    /// Reads at least one and at most `most` messages of a stream. Waits if there is none yet.
+    /// Reads at least one and at most `max` messages of a stream. Waits if there is none yet.
     ///
     /// # Errors
     /// The stream is gone.
@@ -201,13 +200,13 @@ impl LocalChannel {
         &mut self,
         stream: QueueId,
         from: ReadFrom,
-        most: u32,
+        max: u32,
     ) -> Result<Vec<(Offset, Message)>, Gone> {
-        let number = REQUESTS | next();
+        let number = FIRST_REQUEST | next();
         let Session { process, connection, channel, .. } = self.session;
         let key = ConsumerKey { process, connection, channel, number };
         let spec = ConsumerSpec {
-            prefetch: most,
+            prefetch: max,
 
             reading: Some(Reading { from, unacked: 0, filter: None, subscriber: None }),
             ..ConsumerSpec::new(key)
@@ -224,7 +223,7 @@ impl LocalChannel {
         messages
     }
 
-    /// Settles messages that this channel got. They are gone for good when this returns.
+    /// Settles messages that this channel received. The settlement is committed when this returns.
     ///
     /// # Errors
     /// The queue was deleted, and the messages with it.
@@ -238,7 +237,7 @@ impl LocalChannel {
         self.wait_for(queue).await
     }
 
-    /// Returns messages that this channel got. They are back in their places when this returns.
+    /// Requeues messages that this channel received. They are back at their positions when this returns.
     ///
     /// # Errors
     /// The queue was deleted, and the messages with it.
@@ -256,14 +255,14 @@ impl LocalChannel {
 
     /// Waits until the queue has processed everything that was sent to it before.
     async fn wait_for(&mut self, queue: QueueId) -> Result<(), Gone> {
-        let request = REQUESTS | next();
+        let request = FIRST_REQUEST | next();
         let Session { connection, channel, .. } = self.session;
         self.ask(queue, request, Local::Barrier { connection, channel, request }).await.map(drop)
     }
 
-    async fn ask(&mut self, queue: QueueId, number: u64, question: Local) -> Result<ToChannel, Gone> {
+    async fn ask(&mut self, queue: QueueId, number: u64, message: Local) -> Result<ToChannel, Gone> {
         self.queues.insert(queue);
-        self.broker.submit(vec![(queue, question)]);
+        self.broker.submit(vec![(queue, message)]);
         let answer = self.next(|event| match event {
             ToChannel::Counted { request, .. } | ToChannel::Named { request, .. } | ToChannel::Gone { request }
                 if *request == number =>
@@ -278,12 +277,12 @@ impl LocalChannel {
     /// Waits for the first event that `find` accepts and drops the ones before it; `None` if the node stops.
     async fn next<T>(&mut self, find: impl Fn(&ToChannel) -> Option<T>) -> Option<T> {
         loop {
-            while !self.early.is_empty() {
-                if let Some(found) = find(&self.early.remove(0)) {
+            while !self.buffered.is_empty() {
+                if let Some(found) = find(&self.buffered.remove(0)) {
                     return Some(found);
                 }
             }
-            self.early.extend(self.events.recv().await?.into_iter().map(|(_, event)| event));
+            self.buffered.extend(self.events.recv().await?.into_iter().map(|(_, event)| event));
         }
     }
 }
@@ -299,5 +298,5 @@ impl Drop for LocalChannel {
 
 /// The next number for a connection or a request.
 fn next() -> u64 {
-    LAST.fetch_add(1, Relaxed) + 1
+    LAST_NUMBER.fetch_add(1, Relaxed) + 1
 }

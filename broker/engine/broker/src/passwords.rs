@@ -1,5 +1,5 @@
-//! Checks passwords against the hashes in the catalog. Hashing is slow on purpose, so `throttle.rs`
-//! caches the results and limits the attempts of each address.
+//! Checks passwords against the hashes in the catalog. Hashing is deliberately slow, so `throttle.rs` caches the
+//! results and limits the attempts of each address.
 
 use std::net::IpAddr;
 use std::sync::Arc;

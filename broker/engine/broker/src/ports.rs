@@ -1,5 +1,5 @@
-//! The traits through which the parts of a node use it: the catalog, the cluster's queues, and what
-//! client connections need beside these. Tests implement them with a broker in memory.
+//! The traits through which components use their node: the catalog, the cluster's queues, and the other services that
+//! client connections need. Tests implement them with an in-memory broker.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -42,7 +42,7 @@ pub enum ProposalError {
     Unavailable(String),
 }
 
-/// The catalog as this node knows it, and the way to change it.
+/// Read and write access to the catalog.
 pub trait CatalogAccess: Send + Sync + 'static {
     /// The catalog as this node has applied it. Keep the guard only briefly: it is a read lock.
     fn catalog(&self) -> RwLockReadGuard<'_, State>;

@@ -1,6 +1,6 @@
-//! Moves dead letters from a parking queue back to the queues in which they died, or to another one.
-//! Each message leaves the parking queue only after its new queue has confirmed it. So it may be in
-//! both for a moment, and stay in both if the node ends then.
+//! Moves dead letters from a parking queue back to the queues in which they died, or to another queue. A message leaves
+//! the parking queue only after its new queue has confirmed it. So it is briefly in both, and stays in both if the node
+//! crashes at that time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,37 +19,37 @@ use crate::operations::{Access, OperationError};
 use crate::ports::Broker;
 use crate::routing::copies;
 
-/// How many messages, and about how many bytes, are under way at a time.
-const MESSAGES: usize = 256;
-const BYTES: usize = 8 << 20;
+/// The maximum number of messages in flight, and their approximate maximum size in bytes.
+const MAX_MESSAGES: usize = 256;
+const MAX_BYTES: usize = 8 << 20;
 
-/// How many messages that cannot be moved are held until the end. They are returned together, as
-/// they would come again otherwise.
-const MOST_LEFT: usize = 100_000;
+/// The maximum number of unmovable messages that are held. They are requeued only at the end, because they would
+/// otherwise be fetched again.
+const MAX_UNMOVABLE: usize = 100_000;
 
-/// What to move.
+/// A redrive request.
 #[derive(Clone, Debug)]
 pub struct Redrive {
-    /// The user who asks, and the virtual host of all queues.
+    /// The requesting user, and the virtual host of all queues.
     pub access: Access,
     /// The parking queue.
     pub from: QueueId,
-    /// The queue that gets all messages; `None`: each goes back to where it died first.
+    /// The target queue of all messages. With `None`, each returns to the queue in which it first died.
     pub to: Option<String>,
-    /// At most so many.
+    /// The maximum number of messages to process.
     pub most: u64,
-    /// No more messages are taken after this time.
+    /// No further batch starts after this time.
     pub patience: Duration,
 }
 
-/// What was done.
+/// The result of a redrive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Redriven {
     /// Messages that were moved.
     pub moved: u64,
-    /// Messages that stay, by reason.
+    /// Messages that remain in the parking queue, by reason.
     pub left: BTreeMap<String, u64>,
-    /// Messages that were there at the beginning, were wanted, and have not been looked at.
+    /// Requested messages that were in the queue at the start, but were not processed.
     pub more: u64,
 }
 
@@ -80,28 +80,28 @@ impl Redrive {
     }
 }
 
-/// Whether this header is about deaths or returns, so that it must not count in the new queue.
-fn is_past(header: &[u8]) -> bool {
+/// Whether a header records deaths or deliveries, which must not count in the new queue.
+fn is_history_header(header: &[u8]) -> bool {
     first_death::is_claimed_by(header)
         || header == b"x-delivery-count"
         || header.starts_with(b"x-first-death-")
         || header.starts_with(b"x-last-death-")
 }
 
-/// The message as it was before its first death, as far as its headers tell. Its expiration stays
-/// away: who brings a message back does not want to lose it again.
-fn revived(message: &Message, home: Option<FirstDeath>) -> Message {
+/// The message as it was before its first death, as far as its headers show. Its expiration is not restored, so that
+/// the redriven message does not expire again.
+fn restored(message: &Message, origin: Option<FirstDeath>) -> Message {
     let parsed = Properties::parse(&message.properties).ok();
     let headers = parsed.as_ref().and_then(Properties::headers);
     let properties = match (parsed, headers) {
         (Some(parsed), Some(headers)) => {
-            let headers: FieldTable = headers.iter().filter(|(name, _)| !is_past(name)).collect();
+            let headers: FieldTable = headers.iter().filter(|(name, _)| !is_history_header(name)).collect();
             let headers = (!headers.is_empty()).then_some(headers);
             copies::with_headers(&message.properties, PropertiesBuilder { headers, ..parsed.to_builder() })
         }
         _ => message.properties.clone(),
     };
-    let FirstDeath { exchange, routing_key, .. } = home.unwrap_or_default();
+    let FirstDeath { exchange, routing_key, .. } = origin.unwrap_or_default();
     Message::bare(
         exchange.unwrap_or_else(|| message.exchange.clone()),
         routing_key.unwrap_or_else(|| message.routing_key.clone()),
@@ -114,7 +114,7 @@ fn revived(message: &Message, home: Option<FirstDeath>) -> Message {
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
     #[error("the queue in which it died is not known")]
-    NoHome,
+    UnknownOrigin,
     #[error("queue '{0}' does not exist")]
     NoQueue(String),
     #[error("it is already in queue '{0}'")]
@@ -124,11 +124,11 @@ enum Obstacle {
 /// Finds the queue for a message, and the message to publish there.
 fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueId, Message), Obstacle> {
     let headers = Properties::parse(&message.properties).ok().and_then(|properties| properties.headers());
-    let home = headers.as_ref().and_then(first_death::read);
-    let name = match (&redrive.to, &home) {
+    let origin = headers.as_ref().and_then(first_death::read);
+    let name = match (&redrive.to, &origin) {
         (Some(to), _) => to,
-        (None, Some(home)) => &home.queue,
-        (None, None) => return Err(Obstacle::NoHome),
+        (None, Some(origin)) => &origin.queue,
+        (None, None) => return Err(Obstacle::UnknownOrigin),
     };
     let Ok((queue, _)) = catalog.queue_named(&redrive.access.vhost, name) else {
         return Err(Obstacle::NoQueue(name.to_string()));
@@ -136,11 +136,10 @@ fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueI
     if queue == redrive.from {
         return Err(Obstacle::AlreadyThere(name.to_string()));
     }
-    Ok((queue, revived(message, home)))
+    Ok((queue, restored(message, origin)))
 }
 
-/// Moves messages back. It ends at the latest when it has looked at as many messages as there were in
-/// the beginning.
+/// Runs a redrive. It processes at most as many messages as the queue held at the start.
 ///
 /// # Errors
 /// The parking queue is gone.
@@ -149,10 +148,10 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
     let mut done = Redriven::default();
     let began = Instant::now();
     done.more = channel.count(redrive.from).await?.min(redrive.most);
-    let mut staying = Vec::new();
-    // The first message shows how large they are.
+    let mut unmovable = Vec::new();
+    // Start with one message, whose size determines the next batch.
     let mut next = 1;
-    while done.more > 0 && staying.len() < MOST_LEFT && began.elapsed() < redrive.patience {
+    while done.more > 0 && unmovable.len() < MAX_UNMOVABLE && began.elapsed() < redrive.patience {
         if let Err(error) = redrive.check(&*broker) {
             done.left.insert(error.to_string(), std::mem::take(&mut done.more));
             break;
@@ -160,13 +159,13 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
         let wanted = next.min(usize::try_from(done.more).unwrap_or(usize::MAX));
         let got = channel.get_some(redrive.from, wanted).await?;
         if got.is_empty() {
-            // Others have taken the rest.
+            // Other consumers have taken the rest.
             done.more = 0;
             break;
         }
         done.more -= got.len() as u64;
         let bytes: usize = got.iter().map(|got| got.message.weight()).sum();
-        next = (BYTES / (bytes / got.len()).max(1)).clamp(1, MESSAGES);
+        next = (MAX_BYTES / (bytes / got.len()).max(1)).clamp(1, MAX_MESSAGES);
         let (mut places, mut publishes) = (Vec::new(), Vec::new());
         {
             let catalog = broker.catalog();
@@ -178,7 +177,7 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
                     }
                     Err(why) => {
                         *done.left.entry(why).or_default() += 1;
-                        staying.push(got.place);
+                        unmovable.push(got.place);
                     }
                 }
             }
@@ -193,7 +192,7 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
                 let name = catalog.queue(queue).map_or("", |queue| queue.name.as_str());
                 let why = format!("queue '{name}' rejected it: the queue is full, was deleted, or has no leader");
                 *done.left.entry(why).or_default() += 1;
-                staying.push(place);
+                unmovable.push(place);
             }
         }
         done.moved += arrived.len() as u64;
@@ -201,8 +200,8 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
             channel.settle(redrive.from, arrived, SettleReason::Acked).await?;
         }
     }
-    if !staying.is_empty() {
-        channel.give_back(redrive.from, staying).await?;
+    if !unmovable.is_empty() {
+        channel.give_back(redrive.from, unmovable).await?;
     }
     Ok(done)
 }
@@ -230,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_letter_goes_back_as_it_came_to_its_first_queue() {
+    fn a_dead_letter_is_restored_for_its_first_queue() {
         let deaths = [death("retry", "x", "second"), death("orders", "shop", "paid")];
         let headers = table(&[
             ("mine", 1.into()),
@@ -242,7 +241,7 @@ mod tests {
         ]);
         let found = first_death::read(&headers);
         assert_eq!(found.as_ref().unwrap().queue, "orders");
-        let back = revived(&message(headers), found);
+        let back = restored(&message(headers), found);
         assert_eq!(
             (&back.exchange[..], &back.routing_key[..], &back.body[..]),
             (&b"shop"[..], &b"paid"[..], &b"b"[..])
@@ -252,15 +251,15 @@ mod tests {
     }
 
     #[test]
-    fn what_never_died_has_no_home_and_stays_as_it_is() {
+    fn a_message_that_never_died_has_no_origin_and_is_unchanged() {
         let headers = table(&[("mine", 1.into())]);
         assert_eq!(first_death::read(&headers), None);
         let message = message(headers);
-        assert_eq!(revived(&message, None), message);
+        assert_eq!(restored(&message, None), message);
     }
 
     #[test]
-    fn the_oldest_death_counts_if_the_first_is_not_named() {
+    fn the_oldest_death_is_used_without_first_death_headers() {
         let deaths = [death("retry", "x", "second"), death("orders", "", "orders")];
         let headers = table(&[("x-death", Value::Array(deaths.into_iter().collect()))]);
         let expected =

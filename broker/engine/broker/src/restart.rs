@@ -30,8 +30,8 @@ pub fn is_stop_requested() -> bool {
     IS_STOP_REQUESTED.load(Ordering::SeqCst)
 }
 
-/// Replaces this run of the program by a new one with the same process id and arguments, as if it
-/// had been killed and started again. Returns only if that fails or a stop was requested, with the reason.
+/// Re-executes the program with the same process ID and arguments, as if it had been killed and restarted. Returns the
+/// reason if that fails or a stop was requested.
 #[must_use]
 pub fn in_place() -> io::Error {
     // From here on, a signal terminates the process, so none can slip between the check and the `exec`.

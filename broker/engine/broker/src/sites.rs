@@ -1,5 +1,5 @@
-//! Multi-active sites, as clients and operators see them: which queues hold messages for another
-//! site, whether this site is drained, and which sites are given up for lost.
+//! Multi-active sites, as clients and operators see them: which queues hold messages for another site, whether this
+//! site is drained, and which sites are marked as lost.
 
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,7 +13,7 @@ pub use warren_queue::ONLY_RESERVED;
 
 /// The component of the parameter that drains this site. Each vhost has its own.
 const DRAIN: &str = "site-drain";
-/// The component of the parameters that give sites up for lost. Their names are the sites' names.
+/// The component of the parameters that mark sites as lost. Each parameter is named after its site.
 const LOST: &str = "site-lost";
 /// The server property that indicates whether this site is drained.
 pub const DRAINED: &str = "site_drained";
@@ -41,7 +41,7 @@ pub fn policies<'a>(catalog: &'a State, vhost: Option<&'a str>) -> impl Iterator
     })
 }
 
-/// Whether a policy shares this queue with this site, and the site is not given up for lost.
+/// Whether a policy shares this queue with this site, and the site is not marked as lost.
 #[must_use]
 pub fn shares_queue(catalog: &State, vhost: &str, queue: &str, site: &str) -> bool {
     let found = catalog.queue_named(vhost, queue).ok();
@@ -50,13 +50,13 @@ pub fn shares_queue(catalog: &State, vhost: &str, queue: &str, site: &str) -> bo
     sites.scope == Scope::Queue && sites.sites.iter().any(|other| other.name == site) && !lost(catalog).contains(site)
 }
 
-/// The sites that are given up for lost.
+/// The sites that are marked as lost.
 #[must_use]
 pub fn lost(catalog: &State) -> BTreeSet<String> {
     catalog.parameters().of(LOST).map(|(key, _)| key.name.clone()).collect()
 }
 
-/// The parameter that gives a site up, and its value; `None` if there is no vhost to hold it.
+/// The parameter that marks a site as lost, and its value; `None` if there is no vhost to hold it.
 #[must_use]
 pub fn gives_up(catalog: &State, site: &str) -> Option<(ParameterKey, String)> {
     // Queues may still hold messages for a site that no policy names any more.
@@ -66,7 +66,7 @@ pub fn gives_up(catalog: &State, site: &str) -> Option<(ParameterKey, String)> {
     Some((key, serde_json::json!({ "since": now() }).to_string()))
 }
 
-/// The parameters that give this site up. Removing them admits it again.
+/// The parameters that mark `site` as lost. Removing them readmits it.
 #[must_use]
 pub fn admits(catalog: &State, site: &str) -> Vec<ParameterKey> {
     catalog.parameters().of(LOST).map(|(key, _)| key.clone()).filter(|key| key.name == site).collect()
@@ -90,7 +90,7 @@ pub fn drains(catalog: &State) -> Vec<(ParameterKey, String)> {
     vhosts.into_iter().map(|vhost| (drain_key(vhost), serde_json::json!({ "since": now }).to_string())).collect()
 }
 
-/// The parameters that drain this site at present.
+/// The drain parameters that are currently set.
 #[must_use]
 pub fn drained(catalog: &State) -> Vec<ParameterKey> {
     catalog.parameters().of(DRAIN).map(|(key, _)| key.clone()).collect()

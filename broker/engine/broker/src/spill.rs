@@ -1,5 +1,5 @@
-//! The file that holds the per-message state of backlogs beyond the node's memory budget. That state is derived from the
-//! logs, so the file has no name, is never synced, and ends with the process.
+//! The file that holds the per-message state of backlogs beyond the node's memory budget. That state is derived from
+//! the logs, so the file is unlinked, is never synced, and disappears when the process exits.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -24,7 +24,7 @@ const CHECK_INTERVAL: u32 = 256;
 /// How long pages stay in memory after a write has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Has backlogs move their state to the data directory `data` when it exceeds `budget` bytes. The file does not grow
+/// Makes backlogs spill their state to the data directory `data` when it exceeds `budget` bytes. The file does not grow
 /// while less than `min_free` bytes are free.
 pub fn enable(data: &Path, budget: u64, min_free: u64) {
     Pager::new(SpillFile::new(data, min_free), budget).install();
@@ -37,7 +37,7 @@ struct SpillFile {
     slots: Mutex<Slots>,
 }
 
-/// The places of pages in the file.
+/// The allocator of page slots in the file.
 #[derive(Default)]
 struct Slots {
     /// The length of the file in pages.
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_reused_and_the_space_is_returned() {
+    fn slots_are_reused_and_the_space_is_returned() {
         let data = tempfile::tempdir().unwrap();
         let spill = SpillFile::new(data.path(), 0);
         let [one, two] = [1, 2].map(|byte| spill.write(&[byte; PAGE_BYTES]).unwrap());

@@ -6,7 +6,7 @@ use warren_policy::{Prepared, QueueType};
 
 /// The header of decisions and check-backs.
 pub const HEADER: &str = "x-prepared";
-/// Added to a staging queue's name: the queue where operators find undecided messages.
+/// The suffix that a staging queue's name gets for the queue where operators find undecided messages.
 pub const HELD: &str = ".held";
 
 /// The settings of a staging queue; `None` for any other queue. A policy's pattern may also match the queues that the
@@ -14,9 +14,10 @@ pub const HELD: &str = ".held";
 #[must_use]
 pub fn settings<'a>(catalog: &'a State, queue: &'a Queue) -> Option<&'a Prepared> {
     let settings = catalog.policies().matching(&queue.vhost, &queue.name, queue.kind()).next()?.prepared.as_ref()?;
-    let lasts = queue.durable && !queue.auto_delete && queue.exclusive.is_none() && queue.waiting_room_of.is_none();
+    let is_permanent =
+        queue.durable && !queue.auto_delete && queue.exclusive.is_none() && queue.waiting_room_of.is_none();
     let is_own = queue.name == settings.check_queue || queue.name.ends_with(HELD);
-    (lasts && queue.kind() != QueueType::Stream && !is_own).then_some(settings)
+    (is_permanent && queue.kind() != QueueType::Stream && !is_own).then_some(settings)
 }
 
 /// Whether these are the properties of a commit or a rollback.

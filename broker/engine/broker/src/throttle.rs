@@ -2,14 +2,14 @@
 //!
 //! Three rules keep the limit from being bypassed:
 //!
-//! - An attempt is charged before its password is checked, and refunded if the password is correct.
-//!   A client that disconnects when the answer does not come immediately has already paid.
-//! - Each password is charged once per address and user. Clients that log in concurrently, or that
-//!   retry an outdated password, do not use up the budget of other clients at their address.
-//! - A throttled address can only repeat a login that has succeeded from that same address. This
-//!   comparison is rate limited too, because an attacker may share the address.
+//! - An attempt is charged before its password is checked, and refunded if the password is correct. A client that
+//!   disconnects when the answer does not come immediately has already been charged.
+//! - Each password is charged once per address and user. Clients that log in concurrently, or that retry an outdated
+//!   password, do not use up the budget of other clients at their address.
+//! - A throttled address can only repeat a login that has succeeded from that same address. This comparison is rate
+//!   limited too, because an attacker may share the address.
 //!
-//! No limit applies to a user across addresses, so nobody can lock a user out from elsewhere.
+//! No limit applies to a user across addresses, so an attacker cannot lock a user out from another address.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::{IpAddr, Ipv6Addr};

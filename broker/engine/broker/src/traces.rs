@@ -1,5 +1,5 @@
-//! Remembers what happened lately to the messages of traced queues, to answer where a message is.
-//! The leaders on this node report it. The oldest notes are dropped when there are too many.
+//! Keeps the recent events of messages in traced queues, so that operators can locate a message. The leaders on this
+//! node report the events. The oldest events are dropped when the buffer is full.
 
 use std::collections::VecDeque;
 use std::time::SystemTime;
@@ -10,13 +10,13 @@ use rustc_hash::FxHashSet;
 use warren_replication::types::QueueId;
 use warren_shard::step::Trace;
 
-/// The maximum number of notes that a node retains: about 20 MB.
-const MOST: usize = 100_000;
+/// The maximum number of events that a node retains: about 20 MB.
+const MAX_EVENTS: usize = 100_000;
 
-/// Something that happened to messages of a queue.
+/// A recorded event of one or more messages in a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Noted {
-    /// When it was noted.
+    /// When it was recorded.
     pub at: SystemTime,
     /// The queue.
     pub queue: QueueId,
@@ -24,37 +24,37 @@ pub struct Noted {
     pub trace: Trace,
 }
 
-/// All notes of a node.
+/// The trace events of a node.
 #[derive(Debug, Default)]
 pub struct Traces(Mutex<VecDeque<Noted>>);
 
 impl Traces {
-    /// Adds the notes of one turn.
+    /// Adds the events of one turn.
     pub(crate) fn add(&self, traces: Vec<(QueueId, Trace)>) {
         let at = SystemTime::now();
-        let mut notes = self.0.lock();
-        notes.extend(traces.into_iter().map(|(queue, trace)| Noted { at, queue, trace }));
-        let excess = notes.len().saturating_sub(MOST);
-        notes.drain(..excess);
+        let mut events = self.0.lock();
+        events.extend(traces.into_iter().map(|(queue, trace)| Noted { at, queue, trace }));
+        let excess = events.len().saturating_sub(MAX_EVENTS);
+        events.drain(..excess);
     }
 
     /// The events of the messages with this `message-id`, in order.
     #[must_use]
     pub fn of(&self, id: &[u8]) -> Vec<Noted> {
-        let notes = self.0.lock();
-        let is_named = |noted: &Noted| noted.trace.id.as_ref().is_some_and(|known: &Bytes| known == id);
-        let known: FxHashSet<(QueueId, u64)> = notes
+        let events = self.0.lock();
+        let is_named = |recorded: &Noted| recorded.trace.id.as_ref().is_some_and(|known: &Bytes| known == id);
+        let known: FxHashSet<(QueueId, u64)> = events
             .iter()
-            .filter(|noted| is_named(noted) && !noted.trace.offsets.is_empty())
-            .map(|noted| (noted.queue, noted.trace.offsets.start))
+            .filter(|recorded| is_named(recorded) && !recorded.trace.offsets.is_empty())
+            .map(|recorded| (recorded.queue, recorded.trace.offsets.start))
             .collect();
-        let is_meant = |noted: &&Noted| {
-            let offsets = &noted.trace.offsets;
-            is_named(noted)
-                || noted.trace.id.is_none()
-                    && known.iter().any(|(queue, offset)| *queue == noted.queue && offsets.contains(offset))
+        let is_match = |recorded: &&Noted| {
+            let offsets = &recorded.trace.offsets;
+            is_named(recorded)
+                || recorded.trace.id.is_none()
+                    && known.iter().any(|(queue, offset)| *queue == recorded.queue && offsets.contains(offset))
         };
-        notes.iter().filter(is_meant).cloned().collect()
+        events.iter().filter(is_match).cloned().collect()
     }
 }
 
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_found_by_id_and_by_what_is_known_of_it() {
+    fn events_are_found_by_message_id_and_by_offset() {
         let traces = Traces::default();
         let purged = TraceEvent::Leaves(SettleReason::Purged);
         traces.add(vec![
@@ -80,13 +80,13 @@ mod tests {
             (QueueId(1), trace(0..8, None, purged.clone())),
         ]);
         let found: Vec<(QueueId, TraceEvent)> =
-            traces.of(b"a").into_iter().map(|noted| (noted.queue, noted.trace.event)).collect();
+            traces.of(b"a").into_iter().map(|recorded| (recorded.queue, recorded.trace.event)).collect();
         assert_eq!(found, [(QueueId(1), TraceEvent::Returned), (QueueId(1), purged)]);
         traces.add(
-            (0..MOST as u64)
+            (0..MAX_EVENTS as u64)
                 .map(|offset| (QueueId(1), trace(offset..offset + 1, None, TraceEvent::Returned)))
                 .collect(),
         );
-        assert_eq!((traces.of(b"a").len(), traces.0.lock().len()), (0, MOST));
+        assert_eq!((traces.of(b"a").len(), traces.0.lock().len()), (0, MAX_EVENTS));
     }
 }

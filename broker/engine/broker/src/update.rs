@@ -84,7 +84,7 @@ pub async fn change_policies_if(
         holds = condition(catalog);
         let with_value = |key| Some((catalog.parameters().get(&key)?.to_owned(), key));
         superseded = change.superseded(catalog).into_iter().filter(|_| holds).filter_map(with_value).collect();
-        // A vhost that was deleted after the parameter was set would not take its policy with it.
+        // If a vhost was deleted after the parameter was set, its policy would be left behind.
         change
             .written()
             .try_for_each(|(key, _)| catalog.vhost(&key.vhost).map(drop))

@@ -1,5 +1,5 @@
-//! A virtual host's metadata, as RabbitMQ has them. The catalog stores them in a runtime parameter,
-//! which is deleted with the virtual host.
+//! A virtual host's metadata, with RabbitMQ's fields. The catalog stores it in a runtime parameter, which is deleted
+//! with the virtual host.
 
 use serde::{Deserialize, Serialize};
 use warren_catalog::{Arguments, Command, DeclareQueue, ParameterKey, State, Subject, Value};
@@ -17,15 +17,15 @@ const QUEUE_TYPE: &str = "x-queue-type";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Metadata {
-    /// A description for people.
+    /// A free-form description.
     pub description: String,
-    /// Tags for people.
+    /// Free-form tags.
     pub tags: Vec<String>,
     /// The type of queues that are declared without `x-queue-type`; `None` means classic.
     pub default_queue_type: Option<String>,
     /// Whether copies of all messages go to `amq.rabbitmq.trace`.
     pub tracing: bool,
-    /// Whether it cannot be deleted.
+    /// Whether the virtual host is protected from deletion.
     pub protected: bool,
 }
 
@@ -49,7 +49,7 @@ impl Metadata {
     /// The command that stores the metadata.
     #[must_use]
     pub fn keep(&self, vhost: &str) -> Command {
-        // Text always has a JSON form.
+        // Serializing strings and booleans cannot fail.
         Command::SetParameter { key: key(vhost), value: serde_json::to_string(self).unwrap_or_default() }
     }
 }
@@ -74,8 +74,8 @@ pub fn with_default_type(catalog: &State, mut declare: DeclareQueue) -> DeclareQ
     if declare.arguments.get(QUEUE_TYPE).and_then(Value::as_str) == Some("undefined") {
         declare.arguments.remove(QUEUE_TYPE);
     }
-    let lasts = declare.durable && !declare.exclusive && !declare.auto_delete;
-    if lasts && !declare.arguments.contains_key(QUEUE_TYPE) {
+    let is_permanent = declare.durable && !declare.exclusive && !declare.auto_delete;
+    if is_permanent && !declare.arguments.contains_key(QUEUE_TYPE) {
         let kind = Metadata::of(catalog, &declare.vhost).default_queue_type;
         // A link acknowledges the messages of its buffer, which a stream would keep.
         let is_buffer = warren_catalog::links::buffered_exchange(&declare.name, &declare.arguments).is_some();

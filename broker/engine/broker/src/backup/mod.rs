@@ -1,7 +1,7 @@
-//! Messages for backups: read out of the store while the node serves, and brought back.
+//! Reads messages from the store for backups, while the node serves clients.
 //!
-//! - `record.rs`: how messages are written, in files and between nodes
-//! - `reading.rs`: reads the queues that this node leads, as they were at one moment
+//! - `record.rs`: the record format, in files and between nodes
+//! - `reading.rs`: reads the queues that this node leads from one snapshot of the store
 
 mod reading;
 mod record;

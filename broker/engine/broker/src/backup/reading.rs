@@ -1,4 +1,4 @@
-//! Reads queues out of the store. The logs hold the leader's state too, so the shard does none of the work.
+//! Reads queues directly from the store. A log also holds its leader's state, so the shard is not involved.
 
 use std::time::Duration;
 
@@ -18,20 +18,20 @@ use warren_store::{Database, Moment, StoreError};
 use super::record::{Note, Record, Saved};
 use crate::integrity::{Checked, LogReader, Repairs};
 
-/// How many octets are sent at a time.
-const CHUNK: usize = 256 << 10;
+/// The target size of a chunk, in bytes.
+const CHUNK_BYTES: usize = 256 << 10;
 /// How long to wait for the repair of a damaged entry.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The end of every reason for an unread queue that another attempt may resolve.
+/// The suffix of every [`Note::Failed`] reason that a retry may resolve.
 pub const TRY_AGAIN: &str = ": try again";
 
 /// A queue to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Which.
+    /// The queue's ID.
     pub queue: QueueId,
-    /// Whether it is the waiting room of a delayed-message exchange.
+    /// Whether it is the delay queue of a delayed-message exchange.
     pub is_room: bool,
     /// Whether it is a stream whose [`StreamState`] is wanted.
     pub has_state: bool,
@@ -52,9 +52,9 @@ enum Unreadable {
     Repairing(String),
 }
 
-/// Reads the messages of queues that this node leads, as they are now; see [`Database::moment`] for
-/// `hold`. Passes on chunks of whole records, until `send` returns false. Each chunk says first which
-/// queue it is about, so those of several nodes can be mixed. This blocks for as long as it takes.
+/// Reads the messages of queues that this node leads from one snapshot; see [`Database::moment`] for `hold`. Passes
+/// chunks of whole records to `send` until it returns `false`. Each chunk begins with its queue's ID, so chunks from
+/// several nodes can be interleaved. Blocks until it has finished.
 ///
 /// A damaged entry is read again after its repair. Its position identifies it, so the snapshot stays consistent.
 pub fn read(
@@ -89,10 +89,10 @@ pub fn read(
 /// The chunk under construction.
 struct Outgoing<F> {
     chunk: BytesMut,
-    /// What the records are about.
+    /// The queue that the records belong to.
     queue: Option<QueueId>,
     send: F,
-    /// Whether somebody still listens.
+    /// Whether the receiver still accepts chunks.
     is_open: bool,
 }
 
@@ -105,7 +105,7 @@ impl<F: FnMut(Bytes) -> bool> Outgoing<F> {
         }
         record.encode(&mut self.chunk);
         // The next queue's records need a chunk of their own.
-        if self.chunk.len() >= CHUNK || matches!(record, Record::Note(_)) {
+        if self.chunk.len() >= CHUNK_BYTES || matches!(record, Record::Note(_)) {
             self.flush();
         }
     }
@@ -117,7 +117,7 @@ impl<F: FnMut(Bytes) -> bool> Outgoing<F> {
     }
 }
 
-/// Sends the messages of one queue. Returns what is to be noted about it.
+/// Sends the messages of one queue, and returns the note that concludes them.
 fn messages<F: FnMut(Bytes) -> bool>(
     moment: &Moment<'_>,
     mut reader: LogReader<'_>,
@@ -129,12 +129,12 @@ fn messages<F: FnMut(Bytes) -> bool>(
         StoreError::Damaged { .. } => Unreadable::Repairing(node.to_owned()),
         other => other.into(),
     })?;
-    let mut wrong = None;
+    let mut log_error = None;
     reader.scan(moment, recovery.first(), |index, checked| {
-        wrong = recovery.push(index, checked.entry().unwrap_or_default()).err();
-        wrong.is_none()
+        log_error = recovery.push(index, checked.entry().unwrap_or_default()).err();
+        log_error.is_none()
     })?;
-    if let Some(error) = wrong {
+    if let Some(error) = log_error {
         return Err(error.into());
     }
     let state = recovery.state_at_end().ok_or_else(|| match reader.is_recovering() {
@@ -147,7 +147,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
     if is_room {
         reader.scan(moment, first, |_, checked| {
             let Some(entry) = checked.entry() else { return true };
-            each(&entry, state.live(), |_, time, message| due.learn(time, message));
+            for_each_live(&entry, state.live(), |_, time, message| due.learn(time, message));
             true
         })?;
     }
@@ -157,12 +157,12 @@ fn messages<F: FnMut(Bytes) -> bool>(
         let may_lack_bodies = has_state || matches!(checked, Checked::Intact(_));
         // The messages of an entry that cannot be read stay in `missing`.
         let Some(entry) = checked.entry() else { return true };
-        // Key compaction has removed these messages. In a queue, a leader that an unclean election has left behind settled
-        // them (§6.3).
+        // Key compaction has removed these messages. In a queue, they were settled by a leader that an unclean election
+        // superseded (§6.3).
         for gone in record::gone(&entry).into_iter().flatten().filter(|_| may_lack_bodies) {
             missing.take(gone, |live| compacted.insert(live));
         }
-        each(&entry, state.live(), |offset, time, message| {
+        for_each_live(&entry, state.live(), |offset, time, message| {
             missing.remove(offset..offset + message.span());
             if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
                 stream.set_deleted(Offset(offset), state.live());
@@ -200,15 +200,15 @@ fn saved_state(state: &QueueState, compacted: RangeSet) -> Vec<u8> {
     record.into()
 }
 
-/// Whether a message is live, or a part of a batch.
+/// Whether a message, or any part of a batch, is live.
 pub(crate) fn is_live(live: &RangeSet, offset: Offset, message: &Message) -> bool {
     live.first_from(offset.0).is_some_and(|first| first < offset.0 + message.span())
 }
 
 /// Calls `take` for each live message of a verified entry, with its offset and the entry's time.
-fn each(entry: &Bytes, live: &RangeSet, mut take: impl FnMut(u64, u64, &Message)) {
-    let here = record::offsets(entry).unwrap_or_default();
-    if live.first_from(here.start).is_none_or(|next| next >= here.end) {
+fn for_each_live(entry: &Bytes, live: &RangeSet, mut take: impl FnMut(u64, u64, &Message)) {
+    let offsets = record::offsets(entry).unwrap_or_default();
+    if live.first_from(offsets.start).is_none_or(|next| next >= offsets.end) {
         return;
     }
     let (Ok(time), Ok(messages)) = (record::time(entry), record::messages(entry)) else { return };
@@ -246,16 +246,16 @@ mod tests {
         now: u64,
         writes: u64,
         published: u64,
-        _folder: tempfile::TempDir,
+        _directory: tempfile::TempDir,
     }
 
     impl Leader {
         fn new() -> Self {
-            let folder = tempfile::tempdir().unwrap();
+            let directory = tempfile::tempdir().unwrap();
             let settings = Settings { gather_bytes: 0, gather_delay: 0, checkpoint_entries: 4, ..Settings::default() };
             let replica = Replica::new(ME, Recovery::empty(QUEUE), settings);
-            let database = open(folder.path(), &Options::new("a")).unwrap();
-            let mut leader = Self { replica, database, now: 1, writes: 0, published: 0, _folder: folder };
+            let database = open(directory.path(), &Options::new("a")).unwrap();
+            let mut leader = Self { replica, database, now: 1, writes: 0, published: 0, _directory: directory };
             let assignment = Assignment {
                 epoch: Epoch(1),
                 version: Version(1),
@@ -269,7 +269,7 @@ mod tests {
             leader
         }
 
-        /// Carries out what the replica wants, until it wants nothing more.
+        /// Runs `act`, and performs the replica's writes until there are none left.
         fn act(&mut self, act: impl FnOnce(&mut Replica, Clock, &mut Vec<Action>)) {
             self.now += 1;
             let clock = Clock { now: Instant(self.now * 1_000), wall: self.now };
@@ -313,9 +313,9 @@ mod tests {
         }
     }
 
-    /// What is read of these queues: bodies with their offsets, and notes. `meanwhile` is called after
-    /// the moment was kept.
-    fn read_out(
+    /// Reads these queues, and returns the bodies with their offsets, and the notes. `meanwhile` runs after the
+    /// snapshot was taken.
+    fn read_queues(
         database: &Arc<Database>,
         queues: &[QueueId],
         meanwhile: impl FnOnce(),
@@ -336,7 +336,7 @@ mod tests {
         let (mut meanwhile, mut buffer) = (Some(meanwhile), BytesMut::new());
         let (mut messages, mut notes) = (Vec::new(), Vec::new());
         read(database, repairs, &wanted, Duration::ZERO, |chunk| {
-            // The first chunk comes while no write can end.
+            // The first chunk is sent while writes are suspended.
             if !buffer.is_empty()
                 && let Some(meanwhile) = meanwhile.take()
             {
@@ -357,7 +357,7 @@ mod tests {
         (messages, notes)
     }
 
-    fn told(next: u64, missing: &[(u64, u64)]) -> Vec<Note> {
+    fn expected_notes(next: u64, missing: &[(u64, u64)]) -> Vec<Note> {
         vec![
             Note::Begun,
             Note::Read { next, missing: missing.to_vec(), state: Vec::new(), saved_state: Vec::new() },
@@ -365,48 +365,48 @@ mod tests {
         ]
     }
 
-    fn said(messages: &[(u64, &str)]) -> Vec<(u64, String)> {
+    fn owned(messages: &[(u64, &str)]) -> Vec<(u64, String)> {
         messages.iter().map(|(offset, body)| (*offset, (*body).to_owned())).collect()
     }
 
     #[test]
-    fn a_queue_is_read_as_it_was_when_that_began() {
+    fn a_queue_is_read_from_a_snapshot() {
         let mut leader = Leader::new();
         leader.publish(&["a", "b", "c"]);
         leader.settle(1);
         leader.publish(&["d"]);
         let database = Arc::clone(&leader.database);
-        // The answer of a queue that has nothing comes first, and then the log changes.
-        let found = read_out(&database, &[QueueId(4), QUEUE], || {
+        // The empty queue is read first, and the log changes before the second queue is read.
+        let found = read_queues(&database, &[QueueId(4), QUEUE], || {
             leader.settle(0);
             leader.publish(&["e"]);
         });
         let nothing = Note::Read { next: 0, missing: Vec::new(), state: Vec::new(), saved_state: Vec::new() };
-        let mut notes = told(4, &[]);
+        let mut notes = expected_notes(4, &[]);
         notes.insert(1, nothing);
-        assert_eq!(found, (said(&[(0, "a"), (2, "c"), (3, "d")]), notes));
-        let now = read_out(&database, &[QUEUE], || {});
-        assert_eq!(now, (said(&[(2, "c"), (3, "d"), (4, "e")]), told(5, &[])));
+        assert_eq!(found, (owned(&[(0, "a"), (2, "c"), (3, "d")]), notes));
+        let now = read_queues(&database, &[QUEUE], || {});
+        assert_eq!(now, (owned(&[(2, "c"), (3, "d"), (4, "e")]), expected_notes(5, &[])));
     }
 
     #[test]
-    fn what_cannot_be_read_is_told_by_number() {
+    fn unreadable_messages_are_reported_by_offset() {
         let mut leader = Leader::new();
         for body in ["a", "b", "c", "d", "e", "f", "g", "h"] {
             leader.publish(&[body]);
         }
         let repairs = FakeRepairs::of(leader.database.clone(), QUEUE);
-        // The first entry of the epoch has no message. A checkpoint knows the next ones.
+        // The first entry of the epoch has no message. A checkpoint covers the next entries.
         repairs.flip(Index(3));
         let (messages, notes) = read_with(&leader.database, &repairs, &[QUEUE], || {});
-        assert_eq!((messages.len(), notes), (7, told(8, &[(1, 1)])));
-        // What the last entries did is in these only.
+        assert_eq!((messages.len(), notes), (7, expected_notes(8, &[(1, 1)])));
+        // No checkpoint covers the last entries, so their effects are lost with them.
         repairs.flip(Index(9));
         let (messages, notes) = read_with(&leader.database, &repairs, &[QUEUE], || {});
         assert_eq!((messages.len(), &notes[1]), (0, &Note::Failed("its replica on a is damaged".to_owned())));
 
         repairs.allow_repairs();
         let (messages, notes) = read_with(&leader.database, &repairs, &[QUEUE], || {});
-        assert_eq!((messages.len(), notes), (8, told(8, &[])));
+        assert_eq!((messages.len(), notes), (8, expected_notes(8, &[])));
     }
 }

@@ -1,8 +1,8 @@
-//! The records of backups. Files hold only messages and the states of queues. In a stream between a node and who makes the
-//! backup there are also notes, and before the records of a queue it is said which one it is.
+//! The record format of backups. Files hold only messages and queue states. The stream from a node to the backup client
+//! also has notes, and a [`Record::Queue`] before the records of each queue.
 //!
-//! A record is the length of its content, a CRC-32C of it (both u32), and the content, whose first octet
-//! is the kind. Numbers are little endian. Every later version has to read these files.
+//! A record consists of the length of its content, the content's CRC-32C (both u32), and the content, whose first byte
+//! is the kind. Numbers are little endian. Every later version must be able to read these files.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Offset, QueueId};
 
-const HEAD: usize = 8;
+const HEADER_LEN: usize = 8;
 
 const MESSAGE: u8 = 1;
 const QUEUE: u8 = 2;
@@ -33,37 +33,36 @@ pub enum Record {
     State(StreamState),
     /// The states of a queue's messages, and its deduplication keys. A restore needs it before the messages.
     SavedState(SavedState),
-    /// The records that follow are about this queue.
+    /// The following records belong to this queue.
     Queue(QueueId),
-    /// Something to know about the stream.
+    /// A control record of the stream.
     Note(Note),
 }
 
-/// A message with its place in its queue.
+/// A message with its offset and time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
-    /// Its number in the queue.
+    /// Its offset in the queue.
     pub offset: Offset,
-    /// When the queue took it, in milliseconds since 1970. In the waiting room of a delayed-message
-    /// exchange: when it is due.
+    /// When the queue received it, in milliseconds since 1970. In a delay queue, the time when it is due.
     pub time: u64,
     /// The message.
     pub message: Message,
 }
 
-/// What is said in a stream beside messages.
+/// A control record of a backup stream. The variant and field names are part of the wire format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Note {
-    /// What the backup is of. The first record of the stream from the cluster.
+    /// The scope of the backup. This is the first record of the cluster's stream.
     Plan(Value),
-    /// A node has kept the moment. Its first record.
+    /// A node has taken its snapshot. This is the node's first record.
     Begun,
-    /// All messages of the present queue were read.
+    /// All messages of the current queue were read.
     Read {
-        /// The number of the next message that the queue takes.
+        /// The offset of the queue's next message.
         next: u64,
-        /// The first and last numbers of messages that should be there and cannot be read.
+        /// The inclusive offset ranges of live messages that could not be read.
         missing: Vec<(u64, u64)>,
         /// A stream's [`Record::State`] records. They are part of this note so that earlier releases ignore them.
         #[serde(default, skip_serializing_if = "Vec::is_empty", with = "as_base64")]
@@ -72,11 +71,11 @@ pub enum Note {
         #[serde(default, skip_serializing_if = "Vec::is_empty", with = "as_base64")]
         saved_state: Vec<u8>,
     },
-    /// The present queue could not be read.
+    /// The current queue could not be read.
     Failed(String),
-    /// Nothing is missing from this stream. Its last record.
+    /// The stream is complete. This is its last record.
     Over,
-    /// The stream breaks off here, for this reason.
+    /// The stream was aborted, for this reason.
     Broken(String),
 }
 
@@ -94,22 +93,22 @@ mod as_base64 {
     }
 }
 
-/// Why bytes are not a record.
+/// Why a record cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// They have changed since they were written.
+    /// The record has changed since it was written.
     #[error("it was changed or damaged: its checksum is wrong")]
     Checksum,
-    /// They were written by a later version.
+    /// The record was written by a later version.
     #[error("it was written by a later version of Warren (kind {0})")]
     Kind(u8),
-    /// The checksum is right, and the content makes no sense.
+    /// The checksum is correct, but the content is invalid.
     #[error("it is malformed")]
     Malformed,
 }
 
 impl Record {
-    /// Adds the encoded record.
+    /// Appends the encoded record to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
         frame(out, |out| match self {
             Self::Message(saved) => saved.write(saved.message.fits_bare(), out),
@@ -127,7 +126,7 @@ impl Record {
             }
             Self::Note(note) => {
                 out.put_u8(NOTE);
-                // JSON of these types cannot fail.
+                // Serializing these types cannot fail.
                 out.put_slice(&serde_json::to_vec(note).unwrap_or_default());
             }
         });
@@ -137,9 +136,9 @@ impl Record {
 /// Adds a record with the content that `write` appends.
 fn frame(out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
-    out.put_bytes(0, HEAD);
+    out.put_bytes(0, HEADER_LEN);
     write(out);
-    let content = start + HEAD;
+    let content = start + HEADER_LEN;
     let length = ((out.len() - content) as u32).to_le_bytes();
     let checksum = crc_fast::crc32_iscsi(&out[content..]).to_le_bytes();
     out[start..start + 4].copy_from_slice(&length);
@@ -160,7 +159,7 @@ impl Saved {
 
     fn write(&self, is_bare: bool, out: &mut BytesMut) {
         let Self { offset, time, message: Message { exchange, routing_key, properties, body, .. } } = self;
-        out.reserve(HEAD + 32 + self.message.weight());
+        out.reserve(HEADER_LEN + 32 + self.message.weight());
         out.put_u8(if is_bare { MESSAGE } else { BLOCK });
         out.put_u64_le(offset.0);
         out.put_u64_le(*time);
@@ -200,22 +199,22 @@ fn part(from: &mut Bytes, length: usize) -> Option<Bytes> {
 }
 
 fn number(from: &mut Bytes) -> Option<u64> {
-    part(from, 8)?.first_chunk().map(|octets| u64::from_le_bytes(*octets))
+    part(from, 8)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-/// Takes the first record off a buffer, still encoded; `None` if it is not complete yet.
+/// Removes the first record from a buffer, and returns it undecoded; `None` if it is incomplete.
 ///
 /// # Errors
-/// [`FormatError::Checksum`]. That record is taken off as well, and the next one may be whole.
+/// [`FormatError::Checksum`]. The damaged record is removed too, and the next one may be intact.
 pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FormatError> {
-    let Some(head) = buffer.first_chunk::<HEAD>() else { return Ok(None) };
+    let Some(head) = buffer.first_chunk::<HEADER_LEN>() else { return Ok(None) };
     let [a, b, c, d, checksum @ ..] = *head;
-    let end = HEAD + u32::from_le_bytes([a, b, c, d]) as usize;
+    let end = HEADER_LEN + u32::from_le_bytes([a, b, c, d]) as usize;
     if buffer.len() < end {
         return Ok(None);
     }
     let record = buffer.split_to(end).freeze();
-    if crc_fast::crc32_iscsi(&record[HEAD..]) != u32::from_le_bytes(checksum) {
+    if crc_fast::crc32_iscsi(&record[HEADER_LEN..]) != u32::from_le_bytes(checksum) {
         return Err(FormatError::Checksum);
     }
     Ok(Some(record))
@@ -224,10 +223,10 @@ pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FormatError> {
 /// Decodes a record that [`take`] has returned.
 ///
 /// # Errors
-/// [`FormatError`]: its kind is not known, or it makes no sense.
+/// [`FormatError`] if its kind is unknown or its content is invalid.
 pub fn decode(mut record: Bytes) -> Result<Record, FormatError> {
-    let kind = *record.get(HEAD).ok_or(FormatError::Malformed)?;
-    let mut content = record.split_off(HEAD + 1);
+    let kind = *record.get(HEADER_LEN).ok_or(FormatError::Malformed)?;
+    let mut content = record.split_off(HEADER_LEN + 1);
     let decoded = match kind {
         MESSAGE => Saved::decode(content).map(Record::Message),
         BLOCK => Saved::decode_block(content).map(Record::Message),
@@ -249,14 +248,14 @@ mod tests {
 
     use super::*;
 
-    fn octets(most: usize) -> impl Strategy<Value = Bytes> {
-        proptest::collection::vec(any::<u8>(), 0..most).prop_map(Bytes::from)
+    fn any_bytes(max_len: usize) -> impl Strategy<Value = Bytes> {
+        proptest::collection::vec(any::<u8>(), 0..max_len).prop_map(Bytes::from)
     }
 
     prop_compose! {
         fn saved()(
-            offset in any::<u64>(), time in any::<u64>(), exchange in octets(256), routing_key in octets(400), format in 0..3u8,
-            properties in octets(400), body in octets(2_000),
+            offset in any::<u64>(), time in any::<u64>(), exchange in any_bytes(256), routing_key in any_bytes(400), format in 0..3u8,
+            properties in any_bytes(400), body in any_bytes(2_000),
         ) -> Record {
             let mut message = Message::bare(exchange, routing_key, properties, body);
             if format > 0 {
@@ -292,9 +291,9 @@ mod tests {
     }
 
     proptest! {
-        /// Records come back in whatever pieces they arrive.
+        /// Records are decoded correctly however the input is split.
         #[test]
-        fn records_come_back(records in proptest::collection::vec(record(), 0..6), piece in 1usize..700) {
+        fn records_round_trip(records in proptest::collection::vec(record(), 0..6), piece in 1usize..700) {
             let (mut buffer, mut found) = (BytesMut::new(), Vec::new());
             for piece in encode(&records).chunks(piece) {
                 buffer.extend_from_slice(piece);
@@ -306,17 +305,17 @@ mod tests {
             prop_assert!(buffer.is_empty());
         }
 
-        /// A flipped bit in a record's content costs that record, and nothing else.
+        /// A flipped bit in a record's content affects only that record.
         #[test]
-        fn damage_is_noticed_and_stays_where_it_is(
-            records in proptest::collection::vec(record(), 1..6), place in any::<(prop::sample::Index, prop::sample::Index)>(),
+        fn damage_is_detected_and_confined_to_one_record(
+            records in proptest::collection::vec(record(), 1..6), position in any::<(prop::sample::Index, prop::sample::Index)>(),
         ) {
-            let nth = place.0.index(records.len());
+            let nth = position.0.index(records.len());
             let start = encode(&records[..nth]).len();
             let end = encode(&records[..=nth]).len();
             let mut buffer = encode(&records);
-            // Not in the length.
-            let bit = 32 + place.1.index((end - start - 4) * 8);
+            // Skip the length field.
+            let bit = 32 + position.1.index((end - start - 4) * 8);
             buffer[start + bit / 8] ^= 1 << (bit % 8);
             for (other, record) in records.into_iter().enumerate() {
                 match take(&mut buffer) {
@@ -327,18 +326,18 @@ mod tests {
         }
 
         #[test]
-        fn garbage_never_panics(octets in proptest::collection::vec(any::<u8>(), 0..100), kind in 0u8..7) {
-            let mut buffer = BytesMut::from(&octets[..]);
+        fn garbage_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..100), kind in 0u8..7) {
+            let mut buffer = BytesMut::from(&bytes[..]);
             while let Ok(Some(record)) = take(&mut buffer) {
                 let _ = decode(record);
             }
-            // With a right checksum, so that the rest is reached, too.
-            let _ = decode([&[0; HEAD], &[kind][..], &octets].concat().into());
+            // Bypass the checksum, so that the decoders are reached too.
+            let _ = decode([&[0; HEADER_LEN], &[kind][..], &bytes].concat().into());
         }
     }
 
     #[test]
-    fn a_record_of_a_later_version_is_refused_by_name() {
+    fn a_record_of_a_later_version_is_rejected_with_its_kind() {
         assert_eq!(decode(Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 0, 9])), Err(FormatError::Kind(9)));
         assert_eq!(decode(Bytes::new()), Err(FormatError::Malformed));
     }

@@ -1,6 +1,6 @@
-//! Turns commands to the catalog into events. What happens to exchanges, queues, bindings and
-//! virtual hosts is taken from the changes that a command has caused, because one deletion can
-//! cause others. All other events are taken from the command itself, which has more details.
+//! Derives events from catalog commands. Events for exchanges, queues, bindings and virtual hosts come from the changes
+//! that a command caused, because one deletion can cascade. All other events come from the command itself, which has
+//! more detail.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,9 +19,9 @@ use crate::vhosts;
 #[derive(Debug)]
 pub struct Changing {
     by: String,
-    /// Whether the command removes a binding. Bindings that go with something else are removed by the broker.
+    /// Whether the command removes a binding. A binding that is removed by a cascade is attributed to the broker.
     unbinds: bool,
-    said: Vec<Event>,
+    command_events: Vec<Event>,
 }
 
 impl Changing {
@@ -29,7 +29,7 @@ impl Changing {
     #[must_use]
     pub fn new(by: &str, catalog: &State, command: &Command) -> Self {
         let unbinds = matches!(command, Command::Unbind(_));
-        Self { by: by.to_owned(), unbinds, said: said(catalog, command) }
+        Self { by: by.to_owned(), unbinds, command_events: command_events(catalog, command) }
     }
 
     /// Publishes the events, after the command has been applied with these changes.
@@ -37,7 +37,7 @@ impl Changing {
         if changes.is_empty() {
             return;
         }
-        for event in self.said {
+        for event in self.command_events {
             events.emit(|| event.by(&self.by));
         }
         for change in changes {
@@ -56,17 +56,17 @@ fn number(n: u64) -> Value {
 }
 
 /// The events that follow from the command alone.
-fn said(catalog: &State, command: &Command) -> Vec<Event> {
+fn command_events(catalog: &State, command: &Command) -> Vec<Event> {
     match command {
         Command::PutUser { name, password_hash, tags } => {
             let known = catalog.user(name);
-            let made = match known {
+            let event = match known {
                 None => Some("user.created"),
                 Some(known) => (known.password_hash != *password_hash).then_some("user.password.changed"),
             };
             let tags: FieldArray = tags.iter().map(|tag| text(tag)).collect();
             let tags = Event::new("user.tags.set", [("name", text(name)), ("tags", tags.into())]);
-            made.map(|key| Event::new(key, [("name", text(name))])).into_iter().chain([tags]).collect()
+            event.map(|key| Event::new(key, [("name", text(name))])).into_iter().chain([tags]).collect()
         }
         Command::DeleteUser { name } => vec![Event::new("user.deleted", [("name", text(name))])],
         Command::SetPermissions { user, vhost, permissions } => {
@@ -75,35 +75,37 @@ fn said(catalog: &State, command: &Command) -> Vec<Event> {
                 ("write", text(permissions.write.source())),
                 ("read", text(permissions.read.source())),
             ];
-            vec![Event::new("permission.created", [of(user, vhost).as_slice(), &allowed].concat())]
+            vec![Event::new("permission.created", [user_and_vhost(user, vhost).as_slice(), &allowed].concat())]
         }
-        Command::ClearPermissions { user, vhost } => vec![Event::new("permission.deleted", of(user, vhost))],
+        Command::ClearPermissions { user, vhost } => {
+            vec![Event::new("permission.deleted", user_and_vhost(user, vhost))]
+        }
         Command::SetTopicPermissions { user, vhost, exchange, permissions } => {
             let allowed =
                 [("exchange", text(exchange)), ("write", text(&permissions.write)), ("read", text(&permissions.read))];
-            vec![Event::new("topic.permission.created", [of(user, vhost).as_slice(), &allowed].concat())]
+            vec![Event::new("topic.permission.created", [user_and_vhost(user, vhost).as_slice(), &allowed].concat())]
         }
         Command::ClearTopicPermissions { user, vhost, .. } => {
-            vec![Event::new("topic.permission.deleted", of(user, vhost))]
+            vec![Event::new("topic.permission.deleted", user_and_vhost(user, vhost))]
         }
         Command::LimitVhost { name, limits } => vhost_limited(name, *limits),
         Command::LimitUser { name, limits } => user_limited(name, *limits),
         Command::LimitVhostWithQuota { name, limits, quota } => vhost_limited(name, limits.with(*quota)),
         Command::LimitUserWithQuota { name, limits, quota } => user_limited(name, limits.with(*quota)),
         Command::SetParameter { key, value } => parameter_set(key, value).into_iter().collect(),
-        Command::ClearParameter { key } if !is_told_otherwise(key) => {
+        Command::ClearParameter { key } if !has_no_parameter_event(key) => {
             vec![Event::new("parameter.cleared", parameter(key))]
         }
         Command::ApplyPolicies { policies, .. } => policies_changed(catalog, policies),
         Command::ChangePolicies(change) => {
             change.result(catalog).map(|policies| policies_changed(catalog, &policies)).unwrap_or_default()
         }
-        Command::Conditional { command, .. } => said(catalog, command),
+        Command::Conditional { command, .. } => command_events(catalog, command),
         _ => Vec::new(),
     }
 }
 
-fn of(user: &str, vhost: &str) -> [(&'static str, Value); 2] {
+fn user_and_vhost(user: &str, vhost: &str) -> [(&'static str, Value); 2] {
     [("user", text(user)), ("vhost", text(vhost))]
 }
 
@@ -125,8 +127,8 @@ fn limited(
     vec![Event::new(key, [limits, vec![("name", "limits".into()), (field, text(name))]].concat())]
 }
 
-fn is_told_otherwise(key: &ParameterKey) -> bool {
-    // A site's role holds a password. The audit log records who changes it.
+fn has_no_parameter_event(key: &ParameterKey) -> bool {
+    // A site's role contains a password. The audit log records its changes instead.
     [POLICY_COMPONENT, OPERATOR_POLICY_COMPONENT, vhosts::COMPONENT, standby::COMPONENT]
         .contains(&key.component.as_str())
 }
@@ -145,7 +147,7 @@ fn parameter_set(key: &ParameterKey, value: &str) -> Option<Event> {
         let metadata = serde_json::from_value(value).unwrap_or_default();
         return Some(Event::new("vhost.updated", vhost(&key.vhost, &metadata)));
     }
-    if is_told_otherwise(key) {
+    if has_no_parameter_event(key) {
         return None;
     }
     Some(Event::new("parameter.set", [parameter(key), vec![("value", json(&value))]].concat()))
@@ -195,7 +197,7 @@ fn setting(value: &Setting) -> Value {
     match value {
         Setting::Flag(flag) => (*flag).into(),
         Setting::Number(n) => Value::I64(*n),
-        Setting::Text(said) => text(said),
+        Setting::Text(input) => text(input),
         Setting::List(items) => Value::Array(items.iter().map(|item| text(item)).collect()),
     }
 }
@@ -203,9 +205,9 @@ fn setting(value: &Setting) -> Value {
 fn json(value: &Json) -> Value {
     match value {
         Json::Null => Value::Void,
-        Json::Bool(truth) => (*truth).into(),
+        Json::Bool(flag) => (*flag).into(),
         Json::Number(n) => n.as_i64().map_or_else(|| Value::F64(n.as_f64().unwrap_or_default()), Value::I64),
-        Json::String(said) => text(&without_password(said)),
+        Json::String(input) => text(&without_password(input)),
         Json::Array(values) => Value::Array(values.iter().map(json).collect()),
         Json::Object(fields) => {
             Value::Table(fields.iter().map(|(name, value)| (ShortStr::truncated(name), json(value))).collect())
@@ -213,9 +215,10 @@ fn json(value: &Json) -> Value {
     }
 }
 
-/// A text as it is, or a URI without the passwords of its user and its key: a subscriber need not be an administrator.
-fn without_password(said: &str) -> Cow<'_, str> {
-    let Some((scheme, rest)) = said.split_once("://") else { return Cow::Borrowed(said) };
+/// Removes the user's password and the key's password from a URI, because a subscriber need not be an administrator.
+/// Other text is returned unchanged.
+fn without_password(input: &str) -> Cow<'_, str> {
+    let Some((scheme, rest)) = input.split_once("://") else { return Cow::Borrowed(input) };
     let mut rest = rest.to_owned();
     if let Some((address, query)) = rest.split_once('?') {
         let kept: Vec<&str> = query.split('&').filter(|parameter| !parameter.starts_with("password=")).collect();
@@ -225,22 +228,22 @@ fn without_password(said: &str) -> Cow<'_, str> {
     Cow::Owned(login.map_or_else(|| format!("{scheme}://{rest}"), |(user, host)| format!("{scheme}://{user}@{host}")))
 }
 
-/// The events for one change. `among` are all changes of the command, which contain the names of deleted queues.
-fn events_of(catalog: &State, change: &Change, among: &[Change]) -> Vec<Event> {
+/// The events for one change. `all_changes` holds all changes of the command, which contain the names of deleted queues.
+fn events_of(catalog: &State, change: &Change, all_changes: &[Change]) -> Vec<Event> {
     match change {
         Change::Vhost(name) => {
             let exchanges = catalog.vhost(name).map(|vhost| vhost.exchanges.keys().cloned().collect::<Vec<_>>());
-            let exchanges = exchanges.unwrap_or_default().into_iter().filter_map(|made| exchange(catalog, name, &made));
-            let made = Event::new("vhost.created", vhost(name, &vhosts::Metadata::of(catalog, name)));
-            exchanges.chain([made]).collect()
+            let exchanges = exchanges.unwrap_or_default().into_iter().filter_map(|it| exchange(catalog, name, &it));
+            let event = Event::new("vhost.created", vhost(name, &vhosts::Metadata::of(catalog, name)));
+            exchanges.chain([event]).collect()
         }
         Change::VhostDeleted(name) => vec![Event::new("vhost.deleted", [("name", text(name))])],
         Change::Exchange { vhost, name } => exchange(catalog, vhost, name).into_iter().collect(),
         Change::ExchangeDeleted { vhost, name } => {
             vec![Event::new("exchange.deleted", [("name", text(name)), ("vhost", text(vhost))])]
         }
-        Change::Bound(binding) => bound("binding.created", catalog, binding, among).into_iter().collect(),
-        Change::Unbound(binding) => bound("binding.deleted", catalog, binding, among).into_iter().collect(),
+        Change::Bound(binding) => bound("binding.created", catalog, binding, all_changes).into_iter().collect(),
+        Change::Unbound(binding) => bound("binding.deleted", catalog, binding, all_changes).into_iter().collect(),
         Change::QueueDeclared(id) => {
             // The queue may have been deleted since.
             let queue = catalog.queue(*id).filter(|queue| queue.waiting_room_of.is_none() && id.partition() == 0);
@@ -288,11 +291,11 @@ fn exchange(catalog: &State, vhost: &str, name: &str) -> Option<Event> {
     ))
 }
 
-fn bound(key: &'static str, catalog: &State, binding: &BindingChange, among: &[Change]) -> Option<Event> {
+fn bound(key: &'static str, catalog: &State, binding: &BindingChange, all_changes: &[Change]) -> Option<Event> {
     let (kind, name) = match &binding.destination {
         Destination::Exchange(name) => ("exchange", name.clone()),
         Destination::Queue(id) => {
-            let gone = among.iter().find_map(|change| match change {
+            let gone = all_changes.iter().find_map(|change| match change {
                 Change::QueueDeleted { queue, name, .. } if queue == id => Some(name.clone()),
                 _ => None,
             });
@@ -318,13 +321,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_login_of_a_standby_is_not_told() {
+    fn standby_credentials_are_not_published() {
         assert!(parameter_set(&standby::key(), r#"{"other": {"access": {"password": "secret"}}}"#).is_none());
     }
 
     #[test]
-    fn passwords_in_uris_are_not_told() {
-        for (said, told) in [
+    fn passwords_are_removed_from_uris() {
+        for (input, expected) in [
             ("amqp://me:s%40fe@host:5672/a", "amqp://me@host:5672/a"),
             ("amqps://me:un/encoded@host", "amqps://me@host"),
             ("amqps://host?certfile=/c&password=s@fe&depth=2", "amqps://host?certfile=/c&depth=2"),
@@ -332,7 +335,7 @@ mod tests {
             ("amqp://host:5672/a", "amqp://host:5672/a"),
             ("a:b@c", "a:b@c"),
         ] {
-            assert_eq!(json(&said.into()), text(told));
+            assert_eq!(json(&input.into()), text(expected));
         }
     }
 }

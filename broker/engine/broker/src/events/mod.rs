@@ -1,12 +1,10 @@
-//! Publishes what happens on a node as messages in the default virtual host. The exchange
-//! `amq.rabbitmq.event` gets events such as `queue.created`, with RabbitMQ's keys and headers, and
-//! `amq.rabbitmq.log` gets the lines of the log.
+//! Publishes a node's events as messages in the default virtual host. The exchange `amq.rabbitmq.event` receives events
+//! such as `queue.created`, with RabbitMQ's keys and headers, and `amq.rabbitmq.log` receives log lines.
 //!
-//! Each node reports what its own clients do. Events are only built while a queue is bound. A
-//! bounded number of messages waits to be published; when there is no room, further ones are
-//! dropped, and the log says how many.
+//! Each node reports the actions of its own clients. Events are built only while a queue is bound. The buffer of
+//! unpublished messages is bounded; when it is full, further messages are dropped and their number is logged.
 //!
-//! - `catalog.rs`: events from commands to the catalog
+//! - `catalog.rs`: events from catalog commands
 //! - `terms.rs`: tables in the format of RabbitMQ's events
 
 mod catalog;
@@ -31,7 +29,7 @@ use crate::ports::{Addressed, Broker};
 pub use catalog::Changing;
 pub use terms::terms;
 
-/// The user that events name for what the broker does by itself.
+/// The user to which events attribute the broker's own actions.
 pub const BROKER: &str = "rmq-internal";
 
 const VHOST: &str = "/";
@@ -51,7 +49,7 @@ pub fn pid(node: &str, connection: u64, channel: Option<u16>) -> String {
     channel.map_or_else(|| format!("<{node}.{connection}>"), |channel| format!("<{node}.{connection}.{channel}>"))
 }
 
-/// Something that has happened.
+/// An event for `amq.rabbitmq.event`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
     /// The kind of event and its routing key, such as `queue.created`.
@@ -76,7 +74,7 @@ impl Event {
     }
 }
 
-/// Takes the events and log lines of a node.
+/// Collects the events and log lines of a node.
 #[derive(Debug)]
 pub struct Events {
     to: mpsc::Sender<Message>,
@@ -159,7 +157,7 @@ impl Events {
     }
 }
 
-/// Publishes the waiting messages for as long as the node runs.
+/// Publishes the buffered messages until the node stops.
 pub async fn publish(mut queue: EventQueue, broker: Arc<dyn Broker>) {
     let routing = broker.routing();
     let mut channel = LocalChannel::open(Arc::clone(&broker));
@@ -167,7 +165,7 @@ pub async fn publish(mut queue: EventQueue, broker: Arc<dyn Broker>) {
     while queue.waiting.recv_many(&mut messages, MAX_BATCH).await > 0 {
         let mut outbox = Outbox::default();
         let routed = messages.drain(..).filter_map(|message: Message| {
-            let text = |octets: &Bytes| String::from_utf8_lossy(octets).into_owned();
+            let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
             let (exchange, key) = (text(&message.exchange), text(&message.routing_key));
             let route = routing.route_message(VHOST, &exchange, Addressed { keys: &[&key], ..Addressed::default() })?;
             outbox.push(route.audience, &message);
@@ -197,7 +195,7 @@ mod tests {
     #[test]
     fn events_need_a_subscriber_and_overflow_is_counted() {
         let (events, queue) = Events::new();
-        events.emit(|| unreachable!("nobody listens"));
+        events.emit(|| unreachable!("there is no subscriber"));
         events.has_subscribers.store(true, Relaxed);
         for _ in 0..CAPACITY + 3 {
             events.emit(|| Event::new("queue.created", [("name", "q".into())]).by("me"));

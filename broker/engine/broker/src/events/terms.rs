@@ -15,10 +15,10 @@ fn field(name: &str, value: &Value) -> String {
 }
 
 fn term(value: &Value) -> String {
-    let octets = |octets: &Bytes| format!("<<\"{}\">>", String::from_utf8_lossy(octets));
+    let binary = |bytes: &Bytes| format!("<<\"{}\">>", String::from_utf8_lossy(bytes));
     match value {
         Value::Void => "undefined".to_owned(),
-        Value::Bool(truth) => truth.to_string(),
+        Value::Bool(flag) => flag.to_string(),
         Value::I8(n) => n.to_string(),
         Value::U8(n) => n.to_string(),
         Value::I16(n) => n.to_string(),
@@ -29,7 +29,7 @@ fn term(value: &Value) -> String {
         Value::F32(bits) => format!("{:?}", f32::from_bits(*bits)),
         Value::F64(bits) => format!("{:?}", f64::from_bits(*bits)),
         Value::Decimal(scale, digits) => format!("{{{scale},{digits}}}"),
-        Value::Text(text) | Value::Binary(text) => octets(text),
+        Value::Text(text) | Value::Binary(text) => binary(text),
         Value::Timestamp(seconds) => seconds.to_string(),
         Value::Array(values) => {
             let terms: Vec<String> =

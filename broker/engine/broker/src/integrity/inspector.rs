@@ -14,14 +14,14 @@ use warren_store::{Database, StoreError};
 
 use super::{Checked, EntryDigest, LogReader, Repairs};
 
-/// The most entries in one step.
+/// The maximum number of entries in one step.
 const MAX_ENTRIES: u64 = 4096;
 /// A page of digests ends after about this many bytes of log, or digests of messages.
 const PAGE_BYTES: usize = 4 << 20;
 const PAGE_MESSAGES: usize = 16_384;
 /// How long a comparison waits for the repair of an entry.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it waits for a replica to reach the requested entry, and how often it checks.
+/// How long a comparison waits for a replica to reach the requested entry, and its polling interval.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(5);
 /// RocksDB's tables hold the data of all queues, so they are evicted from the page cache at most this often.

@@ -87,8 +87,8 @@ impl<'a> LogReader<'a> {
         Self { repair_timeout, ..self }
     }
 
-    /// Whether a later reader may succeed where this one met damage: the entry was replaced or released, or its repair
-    /// is under way. No repair starts while the replica leads and no other is reachable.
+    /// Whether a later reader may succeed where this one found damage: the entry was replaced or released, or its
+    /// repair is in progress. No repair starts while the replica leads and no other replica is reachable.
     #[must_use]
     pub const fn is_recovering(&self) -> bool {
         self.is_recovering

@@ -79,7 +79,7 @@ impl Lag {
             for (paced, wanted) in self.peers {
                 // A frozen node must not pause publishers repeatedly until its link breaks.
                 if timeout_at(deadline, paced.subscribe().wait_for(|paced| *paced >= wanted)).await.is_err() {
-                    advance(&paced, wanted + EXCUSED);
+                    advance(&paced, wanted + UNPACED_BYTES);
                 }
             }
         }))
@@ -87,7 +87,7 @@ impl Lag {
 }
 
 /// The bytes that may be sent without a pause to a node that has not replied in time.
-const EXCUSED: u64 = 64 << 20;
+const UNPACED_BYTES: u64 = 64 << 20;
 
 type Matches<'a> = SmallVec<[&'a Interest; 4]>;
 

@@ -1,8 +1,8 @@
-//! The messages that wait for one direct subscriber.
+//! The buffer of one direct subscriber.
 //!
-//! An inbox fills for one of two reasons. If the client's socket is full, the inbox is *blocked*, and new messages are dropped
-//! at its capacity. If the connection's task only waits for a CPU, the inbox is *lagging*, and publishers pause. So a
-//! publisher adapts to the speed of the node, but never to that of a client.
+//! An inbox fills for one of two reasons. If the client's socket is full, the inbox is *blocked*, and new messages are
+//! dropped at its capacity. If the connection's task is only waiting for a CPU, the inbox is *lagging*, and publishers
+//! pause. So a publisher adapts to the speed of the node, but never to that of a client.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

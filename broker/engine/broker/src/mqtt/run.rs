@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use warren_convert::mqtt::Publication;
 
 /// A run ends when it has this many bytes.
-const FULL: usize = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 /// The memory of a run apart from its messages, in bytes.
 const OVERHEAD: usize = 160;
 
@@ -70,10 +70,10 @@ impl Run {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes.len() >= FULL
+        self.bytes.len() >= MAX_BYTES
     }
 
-    /// The bytes that it counts for in a subscriber's buffer.
+    /// The bytes that the run is charged in a subscriber's buffer.
     pub(super) fn weight(&self) -> usize {
         OVERHEAD + self.bytes.len()
     }

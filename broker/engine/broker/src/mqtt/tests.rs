@@ -85,7 +85,7 @@ fn only_the_first_and_last_subscriber_of_a_filter_invalidate_routes() {
 }
 
 #[tokio::test]
-async fn a_blocked_subscriber_loses_messages_and_delays_nobody() {
+async fn a_blocked_subscriber_loses_messages_without_delaying_others() {
     let subscribers = Arc::default();
     let (slow, fast) = (subscriber(&subscribers, &["a"]), subscriber(&subscribers, &["a"]));
     assert!(!is_ready(slow.ready(false)));

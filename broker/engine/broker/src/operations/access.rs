@@ -1,5 +1,5 @@
-//! A principal in one virtual host. Every operation takes an [`Access`], which asks the authorization
-//! point ([`crate::authorization`]) and words refusals as RabbitMQ does.
+//! A principal in one virtual host. Every operation takes an [`Access`], which calls the authorization point
+//! ([`crate::authorization`]) and formats refusals as RabbitMQ does.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::auth::{Decisions, Identity};
 use crate::authorization::{Action, ClientId, DEFAULT_EXCHANGE, Principal, Tag, permits};
 use crate::sites;
 
-/// On whose behalf a connection or request acts, and in which virtual host.
+/// The principal and the virtual host of a connection or request.
 #[derive(Clone, Debug)]
 pub struct Access {
     /// The user who logged in. Empty for the node's own links, which count against no user's limits.
@@ -192,8 +192,8 @@ impl Access {
         self.is_link || self.principal.has(catalog, Tag::Impersonator)
     }
 
-    /// Why this node does not serve clients of the vhost, if it does not, and where they should
-    /// connect. Backups turn clients away, and so do all nodes of a drained or standby site. The cluster's own
+    /// The reason why this node rejects clients of the vhost, including where they should connect instead; `None` if it
+    /// serves them. Backup nodes reject clients, and so do all nodes of a drained or standby site. The cluster's own
     /// links are always served, and drained sites serve the links of other sites.
     #[must_use]
     pub fn turned_away(&self, catalog: &State, cluster: &str, node: NodeId) -> Option<String> {
@@ -203,19 +203,19 @@ impl Access {
         let drained = sites::turned_away(catalog, cluster, &self.vhost);
         match self.visitor {
             None if !self.is_link && drained.is_some() => return drained,
-            // A link fetches different messages from a drained site, so it has to start again.
-            Some(told) if told.drained == drained.is_none() => {
+            // A link fetches different messages from a drained site, so it must reconnect.
+            Some(announced) if announced.drained == drained.is_none() => {
                 return Some("this site's drain state has changed: reconnect".to_owned());
             }
             _ => {}
         }
         let (group, primary) = catalog.turns_away(&self.vhost, node).filter(|_| !self.is_link)?;
         let (vhost, policy) = (&self.vhost, &group.policy);
-        let whither = match primary {
+        let advice = match primary {
             Some(primary) => format!("connect to its primary '{}' at {}", primary.name, primary.addresses.amqp),
             None => "it has no primary now".to_owned(),
         };
-        Some(format!("this node is a backup of policy '{policy}' in vhost '{vhost}'; {whither}"))
+        Some(format!("this node is a backup of policy '{policy}' in vhost '{vhost}'; {advice}"))
     }
 
     /// Checks that the user may declare a queue or exchange that forwards messages to the exchange
@@ -236,7 +236,7 @@ impl Access {
         self.check(catalog, Verb::Write, &self.exchange(to))
     }
 
-    /// Whether the user may not use all routing keys with the topic exchange.
+    /// Whether topic permissions restrict the user's routing keys on this exchange.
     #[must_use]
     pub fn limits_topics(&self, catalog: &State, exchange: &str) -> bool {
         self.principal.has_topic_permissions(catalog, &self.vhost, exchange)

@@ -1,4 +1,4 @@
-//! Checks what consumers of any protocol ask for, and whether they may have it.
+//! Validates and authorizes requests to consume, for all protocols.
 
 use std::fmt::Display;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -156,17 +156,17 @@ impl Operations<'_> {
 
     fn reading(&self, queue: QueueId, consuming: Consuming<'_>) -> Result<Option<Reading>, OperationError> {
         let resource = self.access.queue(consuming.queue);
-        let unfit = |argument: &str, kind: &str| {
+        let unsupported = |argument: &str, kind: &str| {
             OperationError::PreconditionFailed(format!(
                 "invalid arg '{argument}' for {resource} of queue type rabbit_{kind}_queue"
             ))
         };
-        let asked = consuming.arguments.get(OFFSET);
+        let requested = consuming.arguments.get(OFFSET);
         if !self.is_stream(queue) {
             let kind = self.catalog.queue(queue).map(|queue| queue.kind()).unwrap_or_default();
             let given =
                 [OFFSET, FILTER, MATCH_UNFILTERED].into_iter().find(|key| consuming.arguments.contains_key(*key));
-            return given.map_or(Ok(None), |key| Err(unfit(key, kind.name())));
+            return given.map_or(Ok(None), |key| Err(unsupported(key, kind.name())));
         }
         if consuming.prefetch == 0 {
             let text = format!("consumer prefetch count is not set for '{resource}'");
@@ -179,20 +179,21 @@ impl Operations<'_> {
             return Err(OperationError::NotSupported(format!("{resource} does not support global qos")));
         }
         if consuming.arguments.contains_key(PRIORITY) {
-            return Err(unfit(PRIORITY, "stream"));
+            return Err(unsupported(PRIORITY, "stream"));
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-        let from =
-            asked.map_or(Ok(ReadFrom::Next), |asked| read_from(asked, now)).map_err(|InvalidOffset(value)| {
+        let from = requested.map_or(Ok(ReadFrom::Next), |requested| read_from(requested, now)).map_err(
+            |InvalidOffset(value)| {
                 OperationError::PreconditionFailed(format!(
                     "invalid arg '{OFFSET}' for {resource}: {{invalid_stream_offset_arg,{value}}}"
                 ))
-            })?;
+            },
+        )?;
         Ok(Some(Reading { from, unacked: 0, filter: filter(consuming.arguments), subscriber: None }))
     }
 }
 
-/// The error for what streams do not support, with RabbitMQ's text.
+/// The error for an operation that streams do not support, with RabbitMQ's text.
 #[must_use]
 pub fn not_for_streams(what: &str, resource: impl Display) -> OperationError {
     OperationError::NotSupported(format!("{what} not supported by stream queues {resource}"))
@@ -214,23 +215,23 @@ fn filter(arguments: &Arguments) -> Option<Box<StreamFilter>> {
 struct InvalidOffset(String);
 
 /// Parses `x-stream-offset`.
-fn read_from(asked: &Value, now: u64) -> Result<ReadFrom, InvalidOffset> {
-    match asked {
-        Value::Text(_) => match asked.as_str() {
+fn read_from(requested: &Value, now: u64) -> Result<ReadFrom, InvalidOffset> {
+    match requested {
+        Value::Text(_) => match requested.as_str() {
             Some("first") => Ok(ReadFrom::First),
             Some("last") => Ok(ReadFrom::Last),
             Some("next") => Ok(ReadFrom::Next),
             text => {
                 let age = text.and_then(measure::age);
                 age.map(|age| ReadFrom::Time(now.saturating_sub(age)))
-                    .ok_or_else(|| InvalidOffset(format!("{{longstr,<<\"{asked}\">>}}")))
+                    .ok_or_else(|| InvalidOffset(format!("{{longstr,<<\"{requested}\">>}}")))
             }
         },
         Value::Timestamp(seconds) => Ok(ReadFrom::Time(seconds.saturating_mul(1_000))),
         other => match other.as_integer() {
             // A negative offset means the first message.
             Some(offset) => Ok(ReadFrom::Offset(Offset(u64::try_from(offset).unwrap_or(0)))),
-            None => Err(InvalidOffset(format!("{{{},{asked}}}", other.kind()))),
+            None => Err(InvalidOffset(format!("{{{},{requested}}}", other.kind()))),
         },
     }
 }
@@ -240,9 +241,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_are_words_numbers_times_and_ages() {
+    fn offsets_are_keywords_numbers_timestamps_or_ages() {
         let now = 1_000_000_000;
-        for (asked, from) in [
+        for (requested, from) in [
             (Value::text("first"), ReadFrom::First),
             (Value::text("last"), ReadFrom::Last),
             (Value::text("next"), ReadFrom::Next),
@@ -252,7 +253,7 @@ mod tests {
             (Value::I32(-1), ReadFrom::Offset(Offset(0))),
             (Value::Timestamp(7), ReadFrom::Time(7_000)),
         ] {
-            assert_eq!(read_from(&asked, now), Ok(from));
+            assert_eq!(read_from(&requested, now), Ok(from));
         }
         assert_eq!(read_from(&Value::text("5"), now), Err(InvalidOffset("{longstr,<<\"5\">>}".to_owned())));
         assert_eq!(read_from(&Value::Bool(true), now), Err(InvalidOffset("{bool,true}".to_owned())));

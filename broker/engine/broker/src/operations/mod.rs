@@ -1,11 +1,11 @@
-//! The operations of users, independent of their protocol. Each operation is checked against the user's
-//! permissions and the catalog. If it changes the catalog, the result is a command to propose.
+//! The operations of users, independent of their protocol. Each operation is checked against the user's permissions and
+//! the catalog. If it changes the catalog, the result is a command to propose.
 //!
 //! - `access.rs`: a principal in one virtual host, which every operation needs
 //! - `topology.rs`: declaring, deleting, binding; `topics.rs`: streams and super streams
-//! - `publish.rs`: where messages go; `routes.rs`: the cache of routes; `orders.rs`: publishes that
-//!   change delayed messages
-//! - `consume.rs`: what consumers may ask for; `selectors.rs`: the selectors of consumers and queues
+//! - `publish.rs`: the destinations of messages; `routes.rs`: the route cache; `orders.rs`: schedule commands for
+//!   delayed messages
+//! - `consume.rs`: the validation of consumers; `selectors.rs`: the selectors of consumers and queues
 //! - `mqtt.rs`: the permissions of MQTT topics and filters
 
 mod access;

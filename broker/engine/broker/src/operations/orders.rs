@@ -1,4 +1,4 @@
-//! Publishes that change messages which wait in a delayed-message exchange.
+//! Schedule commands: publishes that replace or cancel messages in a delayed-message exchange.
 
 use bytes::Bytes;
 use warren_amqp::Properties;
@@ -7,8 +7,8 @@ use warren_convert::amqp091::schedule;
 
 use super::OperationError;
 
-/// Refuses an order to a delayed-message exchange if it is incomplete, or if some node could not
-/// follow it yet. Other exchanges take the same message for one like any other.
+/// Rejects a schedule command to a delayed-message exchange if it is incomplete, or if some node does not support it
+/// yet. Other exchanges treat such a message as an ordinary one.
 pub(super) fn check(catalog: &State, vhost: &str, exchange: &str, properties: &Bytes) -> Result<(), OperationError> {
     if catalog.exchange(vhost, exchange).is_ok_and(|exchange| exchange.delay_queue().is_none()) {
         return Ok(());

@@ -48,7 +48,7 @@ impl Partition {
         self.assignment.leader.map(|leader| leader.node)
     }
 
-    /// The leader epoch. It starts at 1 and never falls.
+    /// The leader epoch. It starts at 1 and never decreases.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.assignment.epoch.0

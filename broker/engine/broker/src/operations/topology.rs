@@ -37,16 +37,16 @@ pub enum Present {
 
 /// Removes line breaks from a queue's name, as RabbitMQ does.
 #[must_use]
-pub fn queue_name(asked: &str) -> String {
-    asked.replace(['\r', '\n'], "")
+pub fn queue_name(requested: &str) -> String {
+    requested.replace(['\r', '\n'], "")
 }
 
 /// Removes line breaks from the name of an exchange that is declared or deleted.
 ///
 /// # Errors
 /// The default exchange can be neither declared nor deleted.
-pub fn exchange_name(asked: &str) -> Result<String, OperationError> {
-    let name = queue_name(asked);
+pub fn exchange_name(requested: &str) -> Result<String, OperationError> {
+    let name = queue_name(requested);
     if name.is_empty() { Err(Refusal::DefaultExchange.into()) } else { Ok(name) }
 }
 
@@ -68,17 +68,18 @@ impl Operations<'_> {
         if has_queue && self.catalog.exchange(&declare.vhost, &declare.name).is_err() {
             self.catalog.check_room_for_hidden(&declare.vhost, &declare.name)?;
         }
-        let is_there = self.catalog.exchange(&declare.vhost, &declare.name).is_ok_and(|exchange| {
+        let exists = self.catalog.exchange(&declare.vhost, &declare.name).is_ok_and(|exchange| {
             exchange.kind == declare.kind
                 && exchange.durable == declare.durable
                 && exchange.auto_delete == declare.auto_delete
                 && exchange.internal == declare.internal
                 && exchange.arguments == declare.arguments
         });
-        Ok((!is_there).then_some(Command::DeclareExchange(declare)))
+        Ok((!exists).then_some(Command::DeclareExchange(declare)))
     }
 
-    /// A tap needs the permissions of a binding to its source. Only a topic tap can be held to topic permissions.
+    /// A tap needs the permissions of a binding to its source. Topic permissions can be enforced only on a tap of type
+    /// topic.
     fn check_tap(&self, declare: &DeclareExchange) -> Result<(), OperationError> {
         let Some(source) = links::tapped(&declare.arguments) else { return Ok(()) };
         if source.is_empty() {
@@ -103,8 +104,8 @@ impl Operations<'_> {
         }
         self.access.check(self.catalog, Verb::Configure, &resource)?;
         let vhost = self.access.vhost.clone();
-        let is_there = self.catalog.exchange(&vhost, name).is_ok();
-        Ok(is_there.then(|| Command::DeleteExchange { vhost, name: name.to_owned(), if_unused }))
+        let exists = self.catalog.exchange(&vhost, name).is_ok();
+        Ok(exists.then(|| Command::DeleteExchange { vhost, name: name.to_owned(), if_unused }))
     }
 
     /// Declares a queue.
@@ -200,8 +201,7 @@ impl Operations<'_> {
         self.access.check(self.catalog, Verb::Read, &resource)
     }
 
-    /// Removes a binding. It is no error if the binding, its source or its destination does not
-    /// exist.
+    /// Removes a binding. Succeeds even if the binding, its source or its destination does not exist.
     ///
     /// # Errors
     /// See [`OperationError`].
@@ -242,10 +242,13 @@ impl Operations<'_> {
         Ok(found.map(|it| Bind { arguments: it.arguments.clone(), ..like.clone() }).collect())
     }
 
-    /// Looks up the destination of a binding. The outer error means that the user may not bind it,
-    /// the inner one that there is no such destination, or, if it is `wanted`, that another
-    /// connection owns it.
-    fn destination(&self, bind: &Bind, wanted: bool) -> Result<Result<Destination, OperationError>, OperationError> {
+    /// Looks up the destination of a binding. The outer error means that the user may not bind it. The inner error
+    /// means that it does not exist or, with `check_owner`, that another connection owns it.
+    fn destination(
+        &self,
+        bind: &Bind,
+        check_owner: bool,
+    ) -> Result<Result<Destination, OperationError>, OperationError> {
         let (vhost, write) = (&self.access.vhost, Verb::Write);
         Ok(match &bind.destination {
             DestinationName::Exchange(name) => {
@@ -259,8 +262,8 @@ impl Operations<'_> {
             DestinationName::Queue(name) => {
                 self.access.check(self.catalog, write, &self.access.queue(name))?;
                 // The owner does not matter here: the catalog refuses to remove another connection's bindings.
-                let owned = || self.catalog.queue_named(vhost, name).map(|(id, _)| id).map_err(OperationError::from);
-                let found = if wanted { self.queue(name, None) } else { owned() };
+                let lookup = || self.catalog.queue_named(vhost, name).map(|(id, _)| id).map_err(OperationError::from);
+                let found = if check_owner { self.queue(name, None) } else { lookup() };
                 found.map(Destination::Queue)
             }
         })

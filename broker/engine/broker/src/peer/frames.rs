@@ -1,6 +1,6 @@
-//! A link's stream in plain frames: [`PREFACE`] in both directions, then the messages of `link.proto`,
-//! each with a 32-bit length before it and its attachments after it. Empty messages are keep-alives. Each end is one
-//! task, where gRPC has three.
+//! A link's stream in plain frames: [`PREFACE`] in both directions, then the messages of `link.proto`, each preceded by
+//! a 32-bit length and followed by its attachments. Empty messages are keep-alives. Each end needs one task, whereas
+//! gRPC needs three.
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
@@ -21,88 +21,89 @@ use warren_trust::Stream;
 use super::incoming::Incoming;
 use super::outgoing::{DialError, Outbound, Outgoing, Turns, hello};
 use super::parts::{Joiner, Next, Splitter};
-use super::{Inner, LinkConfig, MESSAGE_BYTES};
+use super::{Inner, LinkConfig, MAX_MESSAGE_BYTES};
 
-/// As long as the preface of HTTP/2, and with another first octet.
+/// Has the same length as the HTTP/2 preface, but a different first byte.
 pub(super) const PREFACE: &[u8; 24] = b"WARREN LINK IN FRAMES\r\n\n";
 
-/// The longest hello or answer, in bytes.
-const SHORT: usize = 4 << 10;
-/// A buffer for writing is kept unless it has grown beyond this many bytes.
-const KEPT: usize = 2 << 20;
+/// The maximum size of a hello or its response, in bytes.
+const MAX_HANDSHAKE_BYTES: usize = 4 << 10;
+/// The maximum capacity that the write buffer retains, in bytes.
+const MAX_RETAINED_BYTES: usize = 2 << 20;
 
-/// Whether the other end is heard.
+/// Detects a silent peer.
 #[derive(Default)]
-struct Pulse {
-    /// Nothing has come since the last look.
+struct Watchdog {
+    /// Nothing was received since the last check.
     is_silent: AtomicBool,
-    /// Silence counts only while somebody reads.
+    /// Silence counts only while a read is pending.
     is_listening: AtomicBool,
 }
 
-impl Pulse {
-    /// Ends when the other end has been silent for too long. Looks are counted and not time, so that a
-    /// process that was suspended does not blame its peer.
-    async fn stopped(&self, config: &LinkConfig) -> io::Error {
-        let (mut looks, mut silent) = (beats(config), 0);
+impl Watchdog {
+    /// Returns when the peer has been silent for the keep-alive timeout. It counts checks instead of elapsed time, so
+    /// that a process that was suspended does not blame its peer.
+    async fn expired(&self, config: &LinkConfig) -> io::Error {
+        let (mut checks, mut silent) = (keep_alives(config), 0);
         while config.keep_alive * silent < config.keep_alive_timeout {
-            looks.tick().await;
+            checks.tick().await;
             silent = if self.is_silent.swap(true, Relaxed) && self.is_listening.load(Relaxed) { silent + 1 } else { 0 };
         }
         io::Error::new(io::ErrorKind::TimedOut, format!("silent for {:?}", config.keep_alive_timeout))
     }
 }
 
-fn beats(config: &LinkConfig) -> Interval {
-    let mut beats = interval_at(Instant::now() + config.keep_alive, config.keep_alive);
-    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    beats
+fn keep_alives(config: &LinkConfig) -> Interval {
+    let mut keep_alives = interval_at(Instant::now() + config.keep_alive, config.keep_alive);
+    keep_alives.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    keep_alives
 }
 
 struct Reader<'a> {
     from: BufReader<ReadHalf<Stream>>,
-    pulse: &'a Pulse,
+    watchdog: &'a Watchdog,
 }
 
 impl Reader<'_> {
     async fn has_preface(&mut self) -> bool {
-        let mut said = [0; PREFACE.len()];
-        self.from.read_exact(&mut said).await.is_ok() && said == *PREFACE
+        let mut preface = [0; PREFACE.len()];
+        self.from.read_exact(&mut preface).await.is_ok() && preface == *PREFACE
     }
 
-    /// The next message. Each has an allocation of its own, so that what is kept of one keeps no other.
-    async fn next<M: Message + Default>(&mut self, longest: usize) -> io::Result<M> {
-        self.pulse.is_listening.store(true, Relaxed);
+    /// Reads the next message. Each message has its own allocation, so that retaining a slice of it keeps no other
+    /// message in memory.
+    async fn next<M: Message + Default>(&mut self, max_len: usize) -> io::Result<M> {
+        self.watchdog.is_listening.store(true, Relaxed);
         let length = self.from.read_u32().await? as usize;
-        Ok(M::decode(self.bytes(length, longest).await?)?)
+        Ok(M::decode(self.bytes(length, max_len).await?)?)
     }
 
     /// The next turn, with its attachments.
     async fn turn(&mut self) -> io::Result<(Turn, Vec<Bytes>)> {
-        let turn: Turn = self.next(MESSAGE_BYTES).await?;
-        let (mut attachments, mut room) = (Vec::new(), MESSAGE_BYTES);
+        let turn: Turn = self.next(MAX_MESSAGE_BYTES).await?;
+        let (mut attachments, mut remaining) = (Vec::new(), MAX_MESSAGE_BYTES);
         for attachment in &turn.attachments {
-            let bytes = self.bytes(usize::try_from(attachment.length).unwrap_or(usize::MAX), room).await?;
-            room -= bytes.len();
+            let bytes = self.bytes(usize::try_from(attachment.length).unwrap_or(usize::MAX), remaining).await?;
+            remaining -= bytes.len();
             attachments.push(bytes);
         }
         Ok((turn, attachments))
     }
 
-    async fn bytes(&mut self, length: usize, longest: usize) -> io::Result<Bytes> {
-        self.pulse.is_listening.store(true, Relaxed);
-        if length > longest {
-            return Err(io::Error::other(format!("a frame of {length} bytes exceeds the limit of {longest}")));
+    async fn bytes(&mut self, length: usize, max_len: usize) -> io::Result<Bytes> {
+        self.watchdog.is_listening.store(true, Relaxed);
+        if length > max_len {
+            return Err(io::Error::other(format!("a frame of {length} bytes exceeds the limit of {max_len}")));
         }
         let mut frame = BytesMut::with_capacity(length).limit(length);
-        self.pulse.is_silent.store(false, Relaxed);
+        self.watchdog.is_silent.store(false, Relaxed);
         while frame.has_remaining_mut() {
             if self.from.read_buf(&mut frame).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.pulse.is_silent.store(false, Relaxed);
+            self.watchdog.is_silent.store(false, Relaxed);
         }
-        self.pulse.is_listening.store(false, Relaxed);
+        self.watchdog.is_listening.store(false, Relaxed);
         Ok(frame.into_inner().freeze())
     }
 }
@@ -137,54 +138,54 @@ impl Writer {
             }
         }
         self.buffer.clear();
-        self.buffer.shrink_to(KEPT);
+        self.buffer.shrink_to(MAX_RETAINED_BYTES);
         self.to.flush().await
     }
 }
 
-/// Both ends of a connection. The preface goes out with the first message.
-fn ends(stream: Stream, pulse: &Pulse) -> (Reader<'_>, Writer) {
+/// Splits a connection into its reader and writer. The preface is sent with the first message.
+fn split_stream(stream: Stream, watchdog: &Watchdog) -> (Reader<'_>, Writer) {
     let (from, to) = split(stream);
-    (Reader { from: BufReader::new(from), pulse }, Writer { to, buffer: PREFACE.to_vec() })
+    (Reader { from: BufReader::new(from), watchdog }, Writer { to, buffer: PREFACE.to_vec() })
 }
 
 /// Runs this node's stream to a peer until it ends.
-pub(super) async fn speak(outgoing: &mut Outgoing<'_>) -> Result<Infallible, DialError> {
-    let (config, pulse) = (&outgoing.links.config, Pulse::default());
+pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallible, DialError> {
+    let (config, watchdog) = (&outgoing.links.config, Watchdog::default());
     let silent = |_| DialError::Silent(config.handshake);
     let address = outgoing.address.to_string();
     let stream = timeout(config.handshake, warren_trust::dial(&address, &config.trust)).await.map_err(silent)??;
-    let (mut reader, mut writer) = ends(stream, &pulse);
+    let (mut reader, mut writer) = split_stream(stream, &watchdog);
     let welcome = async {
         writer.send(hello(config, outgoing.node)).await?;
-        if reader.has_preface().await { answer(&mut reader).await } else { Err(DialError::NoFrames) }
+        if reader.has_preface().await { read_answer(&mut reader).await } else { Err(DialError::NoFrames) }
     };
     let welcome = timeout(config.handshake, welcome).await.map_err(silent)??;
     let (waiting, turns) = outgoing.queue();
-    let says = send_turns(writer, turns, config, welcome.accepts_attachments);
-    let hears = async {
+    let sending = send_turns(writer, turns, config, welcome.accepts_attachments);
+    let receiving = async {
         loop {
-            answer(&mut reader).await?;
+            read_answer(&mut reader).await?;
         }
     };
-    let carried = async {
+    let transport = async {
         tokio::select! {
-            ended = says => ended,
-            ended = hears => ended,
-            error = pulse.stopped(config) => Err(error.into()),
+            ended = sending => ended,
+            ended = receiving => ended,
+            error = watchdog.expired(config) => Err(error.into()),
         }
     };
-    outgoing.run(welcome, waiting, carried).await
+    outgoing.run(welcome, waiting, transport).await
 }
 
-/// Sends the waiting messages, and a sign of life at every beat.
+/// Sends the queued messages, and a keep-alive at every interval.
 async fn send_turns(
     mut writer: Writer,
     mut turns: Turns,
     config: &LinkConfig,
     has_attachments: bool,
 ) -> Result<Infallible, DialError> {
-    let (mut beats, mut encoder, mut splitter) = (beats(config), Encoder::default(), Splitter::default());
+    let (mut keep_alives, mut encoder, mut splitter) = (keep_alives(config), Encoder::default(), Splitter::default());
     loop {
         let (messages, direct) = tokio::select! {
             outbound = turns.next(), if splitter.has_room() => match outbound.ok_or(DialError::Ended)? {
@@ -203,7 +204,7 @@ async fn send_turns(
                     continue;
                 }
             },
-            _ = beats.tick() => {
+            _ = keep_alives.tick() => {
                 encoder.tick();
                 (Vec::new(), Vec::new())
             }
@@ -213,8 +214,8 @@ async fn send_turns(
     }
 }
 
-async fn answer(reader: &mut Reader<'_>) -> Result<LinkAnswer, DialError> {
-    match reader.next::<LinkAnswer>(SHORT).await {
+async fn read_answer(reader: &mut Reader<'_>) -> Result<LinkAnswer, DialError> {
+    match reader.next::<LinkAnswer>(MAX_HANDSHAKE_BYTES).await {
         Ok(answer) if answer.refusal.is_empty() => Ok(answer),
         Ok(answer) => Err(Status::aborted(answer.refusal).into()),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(DialError::Ended),
@@ -222,18 +223,22 @@ async fn answer(reader: &mut Reader<'_>) -> Result<LinkAnswer, DialError> {
     }
 }
 
-/// Runs a peer's stream to this node until it ends, and tells the peer why.
+/// Serves a peer's stream to this node until it ends, and sends the reason to the peer.
 pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
-    let (config, pulse) = (&links.config, Pulse::default());
-    let (mut reader, mut writer) = ends(stream, &pulse);
+    let (config, watchdog) = (&links.config, Watchdog::default());
+    let (mut reader, mut writer) = split_stream(stream, &watchdog);
     let served = async {
         let first = async {
-            if reader.has_preface().await { reader.next(SHORT).await } else { Err(io::Error::other("no link")) }
+            if reader.has_preface().await {
+                reader.next(MAX_HANDSHAKE_BYTES).await
+            } else {
+                Err(io::Error::other("no link"))
+            }
         };
         let first = timeout(config.handshake, first).await.map_err(|_| Status::deadline_exceeded("no hello"))??;
         let (mut incoming, welcome) = Incoming::admit(links.clone(), first)?;
         writer.send(LinkAnswer { accepts_attachments: true, ..welcome }).await?;
-        let hears = async {
+        let receiving = async {
             let mut joiner = Joiner::default();
             loop {
                 let (turn, attachments) = reader.turn().await?;
@@ -246,17 +251,17 @@ pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
                 }
             }
         };
-        let says = async {
-            let mut beats = beats(config);
+        let sending = async {
+            let mut keep_alives = keep_alives(config);
             loop {
-                beats.tick().await;
+                keep_alives.tick().await;
                 writer.send(LinkAnswer::default()).await?;
             }
         };
         tokio::select! {
-            ended = hears => ended,
-            ended = says => ended,
-            error = pulse.stopped(config) => Err::<Infallible, Status>(error.into()),
+            ended = receiving => ended,
+            ended = sending => ended,
+            error = watchdog.expired(config) => Err::<Infallible, Status>(error.into()),
         }
     };
     let Err(status) =

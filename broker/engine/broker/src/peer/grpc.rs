@@ -1,4 +1,4 @@
-//! A link's stream as a gRPC call, for nodes of release 0.1.0, which know no plain frames.
+//! A link's stream as a gRPC call, for nodes of release 0.1.0, which do not support plain frames.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use warren_trust::dialer;
 
 use super::incoming::Incoming;
 use super::outgoing::{DialError, Outbound, Outgoing, hello};
-use super::{Inner, LinkConfig, MESSAGE_BYTES};
+use super::{Inner, LinkConfig, MAX_MESSAGE_BYTES};
 
 /// A server with the settings that links need: flow-control windows that are as large as the window
 /// for messages, and pings that detect a silent peer within seconds.
@@ -33,7 +33,7 @@ pub(super) fn server(config: &LinkConfig) -> Server {
 
 /// The service that peers dial.
 pub(super) fn service(links: Arc<Inner>) -> LinkServer<impl Link> {
-    LinkServer::new(Service(links)).max_decoding_message_size(MESSAGE_BYTES)
+    LinkServer::new(Service(links)).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 struct Service(Arc<Inner>);
@@ -73,7 +73,7 @@ impl Link for Service {
 }
 
 /// Runs this node's stream to a peer until it ends.
-pub(super) async fn speak(outgoing: &mut Outgoing<'_>) -> Result<Infallible, DialError> {
+pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallible, DialError> {
     let config = &outgoing.links.config;
     let endpoint = Endpoint::from_shared(format!("http://{}", outgoing.address))?
         .connect_timeout(config.handshake)
@@ -83,7 +83,7 @@ pub(super) async fn speak(outgoing: &mut Outgoing<'_>) -> Result<Infallible, Dia
     let silent = |_| DialError::Silent(config.handshake);
     let channel =
         timeout(config.handshake, endpoint.connect_with_connector(dialer(&config.trust))).await.map_err(silent)??;
-    let mut client = LinkClient::new(channel).max_encoding_message_size(MESSAGE_BYTES);
+    let mut client = LinkClient::new(channel).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let (waiting, turns) = outgoing.queue();
     let turns = tokio_stream::once(hello(config, outgoing.node)).chain(turns.map(Outbound::into_plain));
     let welcome = async {
@@ -92,9 +92,9 @@ pub(super) async fn speak(outgoing: &mut Outgoing<'_>) -> Result<Infallible, Dia
         Ok::<_, Status>((answers, answer))
     };
     let (mut answers, welcome) = timeout(config.handshake, welcome).await.map_err(silent)??;
-    let carried = async {
+    let transport = async {
         while answers.message().await?.is_some() {}
         Err(DialError::Ended)
     };
-    outgoing.run(welcome.unwrap_or_default(), waiting, carried).await
+    outgoing.run(welcome.unwrap_or_default(), waiting, transport).await
 }

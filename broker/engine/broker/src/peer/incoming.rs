@@ -21,25 +21,25 @@ pub(super) struct Incoming {
     from: Process,
     stream: u64,
     changed: watch::Receiver<()>,
-    /// Bounds what may wait in the shards' mailboxes.
+    /// Bounds the bytes from this peer that wait in the shards' mailboxes.
     window: Arc<Semaphore>,
     decoder: Decoder,
 }
 
 impl Incoming {
-    /// Accepts a stream by its first turn, and returns it with the answer to that.
+    /// Accepts a stream based on its first turn. Returns the stream and the response to its hello.
     pub(super) fn admit(links: Arc<Inner>, first: Turn) -> Result<(Self, LinkAnswer), Status> {
         let hello = first.hello.ok_or_else(|| Status::invalid_argument("the first message is not a hello"))?;
         let from = check(&hello, &links)?;
         let (stream, changed) =
-            links.peers.greeted(from).map_err(|stale| Status::failed_precondition(stale.to_string()))?;
+            links.peers.incoming_opened(from).map_err(|stale| Status::failed_precondition(stale.to_string()))?;
         let welcome = LinkAnswer { welcome: Some(messages::process_out(links.config.me)), ..LinkAnswer::default() };
         let window = Arc::new(Semaphore::new(links.config.window));
         Ok((Self { links, from, stream, changed, window, decoder: Decoder::default() }, welcome))
     }
 
-    /// Passes a turn's messages to the shards. It waits while the link is not up or the window is full.
-    /// Nothing is read meanwhile, so the peer waits, too.
+    /// Passes a turn's messages to the shards. Waits while the link is not up or the window is full. Nothing is read
+    /// meanwhile, which applies backpressure to the peer.
     pub(super) async fn take(&mut self, mut turn: Turn, attachments: Vec<Bytes>) -> Result<(), Status> {
         if !turn.direct.is_empty() {
             self.take_unqueued(std::mem::take(&mut turn.direct)).await?;
@@ -57,7 +57,7 @@ impl Incoming {
             changed.mark_unchanged();
             match links.peers.messages(*from, *stream, decoded, permit).map_err(stale)? {
                 Taken::Yes => return Ok(()),
-                Taken::NotYet(messages, room) => (decoded, permit) = (messages, room),
+                Taken::NotYet(messages, returned) => (decoded, permit) = (messages, returned),
             }
             changed.changed().await.map_err(removed)?;
         }
@@ -103,7 +103,7 @@ impl Drop for Incoming {
     }
 }
 
-/// Checks a hello and returns the peer's process. It must belong to the same cluster and mean this node.
+/// Validates a hello and returns the peer's process. The hello must name this cluster and this node.
 fn check(hello: &Hello, links: &Inner) -> Result<Process, Status> {
     let me = links.config.me;
     if hello.protocol != PROTOCOL {

@@ -1,16 +1,14 @@
-//! Links to the other nodes. Everything that the queues of two nodes send each other goes over one
-//! stream in each direction.
+//! Links to the other nodes. All queue traffic between two nodes shares one stream in each direction.
 //!
-//! - `outgoing.rs`: dials each peer, and holds the messages that wait for its stream
-//! - `incoming.rs`: checks the peers' streams, and passes their messages on
-//! - `frames.rs`: carries streams; `grpc.rs` does so for nodes of release 0.1.0
+//! - `outgoing.rs`: dials each peer, and queues the messages for its stream
+//! - `incoming.rs`: validates the peers' streams, and dispatches their messages
+//! - `frames.rs`: the transport of streams; `grpc.rs`: the transport for nodes of release 0.1.0
 //! - `parts.rs`: sends very large messages in parts
-//! - `state.rs`: which streams exist, and when a link is up
+//! - `state.rs`: tracks the streams, and when a link is up
 //!
-//! A link is *up* while a peer's process has accepted this node's stream and the same process has
-//! opened its own stream to this node. When one of the two streams ends, the other is ended as
-//! well. So messages that were sent before a link came up never arrive after it. Shards are told of
-//! every change, in order with the messages.
+//! A link is *up* while a peer's process has accepted this node's stream and the same process has opened its own stream
+//! to this node. When one of the two streams ends, the other is closed too. So messages that were sent before a link
+//! came up never arrive after it. Shards are notified of every change, in order with the messages.
 
 mod frames;
 mod grpc;
@@ -48,12 +46,11 @@ use state::Peers;
 /// The version of the protocol between nodes. Nodes with another version are refused.
 const PROTOCOL: u32 = 1;
 
-/// A message on the stream takes no more queue messages once it has this many bytes. A single queue
-/// message may be larger, and is then sent in parts.
+/// The size limit of one turn on the stream, in bytes. A single queue message may be larger, and is then sent in parts.
 const TURN_BYTES: usize = 8 << 20;
 
 /// The largest message that is accepted, in bytes.
-const MESSAGE_BYTES: usize = 256 << 20;
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// The settings of a node's links.
 #[derive(Clone, Debug)]
@@ -62,26 +59,26 @@ pub struct LinkConfig {
     pub me: Process,
     /// The cluster's id. Nodes of other clusters are refused.
     pub cluster: ClusterId,
-    /// Whom this node takes for a node of its cluster.
+    /// Authenticates the nodes of the cluster.
     pub trust: Trust,
-    /// How many bytes may wait for a peer that does not take any. Beyond that the link is reset,
-    /// and the queues send again from their own state when it is up.
+    /// The bytes that may be queued for a stalled peer. Beyond that the link is reset, and the queues retransmit from
+    /// their own state when it is up again.
     pub budget: usize,
-    /// How many bytes of one peer's messages may wait in the shards' mailboxes. Beyond that nothing
-    /// more is read from its stream.
+    /// The bytes of one peer's messages that may wait in the shards' mailboxes. Beyond that, reading from its stream
+    /// pauses.
     pub window: usize,
     /// How long a peer may take to accept the connection, and to answer the hello.
     pub handshake: Duration,
-    /// The first and the longest pause between two attempts to reach a peer.
+    /// The initial and the maximum delay between two attempts to reach a peer.
     pub backoff: (Duration, Duration),
-    /// A sign of life is sent this often…
+    /// The interval between keep-alives.
     pub keep_alive: Duration,
-    /// …and the link is broken if none comes within this time.
+    /// The link is considered broken if nothing is received for this long.
     pub keep_alive_timeout: Duration,
 }
 
 impl LinkConfig {
-    /// The defaults for this process of this cluster. It trusts everybody.
+    /// The default settings, without authentication.
     #[must_use]
     pub fn new(me: Process, cluster: ClusterId) -> Self {
         Self {
@@ -98,27 +95,26 @@ impl LinkConfig {
     }
 }
 
-/// Is told what happens on links. Calls for one peer come in order and must not block.
+/// Receives the events of links. The calls for one peer are made in order and must not block.
 pub trait LinkEvents: Send + Sync + 'static {
     /// The link to this process is up. Messages for it go to `link`.
     fn up(&self, process: Process, link: LinkHandle);
 
-    /// The link broke. Its handle takes no more messages.
+    /// The link is down. Its handle discards further messages.
     fn down(&self, process: Process);
 
-    /// Messages have arrived, in order. `room` is their share of the peer's window and has to be
-    /// dropped once they are processed.
-    fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, room: OwnedSemaphorePermit);
+    /// Messages have arrived, in order. `permit` is their share of the peer's window, and must be dropped once they are
+    /// processed.
+    fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, permit: OwnedSemaphorePermit);
 
-    /// Direct replies, and questions about them, have arrived. Unlike other messages they may come
-    /// before the link is up or after it broke.
+    /// Direct replies or presence queries have arrived. Unlike other messages, they may arrive while the link is down.
     fn direct(&self, _from: Process, _messages: Vec<DirectMessage>) {}
 
     /// Notices about direct MQTT subscribers have arrived. Unless they are [traffic](Notice::is_traffic), the link is up.
     fn notices(&self, _from: Process, _notices: Vec<Notice>) {}
 }
 
-/// All links of a node. Clones are handles to the same.
+/// A shared handle to all links of a node.
 #[derive(Clone)]
 pub struct Links {
     inner: Arc<Inner>,
@@ -131,7 +127,7 @@ struct Inner {
 }
 
 impl Links {
-    /// Creates links that report to `events`. They neither dial nor accept anybody yet.
+    /// Creates links that report to `events`. They neither dial nor accept connections yet.
     #[must_use]
     pub fn new(config: LinkConfig, events: Arc<dyn LinkEvents>) -> Self {
         let peers = Peers::new(events);
@@ -146,23 +142,23 @@ impl Links {
         let links = self.inner;
         let mut connections = warren_trust::connections(listener, links.config.trust.clone());
         let (to_grpc, calls) = mpsc::channel(1);
-        let sort = async |links: Arc<Inner>, mut stream: Stream, to_grpc: mpsc::Sender<io::Result<Stream>>| {
+        let dispatch = async |links: Arc<Inner>, mut stream: Stream, to_grpc: mpsc::Sender<io::Result<Stream>>| {
             match timeout(links.config.handshake, stream.peek()).await {
                 Ok(Some(first)) if first == frames::PREFACE[0] => frames::serve(links, stream).await,
-                // If the server has ended, nobody needs the connection.
+                // This fails only if the gRPC server has stopped.
                 Ok(Some(_)) => drop(to_grpc.send(Ok(stream)).await),
                 _ => {}
             }
         };
-        let sorted = async {
+        let accepting = async {
             while let Some(Ok(stream)) = connections.next().await {
-                tokio::spawn(sort(links.clone(), stream, to_grpc.clone()));
+                tokio::spawn(dispatch(links.clone(), stream, to_grpc.clone()));
             }
         };
         let server = grpc::server(&links.config).add_routes(others.add_service(grpc::service(links.clone())));
         tokio::select! {
             served = server.serve_with_incoming(ReceiverStream::new(calls)) => served,
-            () = sorted => Ok(()),
+            () = accepting => Ok(()),
         }
     }
 
@@ -177,7 +173,7 @@ impl Links {
         self.inner.peers.view()
     }
 
-    /// Breaks all links and prevents new ones.
+    /// Closes all links and prevents new ones.
     pub fn stop(&self) {
         self.inner.stop.cancel();
     }

@@ -1,6 +1,5 @@
-//! This node's streams to its peers. For each peer, one task dials it, exchanges the handshake, and
-//! dials again when the stream breaks. The messages for a peer wait in one queue, to which all
-//! shards add theirs.
+//! This node's streams to its peers. For each peer, one task dials, performs the handshake, and redials when the stream
+//! breaks. All shards add their messages for a peer to one send queue.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -28,50 +27,49 @@ use warren_replication::types::{NodeId, QueueId};
 
 use super::{Inner, LinkConfig, PROTOCOL, TURN_BYTES, frames, grpc};
 
-/// A peer is stalled if it has taken nothing for this many milliseconds…
-const STALLED: u64 = 10_000;
-/// …plus the time that the bytes it took last need on a network with this many bytes per millisecond.
-const SLOWEST: usize = 1_000;
-/// The most that may wait for any peer, as a multiple of the budget.
-const MOST: usize = 16;
+/// A peer is stalled if it has accepted nothing for this many milliseconds, plus the transfer time of its last turn.
+const STALL_TIMEOUT_MS: u64 = 10_000;
+/// The slowest supported network, in bytes per millisecond. It determines the transfer time of a turn.
+const MIN_BYTES_PER_MS: usize = 1_000;
+/// The hard limit of a send queue, as a multiple of the budget.
+const MAX_BUDGET_FACTOR: usize = 16;
 
 /// The messages of one turn for one peer, and their size in bytes.
-type Batch = (Said, usize);
+type Batch = (Payload, usize);
 
-enum Said {
+enum Payload {
     Queues(Vec<(QueueId, QueueMessage)>),
     Direct(Vec<Direct>),
 }
 
-/// Takes messages for a peer while its link is up. When the link breaks, the handle takes nothing
-/// any more, even if there is a new link.
+/// Sends messages to a peer while its link is up. Once the link breaks, the handle discards all messages, even if there
+/// is a new link.
 #[derive(Clone)]
 pub struct LinkHandle {
     open: Arc<AtomicBool>,
-    waiting: Arc<Waiting>,
+    waiting: Arc<SendQueue>,
 }
 
 impl LinkHandle {
-    pub(super) fn new(waiting: Arc<Waiting>) -> Self {
+    pub(super) fn new(waiting: Arc<SendQueue>) -> Self {
         Self { open: Arc::new(AtomicBool::new(true)), waiting }
     }
 
-    /// Adds a turn's messages to the peer's stream, or drops them if the link is down. This never
-    /// blocks. Instead the link is reset if more than the budget waits and the peer does not take
-    /// any of it.
+    /// Queues a turn's messages for the peer, or drops them if the link is down. Never blocks; instead, the link is
+    /// reset if the queue exceeds the budget and the peer is stalled.
     pub fn send(&self, messages: Vec<(QueueId, QueueMessage)>) {
         if self.open.load(Relaxed) {
             let weight = messages.iter().map(|(_, message)| messages::weight(message)).sum();
-            self.waiting.put(Said::Queues(messages), weight);
+            self.waiting.put(Payload::Queues(messages), weight);
         }
     }
 
-    /// The same for direct replies.
+    /// Like [`Self::send`], for direct replies.
     pub fn send_direct(&self, messages: Vec<DirectMessage>) {
         self.send_unqueued(messages.into_iter().map(direct::encode).collect());
     }
 
-    /// The same for notices about direct MQTT subscribers.
+    /// Like [`Self::send`], for notices about direct MQTT subscribers.
     pub fn send_notices(&self, notices: impl IntoIterator<Item = Notice>) {
         self.send_unqueued(notices.into_iter().map(subscribers::encode).collect());
     }
@@ -79,11 +77,11 @@ impl LinkHandle {
     fn send_unqueued(&self, messages: Vec<Direct>) {
         if self.open.load(Relaxed) && !messages.is_empty() {
             let weight = messages.iter().map(Direct::encoded_len).sum();
-            self.waiting.put(Said::Direct(messages), weight);
+            self.waiting.put(Payload::Direct(messages), weight);
         }
     }
 
-    /// How many bytes wait for the peer.
+    /// The bytes queued for the peer.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.bytes()
@@ -94,12 +92,12 @@ impl LinkHandle {
     }
 }
 
-/// Tracks whether a peer takes the messages that wait for it.
+/// Tracks whether a peer drains its send queue.
 struct Progress {
-    /// The bytes that wait.
+    /// The queued bytes.
     bytes: AtomicUsize,
     began: Instant,
-    /// When the peer counts as stalled unless it has taken more, in milliseconds since `began`.
+    /// The time at which the peer counts as stalled unless it accepts more, in milliseconds since `began`.
     due: AtomicU64,
 }
 
@@ -112,10 +110,10 @@ impl Progress {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Notes that the peer has taken this many bytes. It gets as long for them as a slow network would need.
-    fn takes(&self, bytes: usize) {
-        let needs = u64::try_from(bytes / SLOWEST).unwrap_or(u64::MAX);
-        self.due.store(self.now().saturating_add(needs).saturating_add(STALLED), Relaxed);
+    /// Records that this many bytes were passed to the stream, and extends the deadline by their transfer time.
+    fn record_sent(&self, bytes: usize) {
+        let transfer_time = u64::try_from(bytes / MIN_BYTES_PER_MS).unwrap_or(u64::MAX);
+        self.due.store(self.now().saturating_add(transfer_time).saturating_add(STALL_TIMEOUT_MS), Relaxed);
     }
 
     fn is_stalled(&self) -> bool {
@@ -123,8 +121,8 @@ impl Progress {
     }
 }
 
-/// The messages that wait for a stream.
-pub(super) struct Waiting {
+/// The producer side of a stream's send queue.
+pub(super) struct SendQueue {
     queue: mpsc::UnboundedSender<Batch>,
     progress: Arc<Progress>,
     budget: usize,
@@ -132,11 +130,12 @@ pub(super) struct Waiting {
     reset: Notify,
 }
 
-impl Waiting {
+impl SendQueue {
     fn new(budget: usize) -> (Arc<Self>, Turns) {
         let (queue, receiver) = mpsc::unbounded_channel();
         let progress = Arc::new(Progress::new());
-        let turns = Turns { receiver, progress: progress.clone(), rest: VecDeque::new(), rest_direct: VecDeque::new() };
+        let turns =
+            Turns { receiver, progress: progress.clone(), pending: VecDeque::new(), pending_direct: VecDeque::new() };
         (Arc::new(Self { queue, progress, budget, overflow: Notify::new(), reset: Notify::new() }), turns)
     }
 
@@ -144,33 +143,33 @@ impl Waiting {
         self.progress.bytes.load(Relaxed)
     }
 
-    /// Ends the stream and drops what waits for it.
+    /// Closes the stream and drops its queued messages.
     pub(super) fn reset(&self) {
         self.reset.notify_one();
     }
 
-    fn put(&self, messages: Said, weight: usize) {
+    fn put(&self, messages: Payload, weight: usize) {
         let before = self.progress.bytes.fetch_add(weight, Relaxed);
         if before == 0 {
-            self.progress.takes(0);
+            self.progress.record_sent(0);
         }
-        // Much may wait for a peer that keeps taking it. For any other, the dialer ends the stream.
-        if before > self.budget && (self.progress.is_stalled() || before > self.budget * MOST) {
+        // A peer that makes progress may exceed the budget, up to the hard limit. Otherwise the dialer closes the
+        // stream.
+        if before > self.budget && (self.progress.is_stalled() || before > self.budget * MAX_BUDGET_FACTOR) {
             self.overflow.notify_one();
             return;
         }
-        // This fails if the stream has ended. Its link is about to go down then.
+        // This fails only if the stream has ended, in which case the link is about to go down.
         let _ = self.queue.send((messages, weight));
     }
 }
 
-/// The contents of the stream after its hello: all waiting messages. Small batches are combined
-/// into one message of the stream, and large ones are split.
+/// The consumer side of a stream's send queue. It combines small batches into one turn, and splits large ones.
 pub(super) struct Turns {
     receiver: mpsc::UnboundedReceiver<Batch>,
     progress: Arc<Progress>,
-    rest: VecDeque<(QueueId, QueueMessage)>,
-    rest_direct: VecDeque<Direct>,
+    pending: VecDeque<(QueueId, QueueMessage)>,
+    pending_direct: VecDeque<Direct>,
 }
 
 /// The messages of one turn of the stream.
@@ -178,7 +177,7 @@ pub(super) struct Turns {
 pub(super) struct Outbound {
     pub(super) messages: Vec<(QueueId, QueueMessage)>,
     pub(super) direct: Vec<Direct>,
-    /// At least their weight, in bytes.
+    /// An upper bound on their weight, in bytes.
     pub(super) weight: usize,
 }
 
@@ -194,7 +193,7 @@ impl Stream for Turns {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Outbound>> {
         let this = &mut *self;
-        if this.rest.is_empty() && this.rest_direct.is_empty() {
+        if this.pending.is_empty() && this.pending_direct.is_empty() {
             match this.receiver.poll_recv(context) {
                 Poll::Ready(Some(batch)) => this.take(batch),
                 Poll::Ready(None) => return Poll::Ready(None),
@@ -204,15 +203,15 @@ impl Stream for Turns {
         let mut turn = Outbound::default();
         let mut weight = 0;
         loop {
-            if let Some(message) = this.rest_direct.front() {
+            if let Some(message) = this.pending_direct.front() {
                 weight += message.encoded_len();
                 if weight > TURN_BYTES && !turn.direct.is_empty() {
                     break;
                 }
-                turn.direct.extend(this.rest_direct.pop_front());
+                turn.direct.extend(this.pending_direct.pop_front());
                 continue;
             }
-            let Some((_, message)) = this.rest.front() else {
+            let Some((_, message)) = this.pending.front() else {
                 match this.receiver.try_recv() {
                     Ok(batch) => this.take(batch),
                     Err(_) => break,
@@ -223,9 +222,9 @@ impl Stream for Turns {
             if weight > TURN_BYTES && !(turn.messages.is_empty() && turn.direct.is_empty()) {
                 break;
             }
-            turn.messages.extend(this.rest.pop_front());
+            turn.messages.extend(this.pending.pop_front());
         }
-        this.progress.takes(weight);
+        this.progress.record_sent(weight);
         Poll::Ready(Some(Outbound { weight, ..turn }))
     }
 }
@@ -234,8 +233,8 @@ impl Turns {
     fn take(&mut self, (messages, weight): Batch) {
         self.progress.bytes.fetch_sub(weight, Relaxed);
         match messages {
-            Said::Queues(messages) => self.rest.extend(messages),
-            Said::Direct(messages) => self.rest_direct.extend(messages),
+            Payload::Queues(messages) => self.pending.extend(messages),
+            Payload::Direct(messages) => self.pending_direct.extend(messages),
         }
     }
 }
@@ -264,7 +263,7 @@ pub(super) enum DialError {
     #[error("it ended the stream")]
     Ended,
     #[error("its own stream ended")]
-    Halved,
+    ReverseStreamEnded,
 }
 
 /// Keeps one dialer for each peer in the list.
@@ -303,20 +302,20 @@ pub(super) async fn dial_all(links: Arc<Inner>, mut peers: watch::Receiver<Vec<(
 async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
     let (shortest, longest) = links.config.backoff;
     let mut backoff = shortest;
-    let mut said = String::new();
+    let mut last_error = String::new();
     loop {
-        let mut outgoing = Outgoing { links: &links, node, address, met: false };
-        let Err(error) = match frames::speak(&mut outgoing).await {
-            Err(DialError::NoFrames) => grpc::speak(&mut outgoing).await,
+        let mut outgoing = Outgoing { links: &links, node, address, is_accepted: false };
+        let Err(error) = match frames::run_outgoing(&mut outgoing).await {
+            Err(DialError::NoFrames) => grpc::run_outgoing(&mut outgoing).await,
             ended => ended,
         };
-        let (error, met) = (error.to_string(), outgoing.met);
+        let (error, is_accepted) = (error.to_string(), outgoing.is_accepted);
         // Log the same error only once, not at every attempt.
-        if met || error != said {
+        if is_accepted || error != last_error {
             tracing::warn!(%node, %address, %error, "no link to peer");
-            said = error;
+            last_error = error;
         }
-        if met {
+        if is_accepted {
             backoff = shortest;
         }
         let jitter = rand::rng().random_range(0.5..1.0);
@@ -325,46 +324,47 @@ async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
     }
 }
 
-/// The first turn of a stream to this node.
+/// The first turn of a stream to the node `to`.
 pub(super) fn hello(config: &LinkConfig, to: NodeId) -> Turn {
     let from = Some(messages::process_out(config.me));
     Turn { hello: Some(Hello { protocol: PROTOCOL, cluster: config.cluster.0, from, to: to.0 }), ..Turn::default() }
 }
 
-/// One attempt at a stream to a peer, whatever carries it.
+/// One attempt to open a stream to a peer, on either transport.
 pub(super) struct Outgoing<'a> {
     pub(super) links: &'a Inner,
     pub(super) node: NodeId,
     pub(super) address: SocketAddr,
-    /// Whether the peer has accepted it.
-    met: bool,
+    /// Whether the peer has accepted the stream.
+    is_accepted: bool,
 }
 
 impl Outgoing<'_> {
-    /// Where messages wait for the stream, and where they come out.
-    pub(super) fn queue(&self) -> (Arc<Waiting>, Turns) {
-        Waiting::new(self.links.config.budget)
+    /// Creates the send queue of the stream.
+    pub(super) fn queue(&self) -> (Arc<SendQueue>, Turns) {
+        SendQueue::new(self.links.config.budget)
     }
 
-    /// Checks the peer's answer to the hello, and keeps the stream for as long as it is `carried`.
+    /// Validates the peer's response to the hello, and keeps the stream registered until `transport` ends or the stream
+    /// is reset.
     pub(super) async fn run(
         &mut self,
         answer: LinkAnswer,
-        waiting: Arc<Waiting>,
-        carried: impl Future<Output = Result<Infallible, DialError>>,
+        waiting: Arc<SendQueue>,
+        transport: impl Future<Output = Result<Infallible, DialError>>,
     ) -> Result<Infallible, DialError> {
         let Self { links, node, .. } = *self;
         let process = messages::process_in(answer.welcome.ok_or(DialError::NoWelcome)?);
         if process.node != node {
             return Err(DialError::OtherNode(process.node));
         }
-        let _guard = Guard { links, node, stream: links.peers.welcomed(process, waiting.clone())? };
-        self.met = true;
+        let _guard = Guard { links, node, stream: links.peers.outgoing_accepted(process, waiting.clone())? };
+        self.is_accepted = true;
         tokio::select! {
             biased;
-            ended = carried => ended,
+            ended = transport => ended,
             () = waiting.overflow.notified() => Err(DialError::Overflow(links.config.budget)),
-            () = waiting.reset.notified() => Err(DialError::Halved),
+            () = waiting.reset.notified() => Err(DialError::ReverseStreamEnded),
         }
     }
 }

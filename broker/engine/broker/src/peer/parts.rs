@@ -12,10 +12,10 @@ use warren_peer::{messages, turns};
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::QueueId;
 
-use super::{MESSAGE_BYTES, TURN_BYTES};
+use super::{MAX_MESSAGE_BYTES, TURN_BYTES};
 
 /// The size of a part, in bytes.
-const PART: usize = 256 << 10;
+const PART_BYTES: usize = 256 << 10;
 
 /// The next item to send.
 pub(super) enum Next {
@@ -45,7 +45,7 @@ pub(super) struct Splitter {
 impl Splitter {
     /// Whether more messages may be passed to [`Self::hold`].
     pub(super) const fn has_room(&self) -> bool {
-        self.bytes < MESSAGE_BYTES
+        self.bytes < MAX_MESSAGE_BYTES
     }
 
     /// Keeps the messages that must wait, and returns the others. `weight` is that of all messages together.
@@ -80,8 +80,11 @@ impl Splitter {
                     self.current = Some((*queue, Current::Sending(turn.len(), turn)));
                 }
                 Some((queue, Current::Sending(whole, rest))) => {
-                    let part =
-                        Turn { whole: *whole as u64, part: rest.split_to(PART.min(rest.len())), ..Turn::default() };
+                    let part = Turn {
+                        whole: *whole as u64,
+                        part: rest.split_to(PART_BYTES.min(rest.len())),
+                        ..Turn::default()
+                    };
                     if rest.is_empty() {
                         let queue = *queue;
                         self.current = None;
@@ -134,8 +137,8 @@ impl Joiner {
     /// Adds a part, and returns the turn if it is complete.
     pub(super) fn add(&mut self, Turn { whole, part, .. }: &Turn) -> io::Result<Option<Turn>> {
         let whole = usize::try_from(*whole).unwrap_or(usize::MAX);
-        if whole > MESSAGE_BYTES || self.0.len() + part.len() > whole {
-            return Err(io::Error::other(format!("a turn in parts exceeds its length or {MESSAGE_BYTES} bytes")));
+        if whole > MAX_MESSAGE_BYTES || self.0.len() + part.len() > whole {
+            return Err(io::Error::other(format!("a turn in parts exceeds its length or {MAX_MESSAGE_BYTES} bytes")));
         }
         self.0.reserve(whole - self.0.len());
         self.0.extend_from_slice(part);

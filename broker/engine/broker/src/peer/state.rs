@@ -1,6 +1,6 @@
-//! Knows which streams exist with each peer, and when its link is up. All changes happen under one
-//! lock, and shards are told while it is held. So they learn of changes in order, and never get
-//! messages from a stream that has been replaced.
+//! Tracks the streams to and from each peer, and when its link is up. All changes happen under one lock, and shards are
+//! notified while it is held. So they observe changes in order, and never receive messages from a stream that has been
+//! replaced.
 
 use std::sync::Arc;
 
@@ -13,18 +13,18 @@ use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, Process, QueueId};
 
 use super::LinkEvents;
-use super::outgoing::{LinkHandle, Waiting};
+use super::outgoing::{LinkHandle, SendQueue};
 
 /// The state of a link, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkView {
     /// The other node.
     pub node: NodeId,
-    /// The other node's process, if it has been met.
+    /// The other node's process, once a handshake has identified it.
     pub process: Option<Process>,
     /// Whether the link is up, so that messages go both ways.
     pub up: bool,
-    /// How many bytes wait for it.
+    /// The bytes queued for the other node.
     pub waiting: usize,
     /// How often the link has come up so far.
     pub ups: u64,
@@ -39,11 +39,11 @@ pub(super) enum Stale {
     Replaced,
 }
 
-/// What happened to messages from a peer.
+/// The result of passing a peer's messages to the shards.
 pub(super) enum Taken {
     /// They were passed to the shards.
     Yes,
-    /// The link is not up yet, so they are handed back.
+    /// The link is not up yet, so the messages are returned.
     NotYet(Vec<(QueueId, QueueMessage)>, OwnedSemaphorePermit),
 }
 
@@ -57,8 +57,8 @@ struct Peer {
     /// The newest known process of the node.
     process: Option<Process>,
     /// Our stream to the process, once it has accepted it.
-    outgoing: Option<(u64, Arc<Waiting>)>,
-    /// The process's stream to us, once it has said hello.
+    outgoing: Option<(u64, Arc<SendQueue>)>,
+    /// The process's stream to us, once its hello is accepted.
     incoming: Option<u64>,
     /// Set while the link is up.
     up: Option<LinkHandle>,
@@ -74,9 +74,9 @@ impl Peers {
     }
 
     /// A process has accepted our stream.
-    pub(super) fn welcomed(&self, process: Process, waiting: Arc<Waiting>) -> Result<u64, Stale> {
+    pub(super) fn outgoing_accepted(&self, process: Process, waiting: Arc<SendQueue>) -> Result<u64, Stale> {
         self.change(process.node, |peer| {
-            peer.meet(process)?;
+            peer.set_process(process)?;
             peer.streams += 1;
             peer.outgoing = Some((peer.streams, waiting));
             Ok(peer.streams)
@@ -84,9 +84,9 @@ impl Peers {
     }
 
     /// A process has opened its stream to us.
-    pub(super) fn greeted(&self, process: Process) -> Result<(u64, watch::Receiver<()>), Stale> {
+    pub(super) fn incoming_opened(&self, process: Process) -> Result<(u64, watch::Receiver<()>), Stale> {
         self.change(process.node, |peer| {
-            peer.meet(process)?;
+            peer.set_process(process)?;
             peer.streams += 1;
             peer.incoming = Some(peer.streams);
             Ok((peer.streams, peer.changed.subscribe()))
@@ -117,14 +117,14 @@ impl Peers {
         from: Process,
         stream: u64,
         messages: Vec<(QueueId, QueueMessage)>,
-        room: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Result<Taken, Stale> {
         let peers = self.peers.lock();
         let peer = peers.get(&from.node).filter(|peer| peer.incoming == Some(stream)).ok_or(Stale::Replaced)?;
         if peer.up.is_none() {
-            return Ok(Taken::NotYet(messages, room));
+            return Ok(Taken::NotYet(messages, permit));
         }
-        self.events.messages(from, messages, room);
+        self.events.messages(from, messages, permit);
         Ok(Taken::Yes)
     }
 
@@ -165,10 +165,9 @@ impl Peers {
         views
     }
 
-    /// Changes a peer's streams, and tells the shards what this means for the link. When one of a
-    /// link's two streams ends or is replaced, the link is down, and the other stream is ended too.
-    /// Otherwise old messages could come out of it after the next link has come up (§6.8). So every
-    /// link has two streams of its own.
+    /// Changes a peer's streams, and notifies the shards if the link goes up or down. When one of a link's two streams
+    /// ends or is replaced, the link is down, and the other stream is closed too. Otherwise it could deliver old
+    /// messages after the next link has come up (§6.8). So no stream is ever shared by two links.
     fn change<T>(&self, node: NodeId, change: impl FnOnce(&mut Peer) -> T) -> T {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_default();
@@ -193,10 +192,10 @@ impl Peers {
 }
 
 impl Peer {
-    /// Notes the process that a peer runs as. A newer process replaces the known one, and an older
-    /// one is refused. Boots with different disks cannot be compared. Then the latest to arrive
-    /// counts here, and the catalog decides which one belongs to the cluster (§5.5).
-    fn meet(&mut self, process: Process) -> Result<(), Stale> {
+    /// Records a peer's process. A newer process replaces the known one, and an older one is rejected. Boots on
+    /// different disks cannot be ordered: the last to connect wins here, and the catalog decides which one belongs to
+    /// the cluster (§5.5).
+    fn set_process(&mut self, process: Process) -> Result<(), Stale> {
         let Some(known) = self.process.replace(process) else { return Ok(()) };
         if known == process {
             return Ok(());
@@ -210,7 +209,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Ends those of these two streams that still exist.
+    /// Closes whichever of these two streams still exist.
     fn end(&mut self, (outgoing, incoming): (Option<u64>, Option<u64>)) {
         if let Some((_, waiting)) = self.outgoing.take_if(|(stream, _)| Some(*stream) == outgoing) {
             waiting.reset();

@@ -53,35 +53,35 @@ fn large(number: u8, bytes: usize) -> (QueueId, QueueMessage) {
 
 /// What a node's links have reported.
 #[derive(Default)]
-struct Told {
+struct Recorded {
     ups: Vec<Process>,
     downs: Vec<Process>,
     messages: Vec<(Process, QueueId, QueueMessage)>,
     link: Option<LinkHandle>,
     old_links: Vec<LinkHandle>,
     /// Whether to keep the permits instead of dropping them.
-    hoard: bool,
-    rooms: Vec<OwnedSemaphorePermit>,
+    keeps_permits: bool,
+    permits: Vec<OwnedSemaphorePermit>,
 }
 
 #[derive(Default)]
 struct Recorder {
-    told: Mutex<Told>,
-    news: Notify,
+    recorded: Mutex<Recorded>,
+    changed: Notify,
 }
 
 impl Recorder {
     /// Waits until the reports satisfy a condition.
-    async fn until<T>(&self, what: &str, mut found: impl FnMut(&mut Told) -> Option<T>) -> T {
+    async fn until<T>(&self, what: &str, mut found: impl FnMut(&mut Recorded) -> Option<T>) -> T {
         let waiting = async {
             loop {
-                let news = self.news.notified();
-                tokio::pin!(news);
-                news.as_mut().enable();
-                if let Some(value) = found(&mut self.told.lock()) {
+                let changed = self.changed.notified();
+                tokio::pin!(changed);
+                changed.as_mut().enable();
+                if let Some(value) = found(&mut self.recorded.lock()) {
                     return value;
                 }
-                news.await;
+                changed.await;
             }
         };
         timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("{what}: not within {DEADLINE:?}"))
@@ -90,27 +90,27 @@ impl Recorder {
 
 impl LinkEvents for Recorder {
     fn up(&self, process: Process, link: LinkHandle) {
-        let mut told = self.told.lock();
-        told.ups.push(process);
-        told.link = Some(link);
-        self.news.notify_waiters();
+        let mut recorded = self.recorded.lock();
+        recorded.ups.push(process);
+        recorded.link = Some(link);
+        self.changed.notify_waiters();
     }
 
     fn down(&self, process: Process) {
-        let mut told = self.told.lock();
-        told.downs.push(process);
-        let link = told.link.take();
-        told.old_links.extend(link);
-        self.news.notify_waiters();
+        let mut recorded = self.recorded.lock();
+        recorded.downs.push(process);
+        let link = recorded.link.take();
+        recorded.old_links.extend(link);
+        self.changed.notify_waiters();
     }
 
-    fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, room: OwnedSemaphorePermit) {
-        let mut told = self.told.lock();
-        told.messages.extend(messages.into_iter().map(|(queue, message)| (from, queue, message)));
-        if told.hoard {
-            told.rooms.push(room);
+    fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, permit: OwnedSemaphorePermit) {
+        let mut recorded = self.recorded.lock();
+        recorded.messages.extend(messages.into_iter().map(|(queue, message)| (from, queue, message)));
+        if recorded.keeps_permits {
+            recorded.permits.push(permit);
         }
-        self.news.notify_waiters();
+        self.changed.notify_waiters();
     }
 }
 
@@ -138,13 +138,13 @@ impl Node {
         Self { links, events, address, server, peers }
     }
 
-    fn knows(&self, others: &[&Node], ids: &[u64]) {
+    fn set_peers(&self, others: &[&Node], ids: &[u64]) {
         let listed = others.iter().zip(ids).map(|(node, id)| (NodeId(*id), node.address)).collect();
         self.peers.send_replace(listed);
     }
 
     async fn up(&self) -> (Process, LinkHandle) {
-        self.events.until("the link is up", |told| Some((*told.ups.last()?, told.link.clone()?))).await
+        self.events.until("the link is up", |recorded| Some((*recorded.ups.last()?, recorded.link.clone()?))).await
     }
 
     async fn stop(self) -> SocketAddr {
@@ -157,17 +157,17 @@ impl Node {
 
 async fn pair() -> (Node, Node) {
     let (a, b) = (Node::start(process(1, 1), None, |_| {}).await, Node::start(process(2, 1), None, |_| {}).await);
-    a.knows(&[&b], &[2]);
-    b.knows(&[&a], &[1]);
+    a.set_peers(&[&b], &[2]);
+    b.set_peers(&[&a], &[1]);
     (a, b)
 }
 
-fn indices(told: &Told) -> Vec<u64> {
+fn indices(recorded: &Recorded) -> Vec<u64> {
     let index = |message: &QueueMessage| match message {
         QueueMessage::Mirror(MirrorMessage::Durable { index, .. }) => Some(index.0),
         _ => None,
     };
-    told.messages.iter().filter_map(|(_, _, message)| index(message)).collect()
+    recorded.messages.iter().filter_map(|(_, _, message)| index(message)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,11 +180,11 @@ async fn messages_arrive_in_order_both_ways() {
         to_b.send(vec![durable(2 * index), durable(2 * index + 1)]);
         to_a.send(vec![durable(index)]);
     }
-    b.events.until("all messages at b", |told| (told.messages.len() == 1000).then_some(())).await;
-    a.events.until("all messages at a", |told| (told.messages.len() == 500).then_some(())).await;
-    assert_eq!(indices(&b.events.told.lock()), (0..1000).collect::<Vec<_>>());
-    assert_eq!(indices(&a.events.told.lock()), (0..500).collect::<Vec<_>>());
-    assert!(b.events.told.lock().messages.iter().all(|(from, _, _)| *from == process(1, 1)));
+    b.events.until("all messages at b", |recorded| (recorded.messages.len() == 1000).then_some(())).await;
+    a.events.until("all messages at a", |recorded| (recorded.messages.len() == 500).then_some(())).await;
+    assert_eq!(indices(&b.events.recorded.lock()), (0..1000).collect::<Vec<_>>());
+    assert_eq!(indices(&a.events.recorded.lock()), (0..500).collect::<Vec<_>>());
+    assert!(b.events.recorded.lock().messages.iter().all(|(from, _, _)| *from == process(1, 1)));
     let view = a.links.view();
     assert!(view.len() == 1 && view[0].up && view[0].node == NodeId(2), "{view:?}");
 }
@@ -196,12 +196,12 @@ async fn a_very_large_message_is_overtaken_only_by_other_queues() {
     let other = |index| (QueueId(2), durable(index).1);
     let sent = [large(1, TURN_BYTES + 1), durable(1), other(2), large(2, TURN_BYTES + 1), durable(3)];
     to_b.send(sent.to_vec());
-    b.events.until("all messages", |told| (told.messages.len() == sent.len()).then_some(())).await;
-    let told = b.events.told.lock();
+    b.events.until("all messages", |recorded| (recorded.messages.len() == sent.len()).then_some(())).await;
+    let recorded = b.events.recorded.lock();
     let place = |(_, queue, message): &(Process, QueueId, QueueMessage)| {
         sent.iter().position(|sent| (sent.0, &sent.1) == (*queue, message)).unwrap()
     };
-    let order: Vec<usize> = told.messages.iter().map(place).collect();
+    let order: Vec<usize> = recorded.messages.iter().map(place).collect();
     assert_eq!(order.iter().filter(|nth| **nth != 2).collect::<Vec<_>>(), [&0, &1, &3, &4]);
     assert_eq!(order[0], 2);
 }
@@ -209,46 +209,46 @@ async fn a_very_large_message_is_overtaken_only_by_other_queues() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_needs_both_directions() {
     let (a, b) = (Node::start(process(1, 1), None, |_| {}).await, Node::start(process(2, 1), None, |_| {}).await);
-    a.knows(&[&b], &[2]);
-    // One stream exists…
+    a.set_peers(&[&b], &[2]);
+    // Only one stream exists.
     let greeted = async {
         while b.links.view().first().is_none_or(|view| view.process.is_none()) {
             tokio::task::yield_now().await;
         }
     };
     timeout(DEADLINE, greeted).await.unwrap();
-    assert!(!b.links.view()[0].up && b.events.told.lock().ups.is_empty());
-    // …and now the other one, too.
-    b.knows(&[&a], &[1]);
+    assert!(!b.links.view()[0].up && b.events.recorded.lock().ups.is_empty());
+    // Now the second stream is opened.
+    b.set_peers(&[&a], &[1]);
     a.up().await;
     b.up().await;
 }
 
-/// §6.8: what was sent before a link broke never arrives after it has come up again, even if only
-/// one of its two streams broke.
+/// §6.8: messages sent before a link broke never arrive after it has come up again, even if only one of its two streams
+/// broke.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broken_stream_takes_the_other_one_with_it() {
+async fn a_broken_stream_closes_the_reverse_stream() {
     let a = Node::start(process(1, 1), None, |config| config.budget = 1 << 20).await;
     let b = Node::start(process(2, 1), None, |_| {}).await;
-    a.knows(&[&b], &[2]);
-    b.knows(&[&a], &[1]);
+    a.set_peers(&[&b], &[2]);
+    b.set_peers(&[&a], &[1]);
     let (_, to_b) = a.up().await;
     let (_, first_to_a) = b.up().await;
     // More than a's budget waits for b, so a resets its stream to b, and only that one.
     let overflowed = async {
-        while a.events.told.lock().downs.is_empty() {
+        while a.events.recorded.lock().downs.is_empty() {
             (0..3).for_each(|number| to_b.send(vec![large(number, 2 << 20)]));
             tokio::task::yield_now().await;
         }
     };
     timeout(DEADLINE, overflowed).await.unwrap();
-    b.events.until("b's link down", |told| (!told.downs.is_empty()).then_some(())).await;
-    a.events.until("a's link up again", |told| (told.ups.len() == 2).then_some(())).await;
-    let to_a = b.events.until("b's link up again", |told| told.link.clone()).await;
+    b.events.until("b's link down", |recorded| (!recorded.downs.is_empty()).then_some(())).await;
+    a.events.until("a's link up again", |recorded| (recorded.ups.len() == 2).then_some(())).await;
+    let to_a = b.events.until("b's link up again", |recorded| recorded.link.clone()).await;
     first_to_a.send(vec![durable(7)]);
     to_a.send(vec![durable(8)]);
-    a.events.until("the new message", |told| (!told.messages.is_empty()).then_some(())).await;
-    assert_eq!(indices(&a.events.told.lock()), [8]);
+    a.events.until("the new message", |recorded| (!recorded.messages.is_empty()).then_some(())).await;
+    assert_eq!(indices(&a.events.recorded.lock()), [8]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -256,9 +256,9 @@ async fn a_large_turn_goes_in_several_messages_and_arrives_whole() {
     let (a, b) = pair().await;
     let (_, to_b) = a.up().await;
     to_b.send((0..5).map(|number| large(number, 5 << 20)).chain([durable(9), large(5, 20 << 20)]).collect());
-    b.events.until("all messages", |told| (told.messages.len() == 7).then_some(())).await;
-    let told = b.events.told.lock();
-    let first_bytes: Vec<Option<u8>> = told
+    b.events.until("all messages", |recorded| (recorded.messages.len() == 7).then_some(())).await;
+    let recorded = b.events.recorded.lock();
+    let first_bytes: Vec<Option<u8>> = recorded
         .messages
         .iter()
         .map(|(_, _, message)| match message {
@@ -270,44 +270,46 @@ async fn a_large_turn_goes_in_several_messages_and_arrives_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_peer_is_met_again_and_old_handles_are_dead() {
+async fn a_restarted_peer_reconnects_and_old_handles_stay_closed() {
     let a = Node::start(process(1, 1), None, |_| {}).await;
-    // Nothing else listens at this address, so the port is still free when the peer starts again.
+    // Nothing else listens at this address, so the port is still free when the peer restarts.
     let own = SocketAddr::from(([127, 0, 0, 2], 0));
     let b = Node::start(process(2, 1), Some(own), |_| {}).await;
-    a.knows(&[&b], &[2]);
-    b.knows(&[&a], &[1]);
+    a.set_peers(&[&b], &[2]);
+    b.set_peers(&[&a], &[1]);
     let (_, first) = a.up().await;
     let address = b.stop().await;
-    a.events.until("the link is down", |told| (!told.downs.is_empty()).then_some(())).await;
-    assert_eq!(a.events.told.lock().downs[0], process(2, 1));
+    a.events.until("the link is down", |recorded| (!recorded.downs.is_empty()).then_some(())).await;
+    assert_eq!(a.events.recorded.lock().downs[0], process(2, 1));
 
     let b = Node::start(process(2, 2), Some(address), |_| {}).await;
-    b.knows(&[&a], &[1]);
+    b.set_peers(&[&a], &[1]);
     let (again, second) = a
         .events
-        .until("up again", |told| Some((*told.ups.last().filter(|up| **up == process(2, 2))?, told.link.clone()?)))
+        .until("up again", |recorded| {
+            Some((*recorded.ups.last().filter(|up| **up == process(2, 2))?, recorded.link.clone()?))
+        })
         .await;
     assert_eq!(again, process(2, 2));
     b.up().await;
     first.send(vec![durable(1)]);
     second.send(vec![durable(2)]);
-    b.events.until("messages", |told| (!told.messages.is_empty()).then_some(())).await;
-    assert_eq!(indices(&b.events.told.lock()), [2]);
+    b.events.until("messages", |recorded| (!recorded.messages.is_empty()).then_some(())).await;
+    assert_eq!(indices(&b.events.recorded.lock()), [2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_takes_nothing_gets_its_link_reset() {
+async fn the_link_to_a_stalled_peer_is_reset() {
     const BUDGET: usize = 8 << 20;
     let a = Node::start(process(1, 1), None, |config| config.budget = BUDGET).await;
     let b = Node::start(process(2, 1), None, |config| config.window = 1 << 20).await;
-    b.events.told.lock().hoard = true;
-    a.knows(&[&b], &[2]);
-    b.knows(&[&a], &[1]);
+    b.events.recorded.lock().keeps_permits = true;
+    a.set_peers(&[&b], &[2]);
+    b.set_peers(&[&a], &[1]);
     let (_, to_b) = a.up().await;
     let mut sent = 0;
     let filling = async {
-        while a.events.told.lock().downs.is_empty() {
+        while a.events.recorded.lock().downs.is_empty() {
             to_b.send(vec![large(1, 256 << 10)]);
             sent += 256 << 10;
             tokio::task::yield_now().await;
@@ -315,21 +317,21 @@ async fn a_peer_that_takes_nothing_gets_its_link_reset() {
     };
     timeout(DEADLINE, filling).await.expect("the link is reset");
     assert!(sent >= BUDGET);
-    // Only what fits into the window has arrived, and the turn that filled it.
-    let arrived = b.events.told.lock().messages.len() * (256 << 10);
+    // Only one window has arrived, plus the turn that filled it.
+    let arrived = b.events.recorded.lock().messages.len() * (256 << 10);
     assert!(arrived <= (1 << 20) + TURN_BYTES, "{arrived} bytes arrived");
 
     // Both sides notice it, and the link comes back.
-    b.events.until("down at b", |told| (!told.downs.is_empty()).then_some(())).await;
+    b.events.until("down at b", |recorded| (!recorded.downs.is_empty()).then_some(())).await;
     {
-        let mut told = b.events.told.lock();
-        told.hoard = false;
-        told.rooms.clear();
+        let mut recorded = b.events.recorded.lock();
+        recorded.keeps_permits = false;
+        recorded.permits.clear();
     }
-    a.events.until("up again", |told| (told.ups.len() > 1).then_some(())).await;
+    a.events.until("up again", |recorded| (recorded.ups.len() > 1).then_some(())).await;
     let (_, to_b) = a.up().await;
     to_b.send(vec![durable(5)]);
-    b.events.until("messages again", |told| (indices(told) == [5]).then_some(())).await;
+    b.events.until("messages again", |recorded| (indices(recorded) == [5]).then_some(())).await;
 }
 
 /// The error with which a node refuses a hello.
@@ -337,21 +339,21 @@ async fn refusal(node: &Node, hello: Hello) -> String {
     let mut client = LinkClient::connect(format!("http://{}", node.address)).await.unwrap();
     let turn = Turn { hello: Some(hello), ..Turn::default() };
     let in_frames = answers_to(node, &framed(&turn)).await;
-    let said = client.link(tokio_stream::once(turn)).await.map(drop).expect_err("refused").message().to_owned();
-    assert!(in_frames.ends_with(&said), "{in_frames}");
-    said
+    let response = client.link(tokio_stream::once(turn)).await.map(drop).expect_err("refused").message().to_owned();
+    assert!(in_frames.ends_with(&response), "{in_frames}");
+    response
 }
 
 fn framed(turn: &Turn) -> Vec<u8> {
     [&(turn.encoded_len() as u32).to_be_bytes(), &turn.encode_to_vec()[..]].concat()
 }
 
-/// All that a node says to these frames, until it closes the connection.
+/// Sends these frames to a node, and returns its output until it closes the connection.
 async fn answers_to(node: &Node, frames: &[u8]) -> String {
-    let (mut stream, mut said) = (TcpStream::connect(node.address).await.unwrap(), Vec::new());
+    let (mut stream, mut response) = (TcpStream::connect(node.address).await.unwrap(), Vec::new());
     stream.write_all(&[frames::PREFACE, frames].concat()).await.unwrap();
-    within(stream.read_to_end(&mut said)).await.unwrap();
-    String::from_utf8_lossy(&said).into_owned()
+    within(stream.read_to_end(&mut response)).await.unwrap();
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
@@ -360,8 +362,8 @@ async fn silence_and_bad_frames_end_a_stream_and_idleness_does_not() {
         (config.keep_alive, config.keep_alive_timeout) = (Duration::from_millis(20), Duration::from_millis(200));
     };
     let (a, b) = (Node::start(process(1, 1), None, quick).await, Node::start(process(2, 1), None, quick).await);
-    a.knows(&[&b], &[2]);
-    b.knows(&[&a], &[1]);
+    a.set_peers(&[&b], &[2]);
+    b.set_peers(&[&a], &[1]);
     a.up().await;
     let hello = framed(&super::outgoing::hello(&LinkConfig::new(process(3, 1), CLUSTER), NodeId(1)));
     let cases: [(&[u8], &str); 4] = [
@@ -371,10 +373,10 @@ async fn silence_and_bad_frames_end_a_stream_and_idleness_does_not() {
         (&[0, 0, 0, 1, 255], "failed to decode"),
     ];
     for (more, expected) in cases {
-        let said = answers_to(&a, &[&hello, more].concat()).await;
-        assert!(said.contains(expected), "{said}");
+        let response = answers_to(&a, &[&hello, more].concat()).await;
+        assert!(response.contains(expected), "{response}");
     }
-    assert_eq!(a.events.told.lock().downs, []);
+    assert_eq!(a.events.recorded.lock().downs, []);
 }
 
 #[tokio::test]
@@ -384,14 +386,14 @@ async fn a_peer_without_plain_frames_is_called_by_grpc() {
     b.address = listener.local_addr().unwrap();
     let earlier = grpc::server(&inner.config).add_service(grpc::service(inner.clone()));
     tokio::spawn(earlier.serve_with_incoming(warren_trust::connections(listener, inner.config.trust.clone())));
-    a.knows(&[&b], &[2]);
-    b.knows(&[&a], &[1]);
+    a.set_peers(&[&b], &[2]);
+    b.set_peers(&[&a], &[1]);
     a.up().await.1.send(vec![durable(1), durable(2)]);
-    b.events.until("messages", |told| (indices(told) == [1, 2]).then_some(())).await;
+    b.events.until("messages", |recorded| (indices(recorded) == [1, 2]).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_refused_with_the_reason() {
+async fn invalid_hellos_are_rejected_with_the_reason() {
     let (a, b) = pair().await;
     a.up().await;
     b.up().await;
@@ -401,8 +403,8 @@ async fn strangers_are_refused_with_the_reason() {
         adjust(&mut hello);
         hello
     };
-    type Spoil = fn(&mut Hello);
-    let cases: [(Spoil, &str); 6] = [
+    type Mutation = fn(&mut Hello);
+    let cases: [(Mutation, &str); 6] = [
         (|hello| hello.cluster = 78, "belongs to cluster 000000000000004d, not to 000000000000004e"),
         (|hello| hello.protocol = 99, "this node uses protocol version 1, not 99"),
         (|hello| hello.to = 5, "this is node 1, not 5"),
@@ -414,8 +416,8 @@ async fn strangers_are_refused_with_the_reason() {
         (|hello| hello.from = None, "the hello names no process"),
     ];
     for (adjust, expected) in cases {
-        let said = refusal(&a, hello(adjust)).await;
-        assert!(said.contains(expected), "{said}");
+        let response = refusal(&a, hello(adjust)).await;
+        assert!(response.contains(expected), "{response}");
     }
     let mut client = LinkClient::connect(format!("http://{}", a.address)).await.unwrap();
     let nothing = client.link(tokio_stream::once(Turn::default())).await.err().unwrap();

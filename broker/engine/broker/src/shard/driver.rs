@@ -1,4 +1,4 @@
-//! The task of one shard: takes the waiting mail, runs a turn, and carries out the effects.
+//! The task of one shard: drains the mailbox, runs a turn, and performs its effects.
 
 use std::cmp::Reverse;
 use std::pin::pin;
@@ -25,30 +25,30 @@ use crate::peer::LinkHandle;
 use crate::traces::Traces;
 use crate::transfer::{Moves, ToMover};
 
-/// The most mail that one turn takes. Usually a turn takes whatever arrived during the one before,
-/// so this only bounds a turn's length.
-const MAILS: usize = 256;
+/// The maximum number of mailbox items per turn. A turn usually takes everything that arrived during the previous one,
+/// so this only bounds its duration.
+const MAX_MAIL_PER_TURN: usize = 256;
 
-/// How many bytes may be waiting for a peer when further queues begin to send to it.
-const GREETING_ROOM: usize = 8 << 20;
+/// Further queues start sending on a new link only while fewer bytes than this are queued for the peer.
+const MAX_QUEUED_FOR_GREETING: usize = 8 << 20;
 
-/// The replication core needs to learn the time at least every 100 ms.
+/// The tick interval. The replication core needs the time at least every 100 ms.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The most queues whose status is read in one turn. There may be very many.
-const QUERIED: usize = 500;
+/// The maximum number of queues whose status is read in one turn, because a shard may have very many.
+const MAX_STATUSES_PER_TURN: usize = 500;
 
 /// A request for the status of queues.
 struct Query {
-    /// The queues that have not been looked at yet. The last one is next.
-    left: Vec<QueueId>,
+    /// The queues that remain to be read, in reverse order.
+    remaining: Vec<QueueId>,
     found: Vec<QueueStatus>,
     answer: oneshot::Sender<Vec<QueueStatus>>,
 }
 
 /// What all shards of a node share, apart from the disk.
 #[derive(Clone)]
-pub(super) struct OfNode {
+pub(super) struct NodeContext {
     pub(super) lease: Arc<AtomicU64>,
     pub(super) catalog: Arc<dyn CatalogRequests>,
     pub(super) transfers: ToMover,
@@ -57,7 +57,7 @@ pub(super) struct OfNode {
     pub(super) longest_turn: Arc<LongestTurn>,
 }
 
-/// A shard, and everything that the effects of its turns go to.
+/// A shard, and the destinations of its effects.
 pub(super) struct Driver {
     number: usize,
     shard: Shard,
@@ -65,8 +65,8 @@ pub(super) struct Driver {
     readers: Readers,
     lease: Arc<AtomicU64>,
     catalog: Arc<dyn CatalogRequests>,
-    /// The links that are up, as of the last mail that was taken. So a message only goes over the
-    /// link that the shard knew when it sent the message.
+    /// The links that are up, as of the last mailbox item. So a message is only sent on the link that the shard knew
+    /// when it produced the message.
     links: FxHashMap<NodeId, LinkHandle>,
     transfers: ToMover,
     traces: Arc<Traces>,
@@ -81,15 +81,15 @@ pub(super) struct Driver {
     /// The inputs of the next turn.
     inputs: Vec<Input>,
     /// The inputs' share of their peers' windows, which is held until the turn is over.
-    rooms: Vec<Arc<OwnedSemaphorePermit>>,
+    permits: Vec<Arc<OwnedSemaphorePermit>>,
     effects: Effects,
     /// Kept from turn to turn to reuse its memory.
     replies: FxHashMap<u64, Vec<(u16, ToChannel)>>,
 }
 
 impl Driver {
-    pub(super) fn new(number: usize, shard: Shard, commit: GroupCommit, readers: Readers, node: OfNode) -> Self {
-        let OfNode { lease, catalog, transfers, traces, incidents, longest_turn } = node;
+    pub(super) fn new(number: usize, shard: Shard, commit: GroupCommit, readers: Readers, node: NodeContext) -> Self {
+        let NodeContext { lease, catalog, transfers, traces, incidents, longest_turn } = node;
         Self {
             number,
             shard,
@@ -107,7 +107,7 @@ impl Driver {
             queries: FxHashMap::default(),
             requests: 0,
             inputs: Vec::new(),
-            rooms: Vec::new(),
+            permits: Vec::new(),
             effects: Effects::default(),
             replies: FxHashMap::default(),
         }
@@ -117,27 +117,27 @@ impl Driver {
     pub(super) async fn run(mut self, mut mails: mpsc::UnboundedReceiver<Mail>) {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut taken = Vec::with_capacity(MAILS);
-        let mut alarm = pin!(sleep(Duration::ZERO));
-        // The time that `alarm` is set to.
-        let mut set: Option<Moment> = None;
+        let mut taken = Vec::with_capacity(MAX_MAIL_PER_TURN);
+        let mut timer = pin!(sleep(Duration::ZERO));
+        // The time that `timer` is set to.
+        let mut armed_at: Option<Moment> = None;
         loop {
-            if let Some(due) = self.shard.due().filter(|due| set.is_none_or(|set| *due < set)) {
-                alarm.as_mut().reset(Instant::now() + Duration::from_micros(due.micros_since(now())));
-                set = Some(due);
+            if let Some(due) = self.shard.due().filter(|due| armed_at.is_none_or(|armed_at| *due < armed_at)) {
+                timer.as_mut().reset(Instant::now() + Duration::from_micros(due.micros_since(now())));
+                armed_at = Some(due);
             }
-            let goes_on = self.greet() | self.look_on() | self.shard.has_partition_requests();
+            let has_more_work = self.greet() | self.advance_queries() | self.shard.has_partition_requests();
             tokio::select! {
                 biased;
                 _ = ticks.tick() => self.inputs.push(Input::Tick),
-                () = &mut alarm, if set.is_some() => set = None,
-                count = mails.recv_many(&mut taken, MAILS) => {
+                () = &mut timer, if armed_at.is_some() => armed_at = None,
+                count = mails.recv_many(&mut taken, MAX_MAIL_PER_TURN) => {
                     if count == 0 {
                         return;
                     }
                 }
                 // This lets other tasks on this thread run in between.
-                () = tokio::task::yield_now(), if goes_on => {}
+                () = tokio::task::yield_now(), if has_more_work => {}
             }
             for mail in taken.drain(..) {
                 if matches!(mail, Mail::Stop) {
@@ -150,19 +150,21 @@ impl Driver {
         }
     }
 
-    /// Lets more queues send to peers whose links have come up and have room. What has to wait is
-    /// tried again at the next tick.
+    /// Lets more queues start sending on new links that have capacity; the others are retried at the next tick. Returns
+    /// whether it added an input.
     fn greet(&mut self) -> bool {
-        let has_room = |node: &NodeId| self.links.get(node).is_some_and(|link| link.waiting() < GREETING_ROOM);
+        let has_room =
+            |node: &NodeId| self.links.get(node).is_some_and(|link| link.waiting() < MAX_QUEUED_FOR_GREETING);
         let before = self.inputs.len();
         self.inputs.extend(self.shard.greeting().filter(has_room).map(Input::Greet));
         self.inputs.len() > before
     }
 
-    /// Requests the status of the next queues for each query.
-    fn look_on(&mut self) -> bool {
+    /// Requests the status of the next batch of queues for each query. Returns whether any query is pending.
+    fn advance_queries(&mut self) -> bool {
         for (request, query) in &mut self.queries {
-            let queues: Vec<QueueId> = std::iter::from_fn(|| query.left.pop()).take(QUERIED).collect();
+            let queues: Vec<QueueId> =
+                std::iter::from_fn(|| query.remaining.pop()).take(MAX_STATUSES_PER_TURN).collect();
             self.inputs.push(Input::Status { request: *request, queues });
         }
         !self.queries.is_empty()
@@ -172,18 +174,19 @@ impl Driver {
         match mail {
             Mail::Input(input) => {
                 match &input {
-                    Input::Queue(info) => self.dead_letter(info),
+                    Input::Queue(info) => self.update_dead_letter(info),
                     Input::Deleted(queue) => drop(self.dead_letters.remove(queue)),
                     _ => {}
                 }
                 self.inputs.push(input);
             }
             Mail::Inputs(mut inputs) => self.inputs.append(&mut inputs),
-            Mail::Peer(from, messages, room) => {
+            Mail::Peer(from, messages, permit) => {
                 self.inputs.push(Input::Peer { from, messages });
-                self.rooms.push(room);
+                self.permits.push(permit);
             }
-            // What the shard has sent before it knew of the change must not go over the new link. So a turn ends here.
+            // End the turn first: messages that the shard produced before it knew of the change must not use the new
+            // link.
             Mail::LinkUp(process, link) => {
                 self.turn();
                 self.links.insert(process.node, link);
@@ -202,26 +205,26 @@ impl Driver {
             }
             Mail::Status(only, answer) => {
                 self.requests += 1;
-                let left = only.unwrap_or_else(|| self.shard.queues().into_iter().rev().collect());
-                self.queries.insert(self.requests, Query { left, found: Vec::new(), answer });
+                let remaining = only.unwrap_or_else(|| self.shard.queues().into_iter().rev().collect());
+                self.queries.insert(self.requests, Query { remaining, found: Vec::new(), answer });
             }
-            Mail::Look(look) => {
+            Mail::Inspect(inspect) => {
                 self.turn();
-                look(&self.shard);
+                inspect(&self.shard);
             }
             Mail::Stop => {}
         }
     }
 
     /// Updates the queue's dead-letter exchange, which may have changed with its rules.
-    fn dead_letter(&mut self, info: &QueueInfo) {
+    fn update_dead_letter(&mut self, info: &QueueInfo) {
         match &info.rules.dead_letter {
             Some(to) => self.dead_letters.insert(info.queue, to.clone()),
             None => self.dead_letters.remove(&info.queue),
         };
     }
 
-    /// Runs one turn over the collected inputs and carries out its effects.
+    /// Runs one turn over the collected inputs and performs its effects.
     fn turn(&mut self) {
         if self.inputs.is_empty() && self.shard.due().is_none_or(|due| now() < due) {
             return;
@@ -285,7 +288,7 @@ impl Driver {
         for (request, queues) in statuses {
             let Some(query) = self.queries.get_mut(&request) else { continue };
             query.found.extend(queues);
-            if query.left.is_empty()
+            if query.remaining.is_empty()
                 && let Some(query) = self.queries.remove(&request)
             {
                 // The receiver may be gone.
@@ -299,12 +302,12 @@ impl Driver {
                 AlarmKind::Incident(kind) => self.incidents.report(kind, queue, text),
             }
         }
-        self.rooms.clear();
+        self.permits.clear();
         self.longest_turn.record(began.now, now());
     }
 
-    /// Sends the messages of a turn, all messages for one peer together. Those for a peer whose
-    /// link is down are dropped; the queues send them again when it is up.
+    /// Sends the messages of a turn, in one batch per peer. Messages for a peer whose link is down are dropped; the
+    /// queues retransmit them when it is up.
     fn send(&mut self, messages: Vec<(NodeId, QueueId, QueueMessage)>) {
         let mut peers: Vec<(NodeId, Vec<(QueueId, QueueMessage)>)> = Vec::new();
         for (node, queue, message) in messages {
@@ -320,7 +323,7 @@ impl Driver {
         }
     }
 
-    /// Sends the events of a turn, all events for one connection together.
+    /// Sends the events of a turn, in one batch per connection.
     fn reply(&mut self, replies: Vec<(u64, u16, ToChannel)>) {
         let mut rest = replies.into_iter();
         while let Some(&(connection, ..)) = rest.as_slice().first() {
@@ -328,8 +331,8 @@ impl Driver {
             let events = rest.by_ref().take(run).map(|(_, channel, event)| (channel, event));
             self.replies.entry(connection).or_default().extend(events);
         }
-        // Confirms are few and let publishers go on, so they are not to wait behind deliveries. The task
-        // that is woken last runs first.
+        // Confirms are few and unblock publishers, so they should not wait behind deliveries. Tokio runs the task that
+        // was woken last first.
         let mut replies: Vec<_> = self.replies.drain().collect();
         replies.sort_unstable_by_key(|(_, events)| {
             Reverse((events.len(), matches!(events.first(), Some((_, ToChannel::Deliver { .. })))))

@@ -1,7 +1,6 @@
-//! A shard's mailbox. It has no bound of its own, but its contents do: publishes and settles count
-//! against the budget of their connection, messages from a peer against that peer's window, and
-//! answers from the disk against the shard's requests. Everything else is a few small inputs from
-//! membership.
+//! A shard's mailbox. The channel is unbounded, but its contents are bounded: publishes and settlements by their
+//! connection's budget, a peer's messages by that peer's window, and disk completions by the shard's own requests. All
+//! other items are a few small inputs from membership.
 
 use std::sync::Arc;
 
@@ -31,9 +30,9 @@ pub(super) enum Mail {
     Unregister(u64),
     /// A request for the status of these queues, or of all.
     Status(Option<Vec<QueueId>>, oneshot::Sender<Vec<QueueStatus>>),
-    /// A look at the shard, after all earlier mail has taken effect.
-    Look(Box<dyn FnOnce(&Shard) + Send>),
-    /// Ends the task.
+    /// Runs a closure on the shard, after all earlier items have taken effect.
+    Inspect(Box<dyn FnOnce(&Shard) + Send>),
+    /// Stops the task.
     Stop,
 }
 
@@ -49,19 +48,20 @@ impl Mailbox {
         (Self { sender }, receiver)
     }
 
-    /// Adds an item and never blocks. After the shard has ended, it is dropped.
+    /// Adds an item without blocking. The item is dropped if the shard has stopped.
     pub(super) fn put(&self, mail: Mail) {
         let _ = self.sender.send(mail);
     }
 
-    /// Looks at the shard; `None` if it has ended. The request is sent before the future is polled.
-    pub(super) fn look<T, F>(&self, look: F) -> impl Future<Output = Option<T>> + use<T, F>
+    /// Runs a read-only closure on the shard; `None` if it has stopped. The request is sent before the future is
+    /// polled.
+    pub(super) fn inspect<T, F>(&self, query: F) -> impl Future<Output = Option<T>> + use<T, F>
     where
         T: Send + 'static,
         F: FnOnce(&Shard) -> Option<T> + Send + 'static,
     {
         let (answer, answered) = oneshot::channel();
-        self.put(Mail::Look(Box::new(|shard| drop(answer.send(look(shard))))));
+        self.put(Mail::Inspect(Box::new(|shard| drop(answer.send(query(shard))))));
         async { answered.await.ok()? }
     }
 

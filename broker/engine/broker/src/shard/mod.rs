@@ -1,13 +1,13 @@
-//! Drives the node's shards. Each has one task with one mailbox. The task runs a turn of
-//! `warren_shard::Shard` over everything that is in the mailbox, and then sends, writes and
-//! requests what the turn has decided. This module does not know how queues work.
+//! Drives the node's shards. Each has one task with one mailbox. The task runs a turn of `warren_shard::Shard` over the
+//! contents of the mailbox, and then performs the turn's sends, writes and requests. This module contains no queue
+//! logic.
 //!
-//! - `mailbox.rs`: what arrives, and what bounds it
+//! - `mailbox.rs`: the inputs and their bounds
 //! - `driver.rs`: the task
 //! - `reader.rs`: threads that read logs, so that no turn waits for the disk
-//! - `recovery.rs`: loads the queues from the store at the start
-//! - `repairs.rs`: passes on the damage that other readers of logs find
-//! - `scheduled.rs`: lists the messages of waiting rooms
+//! - `recovery.rs`: loads the queues from the store at startup
+//! - `repairs.rs`: reports the damage that other readers of logs find
+//! - `scheduled.rs`: lists the messages of delay queues
 //! - `standby.rs`: reads queues for a standby site, and updates its copies
 
 mod driver;
@@ -40,7 +40,7 @@ use crate::peer::{LinkEvents, LinkHandle};
 use crate::restart;
 use crate::traces::Traces;
 use crate::transfer::{Reports, ToMover};
-use driver::{Driver, OfNode};
+use driver::{Driver, NodeContext};
 use longest_turn::LongestTurn;
 use mailbox::{Mail, Mailbox};
 use reader::Readers;
@@ -50,9 +50,10 @@ pub use positions::StreamPositions;
 pub use recovery::RecoveryFailure;
 pub use scheduled::ScheduledMessage;
 
-/// Takes the shards' requests to the catalog. It is called from a shard's task, so it must not block.
+/// Receives the shards' requests to the catalog. It is called from a shard's task, so it must not block.
 pub trait CatalogRequests: Send + Sync + 'static {
-    /// Takes the requests of one turn. A shard repeats those that matter until the applied catalog shows the answer.
+    /// Submits the requests of one turn. A shard repeats essential requests until the applied catalog shows their
+    /// result.
     fn request(&self, requests: Vec<(QueueId, CatalogRequest)>);
 
     /// A name of a queue for log lines.
@@ -61,7 +62,7 @@ pub trait CatalogRequests: Send + Sync + 'static {
     }
 }
 
-/// What a node's shards are started with.
+/// The configuration of a node's shards.
 pub struct ShardsConfig {
     /// This process.
     pub me: Process,
@@ -71,11 +72,11 @@ pub struct ShardsConfig {
     pub settings: warren_shard::Settings,
     /// Where logs are stored.
     pub store: Arc<dyn LogStore>,
-    /// Takes the shards' requests to the catalog.
+    /// Receives the shards' requests to the catalog.
     pub catalog: Arc<dyn CatalogRequests>,
-    /// Takes dead letters and other messages that have to move to other queues.
+    /// Receives dead letters and other messages that must move to other queues.
     pub transfers: ToMover,
-    /// Takes the incidents that the shards find.
+    /// Records the incidents that the shards detect.
     pub incidents: Incidents,
 }
 
@@ -93,7 +94,7 @@ pub enum StartError {
     Thread(#[from] std::io::Error),
 }
 
-/// All shards of a node. Clones are handles to the same.
+/// A shared handle to all shards of a node.
 #[derive(Clone)]
 pub struct Shards {
     inner: Arc<Inner>,
@@ -104,7 +105,7 @@ struct Inner {
     commit: GroupCommit,
     store: Arc<dyn LogStore>,
     catalog: Arc<dyn CatalogRequests>,
-    /// When the node's lease ends, as last renewed. A shard checks it right before it sends anything (§6.7).
+    /// The expiry of the node's lease, as last renewed. A shard checks it immediately before it sends anything (§6.7).
     lease: Arc<AtomicU64>,
     recovered: Vec<QueueId>,
     damaged: Vec<(QueueId, Damage)>,
@@ -149,7 +150,7 @@ impl Shards {
         let readers = Readers::start(config.store.clone(), mailboxes.clone(), Arc::clone(&throttle))?;
         let lease = Arc::new(AtomicU64::new(0));
         let (traces, longest_turn) = (Arc::<Traces>::default(), Arc::<LongestTurn>::default());
-        let node = OfNode {
+        let node = NodeContext {
             lease: lease.clone(),
             catalog: Arc::clone(&config.catalog),
             transfers: config.transfers,
@@ -160,7 +161,7 @@ impl Shards {
         for (number, (shard, mails)) in shards.into_iter().zip(mails).enumerate() {
             let driver = Driver::new(number, shard, commit.clone(), readers.clone(), node.clone());
             let incidents = config.incidents.clone();
-            tokio::spawn(watch(driver.run(mails), move || {
+            tokio::spawn(supervise(driver.run(mails), move || {
                 let text = "a shard has failed (see the panic in the log): restarting the node";
                 incidents.report(IncidentKind::ViolatedInvariant, None, text);
                 if let Err(error) = incidents.save() {
@@ -209,8 +210,8 @@ impl Shards {
         &self.inner.recovered
     }
 
-    /// The queues whose copies are damaged. This process has to be registered with them, so that it
-    /// does not become their leader (§5.4).
+    /// The queues whose replicas are damaged. This process must list them in its registration, so that it does not
+    /// become their leader (§5.4).
     #[must_use]
     pub fn damaged(&self) -> &[(QueueId, Damage)] {
         &self.inner.damaged
@@ -236,15 +237,15 @@ impl Shards {
 
     /// Sends events for this connection to `to` from now on, all events of a turn together.
     pub fn register(&self, connection: u64, to: mpsc::UnboundedSender<Vec<(u16, ToChannel)>>) {
-        self.all(|| Mail::Register(connection, to.clone()));
+        self.broadcast(|| Mail::Register(connection, to.clone()));
     }
 
     /// Stops sending events for this connection.
     pub fn unregister(&self, connection: u64) {
-        self.all(|| Mail::Unregister(connection));
+        self.broadcast(|| Mail::Unregister(connection));
     }
 
-    /// Passes on news from the applied catalog and membership. Call it in their order. An input
+    /// Passes on updates from the applied catalog and from membership, which the caller must supply in order. An input
     /// that concerns one queue goes to its shard, any other to all shards.
     pub fn catalog(&self, input: Input) {
         match &input {
@@ -255,7 +256,7 @@ impl Shards {
             Input::Deleted(queue) => return self.of(*queue).put(Mail::Input(input)),
             _ => {}
         }
-        self.all(|| Mail::Input(input.clone()));
+        self.broadcast(|| Mail::Input(input.clone()));
     }
 
     /// Passes the mover's reports to the leaders on this node.
@@ -276,7 +277,7 @@ impl Shards {
         Self::collect(self.inner.mailboxes.iter().map(|mailbox| (mailbox, None))).await
     }
 
-    /// The status of those of these queues that this node has, by id.
+    /// The status of each of these queues that this node has, ordered by ID.
     pub async fn statuses_of(&self, queues: impl IntoIterator<Item = QueueId>) -> Vec<QueueStatus> {
         let count = self.inner.mailboxes.len();
         let mut by_shard = vec![Vec::new(); count];
@@ -302,24 +303,24 @@ impl Shards {
 
     /// Up to `limit` of a queue's deepest and oldest message groups; `None` unless this node leads it.
     pub async fn top_groups(&self, queue: QueueId, limit: usize) -> Option<warren_shard::step::TopGroups> {
-        self.of(queue).look(move |shard| shard.top_groups(queue, limit)).await
+        self.of(queue).inspect(move |shard| shard.top_groups(queue, limit)).await
     }
 
-    /// The status of one queue of this node. The request is sent at once, before the future is
-    /// polled, so a caller can ask for several queues and then wait for all answers together.
+    /// The status of one queue of this node. The request is sent before the future is polled, so a caller can query
+    /// several queues concurrently.
     pub fn status(&self, queue: QueueId) -> impl Future<Output = Option<QueueStatus>> + Send + use<> {
         let (answer, answered) = oneshot::channel();
         self.of(queue).put(Mail::Status(Some(vec![queue]), answer));
         async { answered.await.ok()?.pop() }
     }
 
-    /// The places whose messages were brought to a queue from another one, as in
-    /// [`warren_shard::Shard::brought`]. `None` unless this node leads it.
+    /// The source positions of the messages that were transferred to `queue` from a remote queue; see
+    /// [`warren_shard::Shard::brought`]. `None` unless this node leads `queue`.
     pub async fn brought(&self, queue: QueueId, from: RemoteQueue) -> Option<Vec<Range<u64>>> {
-        self.of(queue).look(move |shard| shard.brought(queue, &from)).await
+        self.of(queue).inspect(move |shard| shard.brought(queue, &from)).await
     }
 
-    /// What happened to the messages of traced queues that were led here.
+    /// The trace events of the traced queues that this node leads or has led.
     #[must_use]
     pub fn traces(&self) -> &Traces {
         &self.inner.traces
@@ -333,7 +334,7 @@ impl Shards {
 
     /// Stops the shards' tasks after they have processed what is in their mailboxes.
     pub async fn stop(&self) {
-        self.all(|| Mail::Stop);
+        self.broadcast(|| Mail::Stop);
         for mailbox in &self.inner.mailboxes {
             mailbox.closed().await;
         }
@@ -343,31 +344,31 @@ impl Shards {
         &self.inner.mailboxes[shard_of(queue, self.inner.mailboxes.len())]
     }
 
-    fn all(&self, mail: impl Fn() -> Mail) {
+    fn broadcast(&self, mail: impl Fn() -> Mail) {
         self.inner.mailboxes.iter().for_each(|mailbox| mailbox.put(mail()));
     }
 }
 
 impl LinkEvents for Shards {
     fn up(&self, process: Process, link: LinkHandle) {
-        self.all(|| Mail::LinkUp(process, link.clone()));
+        self.broadcast(|| Mail::LinkUp(process, link.clone()));
     }
 
     fn down(&self, process: Process) {
-        self.all(|| Mail::LinkDown(process.node));
+        self.broadcast(|| Mail::LinkDown(process.node));
     }
 
-    fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, room: OwnedSemaphorePermit) {
+    fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, permit: OwnedSemaphorePermit) {
         let count = self.inner.mailboxes.len();
-        let room = Arc::new(room);
+        let permit = Arc::new(permit);
         if count == 1 {
-            return self.inner.mailboxes[0].put(Mail::Peer(from, messages, room));
+            return self.inner.mailboxes[0].put(Mail::Peer(from, messages, permit));
         }
         let mut grouped: Vec<Vec<(QueueId, QueueMessage)>> = (0..count).map(|_| Vec::new()).collect();
         messages.into_iter().for_each(|(queue, message)| grouped[shard_of(queue, count)].push((queue, message)));
         for (mailbox, messages) in self.inner.mailboxes.iter().zip(grouped) {
             if !messages.is_empty() {
-                mailbox.put(Mail::Peer(from, messages, room.clone()));
+                mailbox.put(Mail::Peer(from, messages, permit.clone()));
             }
         }
     }
@@ -387,17 +388,17 @@ fn clock() -> Clock {
     Clock { now: now(), wall: warren_membership::clock::wall() }
 }
 
-/// Runs a shard until it stops. A panic has to be reported: otherwise the shard's queues would hang
-/// forever, because this node would stay their leader and no other node would take over.
-async fn watch(shard: impl Future<Output = ()> + Send + 'static, panicked: impl FnOnce()) {
+/// Runs a shard until it stops, and calls `panicked` after a panic. Otherwise the shard's queues would hang forever,
+/// because this node would remain their leader and no other node would take over.
+async fn supervise(shard: impl Future<Output = ()> + Send + 'static, panicked: impl FnOnce()) {
     if tokio::spawn(shard).await.is_err_and(|error| error.is_panic()) {
         panicked();
     }
 }
 
-/// Ends the process without running destructors, because nothing that it sends from now on could be
-/// trusted (§1, durable index). If the machine is only short of a resource, such as disk space, the
-/// program is started again and waits until there is more. It is also started again to replace a damaged table.
+/// Terminates the process without running destructors, because nothing that it sends from now on could be trusted (§1,
+/// durable index). If the cause is only a resource shortage, such as a full disk, the program restarts and waits for
+/// the resource. It also restarts to replace a damaged table.
 fn fatal(what: &str, error: &StoreError) -> ! {
     let remedy = if is_shortage(error) {
         Some("waits until the cause is fixed")

@@ -39,7 +39,8 @@ impl Shards {
     /// The positions of these streams, without those that have no replica on this node.
     pub async fn positions(&self, streams: Vec<QueueId>) -> Vec<StreamPositions> {
         let ask = |stream| {
-            self.of(stream).look(move |shard| Some(StreamPositions::of(stream, shard.replica(stream)?.queue_state())))
+            self.of(stream)
+                .inspect(move |shard| Some(StreamPositions::of(stream, shard.replica(stream)?.queue_state())))
         };
         let mut found = Vec::new();
         for answer in streams.into_iter().map(ask).collect::<Vec<_>>() {

@@ -1,7 +1,6 @@
-//! Reads entries of logs that are no longer in memory, for mirrors that are behind and for
-//! consumers of long queues. Two threads do this for the whole node, so that a turn never waits for
-//! the disk, and the number of concurrent reads is bounded. A third does the reads that are subject to
-//! the bandwidth limit of moves.
+//! Reads log entries that are no longer in memory, for lagging mirrors and for consumers of long queues. Two threads
+//! serve the whole node, so that a turn never waits for the disk and the number of concurrent reads is bounded. A third
+//! thread performs the reads that are subject to the bandwidth limit of moves.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -17,10 +16,10 @@ use super::mailbox::{Mail, Mailbox};
 use super::throttle::{Read, Throttle};
 
 const THREADS: usize = 2;
-/// How long to wait before a read is tried again that failed for lack of a resource.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The retry delay after a read has failed because of a resource shortage.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Takes the shards' read requests.
+/// Receives the shards' read requests.
 #[derive(Clone)]
 pub(super) struct Readers {
     store: Arc<dyn LogStore>,
@@ -30,8 +29,8 @@ pub(super) struct Readers {
 }
 
 impl Readers {
-    /// Starts the threads. Answers go to the mailbox of the shard that asked. The threads end when
-    /// the last handle is dropped.
+    /// Starts the threads. Each result goes to the mailbox of the requesting shard. The threads exit when the last
+    /// handle is dropped.
     pub(super) fn start(
         store: Arc<dyn LogStore>,
         mailboxes: Vec<Mailbox>,
@@ -53,7 +52,7 @@ impl Readers {
         Ok(Self { store, requests, throttle, mailboxes: mailboxes.into() })
     }
 
-    /// Has the store keep new entries in the page cache.
+    /// Makes the store keep new entries in the page cache.
     pub(super) fn expect_reads(&self) {
         self.store.expect_reads();
     }
@@ -90,7 +89,7 @@ fn read(store: &dyn LogStore, request: &ReadRequest) -> Vec<Bytes> {
             Ok(entries) => return entries,
             Err(error) if is_shortage(&error) => {
                 tracing::warn!(%error, queue = request.queue.0, "a read of the log is delayed");
-                std::thread::sleep(AGAIN);
+                std::thread::sleep(RETRY_DELAY);
             }
             // The store returns damaged entries as empty ones (§5.4), so this is a fault of the store itself.
             Err(error) => fatal("a read of the log failed", &error),

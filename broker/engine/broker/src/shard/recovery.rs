@@ -1,6 +1,6 @@
-//! Loads the replicas of queues from the store at the start, and checks each entry that it reads. The store never
-//! leaves half an entry behind, because it recovers up to a complete commit. So an entry that fails its check is
-//! damage and not a torn write (§5.5), and the replica gets it from the others again (§5.4).
+//! Loads the replicas of queues from the store at startup, and verifies each entry that it reads. The store recovers up
+//! to a complete commit, so it never contains a partial entry. An entry that fails verification is therefore damaged
+//! rather than torn (§5.5), and the replica fetches it from the other replicas (§5.4).
 
 use warren_replication::recovery::{Recovery, RecoveryError};
 use warren_replication::replica::Replica;
@@ -8,7 +8,7 @@ use warren_replication::settings::Settings;
 use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::{LogStore, StoreError};
 
-/// A queue's stored data can be read, but are not a log that this version understands.
+/// A queue's stored data is readable, but is not a log that this version understands.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "this node's replica is corrupt: {0}. Move the data directory away and start the node with an empty one; \
@@ -16,7 +16,7 @@ use warren_store::{LogStore, StoreError};
 )]
 pub struct RecoveryFailure(#[from] RecoveryError);
 
-/// Loads all queues one after the other, and passes on each replica.
+/// Loads the queues sequentially, and passes each replica to `found`.
 pub(super) fn replicas(
     store: &dyn LogStore,
     me: Process,

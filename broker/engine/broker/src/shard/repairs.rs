@@ -13,7 +13,8 @@ impl Shards {
     pub async fn replicas(&self) -> Vec<QueueId> {
         let mut queues = Vec::new();
         for mailbox in &self.inner.mailboxes {
-            queues.extend(mailbox.look(|shard| Some(shard.replicas().collect::<Vec<_>>())).await.unwrap_or_default());
+            queues
+                .extend(mailbox.inspect(|shard| Some(shard.replicas().collect::<Vec<_>>())).await.unwrap_or_default());
         }
         queues
     }
@@ -22,7 +23,7 @@ impl Shards {
 impl Repairs for Shards {
     fn stored_log(&self, queue: QueueId) -> Option<StoredLog> {
         let (answer, answered) = std::sync::mpsc::sync_channel(1);
-        self.of(queue).put(Mail::Look(Box::new(move |shard| drop(answer.send(shard.stored_log(queue))))));
+        self.of(queue).put(Mail::Inspect(Box::new(move |shard| drop(answer.send(shard.stored_log(queue))))));
         answered.recv().ok()?
     }
 

@@ -1,6 +1,5 @@
-//! Lists what waits in the waiting room of a delayed-message exchange. The shard knows when each
-//! message is due and about where it is; the rest is read from the log here, so that no turn waits
-//! for it.
+//! Lists the messages in the delay queue of a delayed-message exchange. The shard knows each message's due time and
+//! approximate position. The other fields are read from the log here, so that no turn waits for the disk.
 
 use std::time::Duration;
 
@@ -15,17 +14,17 @@ use warren_store::StoreError;
 use super::Shards;
 use crate::integrity::LogReader;
 
-/// How much of the log one read gets, in bytes; at least one entry.
-const READ: usize = 1 << 20;
+/// The size of one read of the log, in bytes. A read returns at least one entry.
+const READ_BYTES: usize = 1 << 20;
 /// How long to wait for the repair of an entry. The node that forwarded the request waits a little longer.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A message that waits for its time.
+/// A message in a delay queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ScheduledMessage {
     /// When it is due: milliseconds since 1970.
     pub due: u64,
-    /// Its offset in the waiting room.
+    /// Its offset in the delay queue.
     pub offset: u64,
     /// Its `message-id`, if it has one.
     pub id: Option<Bytes>,
@@ -36,38 +35,39 @@ pub struct ScheduledMessage {
 }
 
 impl Shards {
-    /// The first messages in a waiting room that are due after this time and offset, in the order in
-    /// which they are due; at most so many. `None` unless this node leads it and can read them.
-    pub async fn scheduled(&self, room: QueueId, after: (u64, u64), most: usize) -> Option<Vec<ScheduledMessage>> {
-        let found = self.of(room).look(move |shard| shard.scheduled(room, after, most).zip(shard.stored_log(room)));
+    /// Up to `limit` messages of a delay queue that follow the due time and offset in `after`, ordered by due time.
+    /// `None` unless this node leads the queue and can read the messages.
+    pub async fn scheduled(&self, queue: QueueId, after: (u64, u64), limit: usize) -> Option<Vec<ScheduledMessage>> {
+        let found =
+            self.of(queue).inspect(move |shard| shard.scheduled(queue, after, limit).zip(shard.stored_log(queue)));
         let ((wanted, log), shards) = (found.await?, self.clone());
         let reading = tokio::task::spawn_blocking(move || {
-            read(LogReader::new(&*shards.inner.store, &shards, room, log).with_repair_timeout(REPAIR_TIMEOUT), wanted)
+            read(LogReader::new(&*shards.inner.store, &shards, queue, log).with_repair_timeout(REPAIR_TIMEOUT), wanted)
         });
         reading.await.ok()?.ok()
     }
 }
 
-/// Reads what is not known of these messages. Those that have left meanwhile are left out.
+/// Reads the remaining fields of these messages. Skips messages that have left the queue meanwhile.
 fn read(mut reader: LogReader<'_>, mut wanted: Vec<Scheduled>) -> Result<Vec<ScheduledMessage>, StoreError> {
     wanted.sort_unstable_by_key(|wanted| wanted.offset);
     let mut found = Vec::with_capacity(wanted.len());
     let mut entries = Vec::new();
     let mut next = Index(0);
     for Scheduled { due, offset, entry } in wanted {
-        // Messages that are near each other come with one read.
+        // One read serves all messages that are close together.
         loop {
-            match look(&entries, offset) {
-                Look::Found(message) => {
-                    found.push(shown(due, offset, &message));
+            match find(&entries, offset) {
+                Lookup::Found(message) => {
+                    found.push(summarize(due, offset, &message));
                     break;
                 }
-                Look::Gone => break,
-                Look::Further => {}
+                Lookup::Gone => break,
+                Lookup::Further => {}
             }
             let from = next.max(entry);
-            // The log may have been cut off below the message, which is settled then.
-            entries = reader.read(from, READ)?;
+            // The log may have been released past the message, which means that it is settled.
+            entries = reader.read(from, READ_BYTES)?;
             let Some(last) = entries.last().and_then(|entry| record::position(entry).ok()) else { break };
             next = last.index.next();
         }
@@ -76,30 +76,30 @@ fn read(mut reader: LogReader<'_>, mut wanted: Vec<Scheduled>) -> Result<Vec<Sch
     Ok(found)
 }
 
-enum Look {
+enum Lookup {
     Found(Message),
-    /// It is not in the log any more.
+    /// The message is no longer in the log.
     Gone,
-    /// It may be behind these entries.
+    /// The message may be in a later entry.
     Further,
 }
 
-fn look(entries: &[Bytes], offset: u64) -> Look {
+fn find(entries: &[Bytes], offset: u64) -> Lookup {
     for entry in entries {
-        let Ok(messages) = record::messages(entry) else { return Look::Gone };
+        let Ok(messages) = record::messages(entry) else { return Lookup::Gone };
         for (at, message) in messages {
             if at.0 == offset {
-                return Look::Found(message);
+                return Lookup::Found(message);
             }
             if at.0 > offset {
-                return Look::Gone;
+                return Lookup::Gone;
             }
         }
     }
-    Look::Further
+    Lookup::Further
 }
 
-fn shown(due: u64, offset: u64, message: &Message) -> ScheduledMessage {
+fn summarize(due: u64, offset: u64, message: &Message) -> ScheduledMessage {
     let id = BARE.envelope_of(message).id;
     // The entry that they are slices of may be large.
     let copy = |part: &Bytes| Bytes::copy_from_slice(part);
@@ -125,9 +125,9 @@ mod tests {
     use crate::integrity::testing::FakeRepairs;
 
     #[test]
-    fn what_waits_is_found_wherever_it_is_and_what_has_left_is_not() {
+    fn scheduled_messages_are_found_and_removed_ones_are_skipped() {
         let store = MemoryStore::default();
-        let room = QueueId(1);
+        let queue = QueueId(1);
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
         let session = Session::new(process, 1, 1, 0);
         let entries: Vec<Bytes> = (1..=5u64)
@@ -140,8 +140,8 @@ mod tests {
                         ..Default::default()
                     }
                     .encode(),
-                    // One read gets no more than one entry.
-                    body: vec![0; READ + offset as usize].into(),
+                    // Large enough that a read returns only one entry.
+                    body: vec![0; READ_BYTES + offset as usize].into(),
                     ..Message::default()
                 });
                 let records = [Record::Publish { session, floor: 1, runs: vec![(first + 1, first + 2)] }];
@@ -149,13 +149,13 @@ mod tests {
                 Entry::encode(record::Layout::Table, position, Offset(first), 1, &records, &messages)
             })
             .collect();
-        store.write(&[(room, Some(Write::Append { first: Index(1), entries }))]).unwrap();
+        store.write(&[(queue, Some(Write::Append { first: Index(1), entries }))]).unwrap();
         let wanted = [(50, 8, 1), (40, 3, 2), (60, 2, 1), (10, 99, 5)];
         let wanted = wanted.map(|(due, offset, entry)| Scheduled { due, offset, entry: Index(entry) });
-        let repairs = FakeRepairs::of(std::sync::Arc::new(store), room);
+        let repairs = FakeRepairs::of(std::sync::Arc::new(store), queue);
         let found = read(repairs.reader(), wanted.to_vec()).unwrap();
         let found: Vec<_> =
-            found.into_iter().map(|it| (it.due, it.offset, it.id, it.routing_key, it.bytes - READ)).collect();
+            found.into_iter().map(|it| (it.due, it.offset, it.id, it.routing_key, it.bytes - READ_BYTES)).collect();
         let expected = [
             (40, 3, None, "k3".into(), 3),
             (50, 8, Some("m8".into()), "k8".into(), 8),

@@ -11,13 +11,13 @@ use crate::backup::{Saved, is_live};
 use crate::integrity::LogReader;
 
 /// How many bytes of a log are read at a time.
-const READ: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
 impl Shards {
-    /// What is committed of each of these queues, as in [`warren_shard::Shard::contents`].
+    /// The committed contents of each of these queues; see [`warren_shard::Shard::contents`].
     pub async fn contents(&self, queues: &[(QueueId, u64)]) -> Vec<Option<Contents>> {
         let ask =
-            |&(queue, from): &(QueueId, u64)| self.of(queue).look(move |shard| shard.contents(now(), queue, from));
+            |&(queue, from): &(QueueId, u64)| self.of(queue).inspect(move |shard| shard.contents(now(), queue, from));
         let asked: Vec<_> = queues.iter().map(ask).collect();
         let mut contents = Vec::with_capacity(asked.len());
         for answer in asked {
@@ -26,16 +26,17 @@ impl Shards {
         contents
     }
 
-    /// The same for one queue, with its states at the same moment. The request is sent before the future is polled.
+    /// Like [`Self::contents`] for one queue, together with its state at the same instant. The request is sent before
+    /// the future is polled.
     pub fn snapshot(&self, query: Query) -> impl Future<Output = Option<Snapshot>> + use<> {
-        self.of(query.queue).look(move |shard| {
+        self.of(query.queue).inspect(move |shard| {
             let contents = shard.contents(now(), query.queue, query.from)?;
             Some(Snapshot::of(contents, shard.replica(query.queue)?.queue_state(), query))
         })
     }
 
-    /// Reads the first live messages from this offset on, and leaves none out. It ends where the log is
-    /// damaged or has been released since, or when the bytes of `budget` are used up. This blocks.
+    /// Reads consecutive live messages, starting at offset `from`. Stops at an entry that is damaged or has been
+    /// released, or when `budget` bytes are used up. Blocks.
     pub fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> Vec<Saved> {
         let (live, mut index) = (&contents.live, contents.entry);
         let (mut found, mut wanted) = (Vec::new(), live.first_from(from));
@@ -44,19 +45,19 @@ impl Shards {
         while let Some(first) = wanted.filter(|_| *budget > 0) {
             if entries.len() == 0 {
                 // The standby's next request finds the entry repaired, or goes to another leader.
-                entries = reader.read(index, READ).unwrap_or_default().into_iter();
+                entries = reader.read(index, READ_BYTES).unwrap_or_default().into_iter();
             }
             let Some(entry) = entries.next() else { break };
             index = index.next();
-            let Ok(here) = record::offsets(&entry) else { break };
-            if first < here.end {
+            let Ok(offsets) = record::offsets(&entry) else { break };
+            if first < offsets.end {
                 let read = record::time(&entry).ok().zip(record::messages(&entry).ok());
-                let Some((time, messages)) = read.filter(|_| here.start <= first) else { break };
+                let Some((time, messages)) = read.filter(|_| offsets.start <= first) else { break };
                 let messages = messages
                     .into_iter()
                     .filter(|(offset, message)| offset.0 + message.span() > first && is_live(live, *offset, message));
                 found.extend(messages.map(|(offset, message)| Saved { offset, time, message }));
-                wanted = live.first_from(here.end);
+                wanted = live.first_from(offsets.end);
             }
             // The search for the first message is free, so that every call makes progress.
             if !found.is_empty() {

@@ -1,5 +1,5 @@
-//! Three nodes in one process. Shards, links and stores are real, but the catalog is a small one
-//! that applies every request at once.
+//! Three nodes in one process. Shards, links and stores are real; the catalog is a fake that applies every request
+//! immediately.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,10 +38,10 @@ fn process(node: u64, boot: u64) -> Process {
 
 /// The catalog: one queue on three nodes.
 struct Catalog {
-    agreed: Mutex<Agreed>,
+    state: Mutex<CatalogState>,
 }
 
-struct Agreed {
+struct CatalogState {
     assignment: Assignment,
     nodes: BTreeMap<Process, Shards>,
 }
@@ -58,47 +58,47 @@ impl Catalog {
             min_in_sync: 2,
             ..Assignment::default()
         };
-        Arc::new(Self { agreed: Mutex::new(Agreed { assignment, nodes: BTreeMap::new() }) })
+        Arc::new(Self { state: Mutex::new(CatalogState { assignment, nodes: BTreeMap::new() }) })
     }
 
     fn register(&self, process: Process, shards: &Shards) {
-        let mut agreed = self.agreed.lock();
-        agreed.nodes.insert(process, shards.clone());
+        let mut state = self.state.lock();
+        state.nodes.insert(process, shards.clone());
         let damaged = shards.damaged().iter().map(|(_, damage)| (process, *damage));
-        agreed.assignment.damaged = damaged.collect();
-        agreed.assignment.version = agreed.assignment.version.next();
-        agreed.tell(|| Input::Registered(process.node, process.boot));
-        agreed.tell_all();
+        state.assignment.damaged = damaged.collect();
+        state.assignment.version = state.assignment.version.next();
+        state.broadcast(|| Input::Registered(process.node, process.boot));
+        state.broadcast_state();
     }
 
     /// Replaces a dead leader by another one.
     fn elect(&self, dead: Process, leader: Process) {
-        let mut agreed = self.agreed.lock();
-        agreed.nodes.remove(&dead);
-        let assignment = &mut agreed.assignment;
+        let mut state = self.state.lock();
+        state.nodes.remove(&dead);
+        let assignment = &mut state.assignment;
         assignment.predecessor = assignment.leader.replace(leader);
         assignment.epoch = assignment.epoch.next();
         assignment.version = assignment.version.next();
         assignment.isr.remove(&dead.member());
-        agreed.tell_all();
+        state.broadcast_state();
     }
 
     fn in_sync(&self) -> usize {
-        self.agreed.lock().assignment.isr.len()
+        self.state.lock().assignment.isr.len()
     }
 }
 
-impl Agreed {
-    fn tell(&self, input: impl Fn() -> Input) {
+impl CatalogState {
+    fn broadcast(&self, input: impl Fn() -> Input) {
         self.nodes.values().for_each(|shards| shards.catalog(input()));
     }
 
-    fn tell_all(&self) {
+    fn broadcast_state(&self) {
         let assignment = Arc::new(self.assignment.clone());
         let live: BTreeSet<Process> = self.nodes.keys().copied().collect();
-        self.tell(|| Input::Live(live.clone()));
-        self.tell(|| Input::Lease(now().plus_micros(3_600_000_000)));
-        self.tell(|| {
+        self.broadcast(|| Input::Live(live.clone()));
+        self.broadcast(|| Input::Lease(now().plus_micros(3_600_000_000)));
+        self.broadcast(|| {
             Input::Queue(QueueInfo {
                 queue: QUEUE,
                 assignment: assignment.clone(),
@@ -114,9 +114,9 @@ impl Agreed {
 
 impl CatalogRequests for Catalog {
     fn request(&self, requests: Vec<(QueueId, CatalogRequest)>) {
-        let mut agreed = self.agreed.lock();
+        let mut state = self.state.lock();
         for (_, request) in requests {
-            let current = &mut agreed.assignment;
+            let current = &mut state.assignment;
             match request {
                 CatalogRequest::Isr { from, isr, .. }
                     if (from.epoch, from.version) == (current.epoch, current.version) =>
@@ -133,7 +133,7 @@ impl CatalogRequests for Catalog {
                 request => panic!("unexpected request {request:?}"),
             }
         }
-        agreed.tell_all();
+        state.broadcast_state();
     }
 }
 
@@ -286,16 +286,16 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     }
 }
 
-fn rocks(folder: &Path, name: &str) -> Arc<dyn LogStore> {
-    open(folder.join(name), &Options::new(name)).unwrap()
+fn rocks(directory: &Path, name: &str) -> Arc<dyn LogStore> {
+    open(directory.join(name), &Options::new(name)).unwrap()
 }
 
-/// `host` must be a loopback address where nothing else listens, so that the first leader's port is
-/// still free when it starts again.
+/// `host` must be a loopback address where nothing else listens, so that the first leader's port is still free when it
+/// restarts.
 async fn a_queue_survives_its_leader(
     host: [u8; 4],
     stores: [Arc<dyn LogStore>; 3],
-    again: impl FnOnce() -> Arc<dyn LogStore>,
+    reopen: impl FnOnce() -> Arc<dyn LogStore>,
 ) {
     let catalog = Catalog::new();
     let [one, two, three] = stores;
@@ -328,7 +328,7 @@ async fn a_queue_survives_its_leader(
     assert_eq!(catalog.in_sync(), 2);
 
     // The old leader comes back, catches up, and is in sync again.
-    let a = Node::start(&catalog, process(1, 2), again(), Some(address)).await;
+    let a = Node::start(&catalog, process(1, 2), reopen(), Some(address)).await;
     introduce(&[&a, &b, &c]);
     publisher.publish(2000..2100);
     publisher.until("confirms meanwhile", |client| client.unconfirmed.is_empty()).await;
@@ -348,33 +348,33 @@ async fn a_queue_survives_its_leader(
 async fn a_queue_survives_its_leader_in_memory() {
     let stores: [Arc<MemoryStore>; 3] = std::array::from_fn(|_| Arc::new(MemoryStore::new()));
     let first = stores[0].clone();
-    let again = move || {
+    let reopen = move || {
         first.crash(0).unwrap();
         first as Arc<dyn LogStore>
     };
-    a_queue_survives_its_leader([127, 0, 0, 3], stores.map(|store| store as Arc<dyn LogStore>), again).await;
+    a_queue_survives_its_leader([127, 0, 0, 3], stores.map(|store| store as Arc<dyn LogStore>), reopen).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_survives_its_leader_on_disk() {
-    let folder = tempfile::tempdir().unwrap();
-    let stores = ["a", "b", "c"].map(|name| rocks(folder.path(), name));
-    // The last threads of the killed node release the folder a little later.
-    let again = || {
+    let directory = tempfile::tempdir().unwrap();
+    let stores = ["a", "b", "c"].map(|name| rocks(directory.path(), name));
+    // The killed node's last threads release the directory a little later.
+    let reopen = || {
         let end = Instant::now() + DEADLINE;
         loop {
-            match open(folder.path().join("a"), &Options::new("a")) {
+            match open(directory.path().join("a"), &Options::new("a")) {
                 Ok(store) => return store as Arc<dyn LogStore>,
                 Err(error) => assert!(Instant::now() < end, "{error}"),
             }
             std::thread::yield_now();
         }
     };
-    a_queue_survives_its_leader([127, 0, 0, 4], stores, again).await;
+    a_queue_survives_its_leader([127, 0, 0, 4], stores, reopen).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_entry_is_had_again_from_the_others() {
+async fn a_damaged_entry_is_repaired_from_other_replicas() {
     let catalog = Catalog::new();
     let stores: [Arc<MemoryStore>; 3] = std::array::from_fn(|_| Arc::new(MemoryStore::new()));
     let start = async |number: u64, boot| {
@@ -391,8 +391,8 @@ async fn a_damaged_entry_is_had_again_from_the_others() {
     b.kill().await;
 
     let read = || stores[1].read(QUEUE, Index(7), 1).unwrap().remove(0);
-    let whole = read();
-    let mut flipped = whole.to_vec();
+    let intact = read();
+    let mut flipped = intact.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
     let write = Write::Rewrite { entries: vec![(Index(7), flipped.into())], over: None };
     stores[1].commit(&[(QUEUE, Some(write))]).unwrap();
@@ -401,10 +401,10 @@ async fn a_damaged_entry_is_had_again_from_the_others() {
     introduce(&[&a, &b, &c]);
     eventually("whole again", async || {
         let status = b.shards.status(QUEUE).await.unwrap();
-        status.damage.is_none() && status.log.0 == status.log.2 && catalog.agreed.lock().assignment.damaged.is_empty()
+        status.damage.is_none() && status.log.0 == status.log.2 && catalog.state.lock().assignment.damaged.is_empty()
     })
     .await;
-    assert_eq!((read(), catalog.in_sync()), (whole, 3));
+    assert_eq!((read(), catalog.in_sync()), (intact, 3));
     for node in [a, b, c] {
         node.kill().await;
     }
@@ -414,7 +414,7 @@ async fn a_damaged_entry_is_had_again_from_the_others() {
 async fn a_shard_that_panics_is_noticed() {
     let noticed = |shard: JoinHandle<()>| async move {
         let noticed = std::cell::Cell::new(false);
-        super::watch(async { shard.await.unwrap() }, || noticed.set(true)).await;
+        super::supervise(async { shard.await.unwrap() }, || noticed.set(true)).await;
         noticed.get()
     };
     assert!(!noticed(tokio::spawn(async {})).await);

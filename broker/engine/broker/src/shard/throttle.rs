@@ -27,7 +27,7 @@ struct State {
     limit: Option<u64>,
     /// The new replicas of all active moves.
     replicas: BTreeSet<(QueueId, NodeId)>,
-    /// When the bytes that were read so far are paid for.
+    /// The time at which the budget has covered the bytes read so far.
     free_at: Option<Instant>,
     /// One read for each replica. The lowest queue goes first: if all shared the budget, each might get
     /// less than its publishers add, and none would catch up.
@@ -73,7 +73,7 @@ impl Throttle {
         self.changed.notify_one();
     }
 
-    /// Keeps a read that is subject to the limit for [`Throttle::next`], and returns any other.
+    /// Queues a read that is subject to the limit for [`Throttle::next`]; returns any other read.
     pub(super) fn admit(&self, (shard, request): Read) -> Option<Read> {
         if request.mirror.is_none() {
             return Some((shard, request));
@@ -94,7 +94,7 @@ impl Throttle {
         }
     }
 
-    /// Waits until a kept read may start. `None` after [`Throttle::close`].
+    /// Waits until a queued read may start. Returns `None` after [`Throttle::close`].
     pub(super) fn next(&self) -> Option<Read> {
         let mut state = self.state.lock();
         while !state.is_closed {

@@ -1,6 +1,6 @@
-//! Writes the headers of a dead message as RabbitMQ does (`rabbit_dead_letter`). `x-death`
-//! has one table for each queue and reason by which the message died, the latest first. The headers
-//! `x-first-death-…` never change, and `x-last-death-…` are replaced at each death.
+//! Writes the headers of a dead letter as RabbitMQ does (`rabbit_dead_letter`). `x-death` has one table for each
+//! combination of queue and reason, the latest first. The headers `x-first-death-…` never change, and `x-last-death-…`
+//! are replaced at each death.
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
@@ -24,16 +24,15 @@ fn name(name: &'static str) -> Bytes {
     Bytes::from_static(name.as_bytes())
 }
 
-/// Builds the message that goes to the dead-letter exchange. `time` is in seconds since 1970. The
-/// oldest deaths are removed until the properties have at most `longest` octets, because they go to
-/// clients in one frame.
+/// Builds the message for the dead-letter exchange. `time` is in seconds since 1970. The oldest deaths are removed
+/// until the properties have at most `max_size` bytes, because they must fit into one frame to a client.
 pub(super) fn of(
     message: &Message,
     queue: &str,
     reason: Reason,
     to: &DeadLetter,
     time: u64,
-    longest: usize,
+    max_size: usize,
 ) -> Message {
     let properties = Properties::parse(&message.properties).map(|properties| properties.to_builder());
     let mut properties = properties.unwrap_or_default();
@@ -48,13 +47,13 @@ pub(super) fn of(
         (name("exchange"), Value::LongStr(message.exchange.clone())),
         (name("routing-keys"), Value::Array(keys.map(Value::LongStr).collect())),
     ];
-    // The expiration has done its work and must not expire the message in its next queue.
+    // The expiration must not apply again in the next queue.
     death.extend(properties.expiration.take().map(|ttl| (name("original-expiration"), Value::LongStr(ttl))));
 
     let mut fields: Fields = headers.iter().collect();
-    enter(&mut fields, death);
+    add_death(&mut fields, death);
     first_death::record(&mut fields, queue, message);
-    // The publisher has heard of it, and `x-death` tells the rest.
+    // The publisher is notified of this death, so the dead letter must not request further notifications.
     fields.retain(|(name, _)| !notify::is_one(name));
     if to.routing_key.is_some() {
         fields.retain(|(name, _)| !copies::is_one(name));
@@ -62,7 +61,7 @@ pub(super) fn of(
     let properties = loop {
         let headers = Some(fields.iter().cloned().collect());
         let written = copies::with_headers(&message.properties, PropertiesBuilder { headers, ..properties.clone() });
-        if written.len() <= longest || !forget_oldest(&mut fields) {
+        if written.len() <= max_size || !remove_oldest(&mut fields) {
             break written;
         }
     };
@@ -75,7 +74,7 @@ pub(super) fn of(
 }
 
 /// Adds a death to a message's headers.
-fn enter(headers: &mut Fields, mut death: Fields) {
+fn add_death(headers: &mut Fields, mut death: Fields) {
     let new = |mut death: Fields| {
         death.insert(0, (name(COUNT), Value::I64(1)));
         death
@@ -96,9 +95,9 @@ fn enter(headers: &mut Fields, mut death: Fields) {
         Some(Value::Array(before)) => {
             let mut deaths = grouped(before);
             let same = deaths.iter().position(|before| is_same(before, &death));
-            match same.map(|place| deaths.remove(place)) {
+            match same.map(|index| deaths.remove(index)) {
                 Some(mut before) => {
-                    count_up(&mut before);
+                    increment_count(&mut before);
                     death = before;
                 }
                 None => death = new(death),
@@ -115,17 +114,17 @@ fn enter(headers: &mut Fields, mut death: Fields) {
 }
 
 /// Removes the oldest death from the headers. Returns false if there is none.
-fn forget_oldest(headers: &mut Fields) -> bool {
-    let Some(place) = headers.iter().position(|(name, _)| name == X_DEATH) else { return false };
-    let mut deaths: Vec<Value> = match &headers[place].1 {
+fn remove_oldest(headers: &mut Fields) -> bool {
+    let Some(index) = headers.iter().position(|(name, _)| name == X_DEATH) else { return false };
+    let mut deaths: Vec<Value> = match &headers[index].1 {
         Value::Array(deaths) => deaths.iter().collect(),
         _ => Vec::new(),
     };
     deaths.pop();
     if deaths.is_empty() {
-        headers.remove(place);
+        headers.remove(index);
     } else {
-        headers[place].1 = Value::Array(deaths.into_iter().collect());
+        headers[index].1 = Value::Array(deaths.into_iter().collect());
     }
     true
 }
@@ -160,7 +159,7 @@ fn is_same(one: &Fields, other: &Fields) -> bool {
     [QUEUE, REASON].iter().all(|key| field(one, key) == field(other, key))
 }
 
-fn count_up(death: &mut Fields) {
+fn increment_count(death: &mut Fields) {
     match death.iter_mut().find(|(name, _)| name == COUNT) {
         Some((_, count)) => *count = Value::I64(count.as_i64().unwrap_or(0).saturating_add(1)),
         None => death.insert(0, (name(COUNT), Value::I64(1))),
@@ -188,12 +187,12 @@ fn sort(fields: &mut Fields) {
 pub(super) fn deaths(properties: &Properties) -> Vec<FieldTable> {
     let headers = properties.headers();
     let Some(Value::Array(deaths)) = headers.and_then(|headers| headers.get(X_DEATH)) else { return Vec::new() };
-    // Only clients write entries that are not tables. An empty table makes `is_cycle` see that a client took part.
+    // Only clients write entries that are not tables. An empty table signals to `is_cycle` that a client was involved.
     deaths.iter().map(|death| if let Value::Table(table) = death { table } else { FieldTable::default() }).collect()
 }
 
-/// Whether a message with these deaths would reach this queue again without any client's part in
-/// it, and so would circulate forever. A rejection is a client's part.
+/// Whether routing a message with these deaths to `queue` would complete a cycle without client involvement, in which
+/// it would circulate forever. A rejection counts as client involvement.
 pub(super) fn is_cycle(queue: &str, deaths: &[FieldTable]) -> bool {
     let text = |death: &FieldTable, key: &str, text: &str| death.get(key).is_some_and(|v| v.as_str() == Some(text));
     let Some(last) = deaths.iter().position(|death| text(death, QUEUE, queue)) else { return false };
@@ -311,7 +310,7 @@ mod tests {
     /// `BCC` stays hidden from clients. The message is routed by it again, unless the queue sets a
     /// dead-letter routing key.
     #[test]
-    fn blind_copies_go_on_unseen() {
+    fn bcc_keys_are_kept_but_hidden() {
         let headers_of = |fields| Properties::parse(&with(fields).encode()).unwrap();
         let published = copies::kept(&headers_of(FieldTable::from([("BCC", keys(&["b"])), ("CC", keys(&["c"]))])));
         let message = Message::bare(Bytes::new(), "k".into(), published, "x".into());
@@ -327,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_clients_are_taken_as_rabbitmq_takes_them() {
+    fn client_supplied_headers_are_handled_as_in_rabbitmq() {
         let die = |fields| headers(&of(&message("mq1", with(fields)), "mq1", Reason::MaxLength, &to("", None), TIME));
         let fresh = FieldTable::from([
             ("count", Value::I64(1)),
@@ -353,20 +352,20 @@ mod tests {
     }
 
     #[test]
-    fn tables_of_one_queue_and_reason_become_one() {
+    fn tables_of_one_queue_and_reason_are_merged() {
         let death = |queue| FieldTable::from([("queue", text(queue)), ("reason", text("expired"))]);
         let tables = ["a", "b", "a", "a"].map(|queue| Value::Table(death(queue)));
         let before = FieldTable::from([("x-death", Value::Array(FieldArray::from_iter(tables)))]);
         let dead = of(&message("k", with(before)), "a", Reason::Expired, &to("", None), TIME);
         let deaths = deaths(&Properties::parse(&dead.properties).unwrap());
-        let said: Vec<_> =
+        let counts: Vec<_> =
             deaths.iter().map(|death| (death.get("queue").unwrap(), death.get("count").unwrap())).collect();
-        assert_eq!(said, [(text("a"), Value::I64(4)), (text("b"), Value::I64(1))]);
+        assert_eq!(counts, [(text("a"), Value::I64(4)), (text("b"), Value::I64(1))]);
     }
 
     /// Clients refuse a content header that is longer than a frame.
     #[test]
-    fn the_oldest_deaths_go_where_there_is_no_room() {
+    fn the_oldest_deaths_are_removed_to_fit_a_frame() {
         let mut dead = message("k", PropertiesBuilder::default());
         for queue in 0..100 {
             dead = super::of(&dead, &format!("queue-{queue}"), Reason::Expired, &to("", None), TIME, 4_000);
@@ -398,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn circles_without_a_client_are_found() {
+    fn cycles_without_a_client_are_detected() {
         let deaths = |deaths: &[(&'static str, &'static str)]| -> Vec<FieldTable> {
             let table = |(queue, reason): &(&'static str, &'static str)| {
                 FieldTable::from([("queue", text(queue)), ("reason", text(reason))])
@@ -414,8 +413,8 @@ mod tests {
             ("c", vec![("b", "expired"), ("a", "expired")], false),
             ("a", vec![], false),
         ];
-        for (queue, met, expected) in cases {
-            assert_eq!(is_cycle(queue, &deaths(&met)), expected, "{queue} {met:?}");
+        for (queue, history, expected) in cases {
+            assert_eq!(is_cycle(queue, &deaths(&history)), expected, "{queue} {history:?}");
         }
         // An empty table stands for an entry that a client wrote.
         assert!(!is_cycle("a", &[FieldTable::default(), deaths(&[("a", "expired")]).remove(0)]));

@@ -1,22 +1,20 @@
-//! Moves messages out of their queues: dead messages to the queue's dead-letter exchange, and
-//! delayed messages that have come due back to the exchange that delayed them. Also tells publishers
-//! who want to hear what becomes of their messages.
+//! Moves messages out of their queues: dead letters to the queue's dead-letter exchange, and delayed messages that are
+//! due back to the exchange that delayed them. Also publishes the outcome notifications that publishers request.
 //!
-//! The leaders on this node list the messages to move (`Effects::transfers`) and keep each one
-//! until they are told that it has arrived. The mover publishes them like any other publisher, with
-//! one session for all queues (§4.8). A message has arrived when every queue that it is routed to
-//! has confirmed it. So no failure loses a message, but a new leader lists its messages again, and
-//! some may then arrive twice.
+//! The leaders on this node list the messages to move (`Effects::transfers`), and keep each one until the mover reports
+//! that it has arrived. The mover publishes them like any other publisher, with one session for all queues (§4.8). A
+//! message has arrived when every queue that it is routed to has confirmed it. So no failure loses a message, but a new
+//! leader lists its messages again, and some may then arrive twice.
 //!
-//! If a target is full or unavailable, the mover hands the transfer back as deferred, and the leader
-//! retries it later. Meanwhile messages for other targets pass.
+//! If a target is full or unavailable, the mover reports the transfer as deferred, and the leader retries it later.
+//! Messages for other targets are not held up.
 //!
-//! - `mover.rs`: the messages under way; `task.rs`: the task that drives the mover
-//! - `death.rs`: the headers of dead messages, and how cycles are found
-//! - `notice.rs`: what publishers are told
+//! - `mover.rs`: the transfers in flight; `task.rs`: the task that drives the mover
+//! - `death.rs`: the headers of dead letters, and cycle detection
+//! - `notice.rs`: outcome notifications
 //!
-//! Memory is bounded: leaders limit how many messages of a queue are under way, and these share
-//! their bodies with the log entries.
+//! Memory is bounded: leaders limit the number of transfers in flight per queue, and these share their bodies with the
+//! log entries.
 
 mod death;
 mod mover;
@@ -33,7 +31,7 @@ use warren_shard::step::{Input, Transfers};
 
 pub use task::run;
 
-/// The messages that one leader wants moved.
+/// The transfers that one leader requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moves {
     /// The leader's queue.
@@ -44,7 +42,7 @@ pub struct Moves {
     pub transfers: Transfers,
 }
 
-/// Takes the transfers of each turn from the shards, without blocking them.
+/// Passes the transfers of each turn from the shards to the mover, without blocking.
 pub type ToMover = mpsc::UnboundedSender<Vec<Moves>>;
 
 /// The results of transfers, for the leaders of their source queues.

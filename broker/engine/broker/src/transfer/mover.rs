@@ -1,5 +1,5 @@
-//! Keeps track of messages under way and of the queues that have yet to confirm them. It has no
-//! task and no clock of its own.
+//! Tracks the transfers in flight, and the queues that have yet to confirm them. It has no task and no clock of its
+//! own.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,9 +23,9 @@ use crate::ports::{Addressed, Routing};
 use crate::routing::{copies, no_longer_delayed};
 
 /// The same warning is logged at most once in this time.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A message on its way from one queue to others.
+/// A transfer in flight.
 #[derive(Debug)]
 struct Moving {
     source: QueueId,
@@ -33,8 +33,7 @@ struct Moving {
     dead_letter: Option<Arc<DeadLetter>>,
     transfer: Transfer,
     original: Original,
-    /// The message itself has arrived, if it had to go anywhere. Now the notice for its publisher is
-    /// under way.
+    /// The message itself has arrived, or had no target. The notification for its publisher is now in flight.
     is_notice: bool,
     /// Target queues that have not answered yet.
     waits: SmallVec<[QueueId; 2]>,
@@ -44,8 +43,8 @@ struct Moving {
 }
 
 impl Moving {
-    /// The identity by which a target recognizes this attempt if the source's next leader repeats it. A
-    /// message, its final notification and the one that it is still waiting may all go to one queue.
+    /// The identity by which a target deduplicates this attempt if the source's next leader repeats it. It includes the
+    /// purpose, because a message, its final notification and its `waiting` notification may all go to one queue.
     fn origin(&self) -> Option<Origin> {
         let Transfer { offset, floor, reason, .. } = self.transfer;
         let purpose = match reason {
@@ -83,7 +82,7 @@ impl Moving {
         self.routed.extend_from_slice(routes);
     }
 
-    /// Notes that a target does not take the message now. Returns whether other messages would fail too.
+    /// Records that a target cannot accept the message now. Returns whether other messages would fail too.
     fn obstructed(&mut self, catalog: &State, target: QueueId) -> bool {
         // A message that can never fit must not wait at the head of the target's backlog.
         let limit = catalog.queue(target).and_then(max_bytes).filter(|_| !self.is_notice);
@@ -106,11 +105,11 @@ struct Source {
     blocked: FxHashSet<QueueId>,
 }
 
-/// A message as it is to be published, with at least one target queue. The error holds the reason
-/// to drop it, or `None` if it did not have to go anywhere.
+/// The message to publish, with at least one target queue. The error holds the reason to discard it, or `None` if it
+/// needed no target.
 type Routed = Result<(Message, Vec<QueueId>), Option<Discard>>;
 
-/// What the mover wants to be sent.
+/// The mover's pending output.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     /// Publishes to the target queues.
@@ -120,12 +119,12 @@ pub(super) struct Outgoing {
     pub(super) reports: Reports,
 }
 
-/// All messages that leaders on this node want moved.
+/// The transfers of all leaders on this node.
 pub(super) struct Mover {
     session: Session,
     routing: Arc<dyn Routing>,
-    /// The most octets that a message's properties may have.
-    longest: usize,
+    /// The maximum size of a message's properties, in bytes.
+    max_properties_size: usize,
     /// The last sequence used (§4.8).
     sequence: u64,
     sources: FxHashMap<QueueId, Source>,
@@ -135,15 +134,15 @@ pub(super) struct Mover {
     arrived: FxHashMap<(QueueId, Epoch), Vec<Offset>>,
     deferred: FxHashMap<(QueueId, Epoch), Vec<Deferral>>,
     discarded: FxHashMap<(QueueId, Discard), u64>,
-    complaints: FxHashMap<&'static str, Instant>,
+    last_warned: FxHashMap<&'static str, Instant>,
 }
 
 impl Mover {
-    pub(super) fn new(session: Session, routing: Arc<dyn Routing>, longest: usize) -> Self {
+    pub(super) fn new(session: Session, routing: Arc<dyn Routing>, max_properties_size: usize) -> Self {
         Self {
             session,
             routing,
-            longest,
+            max_properties_size,
             sequence: 0,
             sources: FxHashMap::default(),
             moving: FxHashMap::default(),
@@ -152,11 +151,11 @@ impl Mover {
             arrived: FxHashMap::default(),
             deferred: FxHashMap::default(),
             discarded: FxHashMap::default(),
-            complaints: FxHashMap::default(),
+            last_warned: FxHashMap::default(),
         }
     }
 
-    /// Takes the transfers that leaders ask for.
+    /// Starts the transfers that leaders request.
     pub(super) fn moves(&mut self, catalog: &State, now: Instant, moves: Vec<Moves>) {
         for Moves { queue, dead_letter, transfers } in moves {
             let (epoch, transfers) = match transfers {
@@ -193,7 +192,7 @@ impl Mover {
         }
     }
 
-    /// Takes the answers of target queues.
+    /// Handles the confirms and refusals of target queues.
     pub(super) fn answers(&mut self, catalog: &State, now: Instant, answers: Vec<(u16, ToChannel)>) {
         for (_, answer) in answers {
             let (queue, ranges, refused) = match answer {
@@ -208,7 +207,7 @@ impl Mover {
         }
     }
 
-    /// Takes what is to be sent since the last call.
+    /// Takes the output that has accumulated since the last call.
     pub(super) fn take(&mut self) -> Outgoing {
         let discarded =
             self.discarded.drain().map(|((queue, why), count)| (queue, Input::Discarded(queue, why, count)));
@@ -281,7 +280,7 @@ impl Mover {
             (Reason::Due, Some(exchange), _) => (exchange.as_str(), due(message)),
             (_, _, Some(to)) if reason.is_death() => (
                 std::str::from_utf8(&to.exchange).or(Err(Some(Discard::Unroutable)))?,
-                death::of(message, &queue.name, *reason, to, seconds(), self.longest),
+                death::of(message, &queue.name, *reason, to, seconds(), self.max_properties_size),
             ),
             _ => return Err(Discard::of(*reason)),
         };
@@ -307,9 +306,9 @@ impl Mover {
         }
         let example = || format!("{} to exchange '{exchange}'", queue.resource());
         if keeps && routes.as_ref().is_none_or(Vec::is_empty) {
-            self.complain(now, "dead letters have no route and are kept until they have one", example);
+            self.warn_throttled(now, "dead letters have no route and are kept until they have one", example);
         } else if routes.is_none() {
-            self.complain(now, "dead messages are dropped: their exchange does not exist", example);
+            self.warn_throttled(now, "dead messages are dropped: their exchange does not exist", example);
         }
         let mut targets = routes.filter(|routes| !routes.is_empty()).ok_or(Some(Discard::Unroutable))?;
         if !matches!(reason, Reason::Due | Reason::Rejected) {
@@ -322,7 +321,7 @@ impl Mover {
                     true => "dead letters are not routed to a queue that would form a cycle",
                     false => "dead messages are dropped: they would go round for ever",
                 };
-                self.complain(now, warning, || format!("{} to {}", queue.resource(), to.resource()));
+                self.warn_throttled(now, warning, || format!("{} to {}", queue.resource(), to.resource()));
                 false
             });
         }
@@ -342,7 +341,7 @@ impl Mover {
         let Some(moving) = self.moving.get_mut(&sequence) else { return };
         let Some(place) = moving.waits.iter().position(|waited| *waited == queue) else { return };
         moving.waits.swap_remove(place);
-        // A deleted queue also refuses. The retry then finds the routes that are left.
+        // A deleted queue also refuses. The retry then uses the remaining routes.
         if refused
             && moving.obstructed(catalog, queue)
             && let Some(source) = self.sources.get_mut(&moving.source).filter(|source| source.epoch == moving.epoch)
@@ -356,7 +355,7 @@ impl Mover {
         }
     }
 
-    /// Ends an attempt. The notice comes last, so that a queue that refuses notices does not hold up
+    /// Completes an attempt. The notification is sent last, so that a queue that refuses notifications does not delay
     /// dead letters.
     fn finish(&mut self, catalog: &State, now: Instant, moving: Moving) {
         if self.source(&moving).is_none() {
@@ -374,11 +373,11 @@ impl Mover {
         }
     }
 
-    /// Logs a warning, unless the same one was logged within [`COMPLAIN_EVERY`].
-    fn complain(&mut self, now: Instant, what: &'static str, which: impl FnOnce() -> String) {
-        let lately = |at: &Instant| now.duration_since(*at) < COMPLAIN_EVERY;
-        if !self.complaints.get(what).is_some_and(lately) {
-            self.complaints.insert(what, now);
+    /// Logs a warning, unless the same one was logged within [`WARNING_INTERVAL`].
+    fn warn_throttled(&mut self, now: Instant, what: &'static str, which: impl FnOnce() -> String) {
+        let is_recent = |at: &Instant| now.duration_since(*at) < WARNING_INTERVAL;
+        if !self.last_warned.get(what).is_some_and(is_recent) {
+            self.last_warned.insert(what, now);
             warn!(example = which(), "{what}");
         }
     }
@@ -396,7 +395,7 @@ fn max_bytes(queue: &Queue) -> Option<u64> {
     argument.and_then(|bytes| u64::try_from(bytes).ok()).into_iter().chain(queue.plan.limits.max_length_bytes).min()
 }
 
-/// Rewrites the headers of a message whose delay is over.
+/// Rewrites the headers of a message whose delay has elapsed.
 fn due(message: &Message) -> Message {
     let properties = Properties::parse(&message.properties).ok();
     let properties = properties.as_ref().and_then(no_longer_delayed);

@@ -1,4 +1,4 @@
-//! Writes the notice that tells a publisher what became of its message.
+//! Builds the notification that reports a message's outcome to its publisher.
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
@@ -6,10 +6,10 @@ use warren_convert::amqp091::notify;
 use warren_message::Message;
 use warren_queue::Reason;
 
-/// The notice for the default exchange; `None` if the publisher wants none.
+/// The notification, addressed through the default exchange; `None` if the publisher requested none.
 pub(super) fn of(message: &Message, queue: &str, reason: Reason) -> Option<Message> {
     let properties = Properties::parse(&message.properties).ok()?;
-    let wish = notify::read(&properties.headers()?).ok()??;
+    let request = notify::read(&properties.headers()?).ok()??;
     let outcome = match reason {
         Reason::MaxLength | Reason::DeliveryLimit => "dropped",
         other => other.as_str(),
@@ -27,5 +27,5 @@ pub(super) fn of(message: &Message, queue: &str, reason: Reason) -> Option<Messa
         kind: Some(Bytes::from_static(b"outcome")),
         ..PropertiesBuilder::default()
     };
-    Some(Message::bare(Bytes::new(), wish.queue, notice.encode(), Bytes::new()))
+    Some(Message::bare(Bytes::new(), request.queue, notice.encode(), Bytes::new()))
 }

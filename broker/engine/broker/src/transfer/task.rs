@@ -1,4 +1,4 @@
-//! The mover's task. It collects what has arrived, lets the mover process it, and sends the results.
+//! The mover's task. It collects transfers and confirms, passes them to the mover, and sends its output.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,29 +12,28 @@ use crate::ports::{QueueAccess, Routing};
 
 /// The mover's connection number on this node. Those of clients count up from 1.
 const CONNECTION: u64 = u64::MAX;
-/// The most batches to process at once, which limits how long the catalog stays locked.
-const MOST: usize = 64;
+/// The maximum number of batches per iteration, which limits how long the catalog stays locked.
+const MAX_BATCHES: usize = 64;
 
-/// Moves messages until the shards are gone. `longest_properties` is the number of octets that a
-/// message's properties may have to fit into one frame to a client. `report` informs the
-/// leaders on this node.
+/// Moves messages until the shards stop. `max_properties_size` is the maximum size in bytes at which a message's
+/// properties fit into one frame to a client. `report` passes the results to the leaders on this node.
 pub async fn run(
     mut moves: mpsc::UnboundedReceiver<Vec<Moves>>,
     me: Process,
     routing: Arc<dyn Routing>,
     queues: Arc<dyn QueueAccess>,
-    longest_properties: usize,
+    max_properties_size: usize,
     report: impl Fn(Reports) + Send,
 ) {
     let session = Session::new(me, CONNECTION, 0, 0);
-    let mut mover = Mover::new(session, Arc::clone(&routing), longest_properties);
+    let mut mover = Mover::new(session, Arc::clone(&routing), max_properties_size);
     let (to, mut answers) = mpsc::unbounded_channel();
     queues.register(CONNECTION, to);
     let (mut moved, mut answered) = (Vec::new(), Vec::new());
     loop {
         tokio::select! {
-            count = moves.recv_many(&mut moved, MOST) => if count == 0 { return },
-            count = answers.recv_many(&mut answered, MOST) => if count == 0 { return },
+            count = moves.recv_many(&mut moved, MAX_BATCHES) => if count == 0 { return },
+            count = answers.recv_many(&mut answered, MAX_BATCHES) => if count == 0 { return },
         }
         let now = Instant::now();
         {

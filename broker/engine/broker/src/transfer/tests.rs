@@ -1,4 +1,4 @@
-//! Tests the mover with a real catalog and real routes. The tests play the queues.
+//! Tests the mover with a real catalog and real routes. The tests simulate the queues.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -36,7 +36,7 @@ struct World {
 }
 
 /// A publish that a queue has received: queue, sequence, message.
-type Given = (QueueId, u64, Message);
+type Published = (QueueId, u64, Message);
 
 impl World {
     fn new() -> Self {
@@ -112,13 +112,13 @@ impl World {
         self.answer(ToChannel::Confirmed(queue, vec![Confirm { first: sequence, last: sequence, offset: None }]));
     }
 
-    fn take(&mut self) -> (Vec<Given>, Vec<(QueueId, Vec<u64>)>) {
+    fn take(&mut self) -> (Vec<Published>, Vec<(QueueId, Vec<u64>)>) {
         let out = self.mover.take();
         self.routes.subscribers().publish_now(out.outbox);
-        let mut given = Vec::new();
+        let mut published = Vec::new();
         for (queue, request) in out.publishes {
             let Local::Publish { messages, .. } = request else { panic!("{request:?}") };
-            given.extend(messages.into_iter().map(|(sequence, message)| (queue, sequence, message)));
+            published.extend(messages.into_iter().map(|(sequence, message)| (queue, sequence, message)));
         }
         let mut arrived = Vec::new();
         for (_, report) in out.reports {
@@ -131,21 +131,21 @@ impl World {
                 other => panic!("{other:?}"),
             }
         }
-        (given, arrived)
+        (published, arrived)
     }
 
     /// The transfer as its leader retries it after the last deferral, which has only this obstacle.
     fn resumed(&mut self, transfer: Transfer, obstacle: Obstacle) -> Vec<Transfer> {
-        assert_eq!(self.told(), (vec![], vec![]));
+        assert_eq!(self.output(), (vec![], vec![]));
         let Deferral { offset, obstacles, progress } = self.deferred.pop().unwrap();
         assert_eq!((offset, obstacles), (transfer.offset, vec![obstacle]));
         vec![Transfer { resumption: Some(Box::new(Resumption { obstacle, progress, is_last: true })), ..transfer }]
     }
 
     /// The queues that have received a publish, and the messages that have arrived.
-    fn told(&mut self) -> (Vec<u64>, Vec<(QueueId, Vec<u64>)>) {
-        let (given, arrived) = self.take();
-        (given.into_iter().map(|(queue, ..)| queue.0).collect(), arrived)
+    fn output(&mut self) -> (Vec<u64>, Vec<(QueueId, Vec<u64>)>) {
+        let (published, arrived) = self.take();
+        (published.into_iter().map(|(queue, ..)| queue.0).collect(), arrived)
     }
 }
 
@@ -166,11 +166,11 @@ fn a_message_has_arrived_when_all_its_queues_have_confirmed_it() {
     world.bind("amq.fanout", "one", "");
     world.bind("amq.fanout", "two", "");
     world.moves(source, Some(to("amq.fanout", None)), vec![dead(7, Reason::Rejected), dead(8, Reason::Rejected)]);
-    let (given, arrived) = world.take();
+    let (published, arrived) = world.take();
     assert!(arrived.is_empty());
-    let places: Vec<_> = given.iter().map(|(queue, sequence, _)| (*queue, *sequence)).collect();
+    let places: Vec<_> = published.iter().map(|(queue, sequence, _)| (*queue, *sequence)).collect();
     assert_eq!(places, [(one, 1), (one, 2), (two, 1), (two, 2)]);
-    let message = &given[0].2;
+    let message = &published[0].2;
     assert_eq!(
         (&message.exchange[..], &message.routing_key[..], &message.body[..]),
         (&b"amq.fanout"[..], &b"k"[..], &b"body"[..])
@@ -178,12 +178,12 @@ fn a_message_has_arrived_when_all_its_queues_have_confirmed_it() {
     assert!(Properties::parse(&message.properties).unwrap().headers().unwrap().get("x-death").is_some());
 
     world.answer(ToChannel::Confirmed(one, vec![Confirm { first: 1, last: 2, offset: None }]));
-    assert_eq!(world.told(), (vec![], vec![]));
+    assert_eq!(world.output(), (vec![], vec![]));
     world.confirm(two, 2);
-    assert_eq!(world.told(), (vec![], vec![(source, vec![8])]));
+    assert_eq!(world.output(), (vec![], vec![(source, vec![8])]));
     world.confirm(two, 2);
     world.confirm(two, 1);
-    assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));
+    assert_eq!(world.output(), (vec![], vec![(source, vec![7])]));
 }
 
 #[test]
@@ -193,8 +193,8 @@ fn another_mover_gives_a_repeated_transfer_the_same_origin() {
         let (source, _) = (world.queue("source"), world.queue("target"));
         let transfers = [7, 8].map(|offset| Transfer { floor, ..dead(offset, Reason::Rejected) });
         world.moves(source, Some(to("", Some("target"))), transfers.into());
-        let given = world.take().0.into_iter();
-        given.map(|(.., mut message)| message.envelope.take_sender()?.origin).collect::<Vec<_>>()
+        let published = world.take().0.into_iter();
+        published.map(|(.., mut message)| message.envelope.take_sender()?.origin).collect::<Vec<_>>()
     };
     let first = origins(Some(Offset(5)));
     assert_eq!(first.iter().flatten().map(|it| (it.sequence, it.floor)).collect::<Vec<_>>(), [(8, 6), (9, 6)]);
@@ -203,12 +203,12 @@ fn another_mover_gives_a_repeated_transfer_the_same_origin() {
 }
 
 #[test]
-fn what_leads_nowhere_has_arrived_at_once() {
+fn an_unroutable_transfer_completes_immediately() {
     let mut world = World::new();
     let source = world.queue("source");
     for to in [Some(to("nowhere", None)), Some(to("amq.direct", None)), Some(to("", Some("gone"))), None] {
         world.moves(source, to, vec![dead(1, Reason::Expired)]);
-        assert_eq!(world.told(), (vec![], vec![(source, vec![1])]));
+        assert_eq!(world.output(), (vec![], vec![(source, vec![1])]));
     }
     let unroutable = (Discard::Unroutable, 1);
     assert_eq!(world.discarded, [unroutable, unroutable, unroutable, (Discard::Expired, 1)]);
@@ -222,7 +222,7 @@ fn a_direct_subscriber_receives_a_dead_letter_once_and_does_not_satisfy_at_least
     subscriber.subscribe("dead/+");
     let to = to("amq.topic", Some("dead.letter"));
     world.moves(source, Some(to.clone()), vec![transfer.clone()]);
-    assert_eq!((world.told(), world.discarded.len()), ((vec![], vec![(source, vec![1])]), 0));
+    assert_eq!((world.output(), world.discarded.len()), ((vec![], vec![(source, vec![1])]), 0));
     assert!(subscriber.take().is_some());
 
     let to = Some(DeadLetter { at_least_once: true, ..to });
@@ -240,7 +240,7 @@ fn a_dead_letter_without_a_route_is_kept_under_at_least_once() {
     let keeping = |exchange, key| Some(DeadLetter { at_least_once: true, ..to(exchange, key) });
     for to in [keeping("nowhere", None), keeping("", Some("source")), keeping("amq.fanout", None)] {
         world.moves(source, to, vec![dead(1, Reason::Expired)]);
-        assert_eq!(world.told(), (vec![], vec![]));
+        assert_eq!(world.output(), (vec![], vec![]));
     }
     assert_eq!((world.deferred.len(), world.discarded.len()), (3, 0));
     let late = world.queue("late");
@@ -248,7 +248,7 @@ fn a_dead_letter_without_a_route_is_kept_under_at_least_once() {
     let retry = world.resumed(dead(1, Reason::Expired), Obstacle::NoRoute);
     world.moves(source, keeping("amq.fanout", None), retry);
     world.confirm(late, 1);
-    assert_eq!(world.told(), (vec![late.0], vec![(source, vec![1])]));
+    assert_eq!(world.output(), (vec![late.0], vec![(source, vec![1])]));
 }
 
 #[test]
@@ -265,17 +265,17 @@ fn a_target_that_refuses_gets_only_retries_while_the_others_get_new_messages() {
     let retry = world.resumed(dead(7, Reason::Rejected), Obstacle::Queue(two));
 
     world.moves(source, to(), vec![dead(8, Reason::Rejected)]);
-    assert_eq!(world.told(), (vec![one.0], vec![]));
+    assert_eq!(world.output(), (vec![one.0], vec![]));
     world.confirm(one, 2);
     world.resumed(dead(8, Reason::Rejected), Obstacle::Queue(two));
 
     world.moves(source, to(), retry);
     world.confirm(two, 3);
-    assert_eq!(world.told(), (vec![two.0], vec![(source, vec![7])]));
+    assert_eq!(world.output(), (vec![two.0], vec![(source, vec![7])]));
     let unblocked = Moves { queue: source, dead_letter: to(), transfers: Transfers::Unblocked(two) };
     world.mover.moves(&world.state, world.now, vec![unblocked]);
     world.moves(source, to(), vec![dead(9, Reason::Rejected)]);
-    assert_eq!(world.told().0, [one.0, two.0]);
+    assert_eq!(world.output().0, [one.0, two.0]);
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn a_message_that_can_never_fit_does_not_block_its_target() {
     let mut transfers = world.resumed(dead(7, Reason::Rejected), Obstacle::NoRoute);
     transfers.push(dead(8, Reason::Rejected));
     world.moves(source, Some(to("", Some("small"))), transfers);
-    assert_eq!(world.told().0, [small.0, small.0]);
+    assert_eq!(world.output().0, [small.0, small.0]);
 }
 
 #[test]
@@ -305,15 +305,15 @@ fn a_message_for_a_deleted_queue_goes_to_its_replacement_only() {
     world.answer(ToChannel::Refused(two, vec![(1, 1)]));
     let retry = world.resumed(dead(7, Reason::Rejected), Obstacle::Queue(two));
     world.moves(source, Some(to("amq.fanout", None)), retry.clone());
-    assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));
+    assert_eq!(world.output(), (vec![], vec![(source, vec![7])]));
     let replacement = world.queue("two");
     world.bind("amq.fanout", "two", "");
     world.moves(source, Some(to("amq.fanout", None)), retry);
-    assert_eq!((world.told().0, world.discarded), (vec![replacement.0], vec![]));
+    assert_eq!((world.output().0, world.discarded), (vec![replacement.0], vec![]));
 }
 
 #[test]
-fn who_leads_no_more_is_not_answered() {
+fn a_former_leader_receives_no_reports() {
     let mut world = World::new();
     let (source, one) = (world.queue("source"), world.queue("one"));
     let over = |queue| Moves { queue, dead_letter: None, transfers: Transfers::Over };
@@ -322,25 +322,25 @@ fn who_leads_no_more_is_not_answered() {
     world.mover.moves(&world.state, world.now, vec![over(source)]);
     world.answer(ToChannel::Refused(one, vec![(2, 2)]));
     world.confirm(one, 1);
-    assert_eq!((world.told(), world.deferred), ((vec![], vec![]), vec![]));
+    assert_eq!((world.output(), world.deferred), ((vec![], vec![]), vec![]));
 }
 
 #[test]
-fn only_what_a_client_rejected_comes_back_to_its_queue() {
+fn only_rejected_messages_may_return_to_their_own_queue() {
     let mut world = World::new();
     let source = world.queue("source");
-    for (reason, goes) in
+    for (reason, is_routed) in
         [(Reason::Expired, false), (Reason::MaxLength, false), (Reason::DeliveryLimit, false), (Reason::Rejected, true)]
     {
         world.moves(source, Some(to("", Some("source"))), vec![dead(1, reason)]);
-        let (given, arrived) = world.told();
-        assert_eq!((given.is_empty(), arrived.is_empty()), (!goes, goes), "{reason:?}");
+        let (published, arrived) = world.output();
+        assert_eq!((published.is_empty(), arrived.is_empty()), (!is_routed, is_routed), "{reason:?}");
     }
     assert_eq!(world.discarded, [(Discard::Cycle, 1); 3]);
 }
 
 #[test]
-fn senders_keys_count_for_the_dead_unless_the_queue_has_its_own() {
+fn cc_keys_route_dead_letters_unless_the_queue_sets_a_routing_key() {
     let mut world = World::new();
     let (source, k, other) = (world.queue("source"), world.queue("k"), world.queue("other"));
     let cc = FieldTable::from([("CC", Wire::Array([Wire::from("other")].into_iter().collect()))]);
@@ -348,13 +348,13 @@ fn senders_keys_count_for_the_dead_unless_the_queue_has_its_own() {
     let mut transfer = dead(1, Reason::Rejected);
     transfer.message.properties = properties;
     world.moves(source, Some(to("", None)), vec![transfer.clone()]);
-    assert_eq!(world.told().0, [k.0, other.0]);
+    assert_eq!(world.output().0, [k.0, other.0]);
     world.moves(source, Some(to("", Some("k"))), vec![transfer]);
-    assert_eq!(world.told().0, [k.0]);
+    assert_eq!(world.output().0, [k.0]);
 }
 
 #[test]
-fn a_message_that_is_due_goes_where_its_exchange_leads_and_is_not_delayed_again() {
+fn a_due_message_is_routed_by_its_exchange_and_not_delayed_again() {
     let mut world = World::new();
     let queue = world.queue("q");
     world.apply(Command::DeclareExchange(DeclareExchange {
@@ -374,19 +374,19 @@ fn a_message_that_is_due_goes_where_its_exchange_leads_and_is_not_delayed_again(
     let mut transfer = dead(1, Reason::Due);
     transfer.message.properties = PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.encode();
     world.moves(room, None, vec![transfer]);
-    let (given, _) = world.take();
-    let [(to, sequence, message)] = &given[..] else { panic!("{given:?}") };
+    let (published, _) = world.take();
+    let [(to, sequence, message)] = &published[..] else { panic!("{published:?}") };
     assert_eq!((*to, &message.exchange[..], &message.routing_key[..]), (queue, &b"x"[..], &b"k"[..]));
     let headers = Properties::parse(&message.properties).unwrap().headers().unwrap();
     assert_eq!(headers, FieldTable::from([("x-delay", Wire::from(-50))]));
     let sequence = *sequence;
     world.confirm(queue, sequence);
-    assert_eq!(world.told().1, [(room, vec![1])]);
+    assert_eq!(world.output().1, [(room, vec![1])]);
 }
 
-/// A message whose publisher wants to hear of it.
+/// A message whose publisher has requested notifications.
 fn watched(offset: u64, reason: Reason) -> Transfer {
-    let headers = FieldTable::from([("x-notify", Wire::from("heard")), ("x-check-after", Wire::from(5))]);
+    let headers = FieldTable::from([("x-notify", Wire::from("notices")), ("x-check-after", Wire::from(5))]);
     let properties =
         PropertiesBuilder { headers: Some(headers), message_id: Some("m".into()), ..PropertiesBuilder::default() };
     let mut transfer = dead(offset, reason);
@@ -395,12 +395,12 @@ fn watched(offset: u64, reason: Reason) -> Transfer {
 }
 
 #[test]
-fn a_publisher_hears_what_became_of_its_message() {
+fn a_publisher_is_notified_of_the_outcome() {
     let mut world = World::new();
     let source = world.queue("source");
     world.moves(source, None, vec![watched(1, Reason::Acknowledged)]);
-    assert_eq!(world.told(), (vec![], vec![(source, vec![1])]), "nobody is there to hear");
-    let heard = world.queue("heard");
+    assert_eq!(world.output(), (vec![], vec![(source, vec![1])]), "the notification queue does not exist");
+    let notices = world.queue("notices");
     for (reason, outcome) in [
         (Reason::Acknowledged, "acknowledged"),
         (Reason::Rejected, "rejected"),
@@ -411,9 +411,9 @@ fn a_publisher_hears_what_became_of_its_message() {
         (Reason::Waiting, "waiting"),
     ] {
         world.moves(source, None, vec![watched(7, reason)]);
-        let (given, arrived) = world.take();
-        let [(to, sequence, notice)] = &given[..] else { panic!("{given:?}") };
-        assert_eq!((*to, notice.body.len(), arrived.len()), (heard, 0, 0));
+        let (published, arrived) = world.take();
+        let [(to, sequence, notice)] = &published[..] else { panic!("{published:?}") };
+        assert_eq!((*to, notice.body.len(), arrived.len()), (notices, 0, 0));
         let properties = Properties::parse(&notice.properties).unwrap();
         assert_eq!((properties.kind().unwrap(), properties.correlation_id().unwrap()), ("outcome".into(), "m".into()));
         assert!(properties.is_persistent());
@@ -424,33 +424,33 @@ fn a_publisher_hears_what_became_of_its_message() {
             ("x-routing-key", Wire::from("k")),
         ]);
         assert_eq!(properties.headers(), Some(headers));
-        world.confirm(heard, *sequence);
-        assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));
+        world.confirm(notices, *sequence);
+        assert_eq!(world.output(), (vec![], vec![(source, vec![7])]));
     }
 }
 
 #[test]
-fn the_notice_follows_the_dead_letter_which_asks_for_no_other() {
+fn the_notification_follows_the_dead_letter_and_is_not_requested_again() {
     let mut world = World::new();
-    let (source, grave, heard) = (world.queue("source"), world.queue("grave"), world.queue("heard"));
-    let to = || Some(to("", Some("grave")));
+    let (source, parking, notices) = (world.queue("source"), world.queue("parking"), world.queue("notices"));
+    let to = || Some(to("", Some("parking")));
     world.moves(source, to(), vec![watched(7, Reason::Rejected)]);
-    let (given, _) = world.take();
-    let [(place, 1, letter)] = &given[..] else { panic!("{given:?}") };
+    let (published, _) = world.take();
+    let [(place, 1, letter)] = &published[..] else { panic!("{published:?}") };
     let headers = Properties::parse(&letter.properties).unwrap().headers().unwrap();
-    assert_eq!((*place, mark::is_set(&letter.properties), headers.get("x-notify")), (grave, false, None));
-    world.confirm(grave, 1);
-    assert_eq!(world.told(), (vec![heard.0], vec![]));
-    // What refuses the notice does not get the letter again.
-    world.answer(ToChannel::Refused(heard, vec![(2, 2)]));
-    let retry = world.resumed(watched(7, Reason::Rejected), Obstacle::Queue(heard));
+    assert_eq!((*place, mark::is_set(&letter.properties), headers.get("x-notify")), (parking, false, None));
+    world.confirm(parking, 1);
+    assert_eq!(world.output(), (vec![notices.0], vec![]));
+    // A refused notification is retried without repeating the dead letter.
+    world.answer(ToChannel::Refused(notices, vec![(2, 2)]));
+    let retry = world.resumed(watched(7, Reason::Rejected), Obstacle::Queue(notices));
     world.moves(source, to(), retry);
-    assert_eq!(world.told(), (vec![heard.0], vec![]));
-    world.confirm(heard, 3);
-    assert_eq!(world.told(), (vec![], vec![(source, vec![7])]));
-    let unblocked = Moves { queue: source, dead_letter: to(), transfers: Transfers::Unblocked(heard) };
+    assert_eq!(world.output(), (vec![notices.0], vec![]));
+    world.confirm(notices, 3);
+    assert_eq!(world.output(), (vec![], vec![(source, vec![7])]));
+    let unblocked = Moves { queue: source, dead_letter: to(), transfers: Transfers::Unblocked(notices) };
     world.mover.moves(&world.state, world.now, vec![unblocked]);
-    // What was acknowledged is no dead letter.
+    // An acknowledged message is not dead-lettered.
     world.moves(source, to(), vec![watched(8, Reason::Acknowledged)]);
-    assert_eq!(world.told(), (vec![heard.0], vec![]));
+    assert_eq!(world.output(), (vec![notices.0], vec![]));
 }
