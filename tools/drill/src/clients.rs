@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use warren_amqp::uri::Uri;
 use warren_load::{
-    Consumer, ConsumerOutcome, ConsumerPlan, Gap, Groups, LoadError, Protocol, Publisher, PublisherOutcome,
+    Consumer, ConsumerOutcome, ConsumerPlan, Gap, Groups, LoadError, LoadPublisher, Protocol, PublisherOutcome,
     PublisherPlan, Shared, Topology, outcome,
 };
 use warren_local_cluster::Interrupts;
@@ -146,7 +146,7 @@ impl Clients {
             timeout,
         };
         let publisher = |plan: PublisherPlan, gap: &Arc<Gap>| {
-            runtime.spawn(Publisher::run(plan, Arc::clone(&shared), vec![Arc::clone(gap)]))
+            runtime.spawn(LoadPublisher::run(plan, Arc::clone(&shared), vec![Arc::clone(gap)]))
         };
         let mut publishers = vec![publisher(plan(AFFECTED, affected), &gaps.affected_confirms)];
         let mut consumes = Vec::new();
@@ -198,7 +198,7 @@ impl Clients {
     pub(super) fn publish(&mut self, messages: u64, runtime: &Runtime) -> Result<(), DrillError> {
         let id = self.publishes.id + u32::try_from(self.bulk.len()).unwrap_or_default();
         let plan = PublisherPlan { id, messages: Some(messages), rate: None, ..self.publishes.clone() };
-        let publisher = runtime.spawn(Publisher::run(plan, Arc::clone(&self.shared), Vec::new()));
+        let publisher = runtime.spawn(LoadPublisher::run(plan, Arc::clone(&self.shared), Vec::new()));
         while !publisher.is_finished() {
             self.wait(POLL_INTERVAL)?;
         }

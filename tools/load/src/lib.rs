@@ -33,7 +33,7 @@ pub use meter::{Counts, Gap, Latencies, Quantiles, Shared};
 pub use mover::{Moved, Mover, MoverPlan};
 pub use pace::Pace;
 pub use protocol::{Protocol, Received, Receiver, Sender};
-pub use publisher::{Publisher, PublisherOutcome, PublisherPlan};
+pub use publisher::{LoadPublisher, PublisherOutcome, PublisherPlan};
 pub use run::{Extent, Report, Workload, outcome};
 pub use stamp::{Bodies, STAMP_SIZE, Stamp};
 pub use topology::Topology;

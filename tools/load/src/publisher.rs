@@ -75,7 +75,7 @@ struct Pending {
 
 /// A running publisher.
 #[derive(Debug)]
-pub struct Publisher {
+pub struct LoadPublisher {
     plan: PublisherPlan,
     shared: Arc<Shared>,
     gaps: Vec<Arc<Gap>>,
@@ -89,7 +89,7 @@ pub struct Publisher {
     outcome: PublisherOutcome,
 }
 
-impl Publisher {
+impl LoadPublisher {
     /// Publishes until all is sent and answered, and reports each batch of confirms to `gaps`.
     ///
     /// # Errors

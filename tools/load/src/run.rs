@@ -12,7 +12,7 @@ use warren_amqp::uri::Uri;
 
 use super::consumer::{Consumer, ConsumerOutcome, ConsumerPlan};
 use super::meter::{Counts, Quantiles};
-use super::publisher::{Publisher, PublisherOutcome, PublisherPlan};
+use super::publisher::{LoadPublisher, PublisherOutcome, PublisherPlan};
 use super::topology::Topology;
 use super::{Deliveries, Groups, Latencies, LoadError, LoadFuture, Protocol, Shared};
 
@@ -192,7 +192,7 @@ impl Run<'_> {
                 rate: workload.rate.map(|rate| (rate / count as f64, number as f64 / count as f64)),
                 timeout: workload.timeout,
             };
-            self.publishers.spawn(Publisher::run(plan, Arc::clone(&self.shared), Vec::new()));
+            self.publishers.spawn(LoadPublisher::run(plan, Arc::clone(&self.shared), Vec::new()));
         }
     }
 

@@ -170,7 +170,7 @@ pub(super) async fn open_target(
 ) -> Result<Box<dyn Target>, LinkError> {
     let uri = nth_uri(&plan.target.uris, attempt, "target")?;
     Ok(match &plan.target.address {
-        Some(address) => Box::new(amqp10::Publisher::open(plan, connector, uri, address).await?),
-        None => Box::new(target::Publisher::open(plan, connector, uri).await?),
+        Some(address) => Box::new(amqp10::Amqp10Target::open(plan, connector, uri, address).await?),
+        None => Box::new(target::Amqp091Target::open(plan, connector, uri).await?),
     })
 }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::ends::Delivery;
 use super::quarantine::Quarantine;
-use super::retry::Held;
+use super::retry::RetryBacklog;
 
 /// Messages that were taken from the source and are not acknowledged to it yet.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Flow {
     first: u64,
     published: VecDeque<Published>,
     unanswered: usize,
-    held: Held,
+    held: RetryBacklog,
     quarantine: Quarantine,
     /// Whether the last publish was of a suspect, whose answer has to come before the next.
     is_isolating: bool,

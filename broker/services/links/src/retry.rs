@@ -28,7 +28,7 @@ fn way(delivery: &Delivery) -> Way {
 
 /// All ways on which messages were refused.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct RetryBacklog {
     ways: BTreeMap<Way, Lane>,
     waiting: usize,
 }
@@ -55,7 +55,7 @@ struct Waiting {
     was_published: bool,
 }
 
-impl Held {
+impl RetryBacklog {
     /// Messages that wait here.
     pub(super) fn len(&self) -> usize {
         self.waiting

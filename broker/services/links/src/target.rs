@@ -12,7 +12,7 @@ use super::{amqp10, endpoints, stored};
 
 /// The publishing end, connected.
 #[derive(Debug)]
-pub(super) struct Publisher {
+pub(super) struct Amqp091Target {
     client: Client,
     /// Where messages are published; `None` keeps the message's own value.
     exchange: Option<ShortStr>,
@@ -24,7 +24,7 @@ pub(super) struct Publisher {
     blocked: Option<ShortStr>,
 }
 
-impl Publisher {
+impl Amqp091Target {
     pub(super) async fn open(plan: &LinkPlan, connector: &Connector, uri: &Uri) -> Result<Self, LinkError> {
         let (name, to) = (plan.key.to_string(), &plan.target.to);
         let stores =
@@ -44,7 +44,7 @@ impl Publisher {
     }
 }
 
-impl Target for Publisher {
+impl Target for Amqp091Target {
     fn connection(&mut self) -> &mut dyn Connection {
         &mut self.client
     }

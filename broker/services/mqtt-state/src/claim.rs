@@ -104,9 +104,9 @@ impl Slot {
 }
 
 /// The right of one connection to use a client ID. Dropping it ends the connection abnormally.
-pub struct Claim(Box<Held>);
+pub struct Claim(Box<ClaimState>);
 
-struct Held {
+struct ClaimState {
     follower: Arc<Follower>,
     slot: Arc<Slot>,
     number: u64,
@@ -179,7 +179,7 @@ impl Claim {
             follower.slots.lock().remove(&id.number);
             return Err(error);
         }
-        let mut held = Box::new(Held {
+        let mut held = Box::new(ClaimState {
             follower,
             slot,
             number: id.number,
@@ -286,7 +286,7 @@ impl Claim {
     }
 }
 
-impl Held {
+impl ClaimState {
     fn queue(&self) -> Option<QueueId> {
         find_session_queue(&self.follower.node.broker.catalog(), &self.follower.vhost, &self.client_id)
     }
@@ -334,7 +334,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for ClaimState {
     fn drop(&mut self) {
         if !self.has_ended {
             self.end(Ending { publishes_will: true, session_expiry: None });

@@ -19,7 +19,7 @@ use warren_policy::Prepared;
 use super::error::Failure;
 use super::inbox::{Event, Inbox};
 use super::message::{self, Message, Request};
-use super::publisher::{Address, Publisher};
+use super::publisher::{Address, PendingPublishes};
 use super::read_progress::ReadProgress;
 use super::undecided::{Purpose, Room, Step, Ticket, Undecided};
 
@@ -124,7 +124,7 @@ struct Run<'a> {
     membership: &'a Membership,
     client: Client,
     inbox: Inbox,
-    publisher: Publisher,
+    publisher: PendingPublishes,
     reading: ReadProgress,
     undecided: Undecided,
     warned: Option<Instant>,
@@ -137,7 +137,7 @@ impl<'a> Run<'a> {
             membership,
             client,
             inbox: Inbox::default(),
-            publisher: Publisher::default(),
+            publisher: PendingPublishes::default(),
             reading: ReadProgress::default(),
             undecided: Undecided::new(plan.settings.clone(), ROOM, Instant::now()),
             warned: None,

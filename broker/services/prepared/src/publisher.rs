@@ -18,14 +18,14 @@ pub(crate) struct Address {
 
 /// Publishes that the broker has not answered.
 #[derive(Debug, Default)]
-pub(crate) struct Publisher {
+pub(crate) struct PendingPublishes {
     last: u64,
     sent: BTreeMap<u64, (Ticket, Address)>,
     /// Those that came back because no queue gets them. The broker confirms them, too.
     unroutable: FxHashSet<Address>,
 }
 
-impl Publisher {
+impl PendingPublishes {
     /// A message was published.
     pub(crate) fn sent(&mut self, ticket: Ticket, address: Address) {
         self.last += 1;
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_returned_message_has_not_arrived_though_it_is_confirmed() {
-        let mut publisher = Publisher::default();
+        let mut publisher = PendingPublishes::default();
         let ticket = |tag| Ticket { tag, purpose: Purpose::Commit };
         let address = |id: &'static str| Address { exchange: ShortStr::EMPTY, key: ShortStr::EMPTY, id: id.into() };
         for (tag, id) in [(7, "a"), (8, "b"), (9, "c")] {

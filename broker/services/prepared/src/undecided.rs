@@ -86,7 +86,7 @@ impl From<Decision> for Outcome {
 }
 
 #[derive(Debug)]
-struct Held {
+struct PreparedMessage {
     message: Message,
     outcome: Option<Outcome>,
     /// The tag of the decision.
@@ -105,7 +105,7 @@ pub(crate) struct Undecided {
     settings: Prepared,
     room: Room,
     /// By delivery tag.
-    held: FxHashMap<u64, Held>,
+    held: FxHashMap<u64, PreparedMessage>,
     bytes: usize,
     /// The tags of prepared messages by `message_id`.
     ids: FxHashMap<Bytes, u64>,
@@ -377,7 +377,7 @@ impl Undecided {
 
     fn hold(&mut self, tag: u64, message: Message, outcome: Option<Outcome>) {
         self.bytes += message.size();
-        let held = Held { message, outcome, decision: None, asked: 0, refusals: 0, due: None };
+        let held = PreparedMessage { message, outcome, decision: None, asked: 0, refusals: 0, due: None };
         self.held.insert(tag, held);
     }
 

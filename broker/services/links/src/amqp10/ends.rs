@@ -81,14 +81,14 @@ impl Source for Consumer {
 }
 
 /// Treats every outcome other than `accepted` as a refusal, so that the run keeps the message and retries it.
-pub(crate) struct Publisher {
+pub(crate) struct Amqp10Target {
     sender: Sender,
     scratch: BytesMut,
     /// The last outcome, if it was a refusal.
     refusal: Option<DeliveryState>,
 }
 
-impl Publisher {
+impl Amqp10Target {
     pub(crate) async fn open(
         plan: &LinkPlan,
         connector: &Connector,
@@ -112,7 +112,7 @@ const PERMANENT: [&str; 6] = [
     "amqp:link:message-size-exceeded",
 ];
 
-impl Target for Publisher {
+impl Target for Amqp10Target {
     fn connection(&mut self) -> &mut dyn Connection {
         self.sender.connection()
     }

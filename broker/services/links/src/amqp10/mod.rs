@@ -5,7 +5,7 @@ mod ends;
 mod message;
 
 pub(super) use address::{source, target};
-pub(super) use ends::{Consumer, Publisher};
+pub(super) use ends::{Amqp10Target, Consumer};
 
 pub(super) use message::{Additions, to_091};
 
