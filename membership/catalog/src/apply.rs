@@ -1,6 +1,7 @@
 //! Dispatches each command to the method that applies it.
 
-use super::command::{Change, Command, Outcome};
+use super::command::Command;
+use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
 use super::{Quota, State};
 

@@ -1,5 +1,5 @@
-//! The arguments of `queue.declare` and their valid values, and the comparison of a repeated
-//! declare with the existing queue or exchange. Error texts are those of RabbitMQ.
+//! The arguments of `queue.declare` and their valid values, and the equivalence check of a repeated declaration. Error
+//! texts are those of RabbitMQ.
 
 use std::fmt::Display;
 
@@ -10,9 +10,8 @@ use super::refusal::{Inequivalence, Refusal, Resource};
 use super::streams;
 use super::value::{Arguments, Value};
 
-/// The arguments that are compared when a queue is declared again. Others have no meaning and are
-/// ignored, as in RabbitMQ.
-pub(super) const OF_QUEUES: &[&str] = &[
+/// The arguments that are compared when a queue is redeclared. Others have no meaning and are ignored, as in RabbitMQ.
+pub(super) const QUEUE_ARGUMENTS: &[&str] = &[
     "x-queue-type",
     "x-queue-mode",
     "x-queue-version",
@@ -39,7 +38,7 @@ pub(super) const OF_QUEUES: &[&str] = &[
 ];
 
 /// The arguments that are refused for classic queues.
-const NOT_OF_CLASSIC: &[&str] = &[
+const INVALID_FOR_CLASSIC: &[&str] = &[
     "x-delivery-limit",
     "x-dead-letter-strategy",
     "x-max-in-memory-length",
@@ -52,7 +51,7 @@ const NOT_OF_CLASSIC: &[&str] = &[
 ];
 
 /// The arguments that are refused for quorum queues.
-const NOT_OF_QUORUM: &[&str] = &[
+const INVALID_FOR_QUORUM: &[&str] = &[
     "x-max-priority",
     "x-queue-mode",
     "x-queue-version",
@@ -63,17 +62,16 @@ const NOT_OF_QUORUM: &[&str] = &[
     "x-stream-filter-size-bytes",
 ];
 
-/// The longest time for `x-expires` and `x-message-ttl`, in milliseconds: ten years.
+/// The maximum of `x-expires` and `x-message-ttl`, in milliseconds: ten years.
 const MAX_TIME: i64 = 315_360_000_000;
 
 const OVERFLOWS: &[&str] = &["drop-head", "reject-publish", "reject-publish-dlx"];
 const STRATEGIES: &[&str] = &["at-most-once", "at-least-once"];
 
 /// The arguments that are compared when an exchange is declared again.
-pub(super) const OF_EXCHANGES: &[&str] = &["alternate-exchange"];
+pub(super) const EXCHANGE_ARGUMENTS: &[&str] = &["alternate-exchange"];
 
-/// The supported queue types. For quorum queues and streams `min-in-sync` is always a majority,
-/// whatever the policy says.
+/// The supported queue types.
 const TYPES: &[&str] = &["classic", "quorum", "stream"];
 
 /// RabbitMQ's strategies for placing a queue's leader.
@@ -103,18 +101,17 @@ pub(super) fn group_size(arguments: &Arguments) -> Option<u32> {
     arguments.get(key).and_then(Value::as_integer).map(|size| u32::try_from(size).unwrap_or(u32::MAX))
 }
 
-/// Whether the arguments ask for a leader on the client's node (`true`) or for balanced leaders
-/// (`false`); `None` if they do not say.
+/// Whether the arguments ask for a leader on the client's node (`true`) or for balanced leaders (`false`); `None` if
+/// they have no locator.
 pub(super) fn client_local(arguments: &Arguments) -> Option<bool> {
     let locator = arguments.get("x-queue-leader-locator").or_else(|| arguments.get("x-queue-master-locator"));
     locator.and_then(Value::as_str).map(|name| name == "client-local")
 }
 
 impl DeclareQueue {
-    /// Replaces a newer name for a strategy by an equivalent that all versions of the catalog
-    /// accept. Every node must get the same result from a command, during an upgrade and also when
-    /// it applies old log entries again. So the catalog must keep refusing what it has ever
-    /// refused.
+    /// Replaces a newer name of a leader locator by an equivalent that all versions of the catalog accept. Every node
+    /// must get the same result from a command, both during an upgrade and when it replays old log entries. So the
+    /// catalog must keep refusing any value that it has ever refused.
     #[must_use]
     pub fn with_compatible_locator(mut self) -> Self {
         if !streams::is_stream(&self.arguments)
@@ -138,7 +135,7 @@ pub(super) fn check_queue(declare: &DeclareQueue) -> Result<(), Refusal> {
         return streams::check(declare);
     }
     let resource = Resource::queue(&declare.vhost, &declare.name);
-    let unknown = if kind == QueueType::Quorum { NOT_OF_QUORUM } else { NOT_OF_CLASSIC };
+    let unknown = if kind == QueueType::Quorum { INVALID_FOR_QUORUM } else { INVALID_FOR_CLASSIC };
     for (key, value) in &declare.arguments {
         if unknown.contains(&key.as_str()) {
             let text = format!("invalid arg '{key}' for {resource} of queue type rabbit_{}_queue", kind.name());
@@ -158,16 +155,16 @@ pub(super) fn check_queue(declare: &DeclareQueue) -> Result<(), Refusal> {
             "x-queue-leader-locator" | "x-queue-master-locator" => {
                 one_of(value, LOCATORS, |_| "invalid_queue_locator_arg".to_owned())
             }
-            "x-expires" => whole(value, |n| match n {
+            "x-expires" => non_negative(value, |n| match n {
                 0 => Some("{value_zero,0}".to_owned()),
                 n => too_long(n),
             }),
-            "x-message-ttl" => whole(value, too_long),
+            "x-message-ttl" => non_negative(value, too_long),
             "x-max-length" | "x-max-length-bytes" | "x-max-in-memory-length" | "x-max-in-memory-bytes" => {
-                whole(value, |_| None)
+                non_negative(value, |_| None)
             }
-            "x-max-priority" => whole(value, |n| (n > 255).then(|| format!("{{max_value_exceeded,{n}}}"))),
-            "x-quorum-initial-group-size" => whole(value, |n| (n == 0).then(|| "{value_zero,0}".to_owned())),
+            "x-max-priority" => non_negative(value, |n| (n > 255).then(|| format!("{{max_value_exceeded,{n}}}"))),
+            "x-quorum-initial-group-size" => non_negative(value, |n| (n == 0).then(|| "{value_zero,0}".to_owned())),
             "x-overflow" => one_of(value, OVERFLOWS, |_| "invalid_overflow".to_owned()),
             "x-dead-letter-strategy" => one_of(value, STRATEGIES, |_| "invalid_dlx_strategy".to_owned()),
             "x-single-active-consumer" => match value {
@@ -193,20 +190,20 @@ pub(super) fn check_queue(declare: &DeclareQueue) -> Result<(), Refusal> {
         }
     }
     if kind == QueueType::Quorum {
-        let unfit = [
+        let invalid = [
             ("non-durable", !declare.durable),
             ("exclusive-owner", declare.exclusive),
             ("auto-delete", declare.auto_delete),
         ];
-        if let Some((property, _)) = unfit.into_iter().find(|(_, given)| *given) {
+        if let Some((property, _)) = invalid.into_iter().find(|(_, given)| *given) {
             return Err(Refusal::Argument(format!("invalid property '{property}' for {resource}")));
         }
     }
     Ok(())
 }
 
-/// Returns what is wrong with a value that must be an integer of at least 0.
-pub(super) fn whole(value: &Value, fault: impl Fn(i64) -> Option<String>) -> Option<String> {
+/// Validates a non-negative integer, and applies the further check `fault`. Returns the error text, if any.
+pub(super) fn non_negative(value: &Value, fault: impl Fn(i64) -> Option<String>) -> Option<String> {
     match value.as_integer() {
         None => Some(format!("\"expected integer, got {}\"", value.kind())),
         Some(n) if n < 0 => Some(format!("{{value_negative,{n}}}")),
@@ -222,7 +219,7 @@ pub(super) fn unacceptable(value: &Value) -> String {
     format!("{{unacceptable_type,{}}}", value.kind())
 }
 
-/// Returns what is wrong with a value that must be one of these words.
+/// Validates a value that must be one of the `known` strings. Returns the error text, if any.
 pub(super) fn one_of(value: &Value, known: &[&str], otherwise: impl Fn(&str) -> String) -> Option<String> {
     match value {
         Value::Text(bytes) => {
@@ -234,7 +231,7 @@ pub(super) fn one_of(value: &Value, known: &[&str], otherwise: impl Fn(&str) -> 
 }
 
 /// Checks that a property of a repeated declare equals the existing one.
-pub(super) fn same_flag<T: PartialEq + Display>(
+pub(super) fn check_same_property<T: PartialEq + Display>(
     resource: impl Fn() -> Resource,
     name: &str,
     received: T,
@@ -248,14 +245,14 @@ pub(super) fn same_flag<T: PartialEq + Display>(
 }
 
 /// Checks that the given arguments of a repeated declare equal the existing ones.
-pub(super) fn same(
+pub(super) fn check_same_arguments(
     resource: impl Fn() -> Resource,
     keys: &[&str],
     received: &Arguments,
     current: &Arguments,
 ) -> Result<(), Refusal> {
     // RabbitMQ names the type of a value only if the other value is missing.
-    let said = |value: Option<&Value>, other: Option<&Value>| match (value, other) {
+    let describe = |value: Option<&Value>, other: Option<&Value>| match (value, other) {
         (None, _) => "none".to_owned(),
         (Some(value), None) => format!("the value '{value}' of type '{}'", value.kind()),
         (Some(value), Some(_)) => format!("'{value}'"),
@@ -269,7 +266,7 @@ pub(super) fn same(
             (Some(only), None) | (None, Some(only)) => *key == "x-queue-type" && only.as_str() == Some("classic"),
         };
         if !equal {
-            return Err(inequivalent(resource(), key, said(new, old), said(old, new)));
+            return Err(inequivalent(resource(), key, describe(new, old), describe(old, new)));
         }
     }
     Ok(())

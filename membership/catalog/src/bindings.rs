@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use warren_replication::types::QueueId;
 
 use super::State;
-use super::command::{Bind, BindingChange, Change, DestinationName, Outcome};
+use super::command::{Bind, DestinationName};
 use super::kinds::{self, ExchangeKind};
+use super::outcome::{BindingChange, Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
 use super::topology::{Binding, Destination, Vhost};
@@ -29,8 +30,8 @@ impl State {
             }
         };
         let destination = binding.destination.clone();
-        changes.push(Change::Bound(told(&bind.vhost, &bind.exchange, binding)));
-        self.note_once(&bind.vhost, [&destination], changes);
+        changes.push(Change::Bound(binding_change(&bind.vhost, &bind.exchange, binding)));
+        self.report_deduplication_changes(&bind.vhost, [&destination], changes);
         Ok(Outcome::Done)
     }
 
@@ -80,7 +81,7 @@ impl State {
             if last {
                 self.forget_source(vhost, name, &binding.destination);
             }
-            changes.push(Change::Unbound(told(vhost, name, binding)));
+            changes.push(Change::Unbound(binding_change(vhost, name, binding)));
         }
         for source in &exchange.bound_to {
             self.unbind_from(vhost, source, |_| true, &Destination::Exchange(name.to_owned()), changes);
@@ -89,37 +90,40 @@ impl State {
             self.remove_queue(queue, changes);
         }
         changes.push(Change::ExchangeDeleted { vhost: vhost.to_owned(), name: name.to_owned() });
-        self.note_once(vhost, &destinations, changes);
+        self.report_deduplication_changes(vhost, &destinations, changes);
         if let Some(vhost) = self.vhosts.get_mut(vhost) {
             vhost.deduplicating.remove(name);
         }
     }
 
-    /// Removes the bindings from an exchange to a destination that `meant` selects. Deletes an
-    /// auto-delete exchange with its last binding.
+    /// Removes the bindings from an exchange to a destination that `is_selected` selects. Deletes an auto-delete exchange
+    /// with its last binding.
     fn unbind_from(
         &mut self,
         vhost: &str,
         source: &str,
-        meant: impl Fn(&Binding) -> bool,
+        is_selected: impl Fn(&Binding) -> bool,
         destination: &Destination,
         changes: &mut Vec<Change>,
     ) {
         let Some(exchange) = self.vhosts.get_mut(vhost).and_then(|v| v.exchanges.get_mut(source)) else { return };
-        let leading = |binding: &Binding| binding.destination == *destination;
-        let gone: Vec<Binding> =
-            to(&exchange.bindings, destination).take_while(|b| leading(b)).filter(|b| meant(b)).cloned().collect();
-        for binding in &gone {
+        let has_destination = |binding: &Binding| binding.destination == *destination;
+        let removed: Vec<Binding> = range_from(&exchange.bindings, destination)
+            .take_while(|b| has_destination(b))
+            .filter(|b| is_selected(b))
+            .cloned()
+            .collect();
+        for binding in &removed {
             exchange.bindings.remove(binding);
         }
-        let unused = exchange.auto_delete && exchange.bindings.is_empty() && !gone.is_empty();
+        let unused = exchange.auto_delete && exchange.bindings.is_empty() && !removed.is_empty();
         if !self.leads_to(vhost, source, destination) {
             self.forget_source(vhost, source, destination);
         }
-        if !gone.is_empty() {
-            self.note_once(vhost, [destination], changes);
+        if !removed.is_empty() {
+            self.report_deduplication_changes(vhost, [destination], changes);
         }
-        changes.extend(gone.into_iter().map(|binding| Change::Unbound(told(vhost, source, binding))));
+        changes.extend(removed.into_iter().map(|binding| Change::Unbound(binding_change(vhost, source, binding))));
         if unused {
             self.remove_exchange(vhost, source, changes);
         }
@@ -127,10 +131,11 @@ impl State {
 
     fn leads_to(&self, vhost: &str, source: &str, destination: &Destination) -> bool {
         let exchange = self.vhosts.get(vhost).and_then(|v: &Vhost| v.exchanges.get(source));
-        exchange.is_some_and(|x| to(&x.bindings, destination).next().is_some_and(|b| b.destination == *destination))
+        exchange
+            .is_some_and(|x| range_from(&x.bindings, destination).next().is_some_and(|b| b.destination == *destination))
     }
 
-    /// Notes that the destination has no more bindings from the source.
+    /// Records that the destination has no more bindings from the source.
     fn forget_source(&mut self, vhost: &str, source: &str, destination: &Destination) {
         let bound_to = match destination {
             Destination::Queue(id) => self.queues.get_mut(id).map(|queue| &mut queue.bound_to),
@@ -144,15 +149,15 @@ impl State {
     }
 }
 
-/// The bindings from the first one to this destination on. They are ordered by destination, so that
-/// the bindings to one queue are found without going through all.
-fn to<'a>(bindings: &'a BTreeSet<Binding>, destination: &Destination) -> impl Iterator<Item = &'a Binding> {
+/// The bindings, starting at the first one to `destination`. They are ordered by destination, so the bindings to one
+/// queue are found without a full scan.
+fn range_from<'a>(bindings: &'a BTreeSet<Binding>, destination: &Destination) -> impl Iterator<Item = &'a Binding> {
     let first =
         Binding { destination: destination.clone(), routing_key: String::new(), arguments: super::Arguments::new() };
     bindings.range(first..)
 }
 
-fn told(vhost: &str, exchange: &str, binding: Binding) -> BindingChange {
+fn binding_change(vhost: &str, exchange: &str, binding: Binding) -> BindingChange {
     let Binding { destination, routing_key, arguments } = binding;
     BindingChange { vhost: vhost.to_owned(), exchange: exchange.to_owned(), destination, routing_key, arguments }
 }

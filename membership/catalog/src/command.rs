@@ -1,22 +1,20 @@
-//! The commands that change the catalog, and their outcomes. Commands travel in the Raft log,
-//! several per entry, and every node applies them in log order. Applying a command must give the
-//! same result on every node, so the proposer puts everything that differs between nodes (the time,
-//! random numbers, which processes seem alive) into the command.
+//! The commands that change the catalog. Commands are stored in the Raft log, several per entry, and every node applies
+//! them in log order. Applying a command must give the same result on every node, so the proposer puts all
+//! nondeterministic input into the command: the time, random numbers, and which processes seem alive.
+//!
+//! The encoding depends on the order of variants and fields, so add new ones only at the end.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{Group, Policy};
-use warren_replication::types::{
-    Boot, Damage, Epoch, Incarnation, LogEnd, Member, NodeId, Offset, Process, QueueId, Version,
-};
+use warren_replication::types::{Damage, Epoch, LogEnd, Member, NodeId, Offset, Process, QueueId, Version};
 
 use super::balance::Balance;
 use super::kinds::ExchangeKind;
 use super::limits::{UserLimits, VhostLimits};
 use super::nodes::Addresses;
 use super::parameters::ParameterKey;
-use super::topology::Destination;
 use super::users::{Permissions, TopicPermissions};
 use super::value::Arguments;
 
@@ -36,7 +34,7 @@ pub struct DeclareQueue {
     pub vhost: String,
     /// Its name, never empty: the proposer generates the name of a server-named queue.
     pub name: String,
-    /// True if the proposer made the name (`amq.gen-…` is then allowed).
+    /// Whether the proposer generated the name, in which case `amq.gen-…` is allowed.
     pub server_named: bool,
     /// Whether it survives a restart of its node.
     pub durable: bool,
@@ -144,7 +142,7 @@ pub enum Command {
         /// The new permissions.
         permissions: Permissions,
     },
-    /// Takes away a user's access to a vhost.
+    /// Revokes a user's access to a vhost.
     ClearPermissions {
         /// The user.
         user: String,
@@ -169,8 +167,8 @@ pub enum Command {
     DeleteQueue {
         /// The queue.
         queue: QueueId,
-        /// The epoch and version at which the leader closed the queue for this deletion. If either
-        /// has changed, the command is refused. `None` deletes the queue in any case.
+        /// The epoch and version at which the leader closed the queue for this deletion. If either has changed, the
+        /// command is refused. `None` deletes the queue unconditionally.
         compared: Option<(Epoch, Version)>,
     },
     /// Deletes the exclusive queues of a connection that is closed.
@@ -178,8 +176,8 @@ pub enum Command {
         /// The connection.
         owner: Owner,
     },
-    /// Deletes the exclusive queues of a process that has ended, and the transient queues that
-    /// existed only in it. [`Command::Register`] does this, too.
+    /// Deletes the exclusive queues of a process that has exited, and the transient queues that existed only in it.
+    /// [`Command::Register`] does this too.
     DropProcess {
         /// The process.
         process: Process,
@@ -217,24 +215,24 @@ pub enum Command {
         name: String,
         /// The process that registers.
         process: Process,
-        /// A random number that the process draws when it starts. It distinguishes a repeated
-        /// proposal from a process that runs on a copy of the data directory.
+        /// A random number that the process generates at startup. It distinguishes a repeated proposal from a process
+        /// that runs on a copy of the data directory.
         nonce: u64,
         /// The addresses it listens on.
         addresses: Addresses,
         /// Whether it votes in the catalog.
         voter: bool,
-        /// The queues of which it cannot read its whole copy (§5.4). Meanwhile only an unclean
-        /// election (§6.3) can make it their leader.
+        /// The queues whose replicas on this node are damaged (§5.4). Until a replica is repaired, only an unclean
+        /// election (§6.3) can make it the leader.
         damaged: Vec<(QueueId, Damage)>,
     },
-    /// Reports that a process cannot read its whole copy of a queue, or can do so again (§5.4).
+    /// Reports that a process's replica of a queue is damaged, or has been repaired (§5.4).
     Damaged {
         /// The queue.
         queue: QueueId,
         /// The process that has the copy.
         process: Process,
-        /// Where the damage begins; `None` if the copy is sound again.
+        /// Where the damage begins; `None` if the replica is intact again.
         damage: Option<Damage>,
     },
     /// Removes a node from the cluster permanently.
@@ -271,12 +269,11 @@ pub enum Command {
         /// Where its log ends.
         end: LogEnd,
     },
-    /// Elects leaders for queues of which no live replica has everything: the replica that offered
-    /// the longest log leads (§6.3). If a replica that has everything is live after all, it is
-    /// elected.
+    /// Elects leaders for queues that have no complete live replica: the replica that offered the longest log leads
+    /// (§6.3). If a complete replica is live after all, it is elected instead.
     ElectUnclean {
-        /// The queues, each with its expected epoch; queues in another epoch are skipped. The flag
-        /// says whether any replica may lead, or only one that trails within `max-lag`.
+        /// The queues, each with its expected epoch; queues in another epoch are skipped. The flag is `true` if any
+        /// replica may lead, and `false` if only one that trails within `max-lag` may.
         queues: Vec<(QueueId, Epoch, bool)>,
         /// The processes that are alive.
         live: Vec<Process>,
@@ -296,8 +293,8 @@ pub enum Command {
         /// are skipped.
         queues: Vec<(QueueId, Epoch)>,
     },
-    /// Planned handover: another node leads from the next epoch on (§6.5). Refused if no live
-    /// in-sync member other than the leader, or not the one named, can lead.
+    /// A planned handover: another node leads from the next epoch on (§6.5). Refused if no other live in-sync member
+    /// can lead, or if the named one cannot.
     Handover {
         /// The queue.
         queue: QueueId,
@@ -382,12 +379,12 @@ pub enum Command {
         /// The exchange's name; `None` = all exchanges.
         exchange: Option<String>,
     },
-    /// An operator drains a node, or ends that. A drained node gets no new copies and no queues to
-    /// lead, and the queues that it leads are handed over to others (§6.5).
+    /// Drains or undrains a node. A drained node gets no new replicas and no queues to lead, and the queues that it
+    /// leads are handed over to others (§6.5).
     Drain {
         /// The node.
         node: NodeId,
-        /// False ends the draining.
+        /// `false` undrains the node.
         drained: bool,
     },
     /// A process is about to stop. Its node is treated like a drained one until its next boot.
@@ -406,8 +403,8 @@ pub enum Command {
         /// Each queue with its expected epoch and its next leader.
         moves: Vec<(QueueId, Epoch, NodeId)>,
     },
-    /// An operator starts or cancels manual synchronization (§5.3). Starting it lets the waiting
-    /// replicas get a copy; cancelling makes those that do not have it yet wait again.
+    /// Starts or cancels manual synchronization (§5.3). Starting it lets the waiting replicas copy the queue; after
+    /// cancelling, those that have not finished wait again.
     Synchronize {
         /// The queue.
         queue: QueueId,
@@ -441,15 +438,14 @@ pub enum Command {
         /// Must be the queue's current version.
         version: Version,
     },
-    /// An operator acknowledges the report of what takeovers of a queue may have lost.
+    /// Acknowledges the loss reports of a queue's unclean takeovers.
     Acknowledge {
         /// The queue.
         queue: QueueId,
         /// The epoch of the last acknowledged takeover.
         up_to: Epoch,
     },
-    /// A replica that had everything before a takeover is back with its copy intact, and reports
-    /// where its log ended (§6.3).
+    /// A replica that was complete before a takeover has returned intact, and reports where its log ended (§6.3).
     Witness {
         /// The queue.
         queue: QueueId,
@@ -457,7 +453,7 @@ pub enum Command {
         process: Process,
         /// The epoch that began with the takeover.
         epoch: Epoch,
-        /// The offset that it would have given to the next message.
+        /// The offset that it would have assigned to the next message.
         next: Offset,
     },
     /// Moves replicas between nodes. Exists since version 8.
@@ -513,96 +509,4 @@ pub enum Command {
         /// The quota.
         quota: crate::Quota,
     },
-}
-
-/// The outcome of a command that was accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Outcome {
-    /// Done, or there was nothing to do.
-    Done,
-    /// The declared queue.
-    Queue {
-        /// The queue.
-        queue: QueueId,
-        /// Whether this command created it.
-        created: bool,
-    },
-    /// The result of an election.
-    Elected {
-        /// How many queues got a leader.
-        led: u32,
-        /// How many queues are without a leader.
-        down: u32,
-    },
-    /// How many handovers were planned, or how many replicas a [`Command::Synchronize`] applies to.
-    Planned(u32),
-}
-
-/// What a command changed, in order. Observers use it to look up the new state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
-    /// A vhost was created.
-    Vhost(String),
-    /// A vhost was deleted. The deletions of its queues and exchanges are reported first.
-    VhostDeleted(String),
-    /// An exchange was created.
-    Exchange {
-        /// The vhost.
-        vhost: String,
-        /// Its name.
-        name: String,
-    },
-    /// An exchange was deleted. The removal of its bindings is reported first.
-    ExchangeDeleted {
-        /// The vhost.
-        vhost: String,
-        /// Its name.
-        name: String,
-    },
-    /// A binding was added.
-    Bound(BindingChange),
-    /// A binding was removed.
-    Unbound(BindingChange),
-    /// A queue was created.
-    QueueDeclared(QueueId),
-    /// A queue's assignment, plan or policy changed. Also reported after `QueueDeclared`.
-    Queue(QueueId),
-    /// A queue was deleted. The removal of its bindings is reported first.
-    QueueDeleted {
-        /// The queue.
-        queue: QueueId,
-        /// The vhost that it was in.
-        vhost: String,
-        /// Its name.
-        name: String,
-    },
-    /// A node registered with this incarnation and boot.
-    Node(NodeId, Incarnation, Boot),
-    /// A node was forgotten.
-    NodeForgotten(NodeId),
-    /// A node was drained, is about to stop, or is no longer drained.
-    Drained(NodeId),
-    /// The policies were replaced.
-    Policies,
-    /// A group has another primary, or a group was created or deleted.
-    Primaries,
-    /// A runtime parameter was set or cleared.
-    Parameters,
-    /// Users, permissions or limits changed.
-    Users,
-}
-
-/// A binding that was added or removed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BindingChange {
-    /// The vhost.
-    pub vhost: String,
-    /// The source exchange.
-    pub exchange: String,
-    /// The queue or exchange that it leads to.
-    pub destination: Destination,
-    /// The binding key.
-    pub routing_key: String,
-    /// The arguments that it was declared with.
-    pub arguments: Arguments,
 }

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::command::{Change, Command, Outcome};
+use super::command::Command;
+use super::outcome::{Change, Outcome};
 use super::parameters::ParameterKey;
 use super::refusal::Refusal;
 

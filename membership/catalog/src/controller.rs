@@ -6,11 +6,11 @@ use warren_replication::types::{NodeId, Process, QueueId};
 
 use crate::{Command, State, next_handovers, next_moves_within_reach, next_reconfiguration, unclean_elections};
 
-/// The most reconfiguration steps in one batch of commands.
-const STEPS: usize = 256;
-/// How many queues of one node are handed over at the same time. Each handover keeps the successor
-/// busy for a moment, and no queue should wait for many others.
-const HANDOVERS: usize = 64;
+/// The maximum number of reconfiguration steps in one batch of commands.
+const MAX_STEPS: usize = 256;
+/// The maximum number of concurrent handovers from one node. Each handover keeps the successor busy briefly, and no
+/// queue should wait behind many others.
+const MAX_HANDOVERS: usize = 64;
 
 /// The controller's view of the cluster, from gossip and its own observations.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub struct View {
     pub down: BTreeMap<QueueId, u64>,
     /// Milliseconds since 1970.
     pub time: u64,
-    /// The cluster version that all registered nodes can read; 0 if one of them is not heard.
+    /// The highest cluster version that all registered nodes support; 0 if one of them is missing from gossip.
     pub readable: u32,
     /// Pairs of live nodes that have had no link for a while, each in both orders.
     pub apart: BTreeSet<(NodeId, NodeId)>,
@@ -40,10 +40,10 @@ pub fn decide(state: &State, view: &View) -> Vec<Command> {
     if view.readable > state.version() {
         commands.push(Command::RaiseVersion { to: view.readable });
     }
-    // A process that is neither live nor known to be dead gets more time.
+    // A process that is neither live nor known to be dead does not trigger an election yet.
     let registered = state.nodes().map(|node| node.process);
-    let spared: BTreeSet<Process> = registered.filter(|process| !view.dead.contains(process)).collect();
-    if state.needs_election(&spared) {
+    let not_dead: BTreeSet<Process> = registered.filter(|process| !view.dead.contains(process)).collect();
+    if state.needs_election(&not_dead) {
         commands.push(Command::Elect {
             dead: view.dead.iter().copied().collect(),
             live: view.live.iter().copied().collect(),
@@ -51,10 +51,10 @@ pub fn decide(state: &State, view: &View) -> Vec<Command> {
             queues: Vec::new(),
         });
     }
-    commands.extend(next_reconfiguration(state, &view.live, STEPS));
+    commands.extend(next_reconfiguration(state, &view.live, MAX_STEPS));
     let waited = |id| view.down.get(&id).copied().unwrap_or(0);
     commands.extend(unclean_elections(state, &view.live, waited, view.time));
-    commands.extend(next_handovers(state, &view.live, HANDOVERS));
-    commands.extend(next_moves_within_reach(state, &view.live, &view.apart, HANDOVERS));
+    commands.extend(next_handovers(state, &view.live, MAX_HANDOVERS));
+    commands.extend(next_moves_within_reach(state, &view.live, &view.apart, MAX_HANDOVERS));
     commands
 }

@@ -5,8 +5,9 @@
 use warren_replication::types::{Process, QueueId};
 
 use super::State;
-use super::command::{Change, DeclareExchange, Outcome, Owner};
+use super::command::{DeclareExchange, Owner};
 use super::kinds::ExchangeKind;
+use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
 use super::value::Arguments;

@@ -1,16 +1,15 @@
-//! De-duplicating exchanges (`x-message-deduplication`). Such an exchange routes only one message
-//! for each value of the `x-deduplication-header` header. The queues behind it remember the values
-//! in the same logs as the messages. So every leader knows a value if and only if it has the
-//! message. This module finds these queues and the exchanges whose messages they have to check.
-//! Error texts are those of the RabbitMQ plugin.
+//! De-duplicating exchanges (`x-message-deduplication`). Such an exchange routes only one message for each value of the
+//! `x-deduplication-header` header. Its destination queues store the values in the same logs as the messages, so a
+//! leader knows a value if and only if it has the message. This module finds those queues, and the exchanges whose
+//! messages they must check. Error texts are those of the RabbitMQ plugin.
 
 use std::collections::BTreeSet;
 
 use warren_replication::types::QueueId;
 
 use super::State;
-use super::command::Change;
 use super::kinds::ExchangeKind;
+use super::outcome::Change;
 use super::queues::Queue;
 use super::refusal::Refusal;
 use super::topology::{Destination, Exchange, Vhost};
@@ -66,41 +65,40 @@ impl Exchange {
     }
 }
 
-/// The exchanges of a vhost as a graph. They lead to each other by bindings and as alternate
-/// exchanges.
-struct Ways<'a> {
+/// The routing graph of a vhost. Its edges are bindings and alternate exchanges.
+struct RoutingGraph<'a> {
     state: &'a State,
     name: &'a str,
     vhost: &'a Vhost,
 }
 
-impl<'a> Ways<'a> {
-    /// These exchanges and all that lead to them.
-    fn leading_to(&self, exchanges: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
+impl<'a> RoutingGraph<'a> {
+    /// These exchanges, and all exchanges from which they are reachable.
+    fn sources_of(&self, exchanges: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
         let mut found = BTreeSet::new();
-        let mut ahead: Vec<&str> = exchanges.into_iter().collect();
-        while let Some(name) = ahead.pop() {
+        let mut stack: Vec<&str> = exchanges.into_iter().collect();
+        while let Some(name) = stack.pop() {
             let Some(exchange) = self.vhost.exchanges.get(name).filter(|_| found.insert(name)) else { continue };
-            ahead.extend(exchange.bound_to.iter().map(String::as_str));
+            stack.extend(exchange.bound_to.iter().map(String::as_str));
             let leads = |(other, exchange): &(&String, &Exchange)| self.alternate(other, exchange) == Some(name);
-            ahead.extend(self.vhost.exchanges.iter().filter(leads).map(|(other, _)| other.as_str()));
+            stack.extend(self.vhost.exchanges.iter().filter(leads).map(|(other, _)| other.as_str()));
         }
         found
     }
 
-    /// All queues that an exchange leads to.
-    fn led_to_by(&self, exchange: &str) -> BTreeSet<QueueId> {
+    /// All queues that are reachable from an exchange.
+    fn reachable_queues(&self, exchange: &str) -> BTreeSet<QueueId> {
         let (mut queues, mut visited) = (BTreeSet::new(), BTreeSet::new());
-        let mut ahead = vec![exchange];
-        while let Some(name) = ahead.pop() {
+        let mut stack = vec![exchange];
+        while let Some(name) = stack.pop() {
             let Some(exchange) = self.vhost.exchanges.get(name).filter(|_| visited.insert(name)) else { continue };
-            ahead.extend(self.alternate(name, exchange));
+            stack.extend(self.alternate(name, exchange));
             for binding in &exchange.bindings {
                 match &binding.destination {
                     Destination::Queue(queue) => {
                         queues.insert(*queue);
                     }
-                    Destination::Exchange(name) => ahead.push(name),
+                    Destination::Exchange(name) => stack.push(name),
                 }
             }
         }
@@ -121,36 +119,36 @@ impl State {
         if vhost.deduplicating.is_empty() {
             return Vec::new();
         }
-        let ways = Ways { state: self, name: &queue.vhost, vhost };
+        let graph = RoutingGraph { state: self, name: &queue.vhost, vhost };
         let bound = vhost.exchanges.keys().map(String::as_str).filter(|name| queue.bound_to.contains(*name));
         let mut all = Vec::new();
-        for by in ways.leading_to(bound) {
+        for by in graph.sources_of(bound) {
             let Some(exchange) = vhost.exchanges.get(by).filter(|exchange| exchange.deduplicates()) else { continue };
             let number = |key: &str| exchange.arguments.get(key).and_then(positive);
             let size = number(SIZE).and_then(|size| u32::try_from(size).ok()).unwrap_or(u32::MAX);
-            let leading = ways.leading_to([by]).into_iter();
-            all.extend(leading.map(|exchange| Once { exchange, by, size, ttl: number(TTL) }));
+            let sources = graph.sources_of([by]).into_iter();
+            all.extend(sources.map(|exchange| Once { exchange, by, size, ttl: number(TTL) }));
         }
         all
     }
 
-    /// Reports the queues behind these destinations as changed, after an exchange got or lost a way
-    /// to them. They may have to de-duplicate the messages of other exchanges.
-    pub(super) fn note_once<'a>(
+    /// Reports the queues that are reachable from these destinations as changed, after a route to them was added or
+    /// removed. The set of exchanges whose messages they de-duplicate may have changed.
+    pub(super) fn report_deduplication_changes<'a>(
         &self,
         name: &str,
         destinations: impl IntoIterator<Item = &'a Destination>,
         changes: &mut Vec<Change>,
     ) {
         let Some(vhost) = self.vhosts.get(name).filter(|vhost| !vhost.deduplicating.is_empty()) else { return };
-        let ways = Ways { state: self, name, vhost };
+        let graph = RoutingGraph { state: self, name, vhost };
         let mut queues = BTreeSet::new();
         for destination in destinations {
             match destination {
                 Destination::Queue(queue) => {
                     queues.insert(*queue);
                 }
-                Destination::Exchange(name) => queues.append(&mut ways.led_to_by(name)),
+                Destination::Exchange(name) => queues.append(&mut graph.reachable_queues(name)),
             }
         }
         changes.extend(queues.into_iter().filter(|queue| self.queues.contains_key(queue)).map(Change::Queue));

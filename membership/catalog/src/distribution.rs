@@ -4,7 +4,7 @@
 use warren_policy::{Distribution, GroupKey, Link, PARTITIONS, QueueType};
 
 use super::State;
-use super::arguments::{queue_type, unacceptable, whole};
+use super::arguments::{non_negative, queue_type, unacceptable};
 use super::command::DeclareQueue;
 use super::policies::Policies;
 use super::queues::Queue;
@@ -35,7 +35,7 @@ pub(super) fn check(declare: &DeclareQueue, policies: &Policies) -> Result<(), R
             (GROUPS, Value::Bool(true)) if is_shared() => Some("not supported by multi-active queues".to_owned()),
             (GROUPS, Value::Bool(_)) => None,
             (GROUPS, other) => Some(unacceptable(other)),
-            _ => whole(value, |count| match count {
+            _ => non_negative(value, |count| match count {
                 0 => Some("{value_zero,0}".to_owned()),
                 _ => valid_count(count).is_none().then(|| format!("{{max_value_exceeded,{count}}}")),
             }),
@@ -70,8 +70,8 @@ impl State {
 }
 
 impl Policies {
-    /// The combination of a queue's arguments and its policy. The argument decides about groups. The higher
-    /// number of partitions applies, so that a policy can raise a declared number.
+    /// Combines a queue's arguments with its policy. For groups, the argument takes precedence. For partitions, the
+    /// higher number applies, so that a policy can raise a declared number.
     #[must_use]
     pub fn distribution_for(&self, vhost: &str, name: &str, arguments: &Arguments) -> Distribution {
         let kind = queue_type(arguments);

@@ -9,8 +9,9 @@ use warren_replication::plural;
 use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
 use super::State;
-use super::command::{Change, Command, Outcome};
+use super::command::Command;
 use super::nodes::Node;
+use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
 use super::replication::Electable;
 
@@ -26,18 +27,18 @@ impl State {
         self.primaries.iter().filter_map(|(group, primary)| Some((group, self.policies.group(group)?, *primary)))
     }
 
-    /// If this node does not serve clients of a vhost, returns the group that forbids it and the
-    /// group's primary. Only a policy for all queues of the vhost can forbid it, and only for nodes
-    /// that are not the primary of any group that ties its clients to the primary.
+    /// If this node rejects clients of a vhost, returns the responsible group and its primary. Only a policy for all
+    /// queues of the vhost can have this effect, and only on nodes that are not the primary of any group that restricts
+    /// its clients to the primary.
     #[must_use]
     pub fn turns_away(&self, vhost: &str, node: NodeId) -> Option<(&Group, Option<&Node>)> {
-        let tied = |(group, settings, _): &(&Group, &PrimaryBackup, NodeId)| {
+        let is_restricted = |(group, settings, _): &(&Group, &PrimaryBackup, NodeId)| {
             group.vhost == vhost && settings.clients == Clients::Primary
         };
-        if self.groups().filter(tied).any(|(_, _, primary)| primary == node) {
+        if self.groups().filter(is_restricted).any(|(_, _, primary)| primary == node) {
             return None;
         }
-        let closed = self.groups().filter(tied).find(|(group, ..)| self.policies.is_for_all(group));
+        let closed = self.groups().filter(is_restricted).find(|(group, ..)| self.policies.is_for_all(group));
         closed.map(|(group, ..)| (group, self.primary(group)))
     }
 
@@ -45,14 +46,14 @@ impl State {
         self.queues().filter(move |(_, queue)| queue.plan.group.as_ref() == Some(group))
     }
 
-    /// In how many of a group's queues the process is in sync, and how many queues the group has.
+    /// The number of a group's queues in which the process is in sync, and the total number of the group's queues.
     fn in_sync(&self, group: &Group, process: &Process) -> (usize, usize) {
         let member = process.member();
         self.count(group, |queue| queue.assignment.isr.contains(&member))
     }
 
     /// Like `in_sync`, but also counts the queues in which the process trails within `max-lag`.
-    fn close(&self, group: &Group, process: &Process) -> (usize, usize) {
+    fn in_sync_or_trailing(&self, group: &Group, process: &Process) -> (usize, usize) {
         let member = process.member();
         self.count(group, |queue| queue.assignment.isr.contains(&member) || queue.assignment.trailing.contains(&member))
     }
@@ -61,14 +62,14 @@ impl State {
         self.queues_of(group).fold((0, 0), |(some, all), (_, queue)| (some + usize::from(is(queue)), all + 1))
     }
 
-    /// The node that becomes the group's primary as soon as it has everything (§6.5).
+    /// The node that becomes the group's primary as soon as it has caught up (§6.5).
     #[must_use]
     pub fn next_primary(&self, group: &Group) -> Option<NodeId> {
         self.moving.get(group).copied()
     }
 
-    /// Gives new groups a primary and removes groups that no longer exist. A primary that its
-    /// policy still names stays, so a change of the policy alone moves nothing.
+    /// Assigns a primary to new groups, and removes groups that no longer exist. A primary that its policy still lists
+    /// is kept, so a policy change alone moves nothing.
     pub(super) fn regroup(&mut self, changes: &mut Vec<Change>) {
         let mut primaries = BTreeMap::new();
         for (group, settings) in self.policies.groups() {
@@ -85,10 +86,14 @@ impl State {
         }
     }
 
-    /// Replaces primaries that cannot be elected. The next primary is the node that is in sync or
-    /// trails in most of the group's queues; of several, the first that the policy names. Returns
-    /// all queues of these groups. They all need an election, so that they move together.
-    pub(super) fn move_on(&mut self, electable: &Electable, changes: &mut Vec<Change>) -> BTreeSet<QueueId> {
+    /// Replaces primaries that cannot be elected. The next primary is the node that is in sync or trailing in the most
+    /// queues of the group; ties go to the first in the policy. Returns all queues of these groups, which all need an
+    /// election so that they move together.
+    pub(super) fn replace_dead_primaries(
+        &mut self,
+        electable: &Electable,
+        changes: &mut Vec<Change>,
+    ) -> BTreeSet<QueueId> {
         let mut moved = BTreeMap::new();
         for (group, settings, primary) in self.groups() {
             if electable.contains_key(&primary) {
@@ -97,7 +102,7 @@ impl State {
             let named = self.listed_nodes(&settings.nodes);
             let mut best = None;
             for process in named.filter_map(|node| electable.get(&node.id())) {
-                let (in_sync, _) = self.close(group, process);
+                let (in_sync, _) = self.in_sync_or_trailing(group, process);
                 if best.is_none_or(|(most, _)| in_sync > most) {
                     best = Some((in_sync, process.node));
                 }
@@ -118,9 +123,10 @@ impl State {
 
     /// Whether the primary of a group is dead while another of its nodes is alive.
     pub(super) fn needs_primary(&self, live: &BTreeSet<Process>) -> bool {
-        let lives = |node: &Node| live.contains(&node.process);
+        let is_live = |node: &Node| live.contains(&node.process);
         self.groups().any(|(group, settings, _)| {
-            self.primary(group).is_none_or(|primary| !lives(primary)) && self.listed_nodes(&settings.nodes).any(lives)
+            self.primary(group).is_none_or(|primary| !is_live(primary))
+                && self.listed_nodes(&settings.nodes).any(is_live)
         })
     }
 
@@ -143,7 +149,7 @@ impl State {
             return Err(Refusal::Stale(format!("node '{}' is down", node.name)));
         }
         let (in_sync, all) = self.in_sync(group, &node.process);
-        let trails = settings.max_lag.is_some() && self.close(group, &node.process) == (all, all);
+        let trails = settings.max_lag.is_some() && self.in_sync_or_trailing(group, &node.process) == (all, all);
         let (name, electable) = (&node.name, Electable::from([(to, node.process)]));
         if self.primaries.get(group) == Some(&to) && self.moving.contains_key(group) {
             self.set_moving(group, None, changes);
@@ -166,7 +172,7 @@ impl State {
             return Err(Refusal::Policy(format!("node '{}' is drained", node.name)));
         }
         let elsewhere = |queue: &super::Queue| queue.assignment.leader.is_none_or(|leader| leader.node != to);
-        let astray: Vec<(QueueId, Epoch, bool)> = self
+        let misplaced: Vec<(QueueId, Epoch, bool)> = self
             .queues_of(group)
             .filter(|(_, queue)| elsewhere(queue))
             .map(|(id, queue)| (id, queue.assignment.epoch, queue.assignment.leader.is_some()))
@@ -175,14 +181,14 @@ impl State {
             changes.push(Change::Primaries);
         }
         self.moving.remove(group);
-        // Queues that it leads already may still wait for all backups because of the move. Return
-        // them to their plan.
+        // Queues that the new primary already leads may still wait for all backups because of the move. Restore their
+        // plan.
         let waits = |queue: &super::Queue| queue.assignment.max_lag != queue.plan.max_lag;
         let there = self.queues_of(group).filter(|(_, queue)| !elsewhere(queue) && waits(queue));
         for id in there.map(|(id, _)| id).collect::<Vec<_>>() {
             self.amend(id, changes, |_, _| {});
         }
-        for (id, epoch, led) in astray {
+        for (id, epoch, led) in misplaced {
             if led {
                 self.plan_handovers(&[(id, epoch, to)], changes);
             } else {
@@ -204,14 +210,14 @@ impl State {
         }
     }
 
-    /// Returns the commands that bring groups to their intended state. A preferred node becomes the
-    /// primary again if the policy says so, and queues that another node leads are handed over to
-    /// their primary once it is in sync.
+    /// Returns the commands that bring groups to their intended state. A preferred node becomes the primary again if
+    /// the policy enables fail-back, and queues that another node leads are handed over to their primary once it is in
+    /// sync.
     pub(super) fn group_steps<'a>(&'a self, live: &'a BTreeSet<Process>) -> impl Iterator<Item = Command> + 'a {
         self.groups().flat_map(move |(group, settings, primary)| {
             let named = self.listed_nodes(&settings.nodes);
             let preferred = named.take_while(|node| node.id() != primary).find(|node| {
-                let (in_sync, all) = self.close(group, &node.process);
+                let (in_sync, all) = self.in_sync_or_trailing(group, &node.process);
                 settings.fail_back == FailBack::Auto
                     && node.is_willing()
                     && live.contains(&node.process)
@@ -230,26 +236,26 @@ impl State {
                 return vec![Command::MovePrimary { group: group.clone(), to: to.id(), live }];
             }
             let known: BTreeSet<Process> = live.iter().copied().collect();
-            let astray = self.queues_of(group).filter_map(|(id, queue)| {
+            let misplaced = self.queues_of(group).filter_map(|(id, queue)| {
                 let assignment = &queue.assignment;
                 let elsewhere = assignment.leader.is_some_and(|leader| leader.node != primary);
                 let to = self.successor(queue, &known).filter(|_| elsewhere && queue.handover.is_none())?;
                 Some((id, assignment.epoch, to))
             });
-            let moves: Vec<_> = astray.collect();
+            let moves: Vec<_> = misplaced.collect();
             if moves.is_empty() { Vec::new() } else { vec![Command::PlanHandovers { moves }] }
         })
     }
 
     /// Whether a process is in sync in all queues of a group.
-    pub(super) fn has_all_of(&self, group: &Group, process: &Process) -> bool {
+    pub(super) fn is_in_sync_in_all(&self, group: &Group, process: &Process) -> bool {
         let (in_sync, all) = self.in_sync(group, process);
         in_sync == all
     }
 
     /// Whether a process is in sync or trails within `max-lag` in all queues of a group.
-    pub(super) fn trails_in_all_of(&self, group: &Group, process: &Process) -> bool {
-        let (close, all) = self.close(group, process);
-        close == all
+    pub(super) fn is_in_sync_or_trailing_in_all(&self, group: &Group, process: &Process) -> bool {
+        let (in_sync_or_trailing, all) = self.in_sync_or_trailing(group, process);
+        in_sync_or_trailing == all
     }
 }

@@ -1,7 +1,8 @@
-//! Planned changes of leadership (§6.5): away from nodes that should not lead, and to spread
-//! leaders evenly. A planned handover is a mark on the queue. The queue's leader completes it with
-//! `Handover` or gives it up with `KeepLeading`. Only in-sync members are chosen as the next
-//! leader.
+//! Planned changes of leadership (§6.5): away from nodes that should not lead, and to spread leaders evenly. A planned
+//! handover is a mark on the queue. The queue's leader completes it with `Handover` or cancels it with `KeepLeading`.
+//! Only an in-sync member can become the next leader.
+//!
+//! A node is *willing* to lead if it is neither drained nor stopping.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,9 @@ use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
 use super::State;
 use super::balance::{Conditions, Planner, Scope, Weights};
-use super::command::{Change, Command, Outcome};
+use super::command::Command;
 use super::nodes::Node;
+use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
 use super::replication::Compared;
@@ -30,7 +32,7 @@ pub struct Move {
     pub to: NodeId,
 }
 
-/// How many of the queues that a node leads could be led by others.
+/// The queues that a node leads, counted by whether another node can take them over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Led {
     /// Queues that another replica could take over: it is live, willing and in sync.
@@ -42,11 +44,10 @@ pub struct Led {
     pub stuck: usize,
 }
 
-/// Returns the commands that move leadership away from nodes that should not lead. Groups whose
-/// primary is such a node get another one, and queues are handed over, at most `most` per node at a
-/// time.
+/// Returns the commands that move leadership away from nodes that should not lead. Groups whose primary is such a node
+/// get a new primary, and queues are handed over, at most `limit` per node at a time.
 #[must_use]
-pub fn next_handovers(state: &State, live: &BTreeSet<Process>, most: usize) -> Vec<Command> {
+pub fn next_handovers(state: &State, live: &BTreeSet<Process>, limit: usize) -> Vec<Command> {
     let mut commands = state.primaries_to_move(live);
     let mut moves = Vec::new();
     // The leaders of a decommissioned node move with its replicas, which spares them a second handover.
@@ -54,12 +55,12 @@ pub fn next_handovers(state: &State, live: &BTreeSet<Process>, most: usize) -> V
     for node in state.nodes().filter(|node| !node.is_willing() && !is_decommissioned(node)) {
         let Some(led) = state.index.led.get(&node.process) else { continue };
         let led = led.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
-        let (under_way, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
+        let (in_progress, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
         let due = due.into_iter().filter_map(|(id, queue)| {
             let to = state.successor(queue, live)?;
             Some((id, queue.assignment.epoch, to))
         });
-        moves.extend(due.take(most.saturating_sub(under_way.len())));
+        moves.extend(due.take(limit.saturating_sub(in_progress.len())));
     }
     if !moves.is_empty() {
         commands.push(Command::PlanHandovers { moves });
@@ -67,29 +68,28 @@ pub fn next_handovers(state: &State, live: &BTreeSet<Process>, most: usize) -> V
     commands
 }
 
-/// Plans handovers where live nodes of one cluster cannot reach each other. Clients of a node that
-/// the leader cannot reach have to wait, so the queue moves to an in-sync member that more nodes
-/// reach. `apart` has the pairs of nodes without a connection. At most `most` handovers per leader
-/// are planned at a time. Queues of primary-backup groups stay with their primary.
+/// Plans handovers during a partial network partition. Clients on a node that the leader cannot reach have to wait, so
+/// the queue moves to an in-sync member that more nodes can reach. `apart` holds the pairs of nodes without a link. At
+/// most `limit` handovers per leader are planned at a time. Queues of primary-backup groups stay with their primary.
 #[must_use]
 pub fn next_moves_within_reach(
     state: &State,
     live: &BTreeSet<Process>,
     apart: &BTreeSet<(NodeId, NodeId)>,
-    most: usize,
+    limit: usize,
 ) -> Option<Command> {
-    let missed = |node: NodeId| apart.iter().filter(|(from, _)| *from == node).count();
+    let unreachable_count = |node: NodeId| apart.iter().filter(|(from, _)| *from == node).count();
     let mut moves = Vec::new();
-    for process in live.iter().filter(|process| missed(process.node) > 0) {
+    for process in live.iter().filter(|process| unreachable_count(process.node) > 0) {
         let Some(led) = state.index.led.get(process) else { continue };
         let led = led.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
-        let (under_way, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
+        let (in_progress, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
         let due = due.into_iter().filter(|(_, queue)| queue.plan.group.is_none()).filter_map(|(id, queue)| {
-            let reached = state.able(queue, live).filter(|to| !apart.contains(&(process.node, *to)));
-            let better = reached.filter(|to| missed(*to) < missed(process.node));
-            Some((id, queue.assignment.epoch, better.min_by_key(|to| missed(*to))?))
+            let reached = state.handover_candidates(queue, live).filter(|to| !apart.contains(&(process.node, *to)));
+            let better = reached.filter(|to| unreachable_count(*to) < unreachable_count(process.node));
+            Some((id, queue.assignment.epoch, better.min_by_key(|to| unreachable_count(*to))?))
         });
-        moves.extend(due.take(most.saturating_sub(under_way.len())));
+        moves.extend(due.take(limit.saturating_sub(in_progress.len())));
     }
     (!moves.is_empty()).then_some(Command::PlanHandovers { moves })
 }
@@ -119,9 +119,9 @@ impl State {
         self.nodes.get(&node).is_some_and(|node| node.drained)
     }
 
-    /// The nodes that could take over from the queue's leader, best first. They are wanted by the
-    /// plan, live, willing and in sync.
-    pub(super) fn able<'a>(
+    /// The nodes that could take over from the queue's leader, best first. They are in the queue's target, live,
+    /// willing and in sync.
+    pub(super) fn handover_candidates<'a>(
         &'a self,
         queue: &'a Queue,
         live: &'a BTreeSet<Process>,
@@ -140,7 +140,7 @@ impl State {
     /// only.
     pub(super) fn successor(&self, queue: &Queue, live: &BTreeSet<Process>) -> Option<NodeId> {
         let primary = queue.plan.group.as_ref().and_then(|group| self.primaries.get(group));
-        self.able(queue, live).find(|node| primary.is_none_or(|primary| primary == node))
+        self.handover_candidates(queue, live).find(|node| primary.is_none_or(|primary| primary == node))
     }
 
     /// Counts the queues that a node leads by whether others could lead them. Queues that exist
@@ -151,9 +151,10 @@ impl State {
         let Some(known) = self.nodes.get(&node) else { return of };
         let (process, stopping) = (known.process, known.stopping);
         for queue in self.index.led.get(&process).into_iter().flatten().filter_map(|id| self.queue(*id)) {
-            if self.able(queue, live).next().is_some() {
+            if self.handover_candidates(queue, live).next().is_some() {
                 of.movable += 1;
-            } else if self.has_another(queue, node, live) && !(stopping && queue.plan.unclean_after_stop == Some(0)) {
+            } else if self.has_other_host(queue, node, live) && !(stopping && queue.plan.unclean_after_stop == Some(0))
+            {
                 of.waiting += 1;
             } else if queue.target.len() > 1 {
                 of.stuck += 1;
@@ -162,15 +163,14 @@ impl State {
         of
     }
 
-    /// Whether another live and willing node has a copy of the queue or is to get one.
-    fn has_another(&self, queue: &Queue, node: NodeId, live: &BTreeSet<Process>) -> bool {
+    /// Whether another live and willing node is in the queue's target.
+    fn has_other_host(&self, queue: &Queue, node: NodeId, live: &BTreeSet<Process>) -> bool {
         let is_up = |other: &NodeId| live.iter().any(|process| process.node == *other);
         queue.target.iter().any(|other| *other != node && self.is_willing(*other) && is_up(other))
     }
 
-    /// The queues that a node leads and that no other node can take over, even later: they are
-    /// unavailable while the node is stopped. Queues that are deleted with the node's process are
-    /// left out.
+    /// The queues that a node leads and that no other node can take over, even later: they are unavailable while the
+    /// node is stopped. Excludes queues that are deleted with the node's process.
     #[must_use]
     pub fn stuck_on(&self, node: NodeId, live: &BTreeSet<Process>) -> Vec<QueueId> {
         let Some(process) = self.nodes.get(&node).map(|node| node.process) else { return Vec::new() };
@@ -178,8 +178,8 @@ impl State {
         let stuck = |id: &QueueId| {
             self.queue(*id).is_some_and(|queue| {
                 queue.plan.placement != Placement::Local
-                    && self.able(queue, live).next().is_none()
-                    && !self.has_another(queue, node, live)
+                    && self.handover_candidates(queue, live).next().is_none()
+                    && !self.has_other_host(queue, node, live)
             })
         };
         led.filter(stuck).collect()
@@ -193,15 +193,16 @@ impl State {
         let moves = due.filter_map(|(group, settings, _)| {
             let named = self.listed_nodes(&settings.nodes);
             let able: Vec<_> = named.filter(|node| node.is_willing() && live.contains(&node.process)).collect();
-            let whole = able.iter().find(|node| self.has_all_of(group, &node.process));
-            let trails = |node: &&&Node| settings.max_lag.is_some() && self.trails_in_all_of(group, &node.process);
+            let whole = able.iter().find(|node| self.is_in_sync_in_all(group, &node.process));
+            let trails =
+                |node: &&&Node| settings.max_lag.is_some() && self.is_in_sync_or_trailing_in_all(group, &node.process);
             let to = whole.or_else(|| able.iter().find(trails))?;
             Some(Command::MovePrimary { group: group.clone(), to: to.id(), live: live.iter().copied().collect() })
         });
         moves.collect()
     }
 
-    /// Drains a node or ends that, as an operator asked (§6.5). Undraining also cancels a decommissioning.
+    /// Drains or undrains a node (§6.5). Undraining also cancels a decommissioning.
     pub(super) fn drain(&mut self, node: NodeId, drained: bool, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
         let was_decommissioned = !drained && self.cancel_decommission(node, changes)?;
         let Some(known) = self.nodes.get_mut(&node) else {
@@ -215,11 +216,11 @@ impl State {
         }
         known.drained = drained;
         changes.push(Change::Drained(node));
-        self.weigh_copies(node, changes);
+        self.update_manual_synchronization(node, changes);
         if drained {
-            self.unplan(node, changes);
+            self.cancel_handovers_to(node, changes);
         } else {
-            // The node may get the copies again that it was not given while drained.
+            // The node may now receive the replicas that it was denied while drained.
             self.replan_all(changes);
         }
         Ok(Outcome::Done)
@@ -233,8 +234,8 @@ impl State {
         if !known.stopping {
             known.stopping = true;
             changes.push(Change::Drained(process.node));
-            self.unplan(process.node, changes);
-            self.weigh_copies(process.node, changes);
+            self.cancel_handovers_to(process.node, changes);
+            self.update_manual_synchronization(process.node, changes);
         }
         Ok(Outcome::Done)
     }
@@ -250,7 +251,7 @@ impl State {
     }
 
     /// Cancels all planned handovers to this node.
-    fn unplan(&mut self, node: NodeId, changes: &mut Vec<Change>) {
+    fn cancel_handovers_to(&mut self, node: NodeId, changes: &mut Vec<Change>) {
         let hosted = self.index.hosted.get(&node).into_iter().flatten().copied();
         let is_planned = |id: &QueueId| self.queue(*id).is_some_and(|queue| queue.handover == Some(node));
         let planned: Vec<QueueId> = hosted.filter(is_planned).collect();
@@ -281,9 +282,8 @@ impl State {
         Outcome::Planned(planned)
     }
 
-    /// Cancels a handover that did not finish in time, so that the leader continues. The version
-    /// rises, so that any `Handover` that the leader asked for before is refused if it still
-    /// arrives.
+    /// Cancels a handover that did not finish in time, so that the leader continues. The version increases, so any
+    /// `Handover` that the leader proposed earlier is refused if it still arrives.
     pub(super) fn keep_leading(
         &mut self,
         id: QueueId,

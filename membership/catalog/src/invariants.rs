@@ -1,4 +1,4 @@
-//! The rules that hold for the catalog after every command, whatever the commands were.
+//! The invariants that hold for the catalog after every command.
 
 use std::collections::BTreeSet;
 
@@ -20,14 +20,14 @@ impl State {
     /// # Errors
     /// The first rule that is broken.
     pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
-        hold(Index::of(&self.queues) == self.index, || "the index has every queue where it belongs".to_owned())?;
+        ensure(Index::of(&self.queues) == self.index, || "the index has every queue where it belongs".to_owned())?;
         for (name, vhost) in &self.vhosts {
             self.check_vhost(vhost).map_err(|broken| Violation(format!("vhost '{name}': {broken}")))?;
         }
         for (id, queue) in &self.queues {
             check_assignment(queue)
                 .map_err(|broken| Violation(format!("queue {id}: {broken}: {:?}", queue.assignment)))?;
-            self.check_place(*id, queue).map_err(|broken| Violation(format!("queue {id}: {broken}")))?;
+            self.check_references(*id, queue).map_err(|broken| Violation(format!("queue {id}: {broken}")))?;
         }
         Ok(())
     }
@@ -40,28 +40,28 @@ impl State {
                     Destination::Exchange(name) => vhost.exchanges.get(name).map(|exchange| &exchange.bound_to),
                 };
                 let known = bound_to.is_some_and(|bound_to| bound_to.contains(source));
-                hold(known, || format!("the destination knows its binding {binding:?}"))?;
+                ensure(known, || format!("the destination knows its binding {binding:?}"))?;
             }
         }
         Ok(())
     }
 
-    fn check_place(&self, id: QueueId, queue: &Queue) -> Result<(), Violation> {
+    fn check_references(&self, id: QueueId, queue: &Queue) -> Result<(), Violation> {
         let vhost = self.vhosts.get(&queue.vhost).ok_or_else(|| Violation("its vhost does not exist".to_owned()))?;
         let named = match &queue.waiting_room_of {
             Some(exchange) => vhost.exchanges.get(exchange).and_then(|exchange| exchange.waiting_room),
             None => vhost.queues.get(&queue.name).copied(),
         };
-        hold(named == Some(id.base()), || "its vhost has it under its name".to_owned())?;
+        ensure(named == Some(id.base()), || "its vhost has it under its name".to_owned())?;
         let count = self.partitioning(id).count();
         let is_complete =
             id.partition() < count && (id != id.base() || self.partitions(id).count() == usize::from(count));
-        hold(is_complete, || "its partitions are numbered without gaps".to_owned())?;
-        let leads_here = |source: &String| {
+        ensure(is_complete, || "its partitions are numbered without gaps".to_owned())?;
+        let is_bound = |source: &String| {
             let bindings = vhost.exchanges.get(source).into_iter().flat_map(|exchange| &exchange.bindings);
             bindings.clone().any(|binding| binding.destination == Destination::Queue(id))
         };
-        hold(queue.bound_to.iter().all(leads_here), || "its sources have bindings to it".to_owned())
+        ensure(queue.bound_to.iter().all(is_bound), || "its sources have bindings to it".to_owned())
     }
 }
 
@@ -80,9 +80,9 @@ fn check_assignment(queue: &Queue) -> Result<(), Violation> {
         (assignment.replicas.starts_with(&queue.target), "replicas begin with those that are wanted"),
         (minimum >= 1 && assignment.min_in_sync <= queue.planned_min(), "the minimum is what the plan says, or less"),
     ];
-    rules.into_iter().try_for_each(|(holds, rule)| hold(holds, || rule.to_owned()))
+    rules.into_iter().try_for_each(|(holds, rule)| ensure(holds, || rule.to_owned()))
 }
 
-fn hold(holds: bool, rule: impl FnOnce() -> String) -> Result<(), Violation> {
+fn ensure(holds: bool, rule: impl FnOnce() -> String) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(Violation(format!("broken: {}", rule()))) }
 }

@@ -42,7 +42,7 @@ const DELAYED_TYPE: &str = "x-delayed-type";
 const HASH_HEADER: &str = "hash-header";
 const HASH_PROPERTY: &str = "hash-property";
 
-/// What a consistent-hash exchange computes the hash of.
+/// The input of a consistent-hash exchange's hash function.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HashOn {
     /// The routing key.

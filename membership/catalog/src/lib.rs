@@ -1,30 +1,30 @@
-//! The catalog: the state that the cluster agrees on. This is a pure state machine: the same
-//! commands in the same order give the same state on every node. It uses no clock, no random
-//! numbers and no unordered iteration. Raft, storage and leases are in `warren-membership`.
+//! The catalog: the state that the cluster agrees on. This is a pure state machine: the same commands in the same order
+//! give the same state on every node. It uses no clock, no random numbers and no unordered iteration. Raft, storage and
+//! leases are in `warren-membership`.
 //!
-//! - `command.rs`: the commands and their outcomes; `refusal.rs`: why a command is refused
+//! - `command.rs`: the commands; `outcome.rs`: their outcomes and changes; `refusal.rs`: why a command is refused
 //! - `conditional.rs`: compare-and-set for commands that are computed from the catalog
 //! - `nodes.rs`: the nodes of the cluster
 //! - `users.rs`: users and their permissions; `limits.rs`: the limits of vhosts and users
-//! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`:
-//!   de-duplicating exchanges; `history.rs`: recent-history exchanges; `bindings.rs`: bindings
+//! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`: de-duplicating exchanges;
+//!   `history.rs`: recent-history exchanges; `bindings.rs`: bindings
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
 //! - `topics.rs`: streams and super streams as topics
 //! - `distribution.rs`: the arguments and policy keys for message groups and partitions
 //! - `partitions.rs`: partitioned queues (§6.11); `standby.rs`: whether this site is a standby
-//! - `sharing.rs`: one copy in memory of what queues have alike
+//! - `sharing.rs`: shares equal plans, arguments and assignments between queues
 //! - `replication.rs`: leaders and in-sync sets (§4.3, §6)
 //! - `unclean.rs`: plans that may lose messages, and elections under them (§6.3)
 //! - `synchronization.rs`: manual synchronization (§5.3)
 //! - `handover.rs`: planned changes of leadership (§6.5)
 //! - `parameters.rs`: runtime parameters of shovels, federation, …
-//! - `policies.rs`: the policies in force and the plans that they give queues; `shortlist.rs`:
-//!   finds the policies of a queue fast among thousands; `policy_change.rs`: changes of single policies
+//! - `policies.rs`: the policies in force and the plans that they give queues; `shortlist.rs`: a prefix index of the
+//!   policies; `policy_change.rs`: changes of single policies
 //! - `links.rs`: the buffers and taps of other clusters' links, and objects that cannot have links
-//! - `reconfigure.rs`: moves a queue to the replicas that its plan wants
+//! - `reconfigure.rs`: moves a queue to the replicas that its plan requires
 //! - `balance`: rebalancing, decommissioning, and rebuilding the replicas of lost nodes
 //! - `groups.rs`: primary-backup groups, whose queues share one primary
-//! - `placement.rs`: which nodes a queue should live on
+//! - `placement.rs`: chooses the nodes of a queue
 //! - `controller.rs`: the commands that follow from node failures
 //! - `recovery.rs`: recovery from one disk after a permanent loss of the majority
 //! - `snapshot.rs`: the encoding of the whole state; `startup.rs`: the states that a starting node may act on
@@ -56,6 +56,7 @@ pub mod links;
 pub mod mqtt;
 mod node_names;
 pub mod nodes;
+mod outcome;
 pub mod parameters;
 pub mod partitions;
 pub mod pattern;
@@ -83,9 +84,7 @@ pub mod users;
 pub mod value;
 pub mod version;
 
-pub use command::{
-    Bind, BindingChange, Change, Command, DeclareExchange, DeclareQueue, DestinationName, Outcome, Owner,
-};
+pub use command::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, Owner};
 pub use conditional::Subject;
 pub use deduplication::Once;
 pub use handover::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
@@ -93,6 +92,7 @@ pub use kinds::{ExchangeKind, HashOn};
 pub use limits::{Quota, Tenant, UserLimits, VhostLimits};
 pub use node_names::{resolve_listed, resolve_node};
 pub use nodes::{Addresses, Node, VOTES_ONLY};
+pub use outcome::{BindingChange, Change, Outcome};
 pub use parameters::{ParameterKey, Parameters};
 pub use partitions::{PartitionCommand, Partitions};
 pub use pattern::{Pattern, PatternError, UnsupportedPattern};
@@ -125,7 +125,7 @@ pub struct State {
     policies: policies::Policies,
     /// The node that leads the queues of each primary-backup group.
     primaries: BTreeMap<Group, NodeId>,
-    /// The next primary of each group that moves; it takes over once it has everything.
+    /// The next primary of each group that is moving. It takes over once it has caught up.
     moving: BTreeMap<Group, NodeId>,
     /// How many times a replica that may have lacked messages became a leader (§6.3).
     unclean: u64,
@@ -143,8 +143,8 @@ pub struct State {
 }
 
 impl State {
-    /// Builds the index of a state that was read from disk or the network. The stored index is
-    /// there for older programs only.
+    /// Builds the index of a state that was read from disk or the network. The stored index exists only for earlier
+    /// releases.
     #[must_use]
     pub(crate) fn indexed(mut self) -> Self {
         for id in self.queues.keys().copied().collect::<Vec<_>>() {

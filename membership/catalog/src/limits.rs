@@ -7,7 +7,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::command::{Bind, Change, Command, DeclareExchange, Outcome};
+use super::command::{Bind, Command, DeclareExchange};
+use super::outcome::{Change, Outcome};
 use super::refusal::{Refusal, Resource};
 use super::standby::is_passive;
 use super::topology::is_reserved;

@@ -1,9 +1,9 @@
 //! The objects that links of other clusters keep here, and the objects that cannot have links.
 //!
-//! A link that copies from an exchange has a *buffer*, a queue that holds its messages while it is away. If this cluster
-//! supports it, the link also has a *tap*: an internal exchange that receives every message of its source exchange. A tap
-//! refers to its source by name and is not bound to it. It therefore takes no part in the source's routing decision, and
-//! still works after the source was deleted and declared again.
+//! A link that copies from an exchange has a *buffer*, a queue that holds its messages while it is disconnected. If
+//! this cluster supports it, the link also has a *tap*: an internal exchange that receives every message of its source
+//! exchange. A tap refers to its source by name and is not bound to it. It therefore does not affect the source's
+//! routing decision, and still works after the source was deleted and redeclared.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,8 +13,9 @@ use warren_replication::types::QueueId;
 
 use super::State;
 use super::arguments;
-use super::command::{Change, DeclareQueue};
+use super::command::DeclareQueue;
 use super::kinds::ExchangeKind;
+use super::outcome::Change;
 use super::pattern::Pattern;
 use super::policies::Policies;
 use super::queues::Queue;
@@ -27,13 +28,13 @@ pub const PURPOSE: (&str, &str) = ("x-internal-purpose", "federation");
 /// link it is.
 pub const FOR_SITE: &str = "x-warren-site";
 /// The arguments of a buffer that follow the definition of its link.
-const OF_LINK: [&str; 3] = ["x-message-ttl", "x-expires", FOR_SITE];
+const LINK_ARGUMENTS: [&str; 3] = ["x-message-ttl", "x-expires", FOR_SITE];
 /// The argument that makes an exchange a tap. Its value is the name of the source exchange.
 pub const TAP_OF: &str = "x-warren-tap-of";
 /// The binding argument that lists the clusters through which a link has passed the binding on, latest first.
 pub const BOUND_FROM: &str = "x-bound-from";
 
-/// The exchange whose messages a queue buffers for a link; `None` if the queue is no buffer.
+/// The exchange whose messages a queue buffers for a link; `None` if the queue is not a buffer.
 #[must_use]
 pub fn buffered_exchange<'a>(name: &'a str, arguments: &Arguments) -> Option<&'a str> {
     let (exchange, _) = name.strip_prefix("federation: ")?.split_once(" -> ")?;
@@ -169,16 +170,16 @@ impl State {
         queues.chain(exchanges).collect()
     }
 
-    /// Gives an existing buffer the arguments of the link that declares it, which may have replaced another. `None` if the
-    /// declaration is about no such buffer.
+    /// Updates an existing buffer with the arguments of the link that declares it, which may have replaced another
+    /// link. Returns `None` if the declaration does not name such a buffer.
     pub(super) fn take_over_buffer(&mut self, declare: &DeclareQueue, changes: &mut Vec<Change>) -> Option<QueueId> {
         buffered_exchange(&declare.name, &declare.arguments).filter(|_| self.version >= 9)?;
         let (id, buffer) = self.queue_named(&declare.vhost, &declare.name).ok()?;
         if !buffer.is_link_buffer() || buffer.exclusive.is_some() || arguments::check_queue(declare).is_err() {
             return None;
         }
-        let kept = buffer.arguments.iter().filter(|(key, _)| !OF_LINK.contains(&key.as_str()));
-        let given = declare.arguments.iter().filter(|(key, _)| OF_LINK.contains(&key.as_str()));
+        let kept = buffer.arguments.iter().filter(|(key, _)| !LINK_ARGUMENTS.contains(&key.as_str()));
+        let given = declare.arguments.iter().filter(|(key, _)| LINK_ARGUMENTS.contains(&key.as_str()));
         let arguments: Arguments = kept.chain(given).map(|(key, value)| (key.clone(), value.clone())).collect();
         if arguments != *buffer.arguments {
             self.amend(id, changes, |buffer, _| buffer.arguments = Arc::new(arguments));

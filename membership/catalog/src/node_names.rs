@@ -2,8 +2,8 @@
 
 use crate::{Node, State};
 
-/// Finds the node that a user or a tool means by `given`. Tools for RabbitMQ add `rabbit@` to a host's name, so
-/// `rabbit@NAME` and `NAME` stand for each other unless the cluster has both.
+/// Resolves a node name from a user or a tool. Tools for RabbitMQ add `rabbit@` to a host's name, so `rabbit@NAME` and
+/// `NAME` are equivalent unless the cluster has both.
 pub fn resolve_node<'a>(names: impl IntoIterator<Item = &'a str>, given: &str) -> Option<&'a str> {
     fn bare(name: &str) -> &str {
         name.strip_prefix("rabbit@").unwrap_or(name)
@@ -11,14 +11,14 @@ pub fn resolve_node<'a>(names: impl IntoIterator<Item = &'a str>, given: &str) -
     names.into_iter().filter(|name| bare(name) == bare(given)).max_by_key(|name| *name == given)
 }
 
-/// Finds the node that an entry of a policy's node list means. If the list has both forms of a name, only the exact
-/// one counts, so that no node is listed twice.
+/// Resolves an entry of a policy's node list. If the list has both forms of a name, only the exact one counts, so that
+/// no node is listed twice.
 pub fn resolve_listed<'a>(names: impl IntoIterator<Item = &'a str>, list: &[String], entry: &str) -> Option<&'a str> {
     resolve_node(names, entry).filter(|name| *name == entry || !list.iter().any(|other| other == name))
 }
 
 impl State {
-    /// The node that an entry of a policy's node list means.
+    /// The node that an entry of a policy's node list refers to.
     #[must_use]
     pub fn listed_node(&self, list: &[String], entry: &str) -> Option<&Node> {
         let resolved = || self.node_named(resolve_listed(self.nodes().map(|node| node.name.as_str()), list, entry)?);

@@ -8,7 +8,7 @@ use warren_replication::plural;
 use warren_replication::types::{Assignment, Damage, Member, NodeId, Process, QueueId};
 
 use super::State;
-use super::command::{Change, Outcome};
+use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
 use super::replication::{Electable, set_isr};
 
@@ -35,7 +35,7 @@ pub struct Node {
     pub name: String,
     /// Its latest registered process.
     pub process: Process,
-    /// The random number that this process drew when it started.
+    /// The random number that this process generated at startup.
     pub nonce: u64,
     /// The addresses on which it listens.
     pub addresses: Addresses,
@@ -47,11 +47,11 @@ pub struct Node {
     pub stopping: bool,
 }
 
-/// The zone of a node that only votes: it gets no copies of queues, and has no clients.
+/// The zone of a witness node, which only votes: it has no replicas and no clients.
 pub const VOTES_ONLY: &str = "votes only";
 
 impl Node {
-    /// Whether the node says that it only votes. Before version 5 of the cluster that has no effect.
+    /// Whether the node is configured as a witness. This has no effect before cluster version 5.
     #[must_use]
     pub fn only_votes(&self) -> bool {
         self.addresses.zone == VOTES_ONLY
@@ -69,9 +69,8 @@ impl Node {
         !self.drained && !self.stopping
     }
 
-    /// Whether an earlier process of this node has certainly ended, because a later boot of the
-    /// same disk is registered (§6.7). A registration of another disk proves nothing: the old
-    /// process may still run on the old disk.
+    /// Whether `process` has certainly exited, because a later boot of the same disk is registered (§6.7). A
+    /// registration of another disk proves nothing: the old process may still run on the old disk.
     #[must_use]
     pub fn outlived(&self, process: &Process) -> bool {
         self.process.incarnation == process.incarnation && self.process.boot > process.boot
@@ -142,15 +141,15 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Drains all nodes that only vote, since that has an effect from now on.
-    pub(super) fn drain_voters(&mut self) {
+    /// Drains all witness nodes. Called when the cluster reaches the version that supports them.
+    pub(super) fn drain_witnesses(&mut self) {
         for node in self.nodes.values_mut().filter(|node| node.only_votes()) {
             node.drained = true;
         }
     }
 
-    /// Deletes the exclusive queues of a process that has ended, and the queues that existed only
-    /// in it (docs/PROOF.md, point 31).
+    /// Deletes the exclusive queues of a process that has exited, and the queues that existed only in it
+    /// (docs/PROOF.md, point 31).
     pub(super) fn drop_process(&mut self, process: &Process, changes: &mut Vec<Change>) {
         let owned = self.index.owned.iter().filter(|(owner, _)| owner.process == *process);
         let mut gone: BTreeSet<QueueId> = owned.flat_map(|(_, queues)| queues).copied().collect();
@@ -160,10 +159,9 @@ impl State {
         }
     }
 
-    /// Removes a disk that is permanently gone from every in-sync and eligible set (§1). If it was the
-    /// last in-sync member, the eligible members replace it, since each of them has everything that
-    /// is committed. If there are none, it stays in the set, and the queue is down until an
-    /// operator decides.
+    /// Removes a permanently lost disk from every in-sync and eligible set (§1). If it was the last in-sync member, the
+    /// eligible members replace it, because each of them has all committed entries. If there are none, it stays in the
+    /// set, and the queue is down until an operator intervenes.
     fn drop_member(&mut self, gone: Member, changes: &mut Vec<Change>) {
         for id in self.index.hosted.get(&gone.node).cloned().unwrap_or_default() {
             let held = |queue: &super::Queue| queue.assignment.counts(&gone);
@@ -174,7 +172,7 @@ impl State {
         }
     }
 
-    /// Takes the leadership from a member that is gone: a leader must be in sync.
+    /// Ends the epoch of a leader that was removed from the in-sync set, because a leader must be in sync.
     fn end_epoch_of(&mut self, id: QueueId, gone: Member, changes: &mut Vec<Change>) {
         let led = |queue: &super::Queue| queue.assignment.leader.is_some_and(|leader| leader.member() == gone);
         if self.queue(id).is_some_and(led) {
@@ -182,7 +180,7 @@ impl State {
         }
     }
 
-    /// Records what a process cannot read of its copy, or that it can read all of it again.
+    /// Records the damage of a process's replica, or its repair.
     pub(super) fn damaged(
         &mut self,
         id: QueueId,
@@ -197,8 +195,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// §5.4: a process with a damaged copy is not elected until it can read all of it again. A copy
-    /// that is lost leaves the sets like a lost disk.
+    /// §5.4: a process with a damaged replica is not elected until the replica is repaired. A lost replica leaves the
+    /// sets like a lost disk.
     fn mark_damaged(&mut self, id: QueueId, process: &Process, damage: Option<Damage>, changes: &mut Vec<Change>) {
         let known = |queue: &super::Queue| queue.assignment.damaged.get(process) == damage.as_ref();
         if self.queue(id).is_none_or(known) {
@@ -289,7 +287,7 @@ fn leave_sets(assignment: &mut Assignment, leaves: impl Fn(&Member) -> bool) {
     assignment.trailing.retain(|member| !leaves(member));
     let mut isr = stay(&assignment.isr);
     if isr.is_empty() {
-        // Nothing was committed since these members left, so they have everything (§1).
+        // Nothing was committed since these members left, so they have all committed entries (§1).
         isr = stay(&assignment.eligible);
     }
     if isr.is_empty() {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::command::{Change, Outcome};
+use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
 
 /// The key of a parameter.
@@ -21,7 +21,7 @@ pub struct ParameterKey {
     pub name: String,
 }
 
-/// All runtime parameters, with a revision that tells observers whether anything has changed.
+/// All runtime parameters, with a revision by which observers detect changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parameters {
     revision: u64,
@@ -29,7 +29,7 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// Rises whenever a parameter is set or cleared.
+    /// Increases whenever a parameter is set or cleared.
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision

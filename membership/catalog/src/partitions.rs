@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use warren_policy::{GroupKey, Link, Placement, QueueType};
 use warren_replication::types::{Epoch, Incarnation, Member, Process, QueueId, Version};
 
-use super::command::{Change, DeclareQueue, Outcome, Owner};
+use super::command::{DeclareQueue, Owner};
+use super::outcome::{Change, Outcome};
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
 use super::{Queue, State, arguments, standby};
@@ -15,8 +16,8 @@ use super::{Queue, State, arguments, standby};
 /// A change to the partitions of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartitionCommand {
-    /// Raises the number of partitions to what the queue's arguments or policy want. A standby site takes any number,
-    /// because it follows the active site.
+    /// Raises the number of partitions to the number that the queue's arguments or policy request. A standby site
+    /// accepts any number, because it follows the active site.
     Add {
         /// The queue's vhost.
         vhost: String,
@@ -148,22 +149,22 @@ impl State {
         self.check_room_for(&queue.vhost, wanted - self.partitioning(id).count).map(|()| Some(wanted))
     }
 
-    /// The higher number of partitions that a queue's arguments or policy ask for, if any. The vhost's limit is
-    /// not checked, because room can arise without a change to this queue.
+    /// The higher number of partitions that a queue's arguments or policy request, if any. The vhost's limit is not
+    /// checked, because capacity can become free without a change to this queue.
     ///
     /// # Errors
     /// The queue cannot be partitioned further.
     pub fn requested_partitions(&self, id: QueueId) -> Result<Option<u16>, Obstacle> {
         let is_partitionable =
-            |queue: &&Queue| self.distributes_messages() && !self.is_spared(&queue.name, &queue.arguments);
+            |queue: &&Queue| self.distributes_messages() && !self.is_exempt(&queue.name, &queue.arguments);
         let Some(queue) = self.queue(id).filter(is_partitionable) else { return Ok(None) };
         let count = self.partitioning(id).count;
         let wanted = self.policies.distribution(queue).partitions.map(|wanted| wanted as u16);
         let Some(wanted) = wanted.filter(|wanted| *wanted > count && !standby::is_passive(self)) else {
             return Ok(None);
         };
-        let is_lasting = queue.durable && !queue.auto_delete && queue.plan.placement != Placement::Local;
-        self.check_partitionable(&queue.vhost, &queue.name, &queue.arguments, is_lasting)?;
+        let is_permanent = queue.durable && !queue.auto_delete && queue.plan.placement != Placement::Local;
+        self.check_partitionable(&queue.vhost, &queue.name, &queue.arguments, is_permanent)?;
         if is_set(&queue.arguments, "x-message-deduplication") {
             return Err(Obstacle::Deduplicating);
         }
@@ -178,14 +179,20 @@ impl State {
     }
 
     /// A link's buffer is never partitioned, because its messages must keep their order.
-    fn is_spared(&self, name: &str, arguments: &Arguments) -> bool {
+    fn is_exempt(&self, name: &str, arguments: &Arguments) -> bool {
         self.serves_links() && crate::links::buffered_exchange(name, arguments).is_some()
     }
 
-    fn check_partitionable(&self, vhost: &str, name: &str, with: &Arguments, is_lasting: bool) -> Result<(), Obstacle> {
+    fn check_partitionable(
+        &self,
+        vhost: &str,
+        name: &str,
+        with: &Arguments,
+        is_permanent: bool,
+    ) -> Result<(), Obstacle> {
         let policy = self.policies.matching(vhost, name, arguments::queue_type(with)).next();
         let obstacles = [
-            (!is_lasting, Obstacle::Temporary),
+            (!is_permanent, Obstacle::Temporary),
             (is_set(with, "x-single-active-consumer"), Obstacle::SingleActiveConsumer),
             (policy.is_some_and(|policy| matches!(policy.link, Some(Link::Sites(_)))), Obstacle::MultiActive),
             (policy.is_some_and(|policy| policy.prepared.is_some()), Obstacle::Prepared),
@@ -196,8 +203,8 @@ impl State {
     /// The number of queues of a vhost, counting each partition.
     pub(super) fn queue_count(&self, vhost: &str) -> u64 {
         let is_here = |id: &QueueId| self.queue(*id).is_some_and(|queue| queue.vhost == vhost);
-        let further = self.partitioned.iter().filter(|(id, _)| is_here(id)).map(|(_, of)| u64::from(of.count - 1));
-        self.vhost(vhost).map_or(0, |known| known.queues.len() as u64) + further.sum::<u64>()
+        let additional = self.partitioned.iter().filter(|(id, _)| is_here(id)).map(|(_, of)| u64::from(of.count - 1));
+        self.vhost(vhost).map_or(0, |known| known.queues.len() as u64) + additional.sum::<u64>()
     }
 
     fn check_room_for(&self, vhost: &str, more: u16) -> Result<(), Obstacle> {
@@ -210,16 +217,16 @@ impl State {
     /// not because of a policy.
     pub(super) fn first_partitions(&self, declare: &DeclareQueue) -> Result<u16, Refusal> {
         let DeclareQueue { vhost, name, arguments, .. } = declare;
-        if self.is_spared(name, arguments) {
+        if self.is_exempt(name, arguments) {
             return Ok(1);
         }
         let wanted = self.policies.distribution_for(vhost, name, arguments).partitions.unwrap_or(1) as u16;
         if wanted == 1 || !self.distributes_messages() || standby::is_passive(self) {
             return Ok(1);
         }
-        let is_lasting = declare.durable && !declare.exclusive && !declare.auto_delete;
+        let is_permanent = declare.durable && !declare.exclusive && !declare.auto_delete;
         let check = |count| {
-            self.check_partitionable(vhost, name, arguments, is_lasting)?;
+            self.check_partitionable(vhost, name, arguments, is_permanent)?;
             self.check_room_for(vhost, count).map(|()| count)
         };
         let declared = arguments.get("x-partitions").and_then(Value::as_integer).unwrap_or(1) as u16;

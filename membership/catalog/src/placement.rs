@@ -1,6 +1,5 @@
-//! Chooses the nodes on which a queue lives, best leader first. Pure: the catalog uses it while it
-//! applies a command (a declare, a registration, the removal of a node, a new policy), so every
-//! node must get the same result.
+//! Chooses the nodes of a queue, best leader first. It is pure, because the catalog uses it while it applies a command
+//! (a declaration, a registration, the removal of a node, a new policy), and every node must get the same result.
 
 use std::borrow::Cow;
 
@@ -31,17 +30,17 @@ pub struct Candidate<'a> {
     pub tiebreak: u64,
 }
 
-/// A number that looks random, for ordering nodes differently for each queue. It is part of the catalog's
-/// rules, so it must never change.
+/// A pseudo-random number that orders nodes differently for each queue. All nodes must compute the same placement, so
+/// this function must never change.
 pub(crate) const fn scatter(queue: u64, node: u64) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
     let mixed = (queue.wrapping_mul(ODD) ^ node).wrapping_mul(ODD);
     (mixed ^ (mixed >> 32)).wrapping_mul(ODD)
 }
 
-/// The nodes for a new queue, best leader first, live nodes before others. `local` is the declaring
-/// node, or the primary of the queue's group. `turn` is any growing number: it rotates the mirrors,
-/// so that the queues of a dead node move to several others.
+/// The nodes for a new queue, best leader first, live nodes before others. `local` is the declaring node, or the
+/// primary of the queue's group. `turn` is any increasing number: it rotates the mirrors, so that the queues of a dead
+/// node fail over to several nodes.
 #[must_use]
 pub fn place(plan: &Plan, candidates: &[Candidate<'_>], local: NodeId, turn: u64) -> Vec<NodeId> {
     let replicas = match &plan.placement {
@@ -80,8 +79,8 @@ pub fn place(plan: &Plan, candidates: &[Candidate<'_>], local: NodeId, turn: u64
     std::iter::once(leader).chain(pool).map(|c| c.node).collect()
 }
 
-/// The plan by which the declaring node leads a balanced queue, if no node leads fewer. That saves its
-/// clients' messages a hop in each direction, and leaders stay as evenly spread.
+/// A variant of a balanced plan in which the declaring node leads, provided that no node leads fewer queues. That saves
+/// its clients' messages a hop in each direction, and leaders stay evenly spread.
 #[must_use]
 pub fn near_client(plan: &Plan, candidates: &[Candidate<'_>], local: NodeId) -> Option<Plan> {
     let (Leaders::Balanced, Placement::Mirrored(replicas @ (Replicas::All | Replicas::Count(_)))) =
@@ -94,8 +93,8 @@ pub fn near_client(plan: &Plan, candidates: &[Candidate<'_>], local: NodeId) -> 
     (best.node == local).then(|| Plan { leaders: Leaders::ClientLocal, ..plan.clone() })
 }
 
-/// The nodes for an existing queue under a plan that may be new. `current` are its present nodes,
-/// best leader first. Moves no more copies than necessary.
+/// The nodes for an existing queue under a possibly changed plan. `current` holds its current nodes, best leader first.
+/// Moves no more replicas than necessary.
 #[must_use]
 pub fn replace(plan: &Plan, candidates: &[Candidate<'_>], current: &[NodeId]) -> Vec<NodeId> {
     let replicas = match &plan.placement {
@@ -119,7 +118,7 @@ pub fn replace(plan: &Plan, candidates: &[Candidate<'_>], current: &[NodeId]) ->
     let (mut here, mut others): (Vec<_>, Vec<_>) = pool.into_iter().partition(|c| target.contains(&c.node));
     here.sort_by_key(|c| target.iter().position(|node| *node == c.node));
     // The last node that shares its zone with another one is replaced by a node in a new zone.
-    while let Some(nth) = crowded(&here) {
+    while let Some(nth) = last_in_shared_zone(&here) {
         let elsewhere = others.iter().enumerate().filter(|(_, c)| neighbours(&here, c) == 0);
         let Some((best, _)) = elsewhere.min_by_key(|(_, c)| (!c.live, c.hosted, c.node)) else { break };
         here.push(others.remove(best));
@@ -128,9 +127,9 @@ pub fn replace(plan: &Plan, candidates: &[Candidate<'_>], current: &[NodeId]) ->
     spread(here, others, wanted).iter().map(|c| c.node).collect()
 }
 
-/// The plan with other nodes in place of the names that no node has. Such a name may be a mistake,
-/// or belong to a node that has yet to join; the number of copies should be right all the same.
-/// Nodes in `current`, which have the queue already, are preferred.
+/// The plan with substitutes for the listed nodes that do not exist. An unknown name may be a typo or a node that has
+/// yet to join; the queue should have the requested number of replicas either way. Nodes in `current`, which already
+/// have a replica, are preferred.
 #[must_use]
 pub fn with_stand_ins<'a>(plan: &'a Plan, candidates: &[Candidate<'_>], current: &[NodeId]) -> Cow<'a, Plan> {
     let Placement::Mirrored(Replicas::Nodes(names)) = &plan.placement else { return Cow::Borrowed(plan) };
@@ -142,10 +141,10 @@ pub fn with_stand_ins<'a>(plan: &'a Plan, candidates: &[Candidate<'_>], current:
     let here: Vec<&Candidate<'_>> = candidates.iter().filter(|c| known.iter().any(|name| c.name == **name)).collect();
     let (holders, others): (Vec<_>, Vec<_>) =
         candidates.iter().filter(|c| !here.contains(c)).partition(|c| current.contains(&c.node));
-    let room = names.len() - known.len();
+    let vacancies = names.len() - known.len();
     let mut stand_ins: Vec<&Candidate<'_>> = holders;
     stand_ins.sort_by_key(|c| current.iter().position(|node| *node == c.node));
-    stand_ins.truncate(room);
+    stand_ins.truncate(vacancies);
     let chosen = here.iter().copied().chain(stand_ins.iter().copied()).collect();
     let all = spread(chosen, others, names.len());
     let order = known.iter().map(|name| name.as_str()).chain(all.iter().skip(here.len()).map(|c| c.name));
@@ -159,7 +158,7 @@ fn neighbours(chosen: &[&Candidate<'_>], candidate: &Candidate<'_>) -> usize {
 }
 
 /// The last chosen node that shares its zone with an earlier one.
-fn crowded(chosen: &[&Candidate<'_>]) -> Option<usize> {
+fn last_in_shared_zone(chosen: &[&Candidate<'_>]) -> Option<usize> {
     (1..chosen.len()).rev().find(|nth| neighbours(&chosen[..*nth], chosen[*nth]) > 0)
 }
 
@@ -180,7 +179,7 @@ fn spread<'a>(
     chosen
 }
 
-/// The nodes that may hold the queue. Named nodes are in the order in which they were named.
+/// The nodes that may hold the queue. Listed nodes keep the order of the list.
 fn pool<'a>(replicas: &Replicas, candidates: &'a [Candidate<'a>]) -> Vec<&'a Candidate<'a>> {
     match replicas {
         Replicas::Nodes(names) => names.iter().filter_map(|name| candidates.iter().find(|c| c.name == *name)).collect(),
@@ -238,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn leaders_and_mirrors_go_where_there_is_least() {
+    fn leaders_and_mirrors_go_to_the_least_loaded_nodes() {
         let nodes = nodes(&[(true, 3, 5), (true, 1, 9), (true, 2, 1), (true, 9, 2)]);
         assert_eq!(ids(&place(&plan(Replicas::Count(3), Leaders::Balanced), &nodes, NodeId(1), 0)), [2, 3, 4]);
         assert_eq!(ids(&place(&plan(Replicas::Count(3), Leaders::Balanced), &nodes, NodeId(1), 1)), [2, 4, 3]);
@@ -247,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_come_last_and_lead_nothing() {
+    fn dead_nodes_come_last_and_never_lead() {
         let nodes = nodes(&[(false, 0, 0), (true, 5, 5), (true, 6, 6)]);
         assert_eq!(ids(&place(&plan(Replicas::Count(3), Leaders::Balanced), &nodes, NodeId(2), 1)), [2, 3, 1]);
         assert_eq!(ids(&place(&plan(Replicas::Count(2), Leaders::Balanced), &nodes, NodeId(2), 0)), [2, 3]);
@@ -266,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn others_stand_in_for_names_that_nobody_knows() {
+    fn unknown_node_names_get_stand_ins() {
         let nodes = nodes(&[(true, 0, 9), (true, 0, 5), (true, 0, 1), (true, 0, 2)]);
         let stand_ins = |wanted: &[&str], current: &[u64]| {
             let current: Vec<NodeId> = current.iter().copied().map(NodeId).collect();

@@ -1,5 +1,4 @@
-//! The policies in force, which of them apply to a queue, and what new policies change for existing
-//! queues (§6.6).
+//! The policies in force, which of them apply to a queue, and how new policies change existing queues (§6.6).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,8 +11,9 @@ use warren_replication::types::{NodeId, Process, QueueId};
 
 use super::State;
 use super::arguments;
-use super::command::{Change, DeclareQueue, Outcome};
+use super::command::DeclareQueue;
 use super::links;
+use super::outcome::{Change, Outcome};
 use super::parameters::ParameterKey;
 use super::pattern::Pattern;
 use super::queues::Queue;
@@ -27,7 +27,7 @@ use crate::placement::{self, Candidate};
 /// The component of the parameters that hold individually set policies as they were written. A policy
 /// without such a parameter comes from a policy file.
 pub const POLICY_COMPONENT: &str = "policy";
-/// The same for operator policies.
+/// Like [`POLICY_COMPONENT`], for operator policies.
 pub const OPERATOR_POLICY_COMPONENT: &str = "operator_policy";
 
 /// The set of policies in force.
@@ -73,7 +73,7 @@ impl Policies {
     /// The policies of a vhost that match a name and satisfy `is_for`, highest priority first.
     fn found(&self, vhost: &str, name: &str, is_for: impl Fn(&Policy) -> bool) -> impl Iterator<Item = &Policy> {
         let all = self.ranked.iter().map(|ranked| (ranked.policy.vhost.as_str(), ranked.pattern.source()));
-        let listed = self.shortlist.of(vhost, name, all).into_iter().filter_map(|place| self.ranked.get(place));
+        let listed = self.shortlist.of(vhost, name, all).into_iter().filter_map(|index| self.ranked.get(index));
         let ranked = listed.filter(move |ranked| is_for(&ranked.policy) && ranked.pattern.is_match(name));
         ranked.map(|ranked| &ranked.policy)
     }
@@ -169,8 +169,8 @@ impl Policies {
         self.iter().filter_map(|policy| Some((policy.group(), policy.primary_backup()?)))
     }
 
-    /// Whether the group's policy applies to queues of any name. This is tested with a few names
-    /// that no pattern is likely to single out.
+    /// Whether the group's policy applies to queues of any name. This is a heuristic: it tests a few names that only a
+    /// catch-all pattern is likely to match.
     #[must_use]
     pub(super) fn is_for_all(&self, group: &Group) -> bool {
         let mut of = self.ranked.iter().filter(|ranked| ranked.policy.group() == *group);
@@ -215,7 +215,7 @@ impl State {
         changes.push(Change::Policies);
         self.regroup(changes);
         self.replan_all(changes);
-        self.note_rules(&before, changes);
+        self.report_rule_changes(&before, changes);
         Ok(Outcome::Done)
     }
 
@@ -263,12 +263,12 @@ impl State {
         if upgraded.iter().any(|policy| policy.keeps_dead_letters) {
             let revision = self.policies.revision.saturating_add(1);
             let before = std::mem::replace(&mut self.policies, Policies::new(revision, upgraded));
-            self.note_rules(&before, changes);
+            self.report_rule_changes(&before, changes);
         }
     }
 
     /// Drops policies that apply to no queue. The new revision makes a concurrent
-    /// [`Command::ApplyPolicies`](super::Command::ApplyPolicies) fail, which would bring them back.
+    /// [`Command::ApplyPolicies`](super::Command::ApplyPolicies) fail, which would otherwise restore them.
     fn shrink_policies(&mut self, kept: Vec<Policy>, changes: &mut Vec<Change>) {
         self.policies = Policies::new(self.policies.revision.saturating_add(1), kept);
         changes.push(Change::Policies);
@@ -278,7 +278,7 @@ impl State {
     /// Reports the queues whose rules may have changed although their plan is the same. Maximum
     /// age, tracing, retry delays, the dead-letter strategy, message groups, partitions and de-duplicating
     /// exchanges are not part of the plan.
-    fn note_rules(&self, before: &Policies, changes: &mut Vec<Change>) {
+    fn report_rule_changes(&self, before: &Policies, changes: &mut Vec<Change>) {
         let deduplicates = |queue: &Queue| self.vhost(&queue.vhost).is_ok_and(|vhost| !vhost.deduplicating.is_empty());
         for (id, queue) in &self.queues {
             let aged = before.max_age(queue) != self.policies.max_age(queue);
@@ -292,15 +292,15 @@ impl State {
         }
     }
 
-    /// The exchange that gets the messages that this one cannot route: the one it was declared
-    /// with, or else the one that its policy names.
+    /// The alternate exchange, which receives the messages that this exchange cannot route. The declared argument takes
+    /// precedence over the policy.
     #[must_use]
     pub fn alternate_of<'a>(&'a self, vhost: &str, name: &str, exchange: &'a Exchange) -> Option<&'a str> {
         let by_policy = || self.policies.of_exchange(vhost, name)?.alternate_exchange.as_deref();
         exchange.alternate().or_else(by_policy)
     }
 
-    /// Computes the plan of every queue again.
+    /// Recomputes the plan of every queue.
     pub(super) fn replan_all(&mut self, changes: &mut Vec<Change>) {
         let ids: Vec<QueueId> = self.queues.keys().copied().collect();
         for id in ids {
@@ -308,8 +308,8 @@ impl State {
         }
     }
 
-    /// Computes the plan of one queue again. The nodes that the plan wants become the target, and
-    /// the other replicas leave step by step (§6.6).
+    /// Recomputes the plan of one queue. The nodes that the plan selects become the target, and the other replicas are
+    /// retired step by step (§6.6).
     pub(super) fn replan(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let Some(queue) = self.queue(id) else { return };
         let plan = Arc::new(next_plan(&self.policies, queue, self.has_group_sizes(), self.version));
@@ -326,23 +326,22 @@ impl State {
         });
     }
 
-    /// The nodes that an existing queue should live on under a plan.
+    /// The target nodes of an existing queue under a plan.
     fn next_target(&self, id: QueueId, queue: &Queue, plan: &Plan) -> Vec<NodeId> {
         if self.is_placed(id, queue, plan) {
             return queue.target.clone();
         }
-        // It does not matter which nodes are alive: one that is away for a while gets its copy when
-        // it is back.
+        // Liveness is ignored: a node that is down temporarily gets its replica when it returns.
         let mut candidates = self.candidates(&[]);
         // A drained or lost node keeps the copies that it has.
         candidates.retain(|c| self.accepts_replicas(c.node) || queue.target.contains(&c.node));
-        let current = by_worth(queue);
+        let current = by_preference(queue);
         retarget(queue, &self.with_stand_ins(plan, &candidates, &current), &candidates, current)
     }
 
-    /// Whether a queue has the number of replicas that its plan asks for, in the best zones. This holds for
-    /// most queues when a node joins, and takes no look at the other nodes unless replicas share a zone.
-    /// It also keeps the target of a queue that is moving.
+    /// Whether a queue has the number of replicas that its plan requires, in the best zones. This is the fast path when
+    /// a node joins: it holds for most queues, and examines the other nodes only if replicas share a zone. It also
+    /// preserves the target of a queue that is moving.
     fn is_placed(&self, id: QueueId, queue: &Queue, plan: &Plan) -> bool {
         let zones: Vec<&str> = queue.target.iter().map(|node| self.zone(*node)).collect();
         let is_crowded = (1..zones.len()).any(|nth| !zones[nth].is_empty() && zones[..nth].contains(&zones[nth]));
@@ -370,8 +369,8 @@ impl State {
     }
 }
 
-/// The plan of an existing queue. It keeps its initial group size, but never returns to it: queues from
-/// before version 8 must not lose replicas because of an argument that had no effect then.
+/// The plan of an existing queue. A queue keeps its initial group size if that is in effect, but never switches to it:
+/// queues from before version 8 must not lose replicas because of an argument that had no effect then.
 fn next_plan(policies: &Policies, queue: &Queue, has_group_sizes: bool, version: u32) -> Plan {
     let is_in_effect =
         |size: &u32| has_group_sizes && queue.plan.placement == Placement::Mirrored(Replicas::Count(*size));
@@ -437,7 +436,7 @@ fn plan(
 }
 
 /// The queue's replicas: its leader first, then the other in-sync members, then the rest.
-fn by_worth(queue: &Queue) -> Vec<NodeId> {
+fn by_preference(queue: &Queue) -> Vec<NodeId> {
     let assignment = &queue.assignment;
     let mut nodes = assignment.replicas.clone();
     nodes.sort_by_key(|node| {
@@ -450,12 +449,12 @@ fn by_worth(queue: &Queue) -> Vec<NodeId> {
 
 /// The nodes that an existing queue should have under a plan. Its leader and its in-sync members
 /// are kept rather than other replicas.
-fn retarget(queue: &Queue, plan: &Plan, candidates: &[Candidate<'_>], by_worth: Vec<NodeId>) -> Vec<NodeId> {
+fn retarget(queue: &Queue, plan: &Plan, candidates: &[Candidate<'_>], by_preference: Vec<NodeId>) -> Vec<NodeId> {
     let current = &queue.assignment.replicas;
     let wanted = placement::replace(plan, candidates, current);
     if current.iter().all(|node| wanted.contains(node)) {
         // No replica has to leave: keep their order.
         return wanted;
     }
-    placement::replace(plan, candidates, &by_worth)
+    placement::replace(plan, candidates, &by_preference)
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use warren_policy::Policy;
 
 use super::State;
-use super::command::{Change, Outcome};
+use super::outcome::{Change, Outcome};
 use super::parameters::ParameterKey;
 use super::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 use super::refusal::Refusal;

@@ -11,7 +11,8 @@ use warren_replication::types::{Assignment, Epoch, Member, NodeId, Process, Queu
 
 use super::State;
 use super::arguments;
-use super::command::{Change, DeclareExchange, DeclareQueue, Outcome, Owner};
+use super::command::{DeclareExchange, DeclareQueue, Owner};
+use super::outcome::{Change, Outcome};
 use super::refusal::{Refusal, Resource};
 use super::retries;
 use super::streams;
@@ -39,8 +40,8 @@ pub struct Queue {
     pub local: Option<Process>,
     /// The plan that its policies give it, or the default plan.
     pub plan: Arc<Plan>,
-    /// The nodes that the plan wants it on, best leader first. The assignment's `replicas` are
-    /// these, followed by the nodes that are leaving (§6.6).
+    /// The nodes that the plan selects, best leader first. The assignment's `replicas` are these, followed by the nodes
+    /// that are leaving (§6.6).
     pub target: Vec<NodeId>,
     /// Its leader, replicas and in-sync set.
     pub assignment: Arc<Assignment>,
@@ -48,23 +49,22 @@ pub struct Queue {
     pub takeover: Option<Takeover>,
     /// The in-sync member that the leader is to hand the queue over to (§6.5).
     pub handover: Option<NodeId>,
-    /// Under manual synchronization: the members that an operator has allowed to get a copy, until
-    /// they have it (§5.3).
+    /// Under manual synchronization: the members that an operator has allowed to copy the queue, until they have caught
+    /// up (§5.3).
     pub called: BTreeSet<Member>,
-    /// Earlier takeovers that nobody has acknowledged, oldest first. Stored separately, like the
-    /// two fields below; see `version.rs`.
+    /// Earlier unacknowledged takeovers, oldest first. Stored separately, like the two fields below; see `version.rs`.
     #[serde(skip)]
     pub earlier_takeovers: Vec<Takeover>,
     /// Whether an operator has allowed any replica to lead. Reset when the queue has a leader
     /// (§6.3).
     #[serde(skip)]
     pub forced: bool,
-    /// By the epoch of a takeover: the members that had everything before it and have not yet
-    /// reported where their log ended.
+    /// By the epoch of a takeover: the members that were complete before it and have not yet reported where their log
+    /// ended.
     #[serde(skip)]
     pub witnesses: BTreeMap<Epoch, BTreeSet<Member>>,
-    /// Rises when a leader may have delivered to processes that its successor's log does not list. That
-    /// voids the log's note of recipients (§6.7). Stored separately.
+    /// Increases when a leader may have delivered to processes that its successor's log does not list. That invalidates
+    /// the log's note of recipients (§6.7). Stored separately.
     #[serde(skip)]
     pub generation: u32,
     /// The exchanges that have a binding to it.
@@ -119,7 +119,7 @@ impl Queue {
         }
     }
 
-    /// The replicas that the plan no longer wants (§6.6).
+    /// The replicas that are no longer in the target (§6.6).
     pub fn leaving(&self) -> impl Iterator<Item = NodeId> {
         self.assignment.replicas.iter().filter(|node| !self.target.contains(node)).copied()
     }
@@ -131,8 +131,8 @@ impl Queue {
     }
 }
 
-/// The `min-in-sync` of a plan for a queue on `target` nodes. If the plan names its nodes, a
-/// majority is one of all names, including those of nodes that have yet to join.
+/// The `min-in-sync` of a plan for a queue on `target` nodes. If the plan lists its nodes, the majority is computed
+/// from the whole list, including nodes that have yet to join.
 fn planned_min(plan: &Plan, target: usize) -> u32 {
     plan.min_in_sync.of(match &plan.placement {
         Placement::Mirrored(Replicas::Nodes(names)) => names.len(),
@@ -141,8 +141,7 @@ fn planned_min(plan: &Plan, target: usize) -> u32 {
     })
 }
 
-/// Indexes the queues by what elections and closed connections look for, so that these need not go
-/// through all queues.
+/// Secondary indexes of the queues, so that elections and closed connections need no full scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     /// The queues with a replica on each node.
@@ -151,7 +150,7 @@ pub struct Index {
     pub(super) led: BTreeMap<Process, BTreeSet<QueueId>>,
     /// The queues without a leader.
     pub(super) down: BTreeSet<QueueId>,
-    /// The queues with replicas that the plan no longer wants.
+    /// The queues with replicas outside their target.
     pub(super) moving: BTreeSet<QueueId>,
     /// The exclusive queues of each connection.
     pub(super) owned: BTreeMap<Owner, BTreeSet<QueueId>>,
@@ -159,11 +158,11 @@ pub struct Index {
     pub(super) local: BTreeMap<Process, BTreeSet<QueueId>>,
 }
 
-fn enter<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<QueueId>>, key: K, id: QueueId) {
+fn add_to<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<QueueId>>, key: K, id: QueueId) {
     sets.entry(key).or_default().insert(id);
 }
 
-fn leave<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<QueueId>>, key: &K, id: QueueId) {
+fn remove_from<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<QueueId>>, key: &K, id: QueueId) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(&id);
         if set.is_empty() {
@@ -182,10 +181,10 @@ impl Index {
 
     pub(super) fn insert(&mut self, id: QueueId, queue: &Queue) {
         for node in &queue.assignment.replicas {
-            enter(&mut self.hosted, *node, id);
+            add_to(&mut self.hosted, *node, id);
         }
         match queue.assignment.leader {
-            Some(leader) => enter(&mut self.led, leader, id),
+            Some(leader) => add_to(&mut self.led, leader, id),
             None => {
                 self.down.insert(id);
             }
@@ -194,48 +193,48 @@ impl Index {
             self.moving.insert(id);
         }
         if let Some(owner) = queue.exclusive {
-            enter(&mut self.owned, owner, id);
+            add_to(&mut self.owned, owner, id);
         }
         if let Some(process) = queue.local {
-            enter(&mut self.local, process, id);
+            add_to(&mut self.local, process, id);
         }
     }
 
     pub(super) fn remove(&mut self, id: QueueId, queue: &Queue) {
         for node in &queue.assignment.replicas {
-            leave(&mut self.hosted, node, id);
+            remove_from(&mut self.hosted, node, id);
         }
         match queue.assignment.leader {
-            Some(leader) => leave(&mut self.led, &leader, id),
+            Some(leader) => remove_from(&mut self.led, &leader, id),
             None => {
                 self.down.remove(&id);
             }
         }
         self.moving.remove(&id);
         if let Some(owner) = queue.exclusive {
-            leave(&mut self.owned, &owner, id);
+            remove_from(&mut self.owned, &owner, id);
         }
         if let Some(process) = queue.local {
-            leave(&mut self.local, &process, id);
+            remove_from(&mut self.local, &process, id);
         }
     }
 
-    /// Updates the index after a queue was changed. It touches only what differs, since an election
+    /// Updates the index after a queue was changed. Only the entries that differ are touched, because an election
     /// changes many queues but moves few.
-    pub(super) fn amend(&mut self, id: QueueId, before: &Amended, queue: &Queue) {
+    pub(super) fn amend(&mut self, id: QueueId, before: &IndexedFields, queue: &Queue) {
         let (was, is) = (&before.assignment, &queue.assignment);
         if was.replicas != is.replicas {
-            was.replicas.iter().for_each(|node| leave(&mut self.hosted, node, id));
-            is.replicas.iter().for_each(|node| enter(&mut self.hosted, *node, id));
+            was.replicas.iter().for_each(|node| remove_from(&mut self.hosted, node, id));
+            is.replicas.iter().for_each(|node| add_to(&mut self.hosted, *node, id));
         }
         if was.leader != is.leader {
-            was.leader.iter().for_each(|leader| leave(&mut self.led, leader, id));
-            is.leader.iter().for_each(|leader| enter(&mut self.led, *leader, id));
+            was.leader.iter().for_each(|leader| remove_from(&mut self.led, leader, id));
+            is.leader.iter().for_each(|leader| add_to(&mut self.led, *leader, id));
             set(&mut self.down, id, is.leader.is_none());
         }
         if before.local != queue.local {
-            before.local.iter().for_each(|process| leave(&mut self.local, process, id));
-            queue.local.iter().for_each(|process| enter(&mut self.local, *process, id));
+            before.local.iter().for_each(|process| remove_from(&mut self.local, process, id));
+            queue.local.iter().for_each(|process| add_to(&mut self.local, *process, id));
         }
         set(&mut self.moving, id, queue.leaving().next().is_some());
     }
@@ -249,21 +248,21 @@ fn set(queues: &mut BTreeSet<QueueId>, id: QueueId, is_in: bool) {
     }
 }
 
-/// What the index needs to know of a queue from before a change.
-pub(super) struct Amended {
+/// The indexed fields of a queue before a change.
+pub(super) struct IndexedFields {
     assignment: Arc<Assignment>,
     local: Option<Process>,
 }
 
-impl From<&Queue> for Amended {
+impl From<&Queue> for IndexedFields {
     fn from(queue: &Queue) -> Self {
         Self { assignment: Arc::clone(&queue.assignment), local: queue.local }
     }
 }
 
 impl DeclareQueue {
-    /// Clients may not declare names that are reserved for the broker, not even a name that the
-    /// broker has generated for them. This is checked before everything else, permissions included.
+    /// Refuses a name that is reserved for the broker, even if the broker generated it for an earlier declaration. This
+    /// is checked before everything else, including permissions.
     pub fn check_name(&self) -> Result<(), Refusal> {
         if is_reserved(&self.name) && !self.server_named {
             return Err(Refusal::Reserved(Resource::queue(&self.vhost, &self.name)));
@@ -273,9 +272,9 @@ impl DeclareQueue {
 }
 
 impl State {
-    /// Checks a declare without applying it. Returns the id of an existing queue with the same
-    /// properties, `None` if the queue would be created, or the reason for a refusal. Channels ask
-    /// their own node's catalog this first, since most declares need no command.
+    /// Checks a declaration without applying it. Returns the ID of an existing queue with the same properties, `None`
+    /// if the queue would be created, or the reason for a refusal. Channels call this on their own node first, because
+    /// most declarations need no command.
     pub fn check_declare_queue(&self, declare: &DeclareQueue) -> Result<Option<QueueId>, Refusal> {
         declare.check_name()?;
         let resource = || Resource::queue(&declare.vhost, &declare.name);
@@ -296,17 +295,22 @@ impl State {
         if queue.exclusive != owner {
             return Err(Refusal::Locked(resource()));
         }
-        // An exclusive queue is deleted with its connection, whether it is called durable or not.
+        // An exclusive queue is deleted with its connection, so its `durable` flag is irrelevant.
         if !declare.exclusive {
-            arguments::same_flag(resource, "durable", declare.durable, queue.durable)?;
+            arguments::check_same_property(resource, "durable", declare.durable, queue.durable)?;
         }
-        arguments::same_flag(resource, "auto_delete", declare.auto_delete, queue.auto_delete)?;
-        arguments::same(resource, arguments::OF_QUEUES, &declare.arguments, &queue.arguments)?;
+        arguments::check_same_property(resource, "auto_delete", declare.auto_delete, queue.auto_delete)?;
+        arguments::check_same_arguments(resource, arguments::QUEUE_ARGUMENTS, &declare.arguments, &queue.arguments)?;
         if self.checks_retries() {
-            arguments::same(resource, retries::ARGUMENTS, &declare.arguments, &queue.arguments)?;
+            arguments::check_same_arguments(resource, retries::ARGUMENTS, &declare.arguments, &queue.arguments)?;
         }
         if self.distributes_messages() {
-            arguments::same(resource, crate::distribution::ARGUMENTS, &declare.arguments, &queue.arguments)?;
+            arguments::check_same_arguments(
+                resource,
+                crate::distribution::ARGUMENTS,
+                &declare.arguments,
+                &queue.arguments,
+            )?;
         }
         Ok(Some(id))
     }
@@ -361,8 +365,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<QueueId, Refusal> {
         if !self.is_registered(&declare.owner.process) {
-            // A late proposal of a process that has ended: nothing would ever delete its exclusive
-            // queues.
+            // A late proposal from a process that has exited: nothing would ever delete its exclusive queues.
             return Err(Refusal::Stale("the declaring node has been restarted or deleted".into()));
         }
         let plan = self.first_plan(declare);
@@ -448,7 +451,7 @@ impl State {
         if enough && plan.placement != Placement::Local { elsewhere } else { anywhere }
     }
 
-    /// Fills in what the candidates, which are in the order of their IDs, mean to one new queue.
+    /// Sets the fields of the candidates that depend on the new queue. The candidates must be sorted by ID.
     fn rank_for(&self, id: QueueId, candidates: &mut [placement::Candidate<'_>]) {
         for candidate in candidates.iter_mut() {
             candidate.tiebreak = placement::scatter(id.0, candidate.node.0);
@@ -466,7 +469,7 @@ impl State {
 
     /// Deletes a queue with all its partitions and bindings. Does nothing if it is gone.
     pub(super) fn remove_queue(&mut self, id: QueueId, changes: &mut Vec<Change>) {
-        // Partition 0 goes first: shards take a queue without it for deleted.
+        // Partition 0 is removed first, because shards treat a queue without it as deleted.
         let count = self.partitioned.remove(&id.base()).map_or(1, |partitions| partitions.count());
         (0..count).for_each(|partition| self.remove_partition(id.with_partition(partition), changes));
     }
@@ -477,8 +480,7 @@ impl State {
         self.balancing.end_move(id, false);
         self.unbind_queue(id, &queue, changes);
         match &queue.waiting_room_of {
-            // If the queue was lost with its last copy, its exchange is deleted too: it cannot work
-            // without.
+            // If the queue was lost with its last copy, its exchange cannot work and is deleted too.
             Some(exchange) => self.remove_exchange(&queue.vhost, exchange, changes),
             None => {
                 if let Some(vhost) = self.vhosts.get_mut(&queue.vhost) {

@@ -1,4 +1,4 @@
-//! Queries: looking things up in the catalog, checking permissions, and listing.
+//! Queries: lookups, permission checks and listings.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +21,8 @@ impl State {
         self.cluster.as_deref()
     }
 
-    /// The next queue id to be assigned. If this catalog lacks a queue with a lower id, the queue
-    /// was deleted. If it lacks one with this or a higher id, it has not heard of the queue yet
-    /// (§5.6).
+    /// The next queue ID to be assigned. A missing queue with a lower ID was deleted. A missing queue with this or a
+    /// higher ID has not been applied on this node yet (§5.6).
     #[must_use]
     pub const fn next_queue(&self) -> QueueId {
         self.last_queue.next()

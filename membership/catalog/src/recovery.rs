@@ -1,6 +1,5 @@
-//! Recovers the catalog of a cluster that has permanently lost its majority, from the disk of one
-//! node. This changes the state of a stopped node directly and not by a command, since no majority
-//! is left to agree on one.
+//! Recovers the catalog of a cluster that has permanently lost its majority, from the disk of one node. It changes the
+//! state of a stopped node directly, because no majority is left to commit a command.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +8,11 @@ use warren_replication::types::{Epoch, Incarnation, Member, QueueId};
 use super::State;
 use super::version::VERSION;
 
-/// What the disk has of a queue, according to its own catalog.
+/// The state of a queue's copy on the disk, according to the disk's own catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Copy {
-    /// The copy was in sync when the node last heard from the others. Nothing is missing, unless
-    /// the others continued without it.
+    /// The copy was in sync at the node's last contact with the others. Nothing is missing, unless they continued
+    /// without it.
     InSync,
     /// The copy was behind.
     Behind,
@@ -28,14 +27,14 @@ pub struct Kept {
     pub vhost: String,
     /// Its name.
     pub name: String,
-    /// What there is of its messages.
+    /// The state of its copy.
     pub copy: Copy,
 }
 
 impl State {
-    /// Makes this disk the only one of a new cluster with that id. Every queue gets its leader by
-    /// an unclean election (§6.3), so that operators are told what may be missing. `stored` returns
-    /// the last epoch that the disk's copy of a queue knows, if there is a copy.
+    /// Makes this disk the only member of a new cluster with the given ID. Every queue gets its leader by an unclean
+    /// election (§6.3), which reports the possible loss to operators. `stored` returns the last epoch of the disk's
+    /// copy of a queue, if there is a copy.
     pub fn recover_from_disk(
         &mut self,
         disk: Member,
@@ -73,8 +72,7 @@ impl State {
                 assignment.predecessor_released = true;
                 assignment.replicas = vec![disk.node];
                 queue.target = vec![disk.node];
-                // No remaining copy is known to have everything, so the only in-sync member is a
-                // disk that does not exist.
+                // No remaining copy is known to be complete, so the only in-sync member is a disk that does not exist.
                 assignment.isr = BTreeSet::from([Member { node: disk.node, incarnation: Incarnation(0) }]);
                 assignment.eligible.clear();
                 assignment.trailing.clear();

@@ -8,8 +8,8 @@ use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version};
 
 use super::State;
-use super::command::{Change, Outcome};
-use super::queues::{Amended, Queue};
+use super::outcome::{Change, Outcome};
+use super::queues::{IndexedFields, Queue};
 use super::refusal::Refusal;
 use super::{synchronization, unclean};
 
@@ -32,9 +32,8 @@ pub(super) fn set_isr(assignment: &mut Assignment, isr: BTreeSet<Member>) {
     assignment.isr = isr;
 }
 
-/// Adjusts `min-in-sync` to the plan. It is lowered at once (§6.6), but raised only as far as there
-/// are members in sync. So a change of plan or a new node never stops a queue that could continue
-/// under the old minimum.
+/// Adjusts `min-in-sync` to the plan. It is lowered immediately (§6.6), but raised only up to the number of in-sync
+/// members. So a change of plan or a new node never stops a queue that could continue under the old minimum.
 pub(super) fn set_min_in_sync(assignment: &mut Assignment, planned: u32) {
     let in_sync = u32::try_from(assignment.isr.len()).unwrap_or(u32::MAX);
     assignment.min_in_sync = planned.min(in_sync.max(assignment.min_in_sync));
@@ -60,7 +59,7 @@ impl State {
         let has_notes = self.reads_format_3();
         let drops_lost = self.drops_lost_witnesses() && !mutation::on(Mutation::KeepLostWitness);
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        let before = Amended::from(&**queue);
+        let before = IndexedFields::from(&**queue);
         let current = queue.assignment.epoch;
         let mut assignment = Assignment::clone(&queue.assignment);
         assignment.version = assignment.version.next();
@@ -68,14 +67,14 @@ impl State {
         // A damage report ends with its process: the node's next process reports its own (§5.4).
         assignment.damaged.retain(|process, _| self.nodes.get(&process.node).is_some_and(|n| n.process == *process));
         queue.forced &= assignment.leader.is_none();
-        unclean::keep(queue, &mut assignment, &self.nodes, &self.primaries, &self.moving);
-        synchronization::keep(queue, &mut assignment, &self.nodes);
+        unclean::update_assignment(queue, &mut assignment, &self.nodes, &self.primaries, &self.moving);
+        synchronization::update_assignment(queue, &mut assignment, &self.nodes);
         // A planned handover is valid in one epoch only, and its target must be in sync (§6.5).
         let (epoch, isr) = (assignment.epoch, &assignment.isr);
-        let stands = |to: &NodeId| epoch == current && isr.iter().any(|member| member.node == *to);
-        queue.handover = queue.handover.filter(stands);
-        // A member that drops its copy and gets a new one is no witness any more. Neither is one that has lost entries:
-        // its damage report ends when it discards the rest, and its log is then shorter than it was.
+        let is_valid = |to: &NodeId| epoch == current && isr.iter().any(|member| member.node == *to);
+        queue.handover = queue.handover.filter(is_valid);
+        // A member that drops its copy and gets a new one is no longer a witness. Neither is a member that has lost
+        // entries: its damage report ends when it discards the rest, and its log is then shorter than it was.
         let lost = assignment.damaged.iter().filter(|(_, damage)| damage.lost && drops_lost);
         queue.witnesses.retain(|_, members| {
             members.retain(|member| assignment.keeps(*member) || mutation::on(Mutation::KeepDroppedWitness));
@@ -115,13 +114,13 @@ impl State {
         let fault = self.isr_fault(assignment, isr, trailing);
         let planned = queue.planned_min();
         let follows = assignment.predecessor.is_some_and(|predecessor| {
-            // A former leader that rejoins has reported in this epoch. So its process no longer
-            // leads, and nobody has to wait for its lease.
+            // A former leader that rejoins has reported in this epoch. So its process no longer leads, and there is no
+            // need to wait for its lease.
             let member = predecessor.member();
             self.is_registered(&predecessor) && isr.contains(&member) && !assignment.isr.contains(&member)
         });
         let refused = fault.is_some();
-        // A refused change raises the version, too, so that the proposal ends (§4.3).
+        // A refused change also raises the version, so that the proposal is resolved (§4.3).
         self.amend(id, changes, |_, assignment| {
             if !refused {
                 set_isr(assignment, isr.clone());
@@ -150,13 +149,13 @@ impl State {
             return Some("a replica cannot be both in sync and trailing".into());
         }
         let known = |member: &&Member| assignment.isr.contains(member) || assignment.trailing.contains(member);
-        let stranger = isr.iter().chain(trailing).filter(|member| !known(member)).find(|member| {
+        let invalid = isr.iter().chain(trailing).filter(|member| !known(member)).find(|member| {
             // A process that is about to stop is not added again: commits would wait for it.
             let stays = |node: &super::Node| node.process.member() == **member && !node.stopping;
             let current = self.nodes.get(&member.node).is_some_and(stays);
             !current || !assignment.replicas.contains(&member.node)
         });
-        stranger.map(|member| format!("node {} is not a replica, or its disk was replaced", member.node))
+        invalid.map(|member| format!("node {} is not a replica, or its disk was replaced", member.node))
     }
 
     /// Elects a leader for every queue that needs one, and removes dead processes from the in-sync
@@ -179,7 +178,7 @@ impl State {
             self.index.led.iter().filter(|(leader, _)| dead.contains(leader) || !self.is_registered(leader));
         let mut due: BTreeSet<QueueId> = led_by_gone.flat_map(|(_, queues)| queues).copied().collect();
         due.extend(&self.index.down);
-        due.extend(self.move_on(&electable, changes));
+        due.extend(self.replace_dead_primaries(&electable, changes));
         let in_epoch = |(id, epoch): &&(QueueId, Epoch)| self.queue(*id).is_some_and(|q| q.assignment.epoch == *epoch);
         due.extend(listed.iter().filter(in_epoch).map(|(id, _)| *id));
 
@@ -220,9 +219,9 @@ impl State {
         });
     }
 
-    /// Starts a new epoch for one queue. The leader is the first replica that can be elected and is
-    /// in sync, else the first eligible one, else nobody (§6.2, §6.3). If the queue had no leader
-    /// and gets none, nothing changes.
+    /// Starts a new epoch for one queue. The leader is the first electable replica that is in sync, or else the first
+    /// eligible one; otherwise the queue has no leader (§6.2, §6.3). If the queue had no leader and gets none, nothing
+    /// changes.
     pub(super) fn elect_one(
         &mut self,
         id: QueueId,
@@ -235,10 +234,10 @@ impl State {
         let old = &queue.assignment;
         let candidate = |set: &BTreeSet<Member>| {
             let processes = old.replicas.iter().filter_map(|node| electable.get(node));
-            let able = processes.filter(|process| set.contains(&process.member()) && old.is_sound(process));
-            let able: Vec<&Process> = able.collect();
+            let candidates = processes.filter(|process| set.contains(&process.member()) && old.is_sound(process));
+            let candidates: Vec<&Process> = candidates.collect();
             // A draining or stopping node may lead if no other can (§6.5).
-            able.iter().find(|process| self.is_willing(process.node)).or(able.first()).copied().copied()
+            candidates.iter().find(|process| self.is_willing(process.node)).or(candidates.first()).copied().copied()
         };
         // The primary of the queue's group comes first if it is in sync.
         let primary = queue.plan.group.as_ref().and_then(|group| electable.get(self.primaries.get(group)?));
@@ -267,13 +266,12 @@ impl State {
         chosen
     }
 
-    /// Returns the process whose lease the new leader must wait for, and whether it can skip the
-    /// wait (§6.7). Besides the replaced leader, an earlier one may still hold a lease if its
-    /// successor was replaced before it had finished waiting. A reason to skip the wait for one of
-    /// them is no reason to skip it for the other.
+    /// Returns the process whose lease the new leader must wait for, and whether it can skip the wait (§6.7). Besides
+    /// the replaced leader, an earlier one may still hold a lease, if its successor was replaced before it had finished
+    /// waiting. The wait can be skipped only if neither of them can hold a lease.
     pub(super) fn fence(&self, old: &Assignment, chosen: Option<Process>, released: bool) -> (Option<Process>, bool) {
         if released {
-            // A leader can only give up its lease after all earlier leases are over.
+            // A leader can release its lease only after all earlier leases have expired.
             return (old.leader.or(old.predecessor), true);
         }
         let holds = |process: &Process| {
@@ -284,8 +282,8 @@ impl State {
         match (last, earlier) {
             (None, None) => (old.leader.or(old.predecessor), true),
             (Some(one), None) | (None, Some(one)) => (Some(one), false),
-            // Both may hold a lease, but only one process can be named. Name a boot number that is
-            // never reached: then no registration can end the wait early, only time can.
+            // Both may hold a lease, but only one process can be recorded. Record a boot number that is never reached,
+            // so that no registration can end the wait early.
             (Some(last), Some(_)) => (Some(Process { boot: Boot(u64::MAX), ..last }), false),
         }
     }
@@ -306,8 +304,8 @@ impl State {
         // A planned handover goes only to an in-sync member (§6.5), and to the named one if there
         // is one.
         electable.retain(|node, process| {
-            let able = assignment.isr.contains(&process.member()) && assignment.is_sound(process);
-            able && to.is_none_or(|to| to == *node)
+            let can_lead = assignment.isr.contains(&process.member()) && assignment.is_sound(process);
+            can_lead && to.is_none_or(|to| to == *node)
         });
         if electable.is_empty() {
             return Err(Refusal::Stale(format!("no other in-sync replica of queue {id} is available")));

@@ -1,9 +1,9 @@
-//! The queue arguments `x-delayed-retry-…`: their valid values, and what a policy says beside them.
-//! They are checked since version 4 of the catalog; before that they meant nothing.
+//! The queue arguments `x-delayed-retry-…`: their valid values, and their combination with a policy. They are validated
+//! since catalog version 4; before that they had no meaning.
 
 use warren_policy::{DelayedRetry, QueueType, RetryType};
 
-use super::arguments::{one_of, queue_type, whole};
+use super::arguments::{non_negative, one_of, queue_type};
 use super::command::DeclareQueue;
 use super::policies::Policies;
 use super::queues::Queue;
@@ -15,7 +15,7 @@ const MIN: &str = "x-delayed-retry-min";
 const MAX: &str = "x-delayed-retry-max";
 const MULTIPLIER: &str = "x-delayed-retry-multiplier";
 
-/// All of them, to compare them when a queue is declared again.
+/// The arguments that are compared when a queue is redeclared.
 pub(super) const ARGUMENTS: &[&str] = &[TYPE, MIN, MAX, MULTIPLIER];
 
 /// Checks these arguments of a new queue.
@@ -30,8 +30,8 @@ pub(super) fn check(declare: &DeclareQueue) -> Result<(), Refusal> {
         }
         let fault = match *key {
             TYPE => one_of(value, &RetryType::ALL.map(RetryType::as_str), |_| "invalid_delayed_retry_type".to_owned()),
-            MULTIPLIER => whole(value, |n| (n == 0).then(|| "{value_zero,0}".to_owned())),
-            _ => whole(value, |_| None),
+            MULTIPLIER => non_negative(value, |n| (n == 0).then(|| "{value_zero,0}".to_owned())),
+            _ => non_negative(value, |_| None),
         };
         if let Some(fault) = fault {
             return Err(Refusal::Argument(format!("invalid arg '{key}' for {}: {fault}", resource())));
@@ -40,8 +40,8 @@ pub(super) fn check(declare: &DeclareQueue) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What the arguments say.
-fn said(arguments: &Arguments) -> DelayedRetry {
+/// The retry settings in the arguments.
+fn from_arguments(arguments: &Arguments) -> DelayedRetry {
     let number = |key| arguments.get(key).and_then(Value::as_integer).and_then(|n| u64::try_from(n).ok());
     let kind = arguments.get(TYPE).and_then(Value::as_str);
     DelayedRetry {
@@ -53,15 +53,14 @@ fn said(arguments: &Arguments) -> DelayedRetry {
 }
 
 impl Policies {
-    /// How long messages of the queue rest before they are delivered again, by its arguments and its
-    /// policy.
+    /// The queue's redelivery delay, from its arguments and its policy.
     #[must_use]
     pub fn delayed_retry(&self, queue: &Queue) -> DelayedRetry {
-        let mine = said(&queue.arguments);
+        let declared = from_arguments(&queue.arguments);
         if queue.kind() == QueueType::Stream || !self.iter().any(|policy| !policy.delayed_retry.is_empty()) {
-            return mine;
+            return declared;
         }
         let policy = self.matching(&queue.vhost, &queue.name, queue.kind()).next();
-        policy.map_or(mine, |policy| mine.with(&policy.delayed_retry))
+        policy.map_or(declared, |policy| declared.with(&policy.delayed_retry))
     }
 }

@@ -1,5 +1,5 @@
-//! Keeps one copy of what queues have alike. Those that are made one after another mostly have the same
-//! plan and arguments, and one of a few assignments.
+//! Shares equal values between queues to save memory. Queues that are created consecutively usually have the same plan
+//! and arguments, and one of a few assignments.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use warren_replication::types::QueueId;
 
 use super::State;
 
-/// With how many earlier queues one is compared. Three nodes can stand in six orders.
+/// The number of preceding queues to compare with. Three nodes have six permutations.
 const NEIGHBOURS: usize = 8;
 
 impl State {
-    /// Lets a queue use the plan, arguments and assignment of those before it, where they are equal.
+    /// Makes a queue share the plan, arguments and assignment of the preceding queues, where they are equal.
     pub(super) fn share(&mut self, id: QueueId) {
         let mut queues = self.queues.range_mut(..=id).rev().map(|(_, queue)| queue);
         let Some(queue) = queues.next() else { return };

@@ -1,6 +1,5 @@
-//! Finds the policies that may match a name, by the fixed text with which their patterns begin. If
-//! there are thousands of policies, such as one for each tenant, only a few have to be tried for a
-//! queue, and only these are ever compiled.
+//! Indexes policies by the literal prefix of their patterns. With thousands of policies, such as one per tenant, only a
+//! few must be tried for a queue, and only those are ever compiled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -9,17 +8,15 @@ use regex_syntax::hir::Look;
 use regex_syntax::hir::literal::Extractor;
 use warren_policy::looks_around;
 
-/// Built from the policies at the first use. It is derived from the state and not a part of it, so
-/// all shortlists count as equal.
+/// Built lazily from the policies. It is derived data, so all shortlists compare equal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shortlist(OnceLock<BTreeMap<String, Beginnings>>);
+pub(super) struct Shortlist(OnceLock<BTreeMap<String, PrefixIndex>>);
 
-/// The policies of a vhost by the text with which all names that they match begin. A policy is
-/// given by its position in the ranking.
+/// The policies of a vhost by literal prefix. A policy is identified by its position in the ranking.
 #[derive(Clone, Debug, Default)]
-struct Beginnings {
-    places: BTreeMap<Vec<u8>, Vec<usize>>,
-    /// All lengths of these texts.
+struct PrefixIndex {
+    positions: BTreeMap<Vec<u8>, Vec<usize>>,
+    /// The distinct lengths of the prefixes.
     lengths: BTreeSet<usize>,
 }
 
@@ -33,21 +30,21 @@ impl Shortlist {
         policies: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> Vec<usize> {
         let vhosts = self.0.get_or_init(|| {
-            let mut vhosts: BTreeMap<String, Beginnings> = BTreeMap::new();
-            for (place, (vhost, pattern)) in policies.enumerate() {
+            let mut vhosts: BTreeMap<String, PrefixIndex> = BTreeMap::new();
+            for (position, (vhost, pattern)) in policies.enumerate() {
                 let of_vhost = vhosts.entry(vhost.to_owned()).or_default();
-                let beginning = beginning(pattern);
-                of_vhost.lengths.insert(beginning.len());
-                of_vhost.places.entry(beginning).or_default().push(place);
+                let prefix = literal_prefix(pattern);
+                of_vhost.lengths.insert(prefix.len());
+                of_vhost.positions.entry(prefix).or_default().push(position);
             }
             vhosts
         });
         let Some(of_vhost) = vhosts.get(vhost) else { return Vec::new() };
-        let beginnings = of_vhost.lengths.iter().map_while(|length| name.as_bytes().get(..*length));
-        let mut places: Vec<usize> =
-            beginnings.filter_map(|beginning| of_vhost.places.get(beginning)).flatten().copied().collect();
-        places.sort_unstable();
-        places
+        let prefixes = of_vhost.lengths.iter().map_while(|length| name.as_bytes().get(..*length));
+        let mut positions: Vec<usize> =
+            prefixes.filter_map(|prefix| of_vhost.positions.get(prefix)).flatten().copied().collect();
+        positions.sort_unstable();
+        positions
     }
 }
 
@@ -59,8 +56,8 @@ impl PartialEq for Shortlist {
 
 impl Eq for Shortlist {}
 
-/// The text with which all names that match the pattern begin, as far as it can be determined.
-fn beginning(pattern: &str) -> Vec<u8> {
+/// The longest prefix of all names that match the pattern, as far as it can be determined.
+fn literal_prefix(pattern: &str) -> Vec<u8> {
     if looks_around(pattern) {
         return Vec::new();
     }
@@ -80,8 +77,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beginnings_are_what_all_matches_share() {
-        for (pattern, begins) in [
+    fn the_literal_prefix_is_common_to_all_matches() {
+        for (pattern, expected) in [
             ("^orders", "orders"),
             ("^orders-(eu|us)$", "orders-"),
             ("^eu[.]orders|^eu[.]offers", "eu.o"),
@@ -97,22 +94,22 @@ mod tests {
             ("^(eu", ""),
             ("^eu(-(1|2))?$", "eu"),
         ] {
-            assert_eq!(String::from_utf8_lossy(&beginning(pattern)), begins, "{pattern}");
+            assert_eq!(String::from_utf8_lossy(&literal_prefix(pattern)), expected, "{pattern}");
         }
     }
 
     proptest! {
         /// The list is in order and has every policy that matches.
         #[test]
-        fn nobody_who_matches_is_missing(
+        fn no_matching_policy_is_missing(
             patterns in proptest::collection::vec("\\^?[ab.]{0,3}(\\||[*?+])?[ab]{0,2}\\$?", 1..20),
             name in "[ab.]{0,6}",
         ) {
             let shortlist = Shortlist::default();
             let listed = shortlist.of("/", &name, patterns.iter().map(|pattern| ("/", pattern.as_str())));
             prop_assert!(listed.is_sorted());
-            for (place, pattern) in patterns.iter().enumerate() {
-                prop_assert!(!Pattern::new(pattern.as_str()).is_match(&name) || listed.contains(&place), "{pattern}");
+            for (position, pattern) in patterns.iter().enumerate() {
+                prop_assert!(!Pattern::new(pattern.as_str()).is_match(&name) || listed.contains(&position), "{pattern}");
             }
         }
     }

@@ -15,7 +15,7 @@ enum Role {
     /// It serves clients.
     #[default]
     Active,
-    /// It keeps its queues as they are, since its standby takes over.
+    /// It has frozen its queues, because its standby is taking over.
     SteppedDown,
     /// It copies the active site.
     Standby,

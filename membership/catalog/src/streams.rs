@@ -3,13 +3,13 @@
 
 use warren_policy::measure;
 
-use super::arguments::OF_QUEUES;
+use super::arguments::QUEUE_ARGUMENTS;
 use super::command::DeclareQueue;
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
 
 /// The arguments that streams support. RabbitMQ refuses all other queue arguments for them.
-const OF_STREAMS: &[&str] = &[
+const STREAM_ARGUMENTS: &[&str] = &[
     "x-queue-type",
     "x-queue-leader-locator",
     "x-max-length-bytes",
@@ -64,12 +64,12 @@ pub fn check_compaction(resource: &Resource, arguments: &Arguments) -> Result<()
 /// Checks the properties and arguments of a new stream.
 pub(super) fn check(declare: &DeclareQueue) -> Result<(), Refusal> {
     let resource = Resource::queue(&declare.vhost, &declare.name);
-    let unfit = [
+    let invalid = [
         ("auto-delete", declare.auto_delete),
         ("exclusive-owner", declare.exclusive),
         ("non-durable", !declare.durable),
     ];
-    if let Some((property, _)) = unfit.into_iter().find(|(_, given)| *given) {
+    if let Some((property, _)) = invalid.into_iter().find(|(_, given)| *given) {
         return Err(Refusal::Argument(format!("invalid property '{property}' for {resource}")));
     }
     check_arguments(&resource, &declare.arguments)
@@ -78,7 +78,7 @@ pub(super) fn check(declare: &DeclareQueue) -> Result<(), Refusal> {
 /// Checks the arguments of a stream.
 pub(super) fn check_arguments(resource: &Resource, arguments: &Arguments) -> Result<(), Refusal> {
     for (key, value) in arguments {
-        if OF_QUEUES.contains(&key.as_str()) && !OF_STREAMS.contains(&key.as_str()) {
+        if QUEUE_ARGUMENTS.contains(&key.as_str()) && !STREAM_ARGUMENTS.contains(&key.as_str()) {
             return Err(Refusal::Argument(format!(
                 "invalid arg '{key}' for {resource} of queue type rabbit_stream_queue"
             )));
@@ -94,7 +94,7 @@ pub(super) fn check_arguments(resource: &Resource, arguments: &Arguments) -> Res
     Ok(())
 }
 
-/// Returns what is wrong with the value of an argument.
+/// Validates the value of an argument. Returns the error text, if any.
 fn fault(key: &str, value: &Value) -> Option<String> {
     match (key, value) {
         ("x-max-age", Value::Text(_)) => {

@@ -1,6 +1,5 @@
-//! Manual synchronization (§5.3): replicas that would need a whole new copy get it only when an
-//! operator allows it. That permission is kept with the queue until the copy is complete, so a
-//! change of leader does not lose it.
+//! Manual synchronization (§5.3): a replica that needs a full copy receives it only when an operator allows that. The
+//! permission is stored with the queue until the copy is complete, so it survives a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +7,16 @@ use warren_policy::Synchronization;
 use warren_replication::types::{Assignment, Member, NodeId, Process, QueueId};
 
 use super::State;
-use super::command::{Change, Outcome};
 use super::nodes::Node;
+use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
 
-/// Updates which replicas may get a copy. They do not wait for an operator while a copy is needed.
-/// That is the case while the in-sync set is smaller than the plan's `min-in-sync`, and while the
-/// leader's node is drained or stopping and no other member could lead.
-pub(super) fn keep(queue: &mut Queue, assignment: &mut Assignment, nodes: &BTreeMap<NodeId, Node>) {
+/// Updates which replicas may receive a copy. They do not wait for an operator while the in-sync set is smaller than
+/// the plan's `min-in-sync`, or while the leader's node is drained or stopping and no other member could lead.
+pub(super) fn update_assignment(queue: &mut Queue, assignment: &mut Assignment, nodes: &BTreeMap<NodeId, Node>) {
     let current = |member: &Member| nodes.get(&member.node).is_some_and(|node| node.process.member() == *member);
-    queue.called.retain(|member| lacks(assignment, member) && current(member));
+    queue.called.retain(|member| is_behind(assignment, member) && current(member));
     let willing = |node: NodeId| nodes.get(&node).is_some_and(Node::is_willing);
     let needed = assignment.isr.len() < queue.planned_min() as usize
         || assignment.leader.is_some_and(|leader| {
@@ -30,15 +28,15 @@ pub(super) fn keep(queue: &mut Queue, assignment: &mut Assignment, nodes: &BTree
 }
 
 /// Whether the member is a replica that has yet to catch up.
-fn lacks(assignment: &Assignment, member: &Member) -> bool {
+fn is_behind(assignment: &Assignment, member: &Member) -> bool {
     assignment.replicas.contains(&member.node)
         && !assignment.isr.contains(member)
         && !assignment.trailing.contains(member)
 }
 
 impl State {
-    /// Starts or cancels synchronization, as an operator asked. Starting it gives all live replicas
-    /// a copy. After cancelling, replicas that need a whole new copy wait again.
+    /// Starts or cancels synchronization. Starting it lets all live replicas receive a copy. After cancelling, replicas
+    /// that need a full copy wait again.
     pub(super) fn synchronize(
         &mut self,
         id: QueueId,
@@ -49,7 +47,7 @@ impl State {
         let queue = self.queue(id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
         let assignment = &queue.assignment;
         let processes = live.iter().filter(|process| self.is_registered(process)).map(|process| process.member());
-        let called: BTreeSet<Member> = processes.filter(|member| lacks(assignment, member)).collect();
+        let called: BTreeSet<Member> = processes.filter(|member| is_behind(assignment, member)).collect();
         let automatic = queue.plan.synchronization == Synchronization::Automatic;
         if automatic && on {
             return Ok(Outcome::Planned(u32::try_from(called.len()).unwrap_or(u32::MAX)));
@@ -68,9 +66,9 @@ impl State {
         Ok(Outcome::Planned(u32::try_from(planned).unwrap_or(u32::MAX)))
     }
 
-    /// Updates the queues on a node that may lead again or no longer. Under manual synchronization,
-    /// that decides whether another copy is needed.
-    pub(super) fn weigh_copies(&mut self, node: NodeId, changes: &mut Vec<Change>) {
+    /// Re-evaluates the queues on a node whose willingness to lead has changed. Under manual synchronization, that
+    /// decides whether another copy is needed.
+    pub(super) fn update_manual_synchronization(&mut self, node: NodeId, changes: &mut Vec<Change>) {
         for id in self.index.hosted.get(&node).cloned().unwrap_or_default() {
             let manual = |queue: &Queue| queue.plan.synchronization == Synchronization::Manual;
             if self.queue(id).is_some_and(manual) {

@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use warren_replication::types::QueueId;
 
 use super::State;
-use super::command::{Bind, Change, DeclareExchange, DeclareQueue, DestinationName, Outcome};
+use super::command::{Bind, DeclareExchange, DeclareQueue, DestinationName};
 use super::kinds::ExchangeKind;
+use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::{Refusal, Resource};
 use super::streams;

@@ -7,10 +7,11 @@ use warren_replication::types::QueueId;
 
 use super::State;
 use super::arguments;
-use super::command::{Change, DeclareExchange, Outcome};
+use super::command::DeclareExchange;
 use super::history;
 use super::kinds::{self, ExchangeKind};
 use super::limits::VhostLimits;
+use super::outcome::{Change, Outcome};
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
 
@@ -68,8 +69,8 @@ impl Exchange {
         self.waiting_room.filter(|_| self.kind == ExchangeKind::RecentHistory)
     }
 
-    /// The exchange that gets what this one cannot route, as declared with `alternate-exchange`.
-    /// See also [`State::alternate_of`].
+    /// The `alternate-exchange` argument: the exchange that receives the messages that this one cannot route. See also
+    /// [`State::alternate_of`].
     #[must_use]
     pub fn alternate(&self) -> Option<&str> {
         self.arguments.get("alternate-exchange").and_then(Value::as_str)
@@ -108,7 +109,7 @@ const PREDECLARED: [(&str, ExchangeKind); 6] = [
 
 /// The exchanges to which the broker publishes its events and log. The default vhost has them since
 /// version 3.
-const BROADCASTS: [&str; 2] = ["amq.rabbitmq.event", "amq.rabbitmq.log"];
+const EVENT_EXCHANGES: [&str; 2] = ["amq.rabbitmq.event", "amq.rabbitmq.log"];
 const DEFAULT_VHOST: &str = "/";
 
 /// Whether the name is reserved for the broker.
@@ -144,14 +145,14 @@ impl State {
         }
         self.vhosts.insert(name.to_owned(), vhost);
         changes.push(Change::Vhost(name.to_owned()));
-        self.make_broadcasts(changes);
+        self.create_event_exchanges(changes);
         Ok(Outcome::Done)
     }
 
     /// Creates the exchanges for the broker's events and log if they are missing.
-    pub(super) fn make_broadcasts(&mut self, changes: &mut Vec<Change>) {
+    pub(super) fn create_event_exchanges(&mut self, changes: &mut Vec<Change>) {
         let Some(vhost) = self.vhosts.get_mut(DEFAULT_VHOST).filter(|_| self.version >= 3) else { return };
-        for name in BROADCASTS {
+        for name in EVENT_EXCHANGES {
             vhost.exchanges.entry(name.to_owned()).or_insert_with(|| {
                 changes.push(Change::Exchange { vhost: DEFAULT_VHOST.to_owned(), name: name.to_owned() });
                 Exchange { internal: true, ..Exchange::new(ExchangeKind::Topic) }
@@ -186,9 +187,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Checks a declare without applying it. Returns `true` if the exchange exists with the same
-    /// properties, `false` if it would be created, or the reason for a refusal. Channels ask their
-    /// own node's catalog this first.
+    /// Checks a declaration without applying it. Returns `true` if the exchange exists with the same properties,
+    /// `false` if it would be created, or the reason for a refusal. Channels call this on their own node first.
     pub fn check_declare_exchange(&self, declare: &DeclareExchange) -> Result<bool, Refusal> {
         let resource = || Resource::exchange(&declare.vhost, &declare.name);
         if declare.name.is_empty() {
@@ -201,11 +201,16 @@ impl State {
             kinds::check_exchange(&resource(), declare.kind, &declare.arguments, self.version)?;
             return Ok(false);
         };
-        arguments::same_flag(resource, "type", declare.kind.name(), exchange.kind.name())?;
-        arguments::same_flag(resource, "durable", declare.durable, exchange.durable)?;
-        arguments::same_flag(resource, "auto_delete", declare.auto_delete, exchange.auto_delete)?;
-        arguments::same_flag(resource, "internal", declare.internal, exchange.internal)?;
-        arguments::same(resource, arguments::OF_EXCHANGES, &declare.arguments, &exchange.arguments)?;
+        arguments::check_same_property(resource, "type", declare.kind.name(), exchange.kind.name())?;
+        arguments::check_same_property(resource, "durable", declare.durable, exchange.durable)?;
+        arguments::check_same_property(resource, "auto_delete", declare.auto_delete, exchange.auto_delete)?;
+        arguments::check_same_property(resource, "internal", declare.internal, exchange.internal)?;
+        arguments::check_same_arguments(
+            resource,
+            arguments::EXCHANGE_ARGUMENTS,
+            &declare.arguments,
+            &exchange.arguments,
+        )?;
         Ok(true)
     }
 
@@ -250,7 +255,7 @@ impl State {
             vhost.exchanges.insert(declare.name.clone(), exchange);
         }
         changes.push(Change::Exchange { vhost: declare.vhost.clone(), name: declare.name.clone() });
-        self.note_once(&declare.vhost, &alternate, changes);
+        self.report_deduplication_changes(&declare.vhost, &alternate, changes);
         Ok(Outcome::Done)
     }
 

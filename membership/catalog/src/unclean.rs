@@ -1,5 +1,5 @@
-//! Plans under which messages may be lost: how far replicas may trail (§4.2), and who leads when no
-//! replica is left that has everything (§6.3).
+//! Plans under which messages may be lost: how far replicas may trail (§4.2), and which replica leads when no complete
+//! one is left (§6.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,9 @@ use warren_policy::Group;
 use warren_replication::types::{Assignment, Epoch, Lag, LogEnd, Member, NodeId, Offset, Process, QueueId};
 
 use super::State;
-use super::command::{Change, Command, Outcome};
+use super::command::Command;
 use super::nodes::Node;
+use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
 use super::replication::{Compared, set_isr};
@@ -28,16 +29,15 @@ pub struct Takeover {
     /// Offsets from here on were assigned after the takeover. Messages from `kept` up to here may
     /// be missing.
     pub next: Offset,
-    /// The most that can be missing, if that is known.
+    /// An upper bound on the loss, if one is known.
     pub at_most: Option<Lag>,
     /// When it happened, in milliseconds since 1970.
     pub time: u64,
 }
 
-/// Updates what the assignment takes from the plan. While a queue moves to other nodes or to
-/// another leader, its replicas may not trail: confirms wait for all of them, so that the move
-/// loses nothing.
-pub(super) fn keep(
+/// Updates the fields of the assignment that derive from the plan. While a queue moves to other nodes or to another
+/// leader, its replicas may not trail: confirms wait for all of them, so that the move loses nothing.
+pub(super) fn update_assignment(
     queue: &Queue,
     assignment: &mut Assignment,
     nodes: &BTreeMap<NodeId, Node>,
@@ -61,15 +61,14 @@ pub(super) fn keep(
     let max_lag = queue.plan.max_lag.filter(|_| settled && stays);
     let allows = |now: &Lag| assignment.max_lag.is_some_and(|before| now.allows(&before));
     if max_lag.as_ref().is_some_and(|now| !allows(now)) {
-        // The members may lack more than the new limit allows. The leader adds those that are
-        // within it again.
+        // The members may lag more than the new limit allows. The leader re-adds those that are within it.
         assignment.trailing.clear();
     }
     assignment.max_lag = max_lag;
 }
 
-/// After how many milliseconds without a leader any replica may lead; `None` = never. If the last
-/// leader's node was stopped on purpose, the plan has a separate setting.
+/// The time without a leader after which any replica may lead, in milliseconds; `None` = never. The plan has a separate
+/// setting for a leader that was shut down gracefully.
 fn unclean_after(queue: &Queue, assignment: &Assignment, nodes: &BTreeMap<NodeId, Node>) -> Option<u64> {
     if queue.forced {
         return Some(0);
@@ -80,14 +79,14 @@ fn unclean_after(queue: &Queue, assignment: &Assignment, nodes: &BTreeMap<NodeId
     if stopped { plan.unclean_after_stop } else { plan.unclean_after }
 }
 
-/// Tells whether a member's disk is permanently gone.
+/// Returns a predicate for whether a member's disk is permanently gone.
 fn gone(nodes: &BTreeMap<NodeId, Node>) -> impl Fn(&Member) -> bool {
     |member| nodes.get(&member.node).is_none_or(|node| node.process.member() != *member)
 }
 
-/// §5.7: whether all members that could lead may have lost messages that were not on disk yet, and
-/// all of them are back and have offered their logs. The election waits for every one of them,
-/// since any may have more on disk than the others.
+/// §5.7: whether all members that could lead may have lost messages that were not on disk yet, and all of them have
+/// returned and offered their logs. The election waits for every one of them, because any may have more on disk than
+/// the others.
 fn unsynced_are_back(
     assignment: &Assignment,
     nodes: &BTreeMap<NodeId, Node>,
@@ -97,8 +96,8 @@ fn unsynced_are_back(
     back.is_some_and(|back| back.iter().all(|process| is_live(process) && assignment.offers.contains_key(process)))
 }
 
-/// Returns the command for the unclean elections that are due (§6.3). `waited` tells for how many
-/// milliseconds a queue has been without a leader.
+/// Returns the command for the unclean elections that are due (§6.3). `waited` returns how long a queue has been
+/// without a leader, in milliseconds.
 #[must_use]
 pub fn unclean_elections(
     state: &State,
@@ -120,10 +119,10 @@ pub fn unclean_elections(
             let trails = assignment.trailing.contains(&process.member());
             state.is_registered(process) && (trails || (last_resort && assignment.replicas.contains(&process.node)))
         };
-        let able: Vec<&Process> = live.iter().filter(may).collect();
-        let answered = able.iter().filter(|process| assignment.offers.contains_key(process)).count();
-        // Wait a little for replicas that have not yet said where their log ends.
-        let due = answered > 0 && (answered == able.len() || waited >= PATIENCE);
+        let candidates: Vec<&Process> = live.iter().filter(may).collect();
+        let answered = candidates.iter().filter(|process| assignment.offers.contains_key(process)).count();
+        // Wait briefly for replicas that have not offered their logs yet.
+        let due = answered > 0 && (answered == candidates.len() || waited >= OFFER_TIMEOUT_MS);
         due.then_some((id, assignment.epoch, last_resort))
     });
     let queues: Vec<_> = due.collect();
@@ -131,14 +130,14 @@ pub fn unclean_elections(
 }
 
 /// How long to wait for the offers of all live replicas, in milliseconds.
-const PATIENCE: u64 = 1_000;
+const OFFER_TIMEOUT_MS: u64 = 1_000;
 
-/// How many earlier takeovers of a queue are kept one by one. Older ones are merged.
-const REMEMBERED: usize = 8;
+/// The number of earlier takeovers that a queue stores individually. Older ones are merged.
+const MAX_EARLIER_TAKEOVERS: usize = 8;
 
 impl Takeover {
     /// Merges two takeovers into one that covers what both may have lost.
-    fn and(self, later: Self) -> Self {
+    fn merge(self, later: Self) -> Self {
         let sum = |a: Lag, b: Lag| Lag {
             messages: a.messages.saturating_add(b.messages),
             bytes: a.bytes.saturating_add(b.bytes),
@@ -150,7 +149,7 @@ impl Takeover {
 }
 
 impl Queue {
-    /// The takeovers that may have lost messages and that nobody has acknowledged, oldest first.
+    /// The unacknowledged takeovers that may have lost messages, oldest first.
     pub fn takeovers(&self) -> impl Iterator<Item = &Takeover> {
         self.earlier_takeovers.iter().chain(&self.takeover)
     }
@@ -158,10 +157,10 @@ impl Queue {
     /// Moves the last takeover to the earlier ones, to make room for a new one.
     fn remember_takeover(&mut self) {
         self.earlier_takeovers.extend(self.takeover.take());
-        if self.earlier_takeovers.len() > REMEMBERED {
+        if self.earlier_takeovers.len() > MAX_EARLIER_TAKEOVERS {
             let oldest = self.earlier_takeovers.remove(0);
             let next = self.earlier_takeovers[0].clone();
-            self.earlier_takeovers[0] = oldest.and(next);
+            self.earlier_takeovers[0] = oldest.merge(next);
         }
     }
 
@@ -174,7 +173,7 @@ impl Queue {
 }
 
 impl State {
-    /// Allows any replica to lead a queue without a leader, as an operator asked.
+    /// Lets any replica lead a queue that has no leader, at an operator's request.
     pub(super) fn force_election(
         &mut self,
         id: QueueId,
@@ -204,9 +203,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// A member that had everything before a takeover reports the offset that it would have
-    /// assigned next. Nothing from there on can be missing. If nothing is missing at all, the
-    /// takeover is forgotten.
+    /// Records the offset that a member would have assigned next, if that member was complete before a takeover. No
+    /// message from that offset on can be missing. If nothing is missing at all, the takeover's report is removed.
     pub(super) fn witness(
         &mut self,
         id: QueueId,
@@ -217,17 +215,17 @@ impl State {
     ) -> Result<Outcome, Refusal> {
         let is_sound = self.is_registered(process);
         let queue = self.queues.get_mut(&id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
-        let had_all = queue.witnesses.get(&epoch).is_some_and(|members| members.contains(&process.member()));
-        if !had_all || !is_sound || queue.assignment.damaged.contains_key(process) {
+        let was_complete = queue.witnesses.get(&epoch).is_some_and(|members| members.contains(&process.member()));
+        if !was_complete || !is_sound || queue.assignment.damaged.contains_key(process) {
             return Err(Refusal::Stale(format!("no loss report is pending for queue {id}")));
         }
-        let mut told = queue.earlier_takeovers.iter_mut().chain(&mut queue.takeover);
-        if let Some(takeover) = told.find(|takeover| takeover.epoch == epoch) {
+        let mut takeovers = queue.earlier_takeovers.iter_mut().chain(&mut queue.takeover);
+        if let Some(takeover) = takeovers.find(|takeover| takeover.epoch == epoch) {
             takeover.next = takeover.next.min(next.max(takeover.kept));
         }
-        let costs = |takeover: &Takeover| takeover.epoch != epoch || takeover.kept < takeover.next;
-        queue.earlier_takeovers.retain(costs);
-        queue.takeover = queue.takeover.take().filter(costs);
+        let keeps_report = |takeover: &Takeover| takeover.epoch != epoch || takeover.kept < takeover.next;
+        queue.earlier_takeovers.retain(keeps_report);
+        queue.takeover = queue.takeover.take().filter(keeps_report);
         queue.witnesses.remove(&epoch);
         changes.push(Change::Queue(id));
         Ok(Outcome::Done)
@@ -285,11 +283,11 @@ impl State {
             if old.leader.is_some() || old.epoch != *epoch {
                 continue;
             }
-            let whole = |process: &Process| {
+            let is_complete = |process: &Process| {
                 let member = process.member();
                 old.is_sound(process) && (old.isr.contains(&member) || old.eligible.contains(&member))
             };
-            if electable.values().any(whole) {
+            if electable.values().any(is_complete) {
                 led += u32::from(self.elect_one(*id, &electable, &BTreeSet::new(), false, changes).is_some());
                 continue;
             }
@@ -298,9 +296,9 @@ impl State {
                 && (unclean_after(queue, old, &self.nodes).is_some() || unsynced_are_back(old, &self.nodes, is_live));
             let may = |process: &Process| is_live(process) && (last_resort || old.trailing.contains(&process.member()));
             // The longest log wins; among equals, the first replica.
-            let place = |process: &Process| old.replicas.iter().position(|node| *node == process.node);
+            let rank = |process: &Process| old.replicas.iter().position(|node| *node == process.node);
             let offers = old.offers.iter().filter(|(process, _)| may(process));
-            let best = offers.max_by_key(|(process, end)| (end.last, std::cmp::Reverse(place(process))));
+            let best = offers.max_by_key(|(process, end)| (end.last, std::cmp::Reverse(rank(process))));
             let Some((leader, end)) = best.map(|(leader, end)| (*leader, *end)) else {
                 down += 1;
                 continue;
@@ -324,7 +322,7 @@ impl State {
                 // longer take over safely.
                 assignment.eligible.clear();
                 assignment.trailing.clear();
-                // It was elected to lead with what it has, so its damage no longer matters (§5.7).
+                // The replica was elected despite its damage, so the damage no longer matters (§5.7).
                 assignment.damaged.remove(&leader);
                 let (epoch, node) = (assignment.epoch, leader.node);
                 let LogEnd { kept, next, .. } = end;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use super::command::{Change, Outcome};
 use super::limits::UserLimits;
+use super::outcome::{Change, Outcome};
 use super::pattern::{Pattern, PatternError};
 use super::refusal::Refusal;
 
@@ -146,7 +146,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Sets what a user may do in a vhost; `None` takes away all access to it.
+    /// Sets a user's permissions in a vhost; `None` revokes all access to it.
     pub(super) fn set_permissions(
         &mut self,
         user: &str,

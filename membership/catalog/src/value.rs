@@ -71,7 +71,7 @@ impl Value {
     #[must_use]
     pub const fn as_bool(&self) -> Option<bool> {
         match self {
-            Self::Bool(truth) => Some(*truth),
+            Self::Bool(flag) => Some(*flag),
             _ => None,
         }
     }
@@ -161,7 +161,7 @@ impl fmt::Display for Value {
                 }
                 f.write_str("}")
             }
-            whole_or_float => match (whole_or_float.as_integer(), whole_or_float.as_float()) {
+            number => match (number.as_integer(), number.as_float()) {
                 (Some(n), _) => n.fmt(f),
                 (None, Some(n)) => n.fmt(f),
                 (None, None) => Ok(()),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn values_print_for_people() {
+    fn values_are_displayed_without_their_types() {
         let table = Arguments::from([
             ("k".into(), Value::I8(-1)),
             ("l".into(), Value::Array(vec![Value::text("x"), Value::Void])),

@@ -1,6 +1,6 @@
-//! The version of the cluster: which features all of its nodes support. All nodes apply the same
-//! log. So a new command, state field or rule can be used only when no node runs an older program
-//! that lacks it. Then the controller raises the cluster's version. It is never lowered.
+//! The cluster version: the features that all nodes support. All nodes apply the same log, so a new command, state
+//! field or rule can be used only when no node runs a release that lacks it. The controller then raises the cluster
+//! version. It is never lowered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,21 +9,31 @@ use warren_replication::types::{Epoch, Member, QueueId};
 
 use super::State;
 use super::balance::Balancing;
-use super::command::{Change, Outcome};
+use super::outcome::{Change, Outcome};
 use super::partitions::Partitions;
 use super::queues::Queue;
 use super::unclean::Takeover;
 
-/// The version that this program supports. Version 0 is that of release 0.1.0. Version 2 adds
-/// parameters that belong to no vhost. Version 3 adds the exchanges for the broker's events and
-/// log, and policies that trace messages. Version 4 adds pauses between retries, and publishes that
-/// change what waits in a delayed-message exchange. Version 5 adds nodes that only vote, and version 6
-/// standby sites and leaders near the declaring client. Version 7 adds sessions that publishers resume.
-/// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost.
-/// It also adds three exchange types, the policy key `dead-letter-strategy` and initial group sizes,
-/// message groups and partitions, moves of replicas between nodes, patterns in PCRE syntax, commands for
-/// super streams, and the optional prefix `rabbit@` in the node lists of policies. Version 9 adds storage format 4,
-/// conditional commands, quotas, taps, separate limits for the buffers of links, and `min-in-sync` for quorum queues and streams.
+/// The highest cluster version that this program supports.
+///
+/// | Version | Adds |
+/// | --- | --- |
+/// | 0 | The features of release 0.1.0 |
+/// | 1 | Forced elections, acknowledgements of takeovers, and stand-ins for unknown nodes in policies |
+/// | 2 | Parameters that belong to no vhost |
+/// | 3 | The exchanges for the broker's events and log; policies that trace messages |
+/// | 4 | Retry delays; schedule commands for delayed-message exchanges |
+/// | 5 | Witness nodes, which only vote |
+/// | 6 | Standby sites; leaders near the declaring client |
+/// | 7 | Sessions that publishers resume |
+///
+/// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost. It also adds
+/// three exchange types, the policy key `dead-letter-strategy`, initial group sizes, message groups and partitions,
+/// moves of replicas between nodes, patterns in PCRE syntax, commands for super streams, and the optional prefix
+/// `rabbit@` in the node lists of policies.
+///
+/// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links, and
+/// `min-in-sync` for quorum queues and streams.
 pub const VERSION: u32 = 9;
 
 /// The first version whose nodes can read storage format 4.
@@ -35,7 +45,7 @@ pub const FORMAT_4: u32 = 9;
 pub(crate) struct SinceOne {
     version: u32,
     /// Only the queues for which any of these fields is set.
-    queues: BTreeMap<QueueId, OfQueue>,
+    queues: BTreeMap<QueueId, QueueSinceOne>,
 }
 
 /// The parts of the state that were added in version 8, stored after those of version 1.
@@ -48,7 +58,7 @@ pub(crate) struct SinceEight {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct OfQueue {
+struct QueueSinceOne {
     earlier_takeovers: Vec<Takeover>,
     forced: bool,
     witnesses: BTreeMap<Epoch, BTreeSet<Member>>,
@@ -61,8 +71,7 @@ impl State {
         self.version
     }
 
-    /// Whether publishes may change what waits in a delayed-message exchange: every node that could
-    /// lead its waiting room knows how.
+    /// Whether every node that could lead a delay queue supports schedule commands.
     #[must_use]
     pub const fn reschedules(&self) -> bool {
         self.version >= 4
@@ -176,9 +185,9 @@ impl State {
                 self.activate_dead_letter_strategy(changes);
                 self.regroup(changes);
             }
-            self.make_broadcasts(changes);
+            self.create_event_exchanges(changes);
             if to >= 5 {
-                self.drain_voters();
+                self.drain_witnesses();
             }
             // The routes and rules of delayed-message exchanges depend on the version, and the storage format concerns all queues.
             changes.push(Change::Policies);
@@ -190,15 +199,14 @@ impl State {
         Outcome::Done
     }
 
-    /// The part that is stored after the rest of the state; `None` while an older program may have
-    /// to read it.
+    /// The part that is stored after the rest of the state; `None` while an earlier release may have to read the state.
     pub(crate) fn since_one(&self) -> Option<SinceOne> {
         if self.version == 0 {
             return None;
         }
         let has_any =
             |queue: &Queue| queue.forced || !queue.earlier_takeovers.is_empty() || !queue.witnesses.is_empty();
-        let of = |queue: &Queue| OfQueue {
+        let of = |queue: &Queue| QueueSinceOne {
             earlier_takeovers: queue.earlier_takeovers.clone(),
             forced: queue.forced,
             witnesses: queue.witnesses.clone(),
@@ -231,7 +239,7 @@ impl State {
     pub(crate) fn with(mut self, since_one: SinceOne) -> Self {
         let SinceOne { version, queues } = since_one;
         self.version = version;
-        for (id, OfQueue { earlier_takeovers, forced, witnesses }) in queues {
+        for (id, QueueSinceOne { earlier_takeovers, forced, witnesses }) in queues {
             if let Some(queue) = self.queues.get_mut(&id) {
                 (queue.earlier_takeovers, queue.forced, queue.witnesses) = (earlier_takeovers, forced, witnesses);
             }

@@ -22,7 +22,7 @@ pub struct Decommission {
 }
 
 impl State {
-    /// The queues with a replica on a node, except those that end with its process.
+    /// The queues with a replica on a node, except those that are deleted with its process.
     pub(super) fn durable_on(&self, node: NodeId) -> impl Iterator<Item = (QueueId, &Queue)> {
         let hosted = self.index.hosted.get(&node).into_iter().flatten().filter_map(|id| Some((*id, self.queue(*id)?)));
         hosted.filter(move |(_, queue)| queue.local.is_none_or(|home| home.node != node))
@@ -34,7 +34,7 @@ impl State {
         self.hosted_by(node).saturating_sub(self.transient_on(node))
     }
 
-    /// How many exclusive and transient queues end with a node's process.
+    /// The number of exclusive and transient queues that are deleted with a node's process.
     #[must_use]
     pub fn transient_on(&self, node: NodeId) -> usize {
         self.index.local.iter().filter(|(home, _)| home.node == node).map(|(_, queues)| queues.len()).sum()
@@ -47,7 +47,7 @@ impl State {
         waits && self.durable_on(node).next().is_none()
     }
 
-    /// Checks that the cluster can do without these nodes and those that are being decommissioned.
+    /// Checks that these nodes can be removed, in addition to those that are already being decommissioned.
     fn check_decommission(&self, nodes: &BTreeSet<NodeId>, live: &[Process]) -> Result<(), Refusal> {
         let name = |id: &NodeId| self.nodes.get(id).map(|node| format!("'{}'", node.name));
         let names: Vec<String> =
@@ -74,7 +74,7 @@ impl State {
         self.durable_on(node).find_map(|(_, queue)| self.policy_obstacle(queue, known, &remaining, hosts))
     }
 
-    /// Why the decommissioning of a node cannot finish until something changes.
+    /// The condition that currently blocks the decommissioning of a node, if any.
     #[must_use]
     pub fn decommission_obstacle(&self, node: NodeId, live: &[Process]) -> Option<String> {
         let is_down = |other: &&Node| other.id() != node && !live.contains(&other.process);
@@ -94,7 +94,7 @@ impl State {
         })
     }
 
-    /// Why a queue cannot do without a node. `hosts` of the `remaining` nodes accept new replicas.
+    /// Why a queue's policy prevents the removal of a node. `hosts` of the `remaining` nodes accept new replicas.
     fn policy_obstacle(&self, queue: &Queue, node: &Node, remaining: &[&Node], hosts: usize) -> Option<String> {
         let Placement::Mirrored(replicas) = &queue.plan.placement else { return None };
         let is_kept = |other: &&NodeId| {
@@ -137,7 +137,7 @@ impl State {
             self.balancing.decommissions.entry(*node).or_insert(decommission).bandwidth = bandwidth;
             self.drain(*node, true, changes)?;
         }
-        self.note_bandwidth(changes);
+        self.report_bandwidth_change(changes);
         Ok(())
     }
 

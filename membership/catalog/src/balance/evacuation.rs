@@ -68,7 +68,7 @@ impl<'a> Evacuation<'a> {
         self.moves.into_values().collect()
     }
 
-    /// Replaces all departing replicas of a queue for which there is a node.
+    /// Plans the replacement of each departing replica of a queue for which a new node is available.
     fn plan(&self, id: QueueId, queue: &Queue, leader: NodeId) -> Option<QueueMove> {
         let state = self.state;
         let leaves = |node: &NodeId| state.is_departing(*node) && state.may_leave(queue, *node);
@@ -91,13 +91,13 @@ impl<'a> Evacuation<'a> {
             step.drop.push(node);
         }
         if step.drop.contains(&leader) {
-            let is_able = |node: &&NodeId| {
+            let can_lead = |node: &&NodeId| {
                 let will_be_in_sync = step.add.contains(node) || is_in_sync(queue, **node);
                 will_be_in_sync && self.conditions.is_available(state, **node)
             };
-            let able = target.iter().filter(is_able);
+            let candidates = target.iter().filter(can_lead);
             step.leader =
-                able.min_by_key(|node| (of(&siblings, node).leaders, of(&self.counts, node).leaders)).copied();
+                candidates.min_by_key(|node| (of(&siblings, node).leaders, of(&self.counts, node).leaders)).copied();
         }
         (!step.drop.is_empty() && !target.is_empty()).then_some(step)
     }

@@ -11,7 +11,7 @@ use crate::State;
 
 /// A summary lists this many of the largest queues, and as many of the busiest.
 const LISTED: usize = 48;
-/// Differences between nodes below these are noise.
+/// Differences between nodes below these thresholds are ignored as noise.
 pub(super) const NEGLIGIBLE: Weight = Weight { bytes: 16 << 20, rate: 100 };
 
 /// The size and traffic of a queue, or of several.

@@ -46,7 +46,7 @@ pub struct Balancing {
     has_new_nodes: bool,
 }
 
-/// A command that concerns [`Balancing`]. Each may be applied twice without harm.
+/// A command that changes [`Balancing`]. All of them are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Balance {
     /// Starts a rebalance. An operator's rebalance replaces a running one, whose active moves continue.
@@ -86,7 +86,7 @@ pub enum Balance {
         /// The processes that are alive.
         live: Vec<Process>,
     },
-    /// Tells a decommissioned node that has no replicas left to stop. This cannot be cancelled.
+    /// Instructs a decommissioned node that has no replicas left to stop. This cannot be cancelled.
     Dismiss(NodeId),
     /// Starts or ends the rebuilding of a node's replicas on other nodes.
     SetLost {
@@ -213,7 +213,7 @@ impl State {
     }
 
     /// Reports the queues that are moving, so that their leaders adopt a new bandwidth limit.
-    fn note_bandwidth(&self, changes: &mut Vec<Change>) {
+    fn report_bandwidth_change(&self, changes: &mut Vec<Change>) {
         changes.extend(self.balancing.active.keys().map(|id| Change::Queue(*id)));
     }
 }

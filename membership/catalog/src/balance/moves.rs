@@ -47,8 +47,8 @@ impl ActiveMove {
         self.step.add.iter().all(|node| is_in_sync(queue, *node))
     }
 
-    /// Dropping a replica never leaves fewer in sync than this: as many as at the start, unless the queue is
-    /// to have fewer.
+    /// The minimum number of in-sync replicas that must remain when one is dropped: as many as at the start, unless the
+    /// queue's target is smaller.
     pub(super) fn floor(&self, queue: &Queue) -> usize {
         self.in_sync.min(queue.target.len())
     }
@@ -95,7 +95,7 @@ impl Balancing {
     }
 }
 
-/// The queue's target with `add` in the places of `drop`.
+/// The queue's target, with the nodes of `drop` replaced by those of `add`.
 fn replaced(target: &[NodeId], add: &[NodeId], drop: &[NodeId]) -> Vec<NodeId> {
     let mut add = add.iter().copied();
     let kept = target.iter().filter_map(|node| if drop.contains(node) { add.next() } else { Some(*node) });
@@ -104,7 +104,7 @@ fn replaced(target: &[NodeId], add: &[NodeId], drop: &[NodeId]) -> Vec<NodeId> {
 }
 
 impl Queue {
-    /// Sets the nodes that the queue is to live on. Its other replicas leave step by step (§6.6).
+    /// Sets the queue's target nodes. Its other replicas are retired step by step (§6.6).
     pub(crate) fn set_target(&mut self, assignment: &mut Assignment, target: Vec<NodeId>) {
         self.target = target;
         let leaving = assignment.replicas.iter().filter(|node| !self.target.contains(node));
@@ -119,7 +119,7 @@ impl State {
         self.nodes.get(&node).is_some_and(|known| !known.drained) && !self.balancing.lost.contains(&node)
     }
 
-    /// Starts a move. Returns false if it does not fit the queue or the nodes.
+    /// Starts a move. Returns `false` if it is not valid for the current queue and nodes.
     pub(super) fn begin_move(
         &mut self,
         step: &QueueMove,

@@ -1,5 +1,5 @@
-//! The state of a rebalance. It runs in rounds: when the moves of a round have ended, the controller plans
-//! again, which makes up for skipped moves and for failovers in the meantime.
+//! The state of a rebalance. It runs in rounds: when the moves of a round have finished, the controller plans again,
+//! which compensates for skipped moves and for failovers in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use crate::{Change, State};
 
 /// The maximum number of moves in a round, which keeps its command below a megabyte or two.
 const MAX_ROUND: usize = 20_000;
-/// How often a rebalance is planned again after it had planned all its moves. Queues that come and go
-/// would otherwise keep it running.
+/// The maximum number of further rounds after all moves of the plan were issued. Without this limit, queue churn would
+/// keep a rebalance running.
 const MAX_CORRECTIONS: u32 = 4;
 
 /// A batch of moves of a rebalance.
@@ -65,7 +65,7 @@ pub struct Rebalance {
     /// The moves of this round that have not started.
     pub(super) pending: BTreeMap<QueueId, QueueMove>,
     deferred: u64,
-    /// How many rounds held all the remaining moves of their plan.
+    /// The number of rounds that contained all remaining moves of their plan.
     whole_rounds: u32,
 }
 
@@ -117,7 +117,7 @@ impl State {
         }
         self.balancing.has_new_nodes &= rebalance.vhost.is_some();
         self.balancing.rebalance = Some(rebalance);
-        self.note_bandwidth(changes);
+        self.report_bandwidth_change(changes);
     }
 
     pub(super) fn continue_rebalance(&mut self, after: (u64, u32), round: &Round) {
@@ -142,7 +142,7 @@ impl State {
             rebalance.deferred = 0;
             rebalance.ending = Some(Ending::Cancelled);
         }
-        self.note_bandwidth(changes);
+        self.report_bandwidth_change(changes);
     }
 
     pub(super) fn begin_pending(&mut self, id: QueueId, changes: &mut Vec<Change>) {

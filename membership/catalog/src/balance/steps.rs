@@ -9,12 +9,12 @@ use super::moves::{current_replicas, is_in_sync};
 use super::{ActiveMove, Balance, QueueMove};
 use crate::{Command, Queue, State};
 
-/// How many moves may copy to or hand over to one node at a time, and how many one leader may feed.
+/// The maximum number of concurrent moves to one node, and from one leader.
 const MAX_INBOUND: usize = 16;
 const MAX_OUTBOUND: usize = 32;
 /// How many pending moves are examined in one pass.
 const MAX_EXAMINED: usize = 4_096;
-/// For how many milliseconds a move waits for a node that is down. A restart takes less time.
+/// How long a move waits for a node that is down, in milliseconds. A restart takes less time.
 const RESTART_GRACE: u64 = 30_000;
 
 /// The state of the nodes, as far as moves depend on it.
@@ -173,7 +173,7 @@ fn handover(
 ) -> Option<(QueueId, Epoch, NodeId)> {
     let leader = leader_of(queue).filter(|_| queue.handover.is_none() && active.is_copied(queue))?;
     let to = match active.step.leader {
-        Some(to) => state.able(queue, &conditions.live).find(|node| *node == to),
+        Some(to) => state.handover_candidates(queue, &conditions.live).find(|node| *node == to),
         None if queue.target.contains(&leader) => None,
         None => state.successor(queue, &conditions.live),
     };

@@ -18,14 +18,14 @@ use warren_policy::{Link, looks_around};
 use crate::{Command, State};
 use pcre::{Classes, SyntaxError, translate};
 
-/// The most memory that one compiled pattern may take, in bytes.
-const COMPILED_BYTES: usize = 1 << 20;
+/// The memory limit of one compiled pattern, in bytes.
+const MAX_COMPILED_BYTES: usize = 1 << 20;
 
-/// How often a pattern with look-around may backtrack on one name. The limit is in steps and not in
-/// time, so that all nodes give the same answer. Sensible patterns stay far below it.
-const STEPS_BACK: usize = 10_000;
+/// The backtracking limit of a pattern with look-around, per name. It counts steps instead of time, so that all nodes
+/// get the same result. Reasonable patterns stay far below it.
+const BACKTRACK_LIMIT: usize = 10_000;
 
-/// The most instructions of a translated pattern. Recursive subroutine calls would grow exponentially.
+/// The maximum number of instructions in a translated pattern. Recursive subroutine calls would grow exponentially.
 const MAX_INSTRUCTIONS: usize = 10_000;
 
 /// A regular expression that may match anywhere in a name, as in RabbitMQ. It matches nothing if it
@@ -54,10 +54,10 @@ pub enum PatternError {
 
 #[derive(Clone, Debug)]
 enum Compiled {
-    Begins(Box<str>),
-    Is(Box<str>),
-    OnePass(Regex),
-    LooksAround(fancy_regex::Regex),
+    Prefix(Box<str>),
+    Exact(Box<str>),
+    Linear(Regex),
+    Backtracking(fancy_regex::Regex),
 }
 
 impl Compiled {
@@ -77,8 +77,8 @@ impl Compiled {
     }
 
     fn backtracking(builder: &mut fancy_regex::RegexBuilder) -> Result<Self, PatternError> {
-        let built = builder.backtrack_limit(STEPS_BACK).delegate_size_limit(COMPILED_BYTES).build();
-        built.map(Self::LooksAround).map_err(|error| PatternError::LookAround(Box::new(error)))
+        let built = builder.backtrack_limit(BACKTRACK_LIMIT).delegate_size_limit(MAX_COMPILED_BYTES).build();
+        built.map(Self::Backtracking).map_err(|error| PatternError::LookAround(Box::new(error)))
     }
 
     /// Compiles a pattern as all versions do.
@@ -89,8 +89,8 @@ impl Compiled {
         if let Some(plain) = Self::plain(source) {
             return Ok(plain);
         }
-        let built = RegexBuilder::new(source).size_limit(COMPILED_BYTES).build();
-        built.map(Self::OnePass).map_err(PatternError::Plain)
+        let built = RegexBuilder::new(source).size_limit(MAX_COMPILED_BYTES).build();
+        built.map(Self::Linear).map_err(PatternError::Plain)
     }
 
     /// Recognizes `^text`, `^text.*` and `^text$`. With thousands of policies, compiling an
@@ -102,19 +102,19 @@ impl Compiled {
         let (HirKind::Look(Look::Start), HirKind::Literal(text)) = (first.kind(), text.kind()) else { return None };
         let text = std::str::from_utf8(&text.0).ok()?.into();
         match rest.iter().map(Hir::kind).collect::<Vec<_>>().as_slice() {
-            [] => Some(Self::Begins(text)),
-            [HirKind::Repetition(more)] if more.min == 0 => Some(Self::Begins(text)),
-            [HirKind::Look(Look::End)] => Some(Self::Is(text)),
+            [] => Some(Self::Prefix(text)),
+            [HirKind::Repetition(more)] if more.min == 0 => Some(Self::Prefix(text)),
+            [HirKind::Look(Look::End)] => Some(Self::Exact(text)),
             _ => None,
         }
     }
 
     fn is_match(&self, name: &str) -> bool {
         match self {
-            Self::Begins(text) => name.starts_with(&**text),
-            Self::Is(text) => name == &**text,
-            Self::OnePass(regex) => regex.is_match(name),
-            Self::LooksAround(regex) => regex.is_match(name).unwrap_or(false),
+            Self::Prefix(text) => name.starts_with(&**text),
+            Self::Exact(text) => name == &**text,
+            Self::Linear(regex) => regex.is_match(name),
+            Self::Backtracking(regex) => regex.is_match(name).unwrap_or(false),
         }
     }
 }
@@ -274,7 +274,7 @@ mod tests {
 
     /// The limit does not depend on the speed of the node.
     #[test]
-    fn a_pattern_that_goes_back_too_often_does_not_match() {
+    fn a_pattern_that_exceeds_the_backtracking_limit_does_not_match() {
         let endless = Pattern::new(r"^(?=(a+)+\1$)(a+)+$");
         assert!(!endless.is_match(&format!("{}b", "a".repeat(200))));
     }

@@ -29,7 +29,7 @@ fn the_damage_of_a_retained_copy_is_not_that_of_a_replica() {
 }
 
 #[test]
-fn a_damaged_copy_is_given_nothing_to_lead_and_keeps_its_place() {
+fn a_damaged_replica_stays_in_sync_but_is_not_elected() {
     let (mut world, id) = mirrored();
     world.ok(damaged(id, process(2, 1), ENTRY));
     world.elect(&live(&[1]), &live(&[2, 3]));
@@ -47,7 +47,7 @@ fn a_damaged_copy_is_given_nothing_to_lead_and_keeps_its_place() {
 /// §5.4 †: a process registers with its damaged copies, so that it cannot be elected before they
 /// are known.
 #[test]
-fn a_boot_is_registered_with_its_damage_and_ends_what_was_said_of_the_last() {
+fn a_registration_replaces_the_damage_reports_of_the_previous_boot() {
     let (mut world, id) = mirrored();
     let Command::Register { name, process: again, nonce, addresses, voter, .. } = register(process(1, 2), 9) else {
         unreachable!()
@@ -72,5 +72,5 @@ fn a_lost_copy_leaves_the_sets_unless_it_is_the_last() {
     world.ok(damaged(id, process(3, 1), LOST));
     assert_eq!(world.shape(id), "1 [1 2 3] {1} {}", "commits need not wait for it");
     world.ok(damaged(id, process(1, 1), LOST));
-    assert_eq!(world.of_queue(id).isr, members(&[1]), "nobody else could ever lead");
+    assert_eq!(world.of_queue(id).isr, members(&[1]), "no other replica could ever lead");
 }

@@ -44,13 +44,13 @@ fn to_exchange(source: &str, destination: &str) -> Bind {
 impl World {
     /// The exchanges whose messages the queue de-duplicates, each followed by the de-duplicating
     /// exchange.
-    fn taken_once(&self, id: QueueId) -> Vec<String> {
+    fn deduplicated_sources(&self, id: QueueId) -> Vec<String> {
         let taken = self.state.once(self.queue(id));
         taken.iter().map(|once| format!("{} {}", once.exchange, once.by)).collect()
     }
 
     /// Whether the last command reported the queue as changed.
-    fn told_of(&self, id: QueueId) -> bool {
+    fn was_reported(&self, id: QueueId) -> bool {
         self.changes.contains(&Change::Queue(id))
     }
 }
@@ -76,16 +76,16 @@ fn arguments_are_those_of_the_plugin() {
 }
 
 #[test]
-fn a_queue_takes_once_what_comes_through_a_deduplicating_exchange() {
+fn a_queue_deduplicates_all_routes_through_a_deduplicating_exchange() {
     let mut world = World::of(1);
     let (near, far, other) =
         (world.declare(durable("near")), world.declare(durable("far")), world.declare(durable("o")));
     world.ok(Command::DeclareExchange(exchange("plain", ExchangeKind::Fanout, &[])));
     world.ok(Command::Bind(to_queue("plain", "far")));
-    assert!(!world.told_of(far), "nobody de-duplicates here");
+    assert!(!world.was_reported(far), "no exchange de-duplicates yet");
     world.ok(Command::DeclareExchange(once("x")));
     world.ok(Command::Bind(to_queue("x", "near")));
-    assert!(world.told_of(near) && !world.told_of(other));
+    assert!(world.was_reported(near) && !world.was_reported(other));
     let [found] = world.state.once(world.queue(near)).try_into().unwrap();
     assert_eq!((found.exchange, found.by, found.size, found.ttl), ("x", "x", 10, Some(50)));
 
@@ -94,24 +94,24 @@ fn a_queue_takes_once_what_comes_through_a_deduplicating_exchange() {
     world.ok(Command::DeclareExchange(exchange("first", ExchangeKind::Topic, &[])));
     let stray = exchange("stray", ExchangeKind::Direct, &[("alternate-exchange", Value::text("x"))]);
     world.ok(Command::DeclareExchange(stray));
-    assert!(world.told_of(near));
+    assert!(world.was_reported(near));
     world.ok(Command::Bind(to_exchange("first", "x")));
-    assert!(world.told_of(near));
+    assert!(world.was_reported(near));
     world.ok(Command::Bind(to_exchange("x", "plain")));
-    assert!(world.told_of(far) && !world.told_of(near));
+    assert!(world.was_reported(far) && !world.was_reported(near));
     for queue in [near, far] {
-        assert_eq!(world.taken_once(queue), ["first x", "stray x", "x x"]);
+        assert_eq!(world.deduplicated_sources(queue), ["first x", "stray x", "x x"]);
     }
     world.ok(Command::Bind(to_queue("plain", "o")));
-    assert!(world.told_of(other));
-    assert_eq!(world.taken_once(other), world.taken_once(far));
+    assert!(world.was_reported(other));
+    assert_eq!(world.deduplicated_sources(other), world.deduplicated_sources(far));
 
     world.ok(Command::Unbind(to_exchange("first", "x")));
-    assert!(world.told_of(near) && world.told_of(far));
-    assert_eq!(world.taken_once(far), ["stray x", "x x"]);
+    assert!(world.was_reported(near) && world.was_reported(far));
+    assert_eq!(world.deduplicated_sources(far), ["stray x", "x x"]);
     world.ok(Command::DeleteExchange { vhost: "/".into(), name: "x".into(), if_unused: false });
-    assert!(world.told_of(near) && world.told_of(far) && world.told_of(other));
-    assert_eq!((world.taken_once(near), world.taken_once(far)), (vec![], vec![]));
+    assert!(world.was_reported(near) && world.was_reported(far) && world.was_reported(other));
+    assert_eq!((world.deduplicated_sources(near), world.deduplicated_sources(far)), (vec![], vec![]));
     world.ok(Command::Bind(to_queue("first", "o")));
-    assert!(!world.told_of(other), "nobody de-duplicates any more");
+    assert!(!world.was_reported(other), "no exchange de-duplicates any more");
 }

@@ -112,11 +112,11 @@ fn clients_are_tied_to_a_primary_by_a_policy_for_all_queues_only() {
 }
 
 #[test]
-fn they_move_together_and_new_ones_follow() {
+fn queues_fail_over_together_and_new_ones_follow() {
     let (mut world, mut queues) = world(FailBack::Manual);
     elect(&mut world, &[2], &[1, 3]);
     assert_eq!((primary(&world), leaders(&world, &queues)), (3, vec![3, 3, 3]));
-    // The old primary is back. Nothing moves back by itself, and a new queue follows the group.
+    // The old primary is back. Nothing fails back automatically, and a new queue follows the group.
     queues.push(world.declare(durable("p4")));
     steps(&mut world, &[1, 2, 3]);
     assert_eq!(leaders(&world, &queues), [3, 3, 3, 3]);
@@ -147,7 +147,7 @@ fn the_backup_that_lacks_a_queue_leads_the_others_and_takes_it_over_when_in_sync
 }
 
 #[test]
-fn the_preferred_node_comes_back_only_in_sync_and_only_if_told_to() {
+fn automatic_fail_back_waits_until_the_preferred_node_is_in_sync() {
     let (mut world, queues) = world(FailBack::Auto);
     elect(&mut world, &[2], &[1, 3]);
     steps(&mut world, &[1, 2, 3]);
@@ -162,7 +162,7 @@ fn the_preferred_node_comes_back_only_in_sync_and_only_if_told_to() {
 }
 
 #[test]
-fn a_primary_is_moved_by_hand_to_a_node_that_has_everything() {
+fn a_manual_move_of_the_primary_needs_a_node_that_is_in_sync() {
     let (mut world, queues) = world(FailBack::Manual);
     let to = |to, of: &[u64]| Command::MovePrimary { group: group(), to: NodeId(to), live: live(of) };
     assert!(world.refused(to(1, &[1, 2, 3])).contains("not listed in policy 'pair'"));
@@ -177,7 +177,7 @@ fn a_primary_is_moved_by_hand_to_a_node_that_has_everything() {
 }
 
 #[test]
-fn a_new_edition_of_the_policy_moves_nothing_and_its_end_ends_the_group() {
+fn a_policy_change_moves_nothing_and_its_removal_ends_the_group() {
     let (mut world, queues) = world(FailBack::Manual);
     elect(&mut world, &[2], &[1, 3]);
     world.ok(Command::ApplyPolicies { revision: 2, policies: vec![pair(FailBack::Auto)] });

@@ -26,14 +26,14 @@ fn plan(world: &mut World, id: QueueId, to: u64) -> Outcome {
     world.ok(Command::PlanHandovers { moves: vec![(id, epoch, NodeId(to))] })
 }
 
-fn next(world: &mut World, of: &[u64], most: usize) -> usize {
-    let commands = next_handovers(&world.state, &set(of), most);
+fn next(world: &mut World, of: &[u64], limit: usize) -> usize {
+    let commands = next_handovers(&world.state, &set(of), limit);
     let planned = |outcome| if let Outcome::Planned(count) = outcome { count as usize } else { 0 };
     commands.into_iter().map(|command| planned(world.ok(command))).sum()
 }
 
 #[test]
-fn a_plan_is_a_mark_until_the_leader_makes_it_come_true() {
+fn a_planned_handover_is_a_mark_until_the_leader_completes_it() {
     let (mut world, ids) = queues(1);
     let (id, before) = (ids[0], world.of_queue(ids[0]).clone());
     assert_eq!(before.leader, Some(process(1, 1)));
@@ -48,7 +48,7 @@ fn a_plan_is_a_mark_until_the_leader_makes_it_come_true() {
 }
 
 #[test]
-fn only_in_sync_willing_members_that_do_not_lead_are_planned_for() {
+fn a_handover_is_planned_only_to_a_willing_in_sync_mirror() {
     let (mut world, ids) = queues(1);
     let id = ids[0];
     world.change_isr(id, &[1, 3]).unwrap();
@@ -64,7 +64,7 @@ fn only_in_sync_willing_members_that_do_not_lead_are_planned_for() {
 }
 
 #[test]
-fn a_plan_ends_with_the_epoch_with_its_targets_place_in_the_set_and_with_its_willingness() {
+fn a_planned_handover_ends_with_the_epoch_or_when_its_target_cannot_lead() {
     let (mut world, ids) = queues(1);
     let id = ids[0];
     plan(&mut world, id, 2);
@@ -80,9 +80,9 @@ fn a_plan_ends_with_the_epoch_with_its_targets_place_in_the_set_and_with_its_wil
     assert_eq!(world.queue(id).handover, None, "elected for");
 }
 
-/// A handover that the leader asked for before it gave up must not take effect later.
+/// A handover that the leader proposed before it cancelled must not take effect later.
 #[test]
-fn a_leader_that_goes_on_has_made_its_handovers_void() {
+fn keep_leading_invalidates_pending_handovers() {
     let (mut world, ids) = queues(1);
     let id = ids[0];
     plan(&mut world, id, 2);
@@ -96,11 +96,11 @@ fn a_leader_that_goes_on_has_made_its_handovers_void() {
 }
 
 #[test]
-fn a_drained_node_gives_everything_away_a_few_at_a_time() {
+fn a_drained_node_hands_over_its_queues_in_batches() {
     let (mut world, ids) = queues(9);
     let mine = leaders(&world, &ids).iter().filter(|leader| **leader == 1).count();
     assert_eq!(mine, 3);
-    assert_eq!(next(&mut world, &[1, 2, 3], 2), 0, "nobody is drained");
+    assert_eq!(next(&mut world, &[1, 2, 3], 2), 0, "no node is drained");
     world.ok(Command::Drain { node: NodeId(1), drained: true });
     assert_eq!(world.changes, [Change::Drained(NodeId(1))]);
     assert_eq!(world.state.led_of(NodeId(1), &set(&[1, 2, 3])), Led { movable: 3, waiting: 0, stuck: 0 });
@@ -114,9 +114,9 @@ fn a_drained_node_gives_everything_away_a_few_at_a_time() {
     assert!(world.of_queue(ids[0]).isr.contains(&member(1)), "it keeps its copies");
 }
 
-/// The queue is unavailable during maintenance of its only node, so operators are told its name.
+/// The queue is unavailable during maintenance of its only node, so it is reported to operators.
 #[test]
-fn a_queue_of_one_copy_stays_and_is_named() {
+fn a_queue_with_one_replica_is_reported_as_stuck() {
     let mut world = World::of(3);
     let single = policy("p", "^q$", 0, named(&["a"]), MinInSync::Count(1));
     world.ok(Command::ApplyPolicies { revision: 1, policies: vec![single] });
@@ -127,7 +127,7 @@ fn a_queue_of_one_copy_stays_and_is_named() {
 }
 
 #[test]
-fn what_nobody_else_has_stays_and_is_counted() {
+fn queues_without_an_in_sync_mirror_stay_and_are_counted() {
     let (mut world, ids) = queues(3);
     let id = ids.iter().copied().find(|id| world.of_queue(*id).leader == Some(process(1, 1))).unwrap();
     world.change_isr(id, &[1]).unwrap();
@@ -142,7 +142,7 @@ fn what_nobody_else_has_stays_and_is_counted() {
 }
 
 #[test]
-fn a_drained_node_leads_only_when_nobody_else_can() {
+fn a_drained_node_leads_only_as_a_last_resort() {
     let (mut world, ids) = queues(1);
     world.ok(Command::Drain { node: NodeId(2), drained: true });
     world.elect(&live(&[1]), &live(&[2, 3]));
@@ -170,7 +170,7 @@ fn a_drained_node_gets_no_new_queues_and_no_new_copies_until_it_is_undrained() {
 }
 
 #[test]
-fn a_plan_that_needs_a_drained_node_has_it() {
+fn a_drained_node_gets_a_replica_if_the_plan_needs_it() {
     let mut world = World::of(3);
     let all = policy("p", "", 0, named(&["a", "b", "c"]), MinInSync::Count(3));
     world.ok(Command::ApplyPolicies { revision: 1, policies: vec![all] });
@@ -181,7 +181,7 @@ fn a_plan_that_needs_a_drained_node_has_it() {
 }
 
 #[test]
-fn a_process_that_stops_leaves_the_sets_that_others_lead_and_is_not_taken_in_again() {
+fn a_departing_process_leaves_the_in_sync_sets_and_is_not_added_again() {
     let (mut world, ids) = queues(3);
     let [mut led, mut other] = [None; 2];
     for id in ids {
@@ -200,9 +200,9 @@ fn a_process_that_stops_leaves_the_sets_that_others_lead_and_is_not_taken_in_aga
 }
 
 #[test]
-fn leaders_are_spread_evenly_and_no_more_is_moved_than_that_takes() {
+fn leaders_are_spread_evenly_with_the_fewest_moves() {
     let (mut world, ids) = queues(9);
-    assert_eq!(rebalance(&world.state, &set(&[1, 2, 3])), [], "they are");
+    assert_eq!(rebalance(&world.state, &set(&[1, 2, 3])), [], "already even");
     world.elect(&live(&[1]), &live(&[2, 3]));
     for id in &ids {
         world.change_isr(*id, &[1, 2, 3]).unwrap();

@@ -9,7 +9,7 @@ fn local(name: &str, node: u64) -> DeclareQueue {
 }
 
 #[test]
-fn a_boot_registers_once_and_grows() {
+fn a_boot_registers_once_and_boot_numbers_must_increase() {
     let mut world = World::of(3);
     world.ok(register(process(1, 5), 50));
     assert_eq!(world.changes, [Change::Node(NodeId(1), Incarnation(100), Boot(5))]);
@@ -39,7 +39,7 @@ fn two_names_with_one_id_are_refused() {
 }
 
 #[test]
-fn a_later_boot_ends_what_lived_in_the_earlier() {
+fn a_later_boot_deletes_the_transient_queues_of_the_earlier_one() {
     let mut world = World::of(3);
     let exclusive = DeclareQueue { exclusive: true, ..local("x", 2) };
     let gone = [world.declare(exclusive), world.declare(local("t", 2))];
@@ -57,7 +57,7 @@ fn a_later_boot_ends_what_lived_in_the_earlier() {
 }
 
 #[test]
-fn a_process_that_is_dropped_takes_only_its_own() {
+fn dropping_a_process_deletes_only_its_own_queues() {
     let mut world = World::of(3);
     let (gone, stays) = (world.declare(local("t", 2)), world.declare(local("u", 1)));
     world.ok(Command::DropProcess { process: process(2, 7) });
@@ -67,7 +67,7 @@ fn a_process_that_is_dropped_takes_only_its_own() {
 }
 
 #[test]
-fn a_new_disk_is_in_sync_with_nothing() {
+fn a_new_disk_is_in_no_in_sync_set() {
     let mut world = World::of(3);
     let [led, mirrored, below] = ["led", "mirrored", "below"].map(|name| world.declare(durable(name)));
     assert_eq!(world.of_queue(led).leader, Some(process(1, 1)));
@@ -94,7 +94,7 @@ fn a_new_disk_is_in_sync_with_nothing() {
 }
 
 #[test]
-fn the_last_in_sync_disk_makes_room_for_the_eligible_or_stays() {
+fn the_last_in_sync_disk_is_replaced_by_eligible_members_or_stays() {
     let mut world = World::of(3);
     let [saved, lost] = ["saved", "lost"].map(|name| world.declare(durable(name)));
     for isr in [&[1, 2][..], &[1]] {
@@ -115,7 +115,7 @@ fn the_last_in_sync_disk_makes_room_for_the_eligible_or_stays() {
 }
 
 #[test]
-fn a_joining_node_completes_what_lacks_replicas() {
+fn a_joining_node_receives_the_missing_replicas() {
     let mut world = World::of(1);
     let (mirrored, alone) =
         (world.declare(DeclareQueue { live: live(&[1]), ..durable("q") }), world.declare(local("t", 1)));
@@ -125,7 +125,7 @@ fn a_joining_node_completes_what_lacks_replicas() {
     world.ok(register(process(4, 1), 4));
     assert_eq!(world.shape(mirrored), "1 [1 2 3] {1} {}");
     assert_eq!(world.shape(alone), "1 [1] {1} {}");
-    assert_eq!(world.of_queue(mirrored).min_in_sync, 1, "the old minimum until there is somebody in sync");
+    assert_eq!(world.of_queue(mirrored).min_in_sync, 1, "the old minimum until a mirror is in sync");
     world.change_isr(mirrored, &[1, 2]).unwrap();
     assert_eq!(world.of_queue(mirrored).min_in_sync, 2);
     world.change_isr(mirrored, &[1, 2, 3]).unwrap();
@@ -164,7 +164,7 @@ fn the_last_copy_is_given_up_only_with_force() {
 }
 
 #[test]
-fn an_eligible_copy_is_enough_to_let_the_last_in_sync_one_go() {
+fn the_last_in_sync_node_can_be_forgotten_if_an_eligible_copy_exists() {
     let mut world = World::of(3);
     let queue = world.declare(durable("q"));
     for isr in [&[1, 2][..], &[1]] {
@@ -186,7 +186,7 @@ fn a_cluster_keeps_its_name() {
 
 /// The queue is to be deleted with a process on node 1, but its last copy is still on node 2.
 #[test]
-fn a_transient_queue_on_its_way_home_keeps_its_last_copy() {
+fn a_moving_transient_queue_keeps_its_last_copy() {
     let mut world = World::of(3);
     world.ok(Command::ApplyPolicies {
         revision: 1,

@@ -25,7 +25,7 @@ fn a_parameter_is_set_replaced_and_cleared() {
 }
 
 #[test]
-fn parameters_go_with_their_vhost() {
+fn parameters_are_deleted_with_their_vhost() {
     let mut world = World::of(1);
     world.ok(Command::PutVhost { name: "v".into() });
     world.ok(set(&key("shovel", "v", "s"), "1"));

@@ -12,14 +12,14 @@ fn policy_of(world: &World, id: QueueId) -> &str {
 /// Applies the controller's next steps and returns them as text.
 fn step(world: &mut World, of: &[u64]) -> Vec<String> {
     let steps = next_reconfiguration(&world.state, &live(of).into_iter().collect(), 100);
-    let said = |command: &Command| match command {
+    let describe = |command: &Command| match command {
         Command::Retire { node, .. } => format!("retire {node}"),
         Command::PlanHandovers { moves } => format!("hand over to {}", moves[0].2),
         other => panic!("{other:?}"),
     };
-    let said = steps.into_iter().map(|command| (said(&command), world.ok(command)).0).collect();
+    let descriptions = steps.into_iter().map(|command| (describe(&command), world.ok(command)).0).collect();
     world.hand_over(of);
-    said
+    descriptions
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn an_older_set_of_policies_is_refused() {
 }
 
 #[test]
-fn only_what_a_new_set_changes_is_told() {
+fn only_queues_that_new_policies_change_are_reported() {
     let mut world = World::of(3);
     let (one, _) = (world.declare(durable("one")), world.declare(durable("two")));
     apply(&mut world, 1, vec![policy("p", "one", 0, Replicas::Count(3), MinInSync::Count(3))]);
@@ -66,7 +66,7 @@ fn only_what_a_new_set_changes_is_told() {
 }
 
 #[test]
-fn a_lower_minimum_counts_at_once_a_higher_one_when_it_is_met() {
+fn a_lower_minimum_applies_immediately_and_a_higher_one_when_it_is_met() {
     let mut world = World::of(3);
     let id = world.declare(durable("q"));
     world.change_isr(id, &[1, 2]).unwrap();
@@ -90,7 +90,7 @@ fn a_policy_that_replaces_all_replicas_moves_the_queue_step_by_step() {
     let id = world.declare(durable("q"));
     apply(&mut world, 1, vec![policy("p", "", 0, named(&["d", "e"]), MinInSync::Count(2))]);
     assert_eq!(world.shape(id), "1 [4 5 1 2 3] {1 2 3} {}");
-    assert_eq!(step(&mut world, &[1, 2, 3, 4, 5]), [""; 0], "nobody leaves before the new ones are in sync");
+    assert_eq!(step(&mut world, &[1, 2, 3, 4, 5]), [""; 0], "no replica leaves before the new ones are in sync");
     world.change_isr(id, &[1, 2, 3, 4]).unwrap();
     assert_eq!(step(&mut world, &[1, 2, 3, 4, 5]), [""; 0]);
     world.change_isr(id, &[1, 2, 3, 4, 5]).unwrap();
@@ -113,7 +113,7 @@ fn the_leader_stays_where_a_number_of_replicas_shrinks() {
 }
 
 #[test]
-fn a_node_leaves_only_as_agreed() {
+fn only_a_mirror_outside_the_target_can_be_retired() {
     let mut world = World::of(4);
     let id = world.declare(durable("q"));
     apply(&mut world, 1, vec![policy("p", "", 0, named(&["b", "d"]), MinInSync::Count(1))]);
@@ -178,7 +178,7 @@ fn a_transient_queue_follows_its_policy_both_ways() {
 
 /// A typo in a policy must not cost copies.
 #[test]
-fn other_nodes_stand_in_for_names_that_nobody_knows() {
+fn other_nodes_stand_in_for_unknown_names() {
     let mut world = World::of(3);
     world.ok(Command::RaiseVersion { to: 1 });
     let id = world.declare(durable("q"));
@@ -192,7 +192,7 @@ fn other_nodes_stand_in_for_names_that_nobody_knows() {
 
     apply(&mut world, 2, vec![policy("p", "", 0, named(&["y", "z"]), MinInSync::Majority)]);
     while !step(&mut world, &[1, 2, 3]).is_empty() {}
-    assert_eq!(world.of_queue(id).replicas, replicas, "nobody has to go");
+    assert_eq!(world.of_queue(id).replicas, replicas, "no replica has to move");
     assert_eq!(world.of_queue(id).isr.len(), 2);
     let newer = world.declare(durable("newer"));
     assert_eq!(world.of_queue(newer).replicas.len(), 2);
@@ -217,7 +217,7 @@ fn a_policy_for_one_type_of_queues_leaves_the_others_alone() {
 }
 
 #[test]
-fn a_policy_for_all_names_but_some_looks_ahead() {
+fn a_policy_can_exclude_names_with_look_ahead() {
     let mut world = World::of(3);
     apply(&mut world, 1, vec![policy("ha-all", "^(?!tmp\\.).*", 0, Replicas::All, MinInSync::Count(1))]);
     let (kept, other) = (world.declare(durable("orders")), world.declare(durable("tmp.x")));
@@ -225,7 +225,7 @@ fn a_policy_for_all_names_but_some_looks_ahead() {
 }
 
 #[test]
-fn a_stream_hears_of_another_age() {
+fn a_change_of_max_age_is_reported() {
     let mut world = World::of(3);
     let mut declare = durable("log");
     declare.arguments.insert("x-queue-type".into(), Value::text("stream"));

@@ -1,4 +1,4 @@
-//! What must hold after every command, tested with random commands in random order.
+//! Property tests: the invariants must hold after every command of a random sequence.
 
 use std::collections::BTreeMap;
 
@@ -58,9 +58,9 @@ struct Observed {
     state: State,
     runs: u64,
     revision: u64,
-    /// By queue: the members that have everything that can have been committed. What a leader
-    /// commits is certain to reach only its in-sync set.
-    whole: BTreeMap<QueueId, BTreeSet<Member>>,
+    /// By queue: the members that have every entry that may have been committed. A leader's commits are guaranteed to
+    /// reach only its in-sync set.
+    complete: BTreeMap<QueueId, BTreeSet<Member>>,
 }
 
 impl Observed {
@@ -183,19 +183,19 @@ impl Observed {
     fn apply(&mut self, command: &Command) {
         let before = self.state.clone();
         let (result, changes) = self.state.apply(command);
-        let told = |id: QueueId| changes.contains(&Change::Queue(id));
+        let is_reported = |id: QueueId| changes.contains(&Change::Queue(id));
         if result.is_err() && !matches!(command, Command::ChangeIsr { .. }) {
             assert_eq!((&self.state, &changes[..]), (&before, &[][..]), "{command:?} was refused");
         }
         for (id, old) in before.queues() {
             let Some(new) = self.state.queue(id) else {
                 let end = |change: &Change| matches!(change, Change::QueueDeleted { queue, .. } if *queue == id);
-                assert!(changes.iter().any(end), "the end of {id} was not told");
-                self.whole.remove(&id);
+                assert!(changes.iter().any(end), "the end of {id} was not reported");
+                self.complete.remove(&id);
                 continue;
             };
             let (was, is) = (&old.assignment, &new.assignment);
-            assert_eq!(was != is, told(id), "{id} by {command:?}");
+            assert_eq!(was != is, is_reported(id), "{id} by {command:?}");
             if was != is {
                 assert!(is.version > was.version && is.epoch >= was.epoch, "{was:?} -> {is:?}");
                 assert!(is.leader == was.leader || is.epoch > was.epoch, "{was:?} -> {is:?}");
@@ -209,19 +209,19 @@ impl Observed {
                 assert!(leads && in_sync && self.state.is_willing(to), "{id} goes to {to}: {assignment:?}");
             }
             if before.queue(id).is_none() {
-                assert!(id >= before.next_queue() && told(id));
-                self.whole.insert(id, assignment.isr.clone());
+                assert!(id >= before.next_queue() && is_reported(id));
+                self.complete.insert(id, assignment.isr.clone());
             }
-            let whole = self.whole.entry(id).or_default();
+            let complete = self.complete.entry(id).or_default();
             if let Command::ChangeIsr { queue: changed, .. } = command {
-                // A member that a leader adds has everything that is committed (§4.4).
-                whole.extend(assignment.isr.iter().filter(|_| *changed == id && result.is_ok()));
+                // A member that a leader adds has all committed entries (§4.4).
+                complete.extend(assignment.isr.iter().filter(|_| *changed == id && result.is_ok()));
             }
             if assignment.leader.is_some() && assignment.isr.len() >= assignment.min_in_sync as usize {
-                whole.retain(|member| assignment.isr.contains(member));
+                complete.retain(|member| assignment.isr.contains(member));
             }
             let mut may_lead = assignment.isr.union(&assignment.eligible);
-            assert!(may_lead.all(|member| whole.contains(member)), "queue {id}: {assignment:?}, whole {whole:?}");
+            assert!(may_lead.all(|member| complete.contains(member)), "queue {id}: {assignment:?}, whole {complete:?}");
         }
         assert_eq!(self.state.check_invariants(), Ok(()));
     }
@@ -231,16 +231,16 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_must_hold_holds_after_every_command(steps in prop::collection::vec(step(), 1..80)) {
-        let mut observed = Observed { state: World::of(4).state, runs: 0, revision: 0, whole: BTreeMap::new() };
-        let mut twin = observed.state.clone();
+    fn invariants_hold_after_every_command(steps in prop::collection::vec(step(), 1..80)) {
+        let mut observed = Observed { state: World::of(4).state, runs: 0, revision: 0, complete: BTreeMap::new() };
+        let mut second = observed.state.clone();
         for step in &steps {
             for command in observed.commands(step) {
                 observed.apply(&command);
-                drop(twin.apply(&command));
+                drop(second.apply(&command));
             }
         }
-        prop_assert_eq!(&twin, &observed.state);
+        prop_assert_eq!(&second, &observed.state);
         let snapshot = postcard::to_stdvec(&observed.state).unwrap();
         let restored: State = postcard::from_bytes(&snapshot).unwrap();
         prop_assert_eq!(&restored, &observed.state);
@@ -248,7 +248,7 @@ proptest! {
 
     #[test]
     fn commands_survive_the_log(steps in prop::collection::vec(step(), 1..20)) {
-        let mut observed = Observed { state: World::of(4).state, runs: 0, revision: 0, whole: BTreeMap::new() };
+        let mut observed = Observed { state: World::of(4).state, runs: 0, revision: 0, complete: BTreeMap::new() };
         for step in &steps {
             let commands = observed.commands(step);
             let bytes = postcard::to_stdvec(&commands).unwrap();

@@ -26,7 +26,7 @@ fn a_declare_makes_a_queue_once() {
 /// The leader's decision to delete its queue is valid only while the queue's catalog entry is
 /// unchanged.
 #[test]
-fn a_queue_that_was_closed_for_its_deletion_is_deleted_as_it_was_then() {
+fn a_conditional_deletion_fails_after_any_change() {
     let mut world = World::of(3);
     let id = world.declare(durable("q"));
     let now = world.of_queue(id);
@@ -80,13 +80,13 @@ fn an_exclusive_queue_is_the_same_whether_it_is_declared_durable_or_not() {
 /// All versions must get the same result from a command, also when a node applies old log entries
 /// again.
 #[test]
-fn what_the_first_version_refused_is_said_otherwise() {
+fn a_locator_that_the_first_version_refused_is_translated() {
     let mut world = World::of(3);
-    let asked = with("x-queue-leader-locator", Value::text("least-leaders"));
-    assert!(world.refused(Command::DeclareQueue(asked.clone())).contains("invalid_queue_locator_arg"));
-    let said = asked.with_compatible_locator();
-    assert_eq!(said, with("x-queue-leader-locator", Value::text("balanced")));
-    world.declare(said);
+    let requested = with("x-queue-leader-locator", Value::text("least-leaders"));
+    assert!(world.refused(Command::DeclareQueue(requested.clone())).contains("invalid_queue_locator_arg"));
+    let compatible = requested.with_compatible_locator();
+    assert_eq!(compatible, with("x-queue-leader-locator", Value::text("balanced")));
+    world.declare(compatible);
     let mut stream = with("x-queue-leader-locator", Value::text("least-leaders"));
     stream.arguments.insert("x-queue-type".into(), Value::text("stream"));
     assert_eq!(stream.clone().with_compatible_locator(), stream, "it was always taken, and is kept so");
@@ -163,7 +163,7 @@ fn a_quorum_queue_is_durable_and_shared() {
 }
 
 #[test]
-fn reserved_names_are_the_brokers() {
+fn reserved_names_are_refused() {
     let mut world = World::of(3);
     let text = world.refused(Command::DeclareQueue(durable("amq.gen-1")));
     assert_eq!(text, "ACCESS_REFUSED - queue name 'amq.gen-1' contains reserved prefix 'amq.*'");
@@ -180,7 +180,7 @@ fn reserved_names_are_the_brokers() {
 }
 
 #[test]
-fn an_exclusive_queue_is_its_connections() {
+fn an_exclusive_queue_belongs_to_its_connection() {
     let mut world = World::of(3);
     let id = world.declare(exclusive("q"));
     let locked = "RESOURCE_LOCKED - cannot obtain exclusive access to locked queue 'q' in vhost '/'. It could be \
@@ -212,7 +212,7 @@ fn an_exclusive_queue_is_its_connections() {
 }
 
 #[test]
-fn what_does_not_last_lives_on_the_declaring_node() {
+fn transient_queues_stay_on_the_declaring_node() {
     let mut world = World::of(3);
     for declare in [
         exclusive("x"),
@@ -248,7 +248,7 @@ fn the_live_replicas_are_in_sync_at_declare() {
 }
 
 #[test]
-fn a_queue_that_nobody_live_can_hold_is_refused() {
+fn a_queue_without_a_live_node_is_refused() {
     let mut world = World::of(3);
     let there = policy("p", "", 0, named(&["c"]), MinInSync::Count(1));
     world.ok(Command::ApplyPolicies { revision: 1, policies: vec![there] });
@@ -260,7 +260,7 @@ fn a_queue_that_nobody_live_can_hold_is_refused() {
 }
 
 #[test]
-fn clients_may_ask_where_the_leader_is() {
+fn clients_may_request_a_local_leader() {
     let mut world = World::of(3);
     for (key, expected) in [("x-queue-leader-locator", 3), ("x-queue-master-locator", 3)] {
         let mut declare = with(key, Value::text("client-local"));
@@ -272,7 +272,7 @@ fn clients_may_ask_where_the_leader_is() {
 }
 
 #[test]
-fn equal_assignments_are_in_memory_once_also_after_a_failover() {
+fn equal_assignments_stay_shared_after_a_failover() {
     let mut world = World::of(3);
     for number in 0..300 {
         world.declare(durable(&format!("q{number}")));

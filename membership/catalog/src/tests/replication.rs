@@ -62,7 +62,7 @@ fn an_invalid_change_ends_with_a_higher_version_too() {
 }
 
 #[test]
-fn below_the_minimum_those_that_leave_stay_safe_to_lead() {
+fn members_that_leave_below_the_minimum_stay_eligible() {
     let (mut world, id) = mirrored(2);
     let steps: [(&[u64], &str); 6] = [
         (&[1, 2], "1 [1 2 3] {1 2} {}"),
@@ -97,7 +97,7 @@ fn the_first_live_in_sync_replica_takes_over() {
 }
 
 #[test]
-fn the_unwilling_are_passed_over() {
+fn unwilling_nodes_are_not_elected() {
     let (mut world, id) = mirrored(2);
     world.ok(Command::Elect { dead: live(&[1]), live: live(&[2, 3]), unwilling: vec![NodeId(2)], queues: vec![] });
     assert_eq!(world.shape(id), "3 [1 2 3] {2 3} {}");
@@ -126,7 +126,7 @@ fn a_queue_that_is_down_comes_back_with_a_member() {
     let now = compared(&world, id);
     assert!(!world.state.needs_election(&live(&[2, 3]).into_iter().collect()));
     assert_eq!(world.elect(&[], &live(&[2, 3])), Outcome::Elected { led: 0, down: 1 });
-    assert_eq!((compared(&world, id), world.changes.len()), (now, 0), "nothing changes while nobody can lead");
+    assert_eq!((compared(&world, id), world.changes.len()), (now, 0), "nothing changes while no replica can lead");
     let text = world.change_isr(id, &[1]).unwrap_err().text();
     assert!(text.contains("no leader"), "{text}");
 
@@ -161,7 +161,7 @@ fn only_registered_processes_are_elected_and_only_they_are_dead() {
 }
 
 #[test]
-fn the_dead_leave_the_sets_that_others_lead() {
+fn dead_mirrors_leave_the_in_sync_sets() {
     let (mut world, id) = mirrored(2);
     assert_eq!(world.elect(&live(&[3]), &live(&[1, 2])), Outcome::Elected { led: 0, down: 0 });
     assert_eq!(world.shape(id), "1 [1 2 3] {1 2} {}");
@@ -189,7 +189,7 @@ fn one_command_serves_all_queues_of_a_dead_node() {
 }
 
 #[test]
-fn listed_queues_are_elected_for_in_their_epoch_only() {
+fn listed_queues_get_an_election_only_in_the_expected_epoch() {
     let (mut world, id) = mirrored(2);
     let listed =
         |epoch| Command::Elect { dead: vec![], live: live(&[1, 2, 3]), unwilling: vec![], queues: vec![(id, epoch)] };
@@ -198,7 +198,7 @@ fn listed_queues_are_elected_for_in_their_epoch_only() {
     world.ok(listed(Epoch(1)));
     let assignment = world.of_queue(id);
     assert_eq!((assignment.epoch, assignment.leader), (Epoch(2), Some(process(1, 1))));
-    assert!(assignment.predecessor_released, "nobody waits for itself");
+    assert!(assignment.predecessor_released, "a leader does not wait for its own lease");
 }
 
 #[test]
@@ -237,10 +237,10 @@ fn a_leader_that_resigns_is_followed_or_the_queue_is_down() {
     assert_eq!(world.shape(id), "- [1 2 3] {1 2 3} {}");
 }
 
-/// Node 1 leads and is cut off while it has a lease. Node 2 is elected, but dies before it has
-/// waited for that lease to expire. Node 3 must not take the end of node 2 for the end of node 1.
+/// Node 1 leads and is isolated while it has a lease. Node 2 is elected, but dies before that lease has expired. Node 3
+/// must still wait for node 1's lease, even if node 2 is known to have exited.
 #[test]
-fn a_short_cut_past_one_predecessor_is_none_past_another() {
+fn a_new_leader_waits_for_the_leases_of_all_predecessors() {
     let (mut world, id) = mirrored(1);
     world.elect(&live(&[1]), &live(&[2, 3]));
     assert_eq!(world.of_queue(id).leader, Some(process(2, 1)));
@@ -260,7 +260,7 @@ fn a_short_cut_past_one_predecessor_is_none_past_another() {
 }
 
 #[test]
-fn a_former_leader_that_follows_again_holds_nobody_up() {
+fn a_former_leader_that_rejoins_has_released_its_lease() {
     let (mut world, id) = mirrored(1);
     world.elect(&live(&[1]), &live(&[2, 3]));
     assert!(!world.of_queue(id).predecessor_released);

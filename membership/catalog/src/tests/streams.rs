@@ -29,7 +29,7 @@ fn a_stream_is_durable_shared_and_kept_by_a_majority() {
 }
 
 #[test]
-fn arguments_of_streams_are_checked_in_rabbitmqs_words() {
+fn invalid_stream_arguments_are_refused_with_rabbitmqs_texts() {
     let mut world = World::of(3);
     let ours = "of queue type rabbit_stream_queue";
     let cases = [

@@ -35,12 +35,12 @@ fn join(world: &mut World, id: QueueId, isr: BTreeSet<Member>) {
 }
 
 #[test]
-fn a_word_is_kept_until_it_came_true_or_is_taken_back() {
+fn a_sync_request_lasts_until_it_completes_or_is_cancelled() {
     let (mut world, id) = manual();
     assert_eq!(world.of_queue(id).manual, Some(BTreeSet::new()));
     let third = replace(&mut world);
     let live = [process(1, 1), process(2, 1), third];
-    assert_eq!(sync(&mut world, id, true, &live[..2]), Outcome::Planned(0), "who is away is not meant");
+    assert_eq!(sync(&mut world, id, true, &live[..2]), Outcome::Planned(0), "a node that is down is skipped");
     assert_eq!(sync(&mut world, id, true, &live), Outcome::Planned(1));
     assert_eq!(world.of_queue(id).manual, Some([third.member()].into()));
     // A new leader still knows the operator's decision.
@@ -51,11 +51,11 @@ fn a_word_is_kept_until_it_came_true_or_is_taken_back() {
     assert!(world.queue(id).called.is_empty());
     sync(&mut world, id, true, &live[1..]);
     join(&mut world, id, [member(2), third.member()].into());
-    assert!(world.queue(id).called.is_empty(), "it came true");
+    assert!(world.queue(id).called.is_empty(), "the replica is in sync");
 }
 
 #[test]
-fn nobody_waits_for_a_word_while_fewer_than_the_minimum_are_in_sync() {
+fn no_sync_request_is_needed_below_the_minimum() {
     let (mut world, id) = manual();
     let third = replace(&mut world);
     world.elect(&[process(2, 1)], &[process(1, 1), third]);
@@ -65,7 +65,7 @@ fn nobody_waits_for_a_word_while_fewer_than_the_minimum_are_in_sync() {
 }
 
 #[test]
-fn a_drained_leader_that_is_alone_needs_no_other_word() {
+fn no_sync_request_is_needed_if_a_drained_leader_is_the_only_in_sync_replica() {
     let (mut world, id) = world(Mirror {
         synchronization: Synchronization::Manual,
         min_in_sync: MinInSync::Count(1),
@@ -80,7 +80,7 @@ fn a_drained_leader_that_is_alone_needs_no_other_word() {
 }
 
 #[test]
-fn what_synchronizes_by_itself_has_nothing_to_cancel() {
+fn automatic_synchronization_cannot_be_cancelled() {
     let (mut world, id) = world(Mirror::default());
     assert_eq!(world.of_queue(id).manual, None);
     assert_eq!(sync(&mut world, id, true, &live(&[1, 2, 3])), Outcome::Planned(0));
@@ -117,14 +117,14 @@ fn a_planned_stop_and_a_failure_each_have_their_own_rule() {
         unclean_after_stop: stop,
         ..Mirror::default()
     };
-    for (after, stop, failure, at_once, later) in [
+    for (after, stop, failure, immediately, later) in [
         (None, None, false, false, false),
         (None, Some(0), false, true, true),
         (Some(500), None, true, false, false),
         (Some(500), Some(500), true, false, true),
     ] {
         assert_eq!(taken_over(unclean(after, stop), false, 600), failure, "{after:?} {stop:?}");
-        assert_eq!(taken_over(unclean(after, stop), true, 0), at_once, "{after:?} {stop:?}");
+        assert_eq!(taken_over(unclean(after, stop), true, 0), immediately, "{after:?} {stop:?}");
         assert_eq!(taken_over(unclean(after, stop), true, 600), later, "{after:?} {stop:?}");
     }
 }

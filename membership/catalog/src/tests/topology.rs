@@ -89,7 +89,7 @@ fn a_redeclared_exchange_must_be_the_same() {
 }
 
 #[test]
-fn system_exchanges_are_the_brokers() {
+fn system_exchanges_cannot_be_changed() {
     let mut world = World::of(1);
     let refusals = [
         (
@@ -128,7 +128,7 @@ fn bindings_need_both_ends() {
 }
 
 #[test]
-fn binding_twice_is_binding_once() {
+fn binding_is_idempotent() {
     let mut world = World::of(1);
     let queue = world.declare(durable("q"));
     world.ok(Command::Bind(bind("amq.direct", "q", "k")));
@@ -144,7 +144,7 @@ fn binding_twice_is_binding_once() {
 }
 
 #[test]
-fn a_deleted_queue_takes_only_its_bindings() {
+fn deleting_a_queue_removes_only_its_bindings() {
     let mut world = World::of(1);
     let (gone, stays) = (world.declare(durable("gone")), world.declare(durable("stays")));
     for key in ["1", "2"] {
@@ -161,7 +161,7 @@ fn a_deleted_queue_takes_only_its_bindings() {
 }
 
 #[test]
-fn an_auto_delete_exchange_goes_with_its_last_binding() {
+fn an_auto_delete_exchange_is_deleted_with_its_last_binding() {
     let mut world = World::of(1);
     world.declare(durable("q"));
     for name in ["outer", "inner"] {
@@ -189,7 +189,7 @@ fn an_auto_delete_exchange_goes_with_its_last_binding() {
 }
 
 #[test]
-fn if_unused_asks_for_bindings_from_the_exchange() {
+fn if_unused_considers_only_outgoing_bindings() {
     let mut world = World::of(1);
     world.declare(durable("q"));
     world.ok(Command::DeclareExchange(exchange("x", ExchangeKind::Direct)));
@@ -268,7 +268,7 @@ fn arguments_of_exchanges_are_refused_as_by_rabbitmq() {
 }
 
 #[test]
-fn an_alternate_exchange_is_part_of_what_an_exchange_is() {
+fn a_redeclaration_compares_the_alternate_exchange() {
     let mut world = World::of(1);
     let to = |name: &str| DeclareExchange {
         arguments: Arguments::from([text("alternate-exchange", name)]),
@@ -312,16 +312,19 @@ fn binding_keys_of_a_consistent_hash_exchange_are_weights() {
 }
 
 #[test]
-fn a_waiting_room_comes_and_goes_with_its_exchange_and_no_client_finds_it() {
+fn a_delay_queue_is_hidden_and_lives_as_long_as_its_exchange() {
     let mut world = World::of(1);
     let declare = DeclareExchange {
         arguments: Arguments::from([text("x-delayed-type", "direct")]),
         ..exchange("x", ExchangeKind::Delayed)
     };
     world.ok(Command::DeclareExchange(declare.clone()));
-    let room = world.state.exchange("/", "x").unwrap().waiting_room.unwrap();
-    assert!(world.changes.contains(&Change::QueueDeclared(room)) && world.changes.contains(&Change::Queue(room)));
-    let queue = world.queue(room);
+    let delay_queue = world.state.exchange("/", "x").unwrap().waiting_room.unwrap();
+    assert!(
+        world.changes.contains(&Change::QueueDeclared(delay_queue))
+            && world.changes.contains(&Change::Queue(delay_queue))
+    );
+    let queue = world.queue(delay_queue);
     assert_eq!((queue.name.as_str(), queue.waiting_room_of.as_deref()), ("x-delayed-message:x", Some("x")));
     assert!(queue.durable);
     assert!(world.state.queue_named("/", "x-delayed-message:x").is_err());
@@ -331,7 +334,7 @@ fn a_waiting_room_comes_and_goes_with_its_exchange_and_no_client_finds_it() {
     // Clients can declare a queue of the same name, which is independent of the hidden one.
     world.declare(durable("x-delayed-message:x"));
     world.ok(delete("x", false));
-    assert!(world.state.queue(room).is_none() && world.state.queue_named("/", "x-delayed-message:x").is_ok());
+    assert!(world.state.queue(delay_queue).is_none() && world.state.queue_named("/", "x-delayed-message:x").is_ok());
     world.ok(Command::DeclareExchange(declare));
     world.ok(Command::DeleteVhost { name: "/".into() });
     assert_eq!(world.state.queues().len(), 0);

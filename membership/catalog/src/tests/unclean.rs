@@ -56,13 +56,13 @@ impl World {
 }
 
 #[test]
-fn the_longest_log_that_trails_takes_over_at_once_and_alone() {
+fn the_longest_trailing_log_takes_over_immediately_and_alone() {
     let (mut world, id) = trailing(FailBack::Manual);
     world.elect(&live(&[1]), &live(&[2, 3]));
     assert_eq!(world.of_queue(id).leader, None);
-    assert_eq!(world.unclean(&[2, 3], 0), None, "nobody has answered");
+    assert_eq!(world.unclean(&[2, 3], 0), None, "no replica has offered its log");
     world.offer(id, 2, (1, 40));
-    assert_eq!(world.unclean(&[2, 3], 0), None, "the other one has not answered");
+    assert_eq!(world.unclean(&[2, 3], 0), None, "the other replica has not offered its log");
     assert!(world.unclean(&[2, 3], 1_000).is_some());
     world.offer(id, 3, (1, 41));
     let command = world.unclean(&[2, 3], 0).unwrap();
@@ -77,10 +77,10 @@ fn the_longest_log_that_trails_takes_over_at_once_and_alone() {
     assert_eq!((takeover.at_most, takeover.time), (Some(MAX_LAG), 77));
 }
 
-/// §4.2: the limit in force says how much a takeover can lose at most. So a member that was allowed
-/// to trail by more does not count as trailing within a tighter limit.
+/// §4.2: the limit in force bounds what a takeover can lose. So a member that was allowed to trail by more does not
+/// count as trailing within a tighter limit.
 #[test]
-fn nobody_trails_within_a_tighter_limit_before_its_leader_says_so() {
+fn a_tighter_limit_clears_the_trailing_set() {
     let (mut world, id) = trailing(FailBack::Manual);
     let mut limit = |max_lag: Lag| {
         let mut policies: Vec<Policy> = world.state.policies().iter().cloned().collect();
@@ -97,7 +97,7 @@ fn nobody_trails_within_a_tighter_limit_before_its_leader_says_so() {
 }
 
 #[test]
-fn whoever_has_everything_is_elected_instead() {
+fn a_complete_replica_is_elected_instead() {
     let (mut world, id) = trailing(FailBack::Manual);
     world.elect(&live(&[1]), &live(&[2, 3]));
     world.offer(id, 2, (1, 40));
@@ -123,7 +123,7 @@ fn a_replica_that_does_not_trail_is_not_asked() {
 }
 
 #[test]
-fn a_last_resort_is_waited_for() {
+fn a_last_resort_election_waits_for_its_timeout() {
     let mut world = World::of(3);
     let mut last = policy("p", "^p", 0, Replicas::Count(2), MinInSync::Count(1));
     last.mode = Some(Mode::Mirror(Mirror {
@@ -169,7 +169,7 @@ fn unsynced(id: QueueId, node: u64, boot: u64) -> Command {
 
 /// §5.7 †: the copy leaves the in-sync set in the same command that registers the process.
 #[test]
-fn a_process_that_may_have_lost_what_it_received_counts_no_more() {
+fn a_process_that_may_have_lost_unsynced_entries_leaves_the_in_sync_set() {
     let (mut world, id) = received();
     world.ok(unsynced(id, 1, 2));
     let assignment = world.of_queue(id);
@@ -179,10 +179,10 @@ fn a_process_that_may_have_lost_what_it_received_counts_no_more() {
     assert!(!world.of_queue(id).last_resort && world.state.unclean_takeovers() == 0);
 }
 
-/// §5.7: if every member may have lost messages, the longest log leads without further delay. But
-/// all members must be back first, since the last one may have more than the others, or everything.
+/// §5.7: if every member may have lost messages, the longest log leads without further delay. But all members must
+/// return first, because the last one may have more than the others, or be complete.
 #[test]
-fn what_no_process_outlived_is_taken_over_by_the_longest_log() {
+fn the_longest_log_takes_over_if_all_members_may_have_lost_entries() {
     let (mut world, id) = received();
     world.ok(unsynced(id, 1, 2));
     world.ok(unsynced(id, 2, 2));
@@ -205,25 +205,25 @@ fn what_no_process_outlived_is_taken_over_by_the_longest_log() {
     let due = |world: &World, live: &[Process]| {
         unclean_elections(&world.state, &live.iter().copied().collect(), |_| 5_000, 77)
     };
-    assert_eq!(due(&world, &live), None, "the last one has not said what it has");
+    assert_eq!(due(&world, &live), None, "the last member has not offered its log");
     world.ok(offer(3, 39));
-    assert_eq!(due(&world, &live[..2]), None, "nor is it enough that it has");
+    assert_eq!(due(&world, &live[..2]), None, "the last member must also be alive");
     let command = due(&world, &live).unwrap();
     world.ok(command);
     let assignment = world.of_queue(id);
     assert_eq!((assignment.leader, &assignment.isr), (Some(process(2, 2)), &members(&[2])));
     assert!(!assignment.damaged.contains_key(&process(2, 2)) && assignment.unclean == assignment.epoch);
     assert_eq!(world.queue(id).takeover.as_ref().unwrap().kept, Offset(4));
-    assert!(world.queue(id).witnesses.is_empty(), "the last member has lost entries, and cannot tell what existed");
+    assert!(world.queue(id).witnesses.is_empty(), "the last member has lost entries, so it is not a witness");
 }
 
 /// §6.5: a planned move loses nothing, so a trailing backup catches up first.
 #[test]
-fn a_primary_that_is_moved_waits_until_the_next_one_has_everything() {
+fn a_move_of_the_primary_waits_until_its_successor_is_in_sync() {
     let (mut world, id) = trailing(FailBack::Manual);
     let to = |to: u64| Command::MovePrimary { group: group(), to: NodeId(to), live: live(&[1, 2, 3]) };
     world.ok(to(2));
-    assert_eq!(world.of_queue(id).max_lag, None, "confirms wait for everybody");
+    assert_eq!(world.of_queue(id).max_lag, None, "confirms wait for all replicas");
     assert_eq!(world.state.primary(&group()).unwrap().id(), NodeId(1));
     let all: BTreeSet<Process> = live(&[1, 2, 3]).into_iter().collect();
     assert_eq!(next_reconfiguration(&world.state, &all, 9), []);
@@ -236,7 +236,7 @@ fn a_primary_that_is_moved_waits_until_the_next_one_has_everything() {
 
 /// §6.5: maintenance of the primary's node loses no confirmed messages.
 #[test]
-fn a_drained_primary_whose_backups_trail_hands_over_when_one_has_everything() {
+fn a_drained_primary_hands_over_once_a_trailing_backup_is_in_sync() {
     let (mut world, id) = trailing(FailBack::Manual);
     let all: BTreeSet<Process> = live(&[1, 2, 3]).into_iter().collect();
     world.ok(Command::Drain { node: NodeId(1), drained: true });
@@ -270,7 +270,7 @@ fn a_move_is_given_up_when_the_next_primary_dies() {
 /// §4.2: while the queues of a group are led by several nodes, confirms wait for all backups. Once
 /// the primary leads all queues, backups may trail again.
 #[test]
-fn backups_trail_again_once_the_primary_is_where_its_queues_are() {
+fn backups_trail_again_once_the_primary_leads_their_queue() {
     let (mut world, id) = trailing(FailBack::Manual);
     let other = world.declare(durable("p2"));
     world.trail(other, &[1], &[2, 3]);
@@ -306,14 +306,14 @@ fn takeovers_are_remembered_until_they_are_acknowledged() {
         let command = world.unclean(&[other], 0).unwrap();
         world.ok(command);
     }
-    let told: Vec<_> = world.queue(id).takeovers().map(|takeover| (takeover.kept.0, takeover.at_most)).collect();
-    assert_eq!(told.len(), 9);
+    let reports: Vec<_> = world.queue(id).takeovers().map(|takeover| (takeover.kept.0, takeover.at_most)).collect();
+    assert_eq!(reports.len(), 9);
     let together = Lag { messages: 40, bytes: 4_000, ..MAX_LAG };
-    assert_eq!((told[0], told[8]), ((37, Some(together)), (29, Some(MAX_LAG))), "the oldest are told of together");
+    assert_eq!((reports[0], reports[8]), ((37, Some(together)), (29, Some(MAX_LAG))), "the oldest are merged");
 
     let epochs: Vec<Epoch> = world.queue(id).takeovers().map(|takeover| takeover.epoch).collect();
     world.ok(Command::Acknowledge { queue: id, up_to: epochs[7] });
-    assert_eq!(world.queue(id).takeovers().count(), 1, "one that came meanwhile is still to be read");
+    assert_eq!(world.queue(id).takeovers().count(), 1, "a later takeover is still unacknowledged");
     world.ok(Command::Acknowledge { queue: id, up_to: epochs[8] });
     assert_eq!(world.queue(id).takeovers().count(), 0);
 }
@@ -346,13 +346,13 @@ fn an_operator_may_let_any_replica_lead() {
     world.ok(command);
     assert_eq!(world.of_queue(id).leader, Some(process(*others.last().unwrap(), 1)));
     assert_eq!((world.queue(id).takeovers().count(), world.queue(id).forced), (1, false));
-    assert!(!world.of_queue(id).last_resort, "it was for this once");
+    assert!(!world.of_queue(id).last_resort, "it applied to one election only");
 }
 
-/// Reports should not be raised without need. A report is dropped when a member that had everything
-/// is back and shows that nothing is missing, for example because the queue was never used.
+/// A loss report is removed when a member that was complete returns and shows that nothing is missing, for example
+/// because the queue was never used.
 #[test]
-fn who_had_everything_says_what_a_takeover_cost() {
+fn a_witness_narrows_the_loss_report_of_a_takeover() {
     let (mut world, id) = trailing(FailBack::Manual);
     world.ok(Command::RaiseVersion { to: 1 });
     let mut take_over = |kept: u64| {
@@ -366,23 +366,23 @@ fn who_had_everything_says_what_a_takeover_cost() {
         (world.of_queue(id).epoch, leader)
     };
     let takeovers = [take_over(0), take_over(40), take_over(40), take_over(40)];
-    let word = |nth: usize, next: u64| {
+    let witness = |nth: usize, next: u64| {
         let (epoch, node) = takeovers[nth];
         Command::Witness { queue: id, process: process(node, 1), epoch, next: Offset(next) }
     };
-    let told = |world: &World| -> Vec<(u64, u64)> {
+    let reports = |world: &World| -> Vec<(u64, u64)> {
         world.queue(id).takeovers().map(|takeover| (takeover.kept.0, takeover.next.0)).collect()
     };
     let all = 1 << 32;
-    assert_eq!(told(&world), [(0, all), (40, all), (40, all), (40, all)]);
-    world.ok(word(0, 0));
-    world.ok(word(1, 40));
-    world.ok(word(2, 43));
-    assert_eq!(told(&world), [(40, 43), (40, all)]);
-    world.refused(word(2, 40));
+    assert_eq!(reports(&world), [(0, all), (40, all), (40, all), (40, all)]);
+    world.ok(witness(0, 0));
+    world.ok(witness(1, 40));
+    world.ok(witness(2, 43));
+    assert_eq!(reports(&world), [(40, 43), (40, all)]);
+    world.refused(witness(2, 40));
     let (epoch, node) = takeovers[3];
     world.refused(Command::Witness { queue: id, process: process(5 - node, 1), epoch, next: Offset(0) });
-    assert_eq!(told(&world), [(40, 43), (40, all)], "the word of one who had not everything counts for nothing");
+    assert_eq!(reports(&world), [(40, 43), (40, all)], "an incomplete member is not a witness");
     world.ok(Command::Acknowledge { queue: id, up_to: epoch });
     assert!(world.queue(id).witnesses.is_empty());
 }

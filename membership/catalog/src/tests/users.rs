@@ -40,7 +40,7 @@ fn a_pattern_that_does_not_compile_matches_nothing() {
 }
 
 #[test]
-fn entering_a_vhost_takes_permissions_there() {
+fn access_to_a_vhost_needs_permissions_in_it() {
     let mut world = world([".*"; 3]);
     world.ok(Command::PutVhost { name: "other".into() });
     assert!(world.state.may_enter("bob", "/") && !world.state.may_enter("bob", "other"));
@@ -50,7 +50,7 @@ fn entering_a_vhost_takes_permissions_there() {
 }
 
 #[test]
-fn a_changed_password_keeps_the_permissions_and_a_deleted_vhost_takes_them() {
+fn permissions_survive_a_password_change_but_not_their_vhost() {
     let mut world = world([".*"; 3]);
     world.ok(Command::PutUser { name: "bob".into(), password_hash: "new".into(), tags: BTreeSet::new() });
     assert_eq!(world.state.user("bob").unwrap().password_hash, "new");
@@ -61,7 +61,7 @@ fn a_changed_password_keeps_the_permissions_and_a_deleted_vhost_takes_them() {
 }
 
 #[test]
-fn what_is_unknown_is_said() {
+fn unknown_users_and_vhosts_are_reported() {
     let mut world = World::of(1);
     assert_eq!(world.refused(Command::DeleteUser { name: "eve".into() }), "NOT_ALLOWED - user 'eve' not found");
     let clear = Command::ClearPermissions { user: "eve".into(), vhost: "nowhere".into() };
@@ -69,7 +69,7 @@ fn what_is_unknown_is_said() {
 }
 
 #[test]
-fn topic_permissions_are_of_one_exchange_and_know_user_and_vhost() {
+fn topic_permissions_apply_to_one_exchange_and_expand_variables() {
     let mut world = world([".*"; 3]);
     let permissions = TopicPermissions::new("bob", "/", r"^{username}\.", "^(all|{vhost})$").unwrap();
     let set = |exchange: &str| Command::SetTopicPermissions {
@@ -105,7 +105,7 @@ fn topic_permissions_are_of_one_exchange_and_know_user_and_vhost() {
 }
 
 #[test]
-fn a_users_name_in_a_topic_permission_is_no_expression() {
+fn a_user_name_in_a_topic_permission_matches_literally() {
     let permissions = TopicPermissions::new(".*", "/", "^{username}$", "").unwrap();
     assert!(permissions.allow(Verb::Write, ".*") && !permissions.allow(Verb::Write, "anything"));
     assert!(permissions.allow(Verb::Read, "") && !permissions.allow(Verb::Read, "x"));
@@ -113,7 +113,7 @@ fn a_users_name_in_a_topic_permission_is_no_expression() {
 }
 
 #[test]
-fn a_full_vhost_takes_no_new_queue_but_answers_for_those_it_has() {
+fn a_full_vhost_refuses_new_queues_but_accepts_redeclarations() {
     let mut world = World::of(3);
     let there = world.declare(durable("there"));
     let limit = |max_queues| Command::LimitVhost {
@@ -133,7 +133,7 @@ fn a_full_vhost_takes_no_new_queue_but_answers_for_those_it_has() {
 }
 
 #[test]
-fn limits_are_of_what_is_there() {
+fn limits_need_an_existing_user_or_vhost() {
     let mut world = World::of(1);
     let limits = UserLimits { max_connections: Some(2), ..UserLimits::default() };
     assert_eq!(world.refused(Command::LimitUser { name: "eve".into(), limits }), "NOT_ALLOWED - user 'eve' not found");

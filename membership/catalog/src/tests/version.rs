@@ -9,15 +9,15 @@ use crate::snapshot;
 #[test]
 fn the_version_is_raised_when_all_nodes_can_read_it_and_stays() {
     let mut world = World::of(3);
-    let asked = |world: &World, readable| {
+    let proposed = |world: &World, readable| {
         let commands = decide(&world.state, &View { readable, ..View::default() });
         commands.into_iter().find(|command| matches!(command, Command::RaiseVersion { .. }))
     };
-    assert_eq!(asked(&world, 0), None);
-    let raise = asked(&world, 1).unwrap();
+    assert_eq!(proposed(&world, 0), None);
+    let raise = proposed(&world, 1).unwrap();
     world.ok(raise);
     assert_eq!(world.state.version(), 1);
-    assert_eq!(asked(&world, 1), None);
+    assert_eq!(proposed(&world, 1), None);
     world.ok(Command::RaiseVersion { to: 0 });
     assert_eq!(world.state.version(), 1);
 }
@@ -43,28 +43,29 @@ fn the_layout_of_snapshots_changes_with_the_version() {
 }
 
 #[test]
-fn exchanges_that_tell_of_the_broker_come_with_their_version() {
-    let told = |world: &World| {
+fn event_exchanges_are_created_with_their_version() {
+    let event_exchanges = |world: &World| {
         let exchanges =
             world.state.vhosts().flat_map(|(vhost, known)| known.exchanges.keys().map(move |name| (vhost, name)));
-        let told = exchanges.filter(|(_, name)| name.starts_with("amq.rabbitmq.") && !name.ends_with("trace"));
-        told.map(|(vhost, name)| format!("{vhost} {name}")).collect::<Vec<_>>()
+        let event_exchanges =
+            exchanges.filter(|(_, name)| name.starts_with("amq.rabbitmq.") && !name.ends_with("trace"));
+        event_exchanges.map(|(vhost, name)| format!("{vhost} {name}")).collect::<Vec<_>>()
     };
     let mut world = World::of(3);
     world.ok(Command::PutVhost { name: "other".to_owned() });
     world.ok(Command::RaiseVersion { to: 2 });
-    assert_eq!(told(&world), Vec::<String>::new());
+    assert_eq!(event_exchanges(&world), Vec::<String>::new());
     world.ok(Command::RaiseVersion { to: 3 });
-    assert_eq!(told(&world), ["/ amq.rabbitmq.event", "/ amq.rabbitmq.log"]);
+    assert_eq!(event_exchanges(&world), ["/ amq.rabbitmq.event", "/ amq.rabbitmq.log"]);
     // They are created again with their vhost, and clients cannot delete them.
     world.ok(Command::DeleteVhost { name: "/".to_owned() });
     world.ok(Command::PutVhost { name: "/".to_owned() });
-    assert_eq!(told(&world).len(), 2);
+    assert_eq!(event_exchanges(&world).len(), 2);
     let delete = Command::DeleteExchange { vhost: "/".into(), name: "amq.rabbitmq.log".into(), if_unused: false };
     assert!(world.state.apply(&delete).0.is_err());
 }
 
-/// Before that they had no meaning, and old entries of the log must mean what they did.
+/// Earlier versions ignored them, and old log entries must keep their meaning.
 #[test]
 fn arguments_about_retries_are_checked_since_their_version() {
     let mut world = World::of(3);
@@ -96,7 +97,7 @@ fn arguments_about_retries_are_checked_since_their_version() {
 }
 
 #[test]
-fn pauses_come_from_the_queue_and_its_policy() {
+fn retry_delays_come_from_the_queue_and_its_policy() {
     let mut world = World::of(3);
     let mut declare = durable("q");
     declare.arguments.insert("x-delayed-retry-max".into(), Value::I32(50));
@@ -161,7 +162,7 @@ fn the_argument_decides_about_groups_and_a_policy_raises_partitions() {
 }
 
 #[test]
-fn a_stored_index_is_not_believed() {
+fn a_stored_index_is_rebuilt() {
     let mut world = World::of(3);
     world.declare(durable("q"));
     let stored = State { index: Default::default(), ..world.state.clone() };
@@ -169,7 +170,7 @@ fn a_stored_index_is_not_believed() {
     assert_eq!(snapshot::decode(&snapshot::encode(&stored).unwrap()).unwrap(), world.state);
 }
 
-/// Nodes that only vote get no copies of queues, from the version on in which all nodes know of them.
+/// Witness nodes get no replicas once all nodes support them.
 #[test]
 fn nodes_that_only_vote_have_no_queues() {
     let mut world = World::of(2);

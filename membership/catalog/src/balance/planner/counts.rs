@@ -1,12 +1,12 @@
-//! Evens out the numbers of replicas and leaders. The fullest node always gives to the emptiest one that
-//! the queue may move to, so no node gives up what it would need back.
+//! Evens out the numbers of replicas and leaders. Each move goes from the fullest node to the emptiest one that may
+//! take the queue, so no later move has to reverse it.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use super::{Measures, Planner, Role};
 
-/// The queues that a node may give up. Each is offered once in a pass.
+/// The queues that may move off a node. Each is offered once per pass.
 struct Offers {
     /// Lightest first, so that little data is copied. Queues that the node leads come last.
     light: VecDeque<usize>,
@@ -31,16 +31,16 @@ impl Planner {
     }
 
     pub(super) fn level_counts(&mut self, role: Role) {
-        // Only if policies or zones keep some nodes low do others have to take more than their share.
-        self.pour(role, self.fair_share(role));
-        while self.pour(role, usize::MAX) {}
+        // Nodes exceed their share only if policies or zones keep other nodes below theirs.
+        self.leveling_pass(role, self.fair_share(role));
+        while self.leveling_pass(role, usize::MAX) {}
         if role == Role::Leader {
             self.pass_leaders_along();
         }
     }
 
     /// One pass over the queues, in which no node is filled above `limit`. Returns whether anything moved.
-    fn pour(&mut self, role: Role, limit: usize) -> bool {
+    fn leveling_pass(&mut self, role: Role, limit: usize) -> bool {
         let mut sources: Vec<usize> = self.available().collect();
         let mut offers: Option<Vec<Offers>> = None;
         let (mean, mut has_moved) = (self.mean_weight(role), false);
@@ -70,14 +70,14 @@ impl Planner {
             items.sort_by(|a, b| weight(a).total_cmp(&weight(b)));
             let lightest = items.first().map_or(0.0, weight);
             let heavy = items.iter().copied().filter(|item| weight(item) > lightest).collect();
-            // A leader that has moved with its replica can move on at no further cost.
+            // A leader that has already moved with its replica can move again at no further cost.
             items.sort_by_key(|item| self.items[*item].old_leader == host);
             Offers { light: items.into(), heavy }
         });
         offers.collect()
     }
 
-    /// The next queue that a node gives up, and the node that gets it.
+    /// The next queue to move off a node, and its destination.
     fn choose(
         &self,
         role: Role,
@@ -102,7 +102,7 @@ impl Planner {
                 role == Role::Leader || self.items[item].leader != from || has_spare
             };
             let weight = combined(self.items[item].weight, mean);
-            // Half of the queue may lie beyond the mean: both nodes still come closer to it.
+            // The move may overshoot the mean by half of the queue's weight: both nodes still end up closer to it.
             if load(from) - weight / 2.0 > level
                 && let Some(to) = emptiest(item, &|to| load(to) + weight / 2.0 < level && is_wanted(to))
             {
@@ -119,12 +119,12 @@ impl Planner {
         while let Some(from) = sources.iter().copied().max_by_key(|host| self.count_of(Role::Leader, *host)) {
             let chain = self.find_chain(from, &led);
             let mut is_complete = !chain.is_empty();
-            for (item, giver, taker) in chain {
+            for (item, source, target) in chain {
                 // An earlier link may have moved another partition of the same queue.
-                is_complete = is_complete && self.is_allowed(Role::Leader, item, giver, taker);
+                is_complete = is_complete && self.is_allowed(Role::Leader, item, source, target);
                 if is_complete {
-                    self.shift(Role::Leader, item, giver, taker);
-                    led[taker].push(item);
+                    self.shift(Role::Leader, item, source, target);
+                    led[target].push(item);
                 }
             }
             if !is_complete {
@@ -142,19 +142,22 @@ impl Planner {
         }
         let mut reached_by: Vec<Option<(usize, usize)>> = vec![None; self.hosts.len()];
         let mut frontier = VecDeque::from([from]);
-        while let Some(giver) = frontier.pop_front() {
-            for (item, taker) in
-                led[giver].iter().flat_map(|item| self.items[*item].replicas.iter().map(|to| (*item, *to)))
+        while let Some(source) = frontier.pop_front() {
+            for (item, target) in
+                led[source].iter().flat_map(|item| self.items[*item].replicas.iter().map(|to| (*item, *to)))
             {
-                if taker == from || reached_by[taker].is_some() || !self.is_allowed(Role::Leader, item, giver, taker) {
+                if target == from
+                    || reached_by[target].is_some()
+                    || !self.is_allowed(Role::Leader, item, source, target)
+                {
                     continue;
                 }
-                reached_by[taker] = Some((item, giver));
-                if is_emptier(taker) {
-                    let link = |taker: usize| reached_by[taker].map(|(item, giver)| (item, giver, taker));
-                    return std::iter::successors(link(taker), |(_, giver, _)| link(*giver)).collect();
+                reached_by[target] = Some((item, source));
+                if is_emptier(target) {
+                    let link = |target: usize| reached_by[target].map(|(item, source)| (item, source, target));
+                    return std::iter::successors(link(target), |(_, source, _)| link(*source)).collect();
                 }
-                frontier.push_back(taker);
+                frontier.push_back(target);
             }
         }
         Vec::new()

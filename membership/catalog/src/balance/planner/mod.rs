@@ -52,7 +52,7 @@ struct Host {
     id: NodeId,
     /// Nodes of one zone have the same number; a node without a zone has its own.
     zone: usize,
-    /// Whether it is running and not drained. Other nodes keep what they have.
+    /// Whether it is running and not drained. Nothing moves to or from other nodes.
     is_available: bool,
     /// Whether it can take replicas.
     has_room: bool,
@@ -114,7 +114,7 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// Copies the placement. Queues that are moving count as if they had arrived, and stay there.
+    /// Copies the placement. Queues that are already moving count at their destination, and are not moved again.
     #[must_use]
     pub fn new(state: &State, conditions: &Conditions, weights: &Weights, scope: Scope<'_>) -> Self {
         let mut zones = BTreeMap::new();
@@ -161,7 +161,7 @@ impl Planner {
         let is_free = is_settled
             && matches!(queue.plan.leaders, Leaders::Balanced | Leaders::ClientLocal)
             && replicas.contains(&old_leader);
-        // A policy that names its first leader gets that node back, or else the next one in its list.
+        // If a policy names its preferred leader, that node leads again, or else the next one in the list that can.
         let can_lead =
             |host: &usize| *host == old_leader || (self.hosts[*host].is_available && !lagging.contains(host));
         let first =
@@ -223,8 +223,8 @@ impl Planner {
     fn is_possible(&self, role: Role, item: usize, from: usize, to: usize) -> bool {
         let item = &self.items[item];
         if role == Role::Leader {
-            let is_able = self.hosts[to].is_available && item.replicas.contains(&to) && !item.lagging.contains(&to);
-            return item.moves_leader && item.leader == from && from != to && is_able;
+            let can_lead = self.hosts[to].is_available && item.replicas.contains(&to) && !item.lagging.contains(&to);
+            return item.moves_leader && item.leader == from && from != to && can_lead;
         }
         let neighbours = |of: usize| {
             let others = item.replicas.iter().filter(|host| **host != from);
@@ -274,7 +274,7 @@ impl Planner {
         [0, 1].map(|measure| -> f64 { sum(measure) }).map(|sum| sum / self.available().count().max(1) as f64)
     }
 
-    /// For each node, the queues in which it has this role and may give it up.
+    /// For each node, the queues in which it has this role and the role may move.
     fn movable(&self, role: Role) -> Vec<Vec<usize>> {
         let mut lists = vec![Vec::new(); self.hosts.len()];
         for (nth, item) in self.items.iter().enumerate() {

@@ -10,15 +10,15 @@ impl Planner {
         while self.spread_leader(group) || self.spread_replica(group) {}
     }
 
-    /// The pairs of nodes of which the first has at least two partitions more, the most unequal first.
+    /// The pairs of nodes in which the first has at least two more partitions than the second, the most unequal first.
     fn uneven_pairs(&self, role: Role, group: usize) -> impl Iterator<Item = (usize, usize)> + use<> {
         let count = |host: &usize| self.groups[group].counts[*host][role as usize];
-        let mut takers: Vec<(u32, usize)> = self.available().map(|host| (count(&host), host)).collect();
-        takers.sort_by_key(|(count, host)| (*count, self.hosts[*host].counts[role as usize]));
-        let mut givers = takers.clone();
-        givers.sort_by_key(|(count, _)| Reverse(*count));
-        givers.into_iter().take_while(|(count, _)| *count > 1).flat_map(move |(more, from)| {
-            let emptier = takers.iter().take_while(|(fewer, _)| fewer + 1 < more);
+        let mut targets: Vec<(u32, usize)> = self.available().map(|host| (count(&host), host)).collect();
+        targets.sort_by_key(|(count, host)| (*count, self.hosts[*host].counts[role as usize]));
+        let mut sources = targets.clone();
+        sources.sort_by_key(|(count, _)| Reverse(*count));
+        sources.into_iter().take_while(|(count, _)| *count > 1).flat_map(move |(more, from)| {
+            let emptier = targets.iter().take_while(|(fewer, _)| fewer + 1 < more);
             emptier.map(|(_, to)| (from, *to)).collect::<Vec<_>>()
         })
     }

@@ -13,8 +13,8 @@ const MAX_HEAVY: usize = 128;
 const MAX_PARTNERS: usize = 32;
 /// How many of a node's lightest queues are searched for partners.
 const MAX_SEARCHED: usize = 2_048;
-/// With how many of the lightest nodes a node tries to trade.
-const MAX_TAKERS: usize = 8;
+/// The number of the lightest nodes with which a node tries to trade.
+const MAX_TARGETS: usize = 8;
 
 /// The balancing of one measure.
 struct Levelling {
@@ -39,18 +39,21 @@ impl Planner {
             loop {
                 let load = |host: &usize| self.hosts[*host].weights[role as usize][measure];
                 let Some(from) = sources.iter().copied().max_by(|a, b| load(a).total_cmp(&load(b))) else { break };
-                let is_off = |host: &usize| (load(host) - mean[measure]).abs() > mean[measure] * TOLERANCE;
-                let is_lighter =
-                    |to: &usize| load(&from) - load(to) > negligible as f64 && (is_off(&from) || is_off(to));
-                let mut takers: Vec<usize> = self.available().filter(is_lighter).collect();
-                if takers.is_empty() || load(&from) <= mean[measure] {
+                let is_outside_tolerance =
+                    |host: &usize| (load(host) - mean[measure]).abs() > mean[measure] * TOLERANCE;
+                let is_lighter = |to: &usize| {
+                    load(&from) - load(to) > negligible as f64
+                        && (is_outside_tolerance(&from) || is_outside_tolerance(to))
+                };
+                let mut targets: Vec<usize> = self.available().filter(is_lighter).collect();
+                if targets.is_empty() || load(&from) <= mean[measure] {
                     break;
                 }
-                takers.sort_by(|a, b| load(a).total_cmp(&load(b)));
+                targets.sort_by(|a, b| load(a).total_cmp(&load(b)));
                 if levelling.queues.is_empty() {
                     levelling.queues = self.by_weight(role, measure);
                 }
-                match takers.into_iter().take(MAX_TAKERS).find_map(|to| self.find_trade(&levelling, from, to)) {
+                match targets.into_iter().take(MAX_TARGETS).find_map(|to| self.find_trade(&levelling, from, to)) {
                     Some((heavy, light, to)) => {
                         self.shift(role, heavy, from, to);
                         self.shift(role, light, to, from);
@@ -80,8 +83,8 @@ impl Planner {
         let scored = pairs.filter_map(|(heavy, light)| {
             let (a, b) = (&self.items[heavy], &self.items[light]);
             let shifted = |measure: usize| a.weight[measure] - b.weight[measure];
-            // Half of what the trade takes off the sum of the squared loads. It is positive for every trade
-            // that is made, so the trading ends.
+            // Half of the reduction in the sum of the squared loads. It is positive for every accepted trade, so the
+            // loop terminates.
             let gain = |measure: usize| {
                 let gap =
                     self.hosts[from].weights[role as usize][measure] - self.hosts[to].weights[role as usize][measure];

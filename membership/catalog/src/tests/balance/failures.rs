@@ -44,7 +44,7 @@ fn policies() -> Vec<Policy> {
     counted.into_iter().chain([with_replicas("all", Replicas::All)]).collect()
 }
 
-fn happen(cluster: &mut Cluster, event: Event) {
+fn apply_event(cluster: &mut Cluster, event: Event) {
     match event {
         Event::Control => _ = cluster.control(),
         Event::Lead(bits) => {
@@ -83,7 +83,7 @@ proptest! {
             cluster.declare(prefix, queues);
         }
         ["x", "", "y"].into_iter().for_each(|zone| cluster.join(zone));
-        events.into_iter().for_each(|event| happen(&mut cluster, event));
+        events.into_iter().for_each(|event| apply_event(&mut cluster, event));
 
         let queues = cluster.ids();
         cluster.conditions.alarmed.clear();

@@ -1,4 +1,4 @@
-//! The course of a rebalance.
+//! The life cycle of a rebalance.
 
 use super::*;
 use crate::balance::Ending;
@@ -51,7 +51,7 @@ fn cancelling_returns_unsynchronized_queues_to_their_nodes() {
 }
 
 #[test]
-fn moves_wait_for_a_restart_but_not_for_ever() {
+fn moves_wait_for_a_restart_but_not_forever() {
     let mut cluster = rebalancing(40);
     cluster.kill(4, 1_000);
     cluster.settle();
