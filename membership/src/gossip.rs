@@ -219,12 +219,12 @@ impl Gossip {
     }
 
     /// Publishes this node's metrics.
-    pub(crate) async fn set_figures(&self, figures: String) {
-        self.set(METRICS, figures).await;
+    pub(crate) async fn set_metrics(&self, metrics: String) {
+        self.set(METRICS, metrics).await;
     }
 
     /// The latest metrics of a cluster's processes, including those that exited recently.
-    pub(crate) async fn figures(&self, cluster: Option<ClusterId>) -> Vec<(Process, String)> {
+    pub(crate) async fn metrics(&self, cluster: Option<ClusterId>) -> Vec<(Process, String)> {
         let parse = |state: &NodeState| {
             let record = from_json::<Record>(state.get(RECORD)?).filter(|record| record.cluster() == cluster)?;
             Some((record.process(), state.get(METRICS)?.to_owned()))

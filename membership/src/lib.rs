@@ -129,7 +129,7 @@ pub enum MembershipError {
     /// The data directory was older than the state that this node had reported as durable, so it now has the identity
     /// of a new disk (§5.5). The process must restart.
     #[error("the data directory was rolled back: the node restarts as if its disk were new")]
-    BegunAnew,
+    DiskReset,
     /// The catalog's data or settings are invalid.
     #[error("the catalog cannot start: {0}")]
     Catalog(String),
@@ -256,7 +256,7 @@ impl Membership {
     ///
     /// # Errors
     /// As [`Membership::propose`].
-    pub async fn propose_and_tell(&self, command: Command) -> Result<(Outcome, Vec<Change>), ProposeError> {
+    pub async fn propose_with_changes(&self, command: Command) -> Result<(Outcome, Vec<Change>), ProposeError> {
         let command = self.for_cluster_version(command)?;
         let watch = Watch::of(&self.inner.core, &command);
         let outcome = self.submit(command).await?;
@@ -379,20 +379,20 @@ impl Membership {
         });
     }
 
-    /// Publishes this node's encoded metrics. Other nodes read them with [`Membership::figures_elsewhere`].
-    pub fn set_figures(&self, figures: String) {
+    /// Publishes this node's encoded metrics. Other nodes read them with [`Membership::metrics_elsewhere`].
+    pub fn set_metrics(&self, metrics: String) {
         let core = self.inner.core.clone();
         self.inner.handle.spawn(async move {
             if let Some(gossip) = core.gossip() {
-                gossip.set_figures(figures).await;
+                gossip.set_metrics(metrics).await;
             }
         });
     }
 
     /// The latest encoded metrics of the cluster's other processes.
-    pub async fn figures_elsewhere(&self) -> Vec<(Process, String)> {
+    pub async fn metrics_elsewhere(&self) -> Vec<(Process, String)> {
         let Some(gossip) = self.inner.core.gossip() else { return Vec::new() };
-        let mut metrics = gossip.figures(self.cluster()).await;
+        let mut metrics = gossip.metrics(self.cluster()).await;
         metrics.retain(|(process, _)| *process != self.process());
         metrics
     }

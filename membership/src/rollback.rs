@@ -36,7 +36,7 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
 /// as stored on this disk.
 ///
 /// # Errors
-/// [`MembershipError::BegunAnew`] if the disk was rolled back and has been reset.
+/// [`MembershipError::DiskReset`] if the disk was rolled back and has been reset.
 pub(crate) async fn check_disk(core: &Core, gossip: &Gossip, remembered: &Watermarks) -> Result<(), MembershipError> {
     if core.peers.cluster().is_none() {
         return Ok(());
@@ -136,7 +136,7 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
     let database = core.database.clone();
     let reset = tokio::task::spawn_blocking(move || database.begin_anew()).await;
     reset.map_err(|error| MembershipError::Catalog(error.to_string()))??;
-    Err(MembershipError::BegunAnew)
+    Err(MembershipError::DiskReset)
 }
 
 /// Publishes this node's watermark and stores those of the other nodes, until membership stops.

@@ -64,7 +64,7 @@ pub(super) async fn evict(node: Arc<Node>, mut changed: watch::Receiver<()>) {
         let catalog = node.membership.state();
         let (cluster, here) = (&node.config.cluster.name, node.membership.process().node);
         node.registry
-            .close(|_, access| deleted(&catalog, access).or_else(|| access.turned_away(&catalog, cluster, here)));
+            .close(|_, access| deleted(&catalog, access).or_else(|| access.rejection(&catalog, cluster, here)));
     }
 }
 

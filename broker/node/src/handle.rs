@@ -125,7 +125,7 @@ pub(super) fn propose(
     let changing = events.has_subscribers().then(|| Changing::new(by, &membership.state(), &command));
     async move {
         let Some(changing) = changing else { return membership.propose(command).await };
-        let (outcome, changes) = membership.propose_and_tell(command).await?;
+        let (outcome, changes) = membership.propose_with_changes(command).await?;
         changing.done(&events, &membership.state(), &changes);
         Ok(outcome)
     }
@@ -377,13 +377,13 @@ impl QueueStore for Node {
         let (to, chunks) = mpsc::channel(READ_AHEAD);
         let wanted = {
             let state = self.membership.state();
-            let is_room = |queue| state.queue(queue).is_some_and(|queue| queue.is_delay_queue());
+            let is_delay_queue = |queue| state.queue(queue).is_some_and(|queue| queue.is_delay_queue());
             let has_state = |queue| state.reads_format_3() && state.queue(queue).is_some_and(|queue| queue.is_stream());
             queues
                 .into_iter()
                 .map(|queue| Wanted {
                     queue,
-                    is_room: is_room(queue),
+                    is_delay_queue: is_delay_queue(queue),
                     has_state: has_state(queue),
                     has_saved_state: state.reads_format_4(),
                 })

@@ -142,7 +142,7 @@ impl NodeError {
     /// resource.
     #[must_use]
     pub fn is_restartable(&self) -> bool {
-        matches!(self, Self::Membership(MembershipError::BegunAnew))
+        matches!(self, Self::Membership(MembershipError::DiskReset))
             || is_shortage(self)
             // A start replaces a damaged table, unless the damage keeps the store from opening.
             || is_table_damage(self) && !matches!(self, Self::Store(StoreError::Unusable { .. }))

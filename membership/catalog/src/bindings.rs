@@ -86,7 +86,7 @@ impl State {
         for source in &exchange.bound_to {
             self.unbind_from(vhost, source, |_| true, &Destination::Exchange(name.to_owned()), changes);
         }
-        if let Some(queue) = exchange.waiting_room {
+        if let Some(queue) = exchange.hidden_queue {
             self.remove_queue(queue, changes);
         }
         changes.push(Change::ExchangeDeleted { vhost: vhost.to_owned(), name: name.to_owned() });

@@ -19,7 +19,7 @@ impl Queue {
     /// Whether it is the coordinator stream of its virtual host. Backups and standby sites leave it out.
     #[must_use]
     pub fn is_coordinator_stream(&self) -> bool {
-        self.waiting_room_of.as_deref() == Some(EXCHANGE)
+        self.hidden_queue_of.as_deref() == Some(EXCHANGE)
     }
 }
 

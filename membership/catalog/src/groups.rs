@@ -31,7 +31,7 @@ impl State {
     /// queues of the vhost can have this effect, and only on nodes that are not the primary of any group that restricts
     /// its clients to the primary.
     #[must_use]
-    pub fn turns_away(&self, vhost: &str, node: NodeId) -> Option<(&Group, Option<&Node>)> {
+    pub fn rejecting_group(&self, vhost: &str, node: NodeId) -> Option<(&Group, Option<&Node>)> {
         let is_restricted = |(group, settings, _): &(&Group, &PrimaryBackup, NodeId)| {
             group.vhost == vhost && settings.clients == Clients::Primary
         };

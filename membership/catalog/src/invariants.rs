@@ -48,8 +48,8 @@ impl State {
 
     fn check_references(&self, id: QueueId, queue: &Queue) -> Result<(), Violation> {
         let vhost = self.vhosts.get(&queue.vhost).ok_or_else(|| Violation("its vhost does not exist".to_owned()))?;
-        let named = match &queue.waiting_room_of {
-            Some(exchange) => vhost.exchanges.get(exchange).and_then(|exchange| exchange.waiting_room),
+        let named = match &queue.hidden_queue_of {
+            Some(exchange) => vhost.exchanges.get(exchange).and_then(|exchange| exchange.hidden_queue),
             None => vhost.queues.get(&queue.name).copied(),
         };
         ensure(named == Some(id.base()), || "its vhost has it under its name".to_owned())?;

@@ -99,7 +99,7 @@ impl Queue {
     /// Whether a policy can give it a link. Other queues belong to a connection, an exchange or a link.
     #[must_use]
     pub fn may_have_link(&self) -> bool {
-        self.exclusive.is_none() && self.waiting_room_of.is_none() && !self.is_link_buffer()
+        self.exclusive.is_none() && self.hidden_queue_of.is_none() && !self.is_link_buffer()
     }
 }
 
@@ -155,7 +155,7 @@ impl State {
     /// The existing objects that conflict with their links under these policies.
     #[must_use]
     pub fn link_conflicts(&self, policies: &Policies) -> Vec<LinkConflict> {
-        if !policies.link_anything() {
+        if !policies.has_links() {
             return Vec::new();
         }
         let queues = self.whole_queues().filter(|(_, queue)| queue.may_have_link()).filter_map(|(id, queue)| {

@@ -23,7 +23,7 @@ impl Queue {
     /// Whether it is the MQTT state stream of its virtual host.
     #[must_use]
     pub fn is_mqtt_state_stream(&self) -> bool {
-        self.waiting_room_of.as_deref() == Some(STATE_STREAM)
+        self.hidden_queue_of.as_deref() == Some(STATE_STREAM)
     }
 }
 
@@ -31,7 +31,7 @@ impl State {
     /// The MQTT state stream of a virtual host, once a client has needed it.
     #[must_use]
     pub fn mqtt_state_stream(&self, vhost: &str) -> Option<QueueId> {
-        self.vhosts.get(vhost)?.exchanges.get(STATE_STREAM)?.waiting_room
+        self.vhosts.get(vhost)?.exchanges.get(STATE_STREAM)?.hidden_queue
     }
 
     pub(super) fn declare_mqtt_state_stream(
@@ -54,9 +54,9 @@ impl State {
             owner: Owner { process, connection: 0 },
             live: live.to_vec(),
         };
-        let waiting_room = Some(self.make_queue(self.next_queue(), &declare, Some(STATE_STREAM), changes)?);
+        let hidden_queue = Some(self.make_queue(self.next_queue(), &declare, Some(STATE_STREAM), changes)?);
         // A fanout exchange neither fills nor replays its hidden queue, so a binding gives no access to the records.
-        let exchange = Exchange { waiting_room, internal: true, ..Exchange::new(ExchangeKind::Fanout) };
+        let exchange = Exchange { hidden_queue, internal: true, ..Exchange::new(ExchangeKind::Fanout) };
         if let Some(vhost) = self.vhosts.get_mut(vhost) {
             vhost.exchanges.insert(STATE_STREAM.to_owned(), exchange);
         }

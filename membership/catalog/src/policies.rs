@@ -128,7 +128,7 @@ impl Policies {
 
     /// Whether any policy has a link.
     #[must_use]
-    pub fn link_anything(&self) -> bool {
+    pub fn has_links(&self) -> bool {
         self.iter().any(|policy| policy.link.is_some())
     }
 

@@ -71,7 +71,7 @@ pub struct Queue {
     pub bound_to: BTreeSet<String>,
     /// Set if this is the hidden queue of a delayed-message or recent-history exchange: the exchange's
     /// name. Clients cannot use such a queue, and it is created and deleted with its exchange.
-    pub waiting_room_of: Option<String>,
+    pub hidden_queue_of: Option<String>,
 }
 
 impl Queue {
@@ -96,13 +96,13 @@ impl Queue {
     /// Whether it is the hidden queue of a delayed-message exchange.
     #[must_use]
     pub fn is_delay_queue(&self) -> bool {
-        self.waiting_room_of.is_some() && !self.is_stream()
+        self.hidden_queue_of.is_some() && !self.is_stream()
     }
 
     /// Whether it is the hidden stream of a recent-history exchange.
     #[must_use]
     pub fn is_history(&self) -> bool {
-        self.waiting_room_of.is_some() && self.is_stream()
+        self.hidden_queue_of.is_some() && self.is_stream()
     }
 
     /// Whether it is a classic queue, the default type.
@@ -361,7 +361,7 @@ impl State {
         &mut self,
         id: QueueId,
         declare: &DeclareQueue,
-        waiting_room_of: Option<&str>,
+        hidden_queue_of: Option<&str>,
         changes: &mut Vec<Change>,
     ) -> Result<QueueId, Refusal> {
         if !self.is_registered(&declare.owner.process) {
@@ -416,7 +416,7 @@ impl State {
             handover: None,
             called: BTreeSet::new(),
             bound_to: BTreeSet::new(),
-            waiting_room_of: waiting_room_of.map(str::to_owned),
+            hidden_queue_of: hidden_queue_of.map(str::to_owned),
         };
         self.last_queue = self.last_queue.max(id.base());
         self.index.insert(id, &queue);
@@ -479,7 +479,7 @@ impl State {
         self.index.remove(id, &queue);
         self.balancing.end_move(id, false);
         self.unbind_queue(id, &queue, changes);
-        match &queue.waiting_room_of {
+        match &queue.hidden_queue_of {
             // If the queue was lost with its last copy, its exchange cannot work and is deleted too.
             Some(exchange) => self.remove_exchange(&queue.vhost, exchange, changes),
             None => {

@@ -50,4 +50,4 @@ pub fn has_own_policies(catalog: &State) -> bool {
 }
 
 /// The message with which such a site rejects clients.
-pub const TURNED_AWAY: &str = "this site is a standby; connect to the active site";
+pub const REJECTION: &str = "this site is a standby; connect to the active site";

@@ -47,7 +47,7 @@ pub struct Exchange {
     pub bound_to: BTreeSet<String>,
     /// The hidden queue in which a delayed-message exchange keeps messages until they are due, or a
     /// recent-history exchange its latest messages. MQTT's state stream is one too.
-    pub waiting_room: Option<QueueId>,
+    pub hidden_queue: Option<QueueId>,
 }
 
 impl Exchange {
@@ -60,13 +60,13 @@ impl Exchange {
     /// The hidden queue, if this is a delayed-message exchange.
     #[must_use]
     pub fn delay_queue(&self) -> Option<QueueId> {
-        self.waiting_room.filter(|_| self.kind == ExchangeKind::Delayed)
+        self.hidden_queue.filter(|_| self.kind == ExchangeKind::Delayed)
     }
 
     /// The hidden stream, if this is a recent-history exchange.
     #[must_use]
     pub fn history(&self) -> Option<QueueId> {
-        self.waiting_room.filter(|_| self.kind == ExchangeKind::RecentHistory)
+        self.hidden_queue.filter(|_| self.kind == ExchangeKind::RecentHistory)
     }
 
     /// The `alternate-exchange` argument: the exchange that receives the messages that this one cannot route. See also
@@ -127,7 +127,7 @@ impl Exchange {
             arguments: Arguments::new(),
             bindings: BTreeSet::new(),
             bound_to: BTreeSet::new(),
-            waiting_room: None,
+            hidden_queue: None,
         }
     }
 }
@@ -231,7 +231,7 @@ impl State {
         declare: &DeclareExchange,
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
-        let waiting_room = match declare.kind {
+        let hidden_queue = match declare.kind {
             ExchangeKind::Delayed => Some(self.make_hidden_queue(declare, Arguments::new(), changes)?),
             ExchangeKind::RecentHistory => {
                 Some(self.make_hidden_queue(declare, history::stream_arguments(&declare.arguments), changes)?)
@@ -239,7 +239,7 @@ impl State {
             _ => None,
         };
         let exchange = Exchange {
-            waiting_room,
+            hidden_queue,
             durable: declare.durable,
             auto_delete: declare.auto_delete,
             internal: declare.internal,

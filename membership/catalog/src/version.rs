@@ -191,7 +191,7 @@ impl State {
             }
             // The routes and rules of delayed-message exchanges depend on the version, and the storage format concerns all queues.
             changes.push(Change::Policies);
-            let affected = self.queues.iter().filter(|(_, queue)| changes_format || queue.waiting_room_of.is_some());
+            let affected = self.queues.iter().filter(|(_, queue)| changes_format || queue.hidden_queue_of.is_some());
             changes.extend(affected.map(|(queue, _)| Change::Queue(*queue)));
             // The new version may have other rules for planning queues.
             self.replan_all(changes);

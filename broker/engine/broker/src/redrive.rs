@@ -37,9 +37,9 @@ pub struct Redrive {
     /// The target queue of all messages. With `None`, each returns to the queue in which it first died.
     pub to: Option<String>,
     /// The maximum number of messages to process.
-    pub most: u64,
+    pub max_messages: u64,
     /// No further batch starts after this time.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// The result of a redrive.
@@ -147,11 +147,11 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
     let mut channel = LocalChannel::open(broker.clone());
     let mut done = Redriven::default();
     let began = Instant::now();
-    done.more = channel.count(redrive.from).await?.min(redrive.most);
+    done.more = channel.count(redrive.from).await?.min(redrive.max_messages);
     let mut unmovable = Vec::new();
     // Start with one message, whose size determines the next batch.
     let mut next = 1;
-    while done.more > 0 && unmovable.len() < MAX_UNMOVABLE && began.elapsed() < redrive.patience {
+    while done.more > 0 && unmovable.len() < MAX_UNMOVABLE && began.elapsed() < redrive.timeout {
         if let Err(error) = redrive.check(&*broker) {
             done.left.insert(error.to_string(), std::mem::take(&mut done.more));
             break;

@@ -58,7 +58,7 @@ pub fn lost(catalog: &State) -> BTreeSet<String> {
 
 /// The parameter that marks a site as lost, and its value; `None` if there is no vhost to hold it.
 #[must_use]
-pub fn gives_up(catalog: &State, site: &str) -> Option<(ParameterKey, String)> {
+pub fn lost_marker(catalog: &State, site: &str) -> Option<(ParameterKey, String)> {
     // Queues may still hold messages for a site that no policy names any more.
     let mut named = policies(catalog, None).filter(|(_, sites)| sites.sites.iter().any(|other| other.name == site));
     let vhost = named.next().map(|(vhost, _)| vhost).or_else(|| catalog.vhosts().next().map(|(vhost, _)| vhost))?;
@@ -68,7 +68,7 @@ pub fn gives_up(catalog: &State, site: &str) -> Option<(ParameterKey, String)> {
 
 /// The parameters that mark `site` as lost. Removing them readmits it.
 #[must_use]
-pub fn admits(catalog: &State, site: &str) -> Vec<ParameterKey> {
+pub fn lost_marker_keys(catalog: &State, site: &str) -> Vec<ParameterKey> {
     catalog.parameters().of(LOST).map(|(key, _)| key.clone()).filter(|key| key.name == site).collect()
 }
 
@@ -98,14 +98,14 @@ pub fn drained(catalog: &State) -> Vec<ParameterKey> {
 
 /// Whether clients of a vhost are rejected because this site is drained.
 #[must_use]
-pub fn turns_away(catalog: &State, vhost: &str) -> bool {
+pub fn is_drained(catalog: &State, vhost: &str) -> bool {
     catalog.parameters().get(&drain_key(vhost)).is_some()
 }
 
 /// The message that redirects clients of a vhost while this site, `cluster`, is drained.
 #[must_use]
-pub fn turned_away(catalog: &State, cluster: &str, vhost: &str) -> Option<String> {
-    if !turns_away(catalog, vhost) {
+pub fn rejection(catalog: &State, cluster: &str, vhost: &str) -> Option<String> {
+    if !is_drained(catalog, vhost) {
         return None;
     }
     let mut others = Vec::new();

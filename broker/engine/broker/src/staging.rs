@@ -15,7 +15,7 @@ pub const HELD: &str = ".held";
 pub fn settings<'a>(catalog: &'a State, queue: &'a Queue) -> Option<&'a Prepared> {
     let settings = catalog.policies().matching(&queue.vhost, &queue.name, queue.kind()).next()?.prepared.as_ref()?;
     let is_permanent =
-        queue.durable && !queue.auto_delete && queue.exclusive.is_none() && queue.waiting_room_of.is_none();
+        queue.durable && !queue.auto_delete && queue.exclusive.is_none() && queue.hidden_queue_of.is_none();
     let is_own = queue.name == settings.check_queue || queue.name.ends_with(HELD);
     (is_permanent && queue.kind() != QueueType::Stream && !is_own).then_some(settings)
 }

@@ -15,7 +15,7 @@ const MAX_EVENTS: usize = 100_000;
 
 /// A recorded event of one or more messages in a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Noted {
+pub struct TraceRecord {
     /// When it was recorded.
     pub at: SystemTime,
     /// The queue.
@@ -26,29 +26,29 @@ pub struct Noted {
 
 /// The trace events of a node.
 #[derive(Debug, Default)]
-pub struct Traces(Mutex<VecDeque<Noted>>);
+pub struct Traces(Mutex<VecDeque<TraceRecord>>);
 
 impl Traces {
     /// Adds the events of one turn.
     pub(crate) fn add(&self, traces: Vec<(QueueId, Trace)>) {
         let at = SystemTime::now();
         let mut events = self.0.lock();
-        events.extend(traces.into_iter().map(|(queue, trace)| Noted { at, queue, trace }));
+        events.extend(traces.into_iter().map(|(queue, trace)| TraceRecord { at, queue, trace }));
         let excess = events.len().saturating_sub(MAX_EVENTS);
         events.drain(..excess);
     }
 
     /// The events of the messages with this `message-id`, in order.
     #[must_use]
-    pub fn of(&self, id: &[u8]) -> Vec<Noted> {
+    pub fn of(&self, id: &[u8]) -> Vec<TraceRecord> {
         let events = self.0.lock();
-        let is_named = |recorded: &Noted| recorded.trace.id.as_ref().is_some_and(|known: &Bytes| known == id);
+        let is_named = |recorded: &TraceRecord| recorded.trace.id.as_ref().is_some_and(|known: &Bytes| known == id);
         let known: FxHashSet<(QueueId, u64)> = events
             .iter()
             .filter(|recorded| is_named(recorded) && !recorded.trace.offsets.is_empty())
             .map(|recorded| (recorded.queue, recorded.trace.offsets.start))
             .collect();
-        let is_match = |recorded: &&Noted| {
+        let is_match = |recorded: &&TraceRecord| {
             let offsets = &recorded.trace.offsets;
             is_named(recorded)
                 || recorded.trace.id.is_none()

@@ -227,8 +227,8 @@ impl Handshake {
         {
             let catalog = broker.catalog();
             access.check_vhost(&catalog).map_err(OpenError::AccessRefused)?;
-            let turned_away = access.turned_away(&catalog, &settings.cluster_name, node);
-            if let Some(reason) = turned_away.or_else(|| self.clients.maintenance_refusal(&access)) {
+            let rejection = access.rejection(&catalog, &settings.cluster_name, node);
+            if let Some(reason) = rejection.or_else(|| self.clients.maintenance_refusal(&access)) {
                 return Err(OpenError::Redirected(reason));
             }
         }

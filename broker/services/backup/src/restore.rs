@@ -52,7 +52,7 @@ pub fn find_queue(catalog: &State, vhost: &str, name: &str) -> Option<QueueId> {
     if name == STATE_STREAM {
         return catalog.mqtt_state_stream(vhost);
     }
-    let room = || catalog.exchange(vhost, name.split_once(':')?.1).ok()?.waiting_room;
+    let room = || catalog.exchange(vhost, name.split_once(':')?.1).ok()?.hidden_queue;
     catalog.queue_named(vhost, name).map(|(id, _)| id).ok().or_else(room)
 }
 

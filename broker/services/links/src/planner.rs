@@ -59,7 +59,7 @@ impl Planner {
         let from = (catalog.parameters().revision(), catalog.policies().revision());
         let changed = self.from.replace(from) != Some(from);
         if changed {
-            self.by_policy = catalog.policies().link_anything();
+            self.by_policy = catalog.policies().has_links();
         }
         if changed || self.by_policy {
             let mut found = Found::default();

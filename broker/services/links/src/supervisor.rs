@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 use warren_broker::auth::Backends;
 use warren_broker::shard::Shards;
-use warren_broker::sites::turns_away;
+use warren_broker::sites::is_drained;
 use warren_membership::{Membership, clock};
 
 use super::connector::Connector;
@@ -223,7 +223,7 @@ impl Demand for Consumers<'_> {
         let catalog = self.membership.state();
         let queue = catalog.queue_named(&key.vhost, &key.name).map(|(queue, _)| queue);
         // A site that is drained itself accepts no messages.
-        let drained = key.kind == Kind::SiteQueue && turns_away(&catalog, &key.vhost);
+        let drained = key.kind == Kind::SiteQueue && is_drained(&catalog, &key.vhost);
         drop(catalog);
         Box::pin(async move {
             let Some(queue) = queue.ok().filter(|_| !drained) else { return false };

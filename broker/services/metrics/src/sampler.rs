@@ -112,9 +112,9 @@ impl Sampler {
             let (read, sample) = self.collect(cluster, queues, previous).await;
             previous = Some(read);
             // Numbers can always be written as JSON.
-            membership.set_figures(serde_json::to_string(&sample).unwrap_or_default());
+            membership.set_metrics(serde_json::to_string(&sample).unwrap_or_default());
             membership.set_weights(self.weights());
-            for (process, sample) in membership.figures_elsewhere().await {
+            for (process, sample) in membership.metrics_elsewhere().await {
                 if let Ok((at, values)) = serde_json::from_str::<NodeSample>(&sample) {
                     self.remember(process, at, &values);
                 }

@@ -1,7 +1,7 @@
 //! Inspection of this node's queue replicas.
 
 use warren_broker::shard::{ScheduledMessage, Shards, StreamPositions};
-use warren_broker::traces::Noted;
+use warren_broker::traces::TraceRecord;
 use warren_replication::types::QueueId;
 use warren_shard::step::{QueueStatus, TopGroups};
 
@@ -32,7 +32,7 @@ pub trait Queues: Send + Sync {
     fn positions(&self, streams: Vec<QueueId>) -> BoxFuture<'_, Vec<StreamPositions>>;
 
     /// The trace events that leaders on this node recorded for a `message-id`.
-    fn traces(&self, id: &[u8]) -> Vec<Noted>;
+    fn traces(&self, id: &[u8]) -> Vec<TraceRecord>;
 }
 
 impl Queues for Shards {
@@ -61,7 +61,7 @@ impl Queues for Shards {
         Box::pin(Self::positions(self, streams))
     }
 
-    fn traces(&self, id: &[u8]) -> Vec<Noted> {
+    fn traces(&self, id: &[u8]) -> Vec<TraceRecord> {
         Self::traces(self).of(id)
     }
 }

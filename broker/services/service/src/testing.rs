@@ -15,7 +15,7 @@ use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalErro
 use warren_broker::routing::Routes;
 use warren_broker::shard::ScheduledMessage;
 use warren_broker::shard::StreamPositions;
-use warren_broker::traces::Noted;
+use warren_broker::traces::TraceRecord;
 use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::{Addresses, Command, Outcome, State};
 use warren_http_client::model::{NodeRow, Resources};
@@ -322,7 +322,7 @@ impl Queues for FakeCluster {
         Box::pin(std::future::ready(streams.into_iter().map(of).collect()))
     }
 
-    fn traces(&self, _: &[u8]) -> Vec<Noted> {
+    fn traces(&self, _: &[u8]) -> Vec<TraceRecord> {
         Vec::new()
     }
 }

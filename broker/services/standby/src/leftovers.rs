@@ -42,7 +42,7 @@ pub(crate) async fn delete(pair: Pair<'_>, queues: Vec<QueueId>) -> Result<(), S
     let deletion = |queue| {
         let catalog = pair.service.cluster.catalog();
         let known = catalog.queue(queue)?;
-        Some(match known.waiting_room_of.clone().filter(|_| !is_brokers_own(known)) {
+        Some(match known.hidden_queue_of.clone().filter(|_| !is_brokers_own(known)) {
             Some(name) => Command::DeleteExchange { vhost: known.vhost.clone(), name, if_unused: false },
             None => Command::DeleteQueue { queue, compared: None },
         })
@@ -72,7 +72,7 @@ impl Leftover {
             return None;
         }
         let vhost = &queue.vhost;
-        let (list, name, kind, arguments) = match &queue.waiting_room_of {
+        let (list, name, kind, arguments) = match &queue.hidden_queue_of {
             None => ("queues", &queue.name, queue.kind().name(), &*queue.arguments),
             Some(name) => {
                 let exchange = catalog.exchange(vhost, name).ok()?;

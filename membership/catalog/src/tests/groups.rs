@@ -93,7 +93,7 @@ fn the_prefix_of_listed_nodes_is_optional_from_version_8() {
 fn clients_are_tied_to_a_primary_by_a_policy_for_all_queues_only() {
     let (mut world, _) = world(FailBack::Manual);
     let away = |world: &World, vhost: &str, node: u64| {
-        let away = world.state.turns_away(vhost, NodeId(node));
+        let away = world.state.rejecting_group(vhost, NodeId(node));
         away.map(|(group, primary)| (group.policy.clone(), primary.unwrap().id().0))
     };
     assert_eq!(away(&world, "/", 3), None, "other queues are led elsewhere");
@@ -185,5 +185,5 @@ fn a_policy_change_moves_nothing_and_its_removal_ends_the_group() {
     world.ok(Command::ApplyPolicies { revision: 3, policies: vec![] });
     assert!(world.state.primary(&group()).is_none());
     assert_eq!(leaders(&world, &queues), [3, 3, 3]);
-    assert!(world.state.turns_away("/", NodeId(2)).is_none());
+    assert!(world.state.rejecting_group("/", NodeId(2)).is_none());
 }

@@ -319,13 +319,13 @@ fn a_delay_queue_is_hidden_and_lives_as_long_as_its_exchange() {
         ..exchange("x", ExchangeKind::Delayed)
     };
     world.ok(Command::DeclareExchange(declare.clone()));
-    let delay_queue = world.state.exchange("/", "x").unwrap().waiting_room.unwrap();
+    let delay_queue = world.state.exchange("/", "x").unwrap().hidden_queue.unwrap();
     assert!(
         world.changes.contains(&Change::QueueDeclared(delay_queue))
             && world.changes.contains(&Change::Queue(delay_queue))
     );
     let queue = world.queue(delay_queue);
-    assert_eq!((queue.name.as_str(), queue.waiting_room_of.as_deref()), ("x-delayed-message:x", Some("x")));
+    assert_eq!((queue.name.as_str(), queue.hidden_queue_of.as_deref()), ("x-delayed-message:x", Some("x")));
     assert!(queue.durable);
     assert!(world.state.queue_named("/", "x-delayed-message:x").is_err());
     world.ok(Command::DeclareExchange(declare.clone()));

@@ -32,7 +32,7 @@ pub struct Wanted {
     /// The queue's ID.
     pub queue: QueueId,
     /// Whether it is the delay queue of a delayed-message exchange.
-    pub is_room: bool,
+    pub is_delay_queue: bool,
     /// Whether it is a stream whose [`StreamState`] is wanted.
     pub has_state: bool,
     /// Whether its [`SavedState`] is wanted.
@@ -122,7 +122,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
     moment: &Moment<'_>,
     mut reader: LogReader<'_>,
     node: &str,
-    Wanted { is_room, has_state, has_saved_state, .. }: Wanted,
+    Wanted { is_delay_queue, has_state, has_saved_state, .. }: Wanted,
     out: &mut Outgoing<F>,
 ) -> Result<Note, Unreadable> {
     let (mut recovery, first) = reader.checkpoint(moment).map_err(|error| match error {
@@ -144,7 +144,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
     let mut missing = state.live().clone();
     let (mut due, mut compacted) = (DueTimes::default(), RangeSet::new());
     let (mut stream, start) = (has_state.then(|| StreamState::of(&state)), state.live().first().unwrap_or(0));
-    if is_room {
+    if is_delay_queue {
         reader.scan(moment, first, |_, checked| {
             let Some(entry) = checked.entry() else { return true };
             for_each_live(&entry, state.live(), |_, time, message| due.learn(time, message));
@@ -167,7 +167,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
             if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
                 stream.set_deleted(Offset(offset), state.live());
             }
-            let time = if is_room { due.of(BARE, offset, time, message) } else { Some(time) };
+            let time = if is_delay_queue { due.of(BARE, offset, time, message) } else { Some(time) };
             if let Some(time) = time {
                 out.add(&Record::Message(Saved { offset: Offset(offset), time, message: message.clone() }));
             }
@@ -331,7 +331,7 @@ mod tests {
     ) -> (Vec<(u64, String)>, Vec<Note>) {
         let wanted: Vec<Wanted> = queues
             .iter()
-            .map(|queue| Wanted { queue: *queue, is_room: false, has_state: false, has_saved_state: true })
+            .map(|queue| Wanted { queue: *queue, is_delay_queue: false, has_state: false, has_saved_state: true })
             .collect();
         let (mut meanwhile, mut buffer) = (Some(meanwhile), BytesMut::new());
         let (mut messages, mut notes) = (Vec::new(), Vec::new());

@@ -246,7 +246,7 @@ fn events_of(catalog: &State, change: &Change, all_changes: &[Change]) -> Vec<Ev
         Change::Unbound(binding) => bound("binding.deleted", catalog, binding, all_changes).into_iter().collect(),
         Change::QueueDeclared(id) => {
             // The queue may have been deleted since.
-            let queue = catalog.queue(*id).filter(|queue| queue.waiting_room_of.is_none() && id.partition() == 0);
+            let queue = catalog.queue(*id).filter(|queue| queue.hidden_queue_of.is_none() && id.partition() == 0);
             let event = queue.map(|queue| {
                 let owner = queue.exclusive.map_or(String::new(), |owner| {
                     let node = catalog.node(owner.process.node).map_or("", |node| node.name.as_str());

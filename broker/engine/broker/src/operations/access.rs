@@ -196,11 +196,11 @@ impl Access {
     /// serves them. Backup nodes reject clients, and so do all nodes of a drained or standby site. The cluster's own
     /// links are always served, and drained sites serve the links of other sites.
     #[must_use]
-    pub fn turned_away(&self, catalog: &State, cluster: &str, node: NodeId) -> Option<String> {
+    pub fn rejection(&self, catalog: &State, cluster: &str, node: NodeId) -> Option<String> {
         if !self.is_link && standby::is_passive(catalog) {
-            return Some(standby::TURNED_AWAY.to_owned());
+            return Some(standby::REJECTION.to_owned());
         }
-        let drained = sites::turned_away(catalog, cluster, &self.vhost);
+        let drained = sites::rejection(catalog, cluster, &self.vhost);
         match self.visitor {
             None if !self.is_link && drained.is_some() => return drained,
             // A link fetches different messages from a drained site, so it must reconnect.
@@ -209,7 +209,7 @@ impl Access {
             }
             _ => {}
         }
-        let (group, primary) = catalog.turns_away(&self.vhost, node).filter(|_| !self.is_link)?;
+        let (group, primary) = catalog.rejecting_group(&self.vhost, node).filter(|_| !self.is_link)?;
         let (vhost, policy) = (&self.vhost, &group.policy);
         let advice = match primary {
             Some(primary) => format!("connect to its primary '{}' at {}", primary.name, primary.addresses.amqp),
@@ -224,7 +224,7 @@ impl Access {
     ///
     /// # Errors
     /// [`OperationError::AccessRefused`], with RabbitMQ's text.
-    pub fn check_passing_on(
+    pub fn check_forwarding(
         &self,
         catalog: &State,
         from: &Resource,

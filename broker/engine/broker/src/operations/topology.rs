@@ -58,7 +58,7 @@ impl Operations<'_> {
     pub fn declare_exchange(&self, declare: DeclareExchange) -> Result<Change, OperationError> {
         let resource = self.access.exchange(&declare.name);
         self.access.check(self.catalog, Verb::Configure, &resource)?;
-        self.access.check_passing_on(self.catalog, &resource, &declare.arguments, "alternate-exchange")?;
+        self.access.check_forwarding(self.catalog, &resource, &declare.arguments, "alternate-exchange")?;
         self.check_tap(&declare)?;
         self.catalog.check_room_for_exchange(&declare)?;
         if self.catalog.exchange(&declare.vhost, &declare.name).is_err() && !declare.internal {
@@ -122,7 +122,7 @@ impl Operations<'_> {
             refuse(self.catalog.policies().declaration_conflict(&declare))?;
             warren_catalog::streams::check_compaction(&resource, &declare.arguments)?;
             selectors::check_queue(self.catalog, &resource, &declare.arguments)?;
-            self.access.check_passing_on(self.catalog, &resource, &declare.arguments, "x-dead-letter-exchange")?;
+            self.access.check_forwarding(self.catalog, &resource, &declare.arguments, "x-dead-letter-exchange")?;
             return Ok(Present::No(Box::new(declare)));
         };
         if queue.arguments.get(SELECTOR) != declare.arguments.get(SELECTOR) {

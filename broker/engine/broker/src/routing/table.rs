@@ -311,7 +311,7 @@ impl Table {
             Change::QueueDeclared(id) => {
                 let made = state.queue(*id).and_then(|queue| Some((self.0.get_mut(queue.vhost.as_str())?, queue)));
                 // Clients cannot address the hidden queue of an exchange, or a single partition.
-                let is_listed = |(_, queue): &(_, &Queue)| queue.waiting_room_of.is_none() && id.partition() == 0;
+                let is_listed = |(_, queue): &(_, &Queue)| queue.hidden_queue_of.is_none() && id.partition() == 0;
                 if let Some((table, queue)) = made.filter(is_listed) {
                     table.queues.insert(queue.name.as_str().into(), *id);
                 }

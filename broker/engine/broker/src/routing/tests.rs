@@ -277,7 +277,7 @@ fn a_delayed_message_goes_to_the_waiting_room_of_its_exchange() {
     let queue = world.declare("q");
     world.apply(&with("later", ExchangeKind::Delayed, &[("x-delayed-type", "topic")]));
     world.apply(&Command::Bind(to_queue("later", "q", "k.*")));
-    let room = world.state.exchange("/", "later").unwrap().waiting_room.unwrap();
+    let room = world.state.exchange("/", "later").unwrap().hidden_queue.unwrap();
     assert!(world.routes.reads_properties("/", "later"));
     let delayed = |delay: i32| FieldTable::from([("x-delay", Wire::from(delay))]);
     let route = |world: &World, exchange: &str, delay| world.with_headers(exchange, &["k.l"], delayed(delay)).unwrap();

@@ -276,7 +276,7 @@ impl Mover {
     fn route(&mut self, catalog: &State, now: Instant, moving: &Moving) -> Routed {
         let queue = catalog.queue(moving.source).ok_or(None)?;
         let Transfer { reason, message, .. } = &moving.transfer;
-        let (exchange, message) = match (reason, &queue.waiting_room_of, &moving.dead_letter) {
+        let (exchange, message) = match (reason, &queue.hidden_queue_of, &moving.dead_letter) {
             (Reason::Due, Some(exchange), _) => (exchange.as_str(), due(message)),
             (_, _, Some(to)) if reason.is_death() => (
                 std::str::from_utf8(&to.exchange).or(Err(Some(Discard::Unroutable)))?,

@@ -369,7 +369,7 @@ fn a_due_message_is_routed_by_its_exchange_and_not_delayed_again() {
         live: vec![ME],
     }));
     world.bind("later", "q", "k");
-    let room = world.state.exchange("/", "later").unwrap().waiting_room.unwrap();
+    let room = world.state.exchange("/", "later").unwrap().hidden_queue.unwrap();
     let headers = FieldTable::from([("x-delay", Wire::from(50))]);
     let mut transfer = dead(1, Reason::Due);
     transfer.message.properties = PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.encode();

@@ -75,14 +75,14 @@ pub(crate) async fn is_primary(
         return Err(unavailable("this node is a witness and serves no clients".to_owned()));
     }
     if standby::is_passive(&catalog) {
-        return Err(unavailable(standby::TURNED_AWAY.to_owned()));
+        return Err(unavailable(standby::REJECTION.to_owned()));
     }
-    let here = node.and_then(|node| catalog.turns_away(&vhost, node.id()));
+    let here = node.and_then(|node| catalog.rejecting_group(&vhost, node.id()));
     if let Some((group, primary)) = here {
         let primary = primary.map_or("nobody", |node| node.name.as_str());
         return Err(unavailable(format!("a backup of policy '{}'; the primary is {primary}", group.policy)));
     }
-    if let Some(whither) = sites::turned_away(&catalog, api.cluster.configured_name(), &vhost) {
+    if let Some(whither) = sites::rejection(&catalog, api.cluster.configured_name(), &vhost) {
         return Err(unavailable(whither));
     }
     drop(catalog);

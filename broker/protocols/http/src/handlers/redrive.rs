@@ -33,13 +33,13 @@ pub(crate) async fn redrive(
     bytes: Bytes,
 ) -> Result<Json<RedriveRow>, ApiError> {
     let body = Body::read(&bytes, REDRIVE)?;
-    let most = match body.number("count") {
+    let max_messages = match body.number("count") {
         None => u64::MAX,
         Some(count) => u64::try_from(count).map_err(|_| ApiError::bad_request("`count` must not be negative"))?,
     };
     let from = user.resolve(|| queue(&api, &user, &vhost, &name)).await?;
     let to = body.text("to").map(str::to_owned);
-    let redrive = Redrive { access: user.access(&vhost), from, to, most, patience: TIMEOUT };
+    let redrive = Redrive { access: user.access(&vhost), from, to, max_messages, timeout: TIMEOUT };
     user.resolve(|| redrive.check(&*api.cluster)).await.map_err(|error| match error {
         RedriveError::Refused(error) => refused(error),
         RedriveError::Blocked(blocked) => blocked.into(),

@@ -117,7 +117,7 @@ pub(crate) async fn give_up(
     Shared(api): Shared<Api>,
     Path(site): Path<String>,
 ) -> Result<Json<()>, ApiError> {
-    let given = sites::gives_up(&api.cluster.catalog(), &site);
+    let given = sites::lost_marker(&api.cluster.catalog(), &site);
     if let Some((key, value)) = given {
         api.cluster.propose(&user.name, Command::SetParameter { key, value }).await?;
     }
@@ -130,7 +130,7 @@ pub(crate) async fn admit(
     Shared(api): Shared<Api>,
     Path(site): Path<String>,
 ) -> Result<Json<()>, ApiError> {
-    let given = sites::admits(&api.cluster.catalog(), &site);
+    let given = sites::lost_marker_keys(&api.cluster.catalog(), &site);
     if given.is_empty() {
         return Err(ApiError::not_found(format!("site '{site}' is not marked as lost")));
     }

@@ -10,7 +10,7 @@ use axum::extract::{Path, State as Shared};
 use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use warren_broker::traces::Noted;
+use warren_broker::traces::TraceRecord;
 use warren_catalog::State;
 use warren_replication::message::SettleReason;
 use warren_replication::types::NodeId;
@@ -48,7 +48,7 @@ fn noted(api: &Api, vhost: &str, id: &str) -> Vec<Row> {
     notes.iter().filter_map(|noted| row(&catalog, api.cluster.name(), vhost, noted)).collect()
 }
 
-fn row(catalog: &State, leader: &str, vhost: &str, noted: &Noted) -> Option<Row> {
+fn row(catalog: &State, leader: &str, vhost: &str, noted: &TraceRecord) -> Option<Row> {
     let queue = catalog.queue(noted.queue).filter(|queue| queue.vhost == vhost)?;
     let name = |node: NodeId| catalog.node(node).map_or_else(String::new, |node| node.name.clone());
     let mut connection = None;

@@ -16,7 +16,7 @@ pub(super) async fn register(registry: &mut Registry, service: &Metrics, led: &[
     let streams = {
         let catalog = service.cluster.catalog();
         // The positions of a hidden stream belong to the broker.
-        let is_stream = |id: &_| catalog.queue(*id).is_some_and(|it| it.is_stream() && it.waiting_room_of.is_none());
+        let is_stream = |id: &_| catalog.queue(*id).is_some_and(|it| it.is_stream() && it.hidden_queue_of.is_none());
         led.iter().map(|status| status.queue).filter(is_stream).collect()
     };
     let streams = service.queues.positions(streams).await;

@@ -192,7 +192,7 @@ fn seen(api: &Api, user: &User, vhost: Option<&str>, is_wanted: impl Fn(&str) ->
     let vhosts = catalog.vhosts().filter(|(name, _)| vhost.is_none_or(|vhost| vhost == *name));
     let mut ids = Vec::new();
     for (_, vhost) in vhosts.filter(|(name, _)| user.sees(&catalog, name)) {
-        let rooms = vhost.exchanges.values().filter_map(|exchange| exchange.waiting_room);
+        let rooms = vhost.exchanges.values().filter_map(|exchange| exchange.hidden_queue);
         let rooms = rooms.filter_map(|id| Some((catalog.queue(id)?.name.as_str(), id)));
         let queues = vhost.queues.iter().map(|(name, id)| (name.as_str(), *id)).chain(rooms);
         let mut found: Vec<(&str, QueueId)> = queues.filter(|(name, _)| is_wanted(name)).collect();
@@ -275,7 +275,7 @@ fn named(catalog: &State, vhost: Option<&String>, name: &str) -> Vec<QueueId> {
     let mut found = Vec::new();
     for (vhost, of_vhost) in catalog.vhosts().filter(|(known, _)| vhost.is_none_or(|vhost| vhost == known)) {
         found.extend(catalog.queue_named(vhost, name).map(|(id, _)| id));
-        let rooms = of_vhost.exchanges.values().filter_map(|exchange| exchange.waiting_room);
+        let rooms = of_vhost.exchanges.values().filter_map(|exchange| exchange.hidden_queue);
         found.extend(rooms.filter(|room| catalog.queue(*room).is_some_and(|queue| queue.name == name)));
     }
     found
