@@ -104,7 +104,7 @@ pub enum Refusal {
     /// The `amq.*` exchanges cannot be deleted.
     #[error("deletion of system {0} not allowed")]
     SystemExchange(Resource),
-    /// The command said `if-unused`, but the exchange is in use.
+    /// The command specified `if-unused`, but the exchange is in use.
     #[error("{0} in use")]
     InUse(Resource),
     /// An argument is wrong or not supported; the text names it.
@@ -139,7 +139,7 @@ pub enum Refusal {
     /// The proposer looks at the current state and decides again.
     #[error("{0}")]
     Stale(String),
-    /// A node cannot be registered or forgotten; the text says why.
+    /// A node cannot be registered or forgotten, for the given reason.
     #[error("{0}")]
     Node(String),
     /// Another process has registered this or a later boot of the same disk before (§5.5).

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::debug;
 use warren_message::Message;
-use warren_peer::direct::{DirectMessage, Say};
+use warren_peer::direct::{DirectMessage, Payload};
 use warren_replication::types::NodeId;
 
 use crate::peer::LinkHandle;
@@ -188,7 +188,7 @@ impl Direct {
         let state = self.state.lock();
         for (address, message) in replies {
             if address.node != self.node {
-                let message = DirectMessage { secret: address.secret, say: Say::Reply(message) };
+                let message = DirectMessage { secret: address.secret, payload: Payload::Reply(message) };
                 remote.entry(address.node).or_default().push(message);
             } else if let Some(requester) = state.requesters.get(&address.secret) {
                 requester.take(message);
@@ -212,7 +212,7 @@ impl Direct {
             }
             Some(link) => {
                 let request = self.requests.fetch_add(1, Relaxed);
-                link.send_direct(vec![DirectMessage { secret: address.secret, say: Say::Ask(request) }]);
+                link.send_direct(vec![DirectMessage { secret: address.secret, payload: Payload::Ask(request) }]);
                 state.queries.retain(|_, query| !query.is_closed());
                 state.queries.insert(request, answer);
             }
@@ -235,22 +235,22 @@ impl Direct {
     pub fn messages(&self, from: NodeId, messages: Vec<DirectMessage>) {
         let mut answers = Vec::new();
         let mut state = self.state.lock();
-        for DirectMessage { secret, say } in messages {
-            match say {
-                Say::Reply(message) => {
+        for DirectMessage { secret, payload } in messages {
+            match payload {
+                Payload::Reply(message) => {
                     if let Some(requester) = state.requesters.get(&secret) {
                         requester.take(message);
                     }
                 }
-                Say::Ask(request) => {
+                Payload::Ask(request) => {
                     let exists = state.requesters.contains_key(&secret);
-                    let say = if exists { Say::Present(request) } else { Say::Absent(request) };
-                    answers.push(DirectMessage { secret, say });
+                    let payload = if exists { Payload::Present(request) } else { Payload::Absent(request) };
+                    answers.push(DirectMessage { secret, payload });
                 }
-                Say::Present(request) | Say::Absent(request) => {
+                Payload::Present(request) | Payload::Absent(request) => {
                     if let Some(query) = state.queries.remove(&request) {
                         // The receiver is gone if the query has timed out.
-                        let _ = query.send(matches!(say, Say::Present(_)));
+                        let _ = query.send(matches!(payload, Payload::Present(_)));
                     }
                 }
             }

@@ -228,7 +228,7 @@ fn without_password(input: &str) -> Cow<'_, str> {
     Cow::Owned(login.map_or_else(|| format!("{scheme}://{rest}"), |(user, host)| format!("{scheme}://{user}@{host}")))
 }
 
-/// The events for one change. `all_changes` holds all changes of the command, which contain the names of deleted queues.
+/// The events for one change. `all_changes` holds all changes of the command, which name the deleted queues.
 fn events_of(catalog: &State, change: &Change, all_changes: &[Change]) -> Vec<Event> {
     match change {
         Change::Vhost(name) => {
