@@ -134,7 +134,7 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
     gossip.update_record(|record| record.leaving = true).await;
     tokio::time::sleep(core.config.timing.gossip * 2).await;
     let database = core.database.clone();
-    let reset = tokio::task::spawn_blocking(move || database.begin_anew()).await;
+    let reset = tokio::task::spawn_blocking(move || database.reset_identity()).await;
     reset.map_err(|error| MembershipError::Catalog(error.to_string()))??;
     Err(MembershipError::DiskReset)
 }

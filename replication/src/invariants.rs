@@ -64,7 +64,7 @@ impl QueueState {
         [
             (live.last().is_none_or(|last| Offset(last) < self.next_offset()), "live messages have been published"),
             (covers(live, self.expiring()), "only live messages expire"),
-            (covers(live, self.doomed()), "only live messages await dead-lettering"),
+            (covers(live, self.refused()), "only live messages await dead-lettering"),
             (counted, "only live messages have been returned"),
             (reserved, "only live messages are reserved"),
         ]

@@ -29,7 +29,7 @@ pub struct QueueState {
     /// Live offsets of entries in which any message is special ([`warren_message::EncodedEnvelope::is_special`]).
     expiring: RangeSet,
     /// Live offsets of refused messages that are kept in order to be dead-lettered.
-    doomed: RangeSet,
+    refused: RangeSet,
     keys: Keys,
     counts: BTreeMap<u64, u32>,
     reserved: Reserved,
@@ -65,8 +65,8 @@ impl QueueState {
 
     /// The live messages that were refused on arrival and are only there to be dead-lettered.
     #[must_use]
-    pub fn doomed(&self) -> &RangeSet {
-        &self.doomed
+    pub fn refused(&self) -> &RangeSet {
+        &self.refused
     }
 
     /// The deduplication keys of accepted messages.
@@ -139,7 +139,7 @@ impl QueueState {
             watermark: self.watermark,
             live: RangeSet::new(),
             expiring: RangeSet::new(),
-            doomed: RangeSet::new(),
+            refused: RangeSet::new(),
             keys: self.keys.clone(),
             counts: BTreeMap::new(),
             reserved: Reserved::default(),
@@ -173,7 +173,7 @@ impl QueueState {
                 }
                 Record::Refuse { session, floor, runs, kept } => {
                     if *kept {
-                        self.doomed.insert(next..next + total(runs));
+                        self.refused.insert(next..next + total(runs));
                         next += total(runs);
                     }
                     self.sessions.refuse(*session, *floor, runs);
@@ -277,7 +277,7 @@ impl QueueState {
         if let Some(notes) = &mut self.notes {
             notes.settled(first..end);
         }
-        for marked in [&mut self.expiring, &mut self.doomed] {
+        for marked in [&mut self.expiring, &mut self.refused] {
             if !marked.is_empty() {
                 marked.remove(first..end);
             }
@@ -307,7 +307,7 @@ impl QueueState {
         out.put_varint(self.watermark.0);
         ranges::encode(&self.live, out);
         ranges::encode(&self.expiring, out);
-        ranges::encode(&self.doomed, out);
+        ranges::encode(&self.refused, out);
         self.keys.encode(out);
         out.put_varint(self.counts.len() as u64);
         for (offset, count) in &self.counts {
@@ -335,7 +335,7 @@ impl QueueState {
             watermark: Offset(from.varint()?),
             live: ranges::decode(from)?,
             expiring: ranges::decode(from)?,
-            doomed: ranges::decode(from)?,
+            refused: ranges::decode(from)?,
             keys: Keys::decode(from)?,
             ..Self::default()
         };

@@ -159,7 +159,7 @@ impl Replica {
     }
 
     /// Frees buffer capacity that only a busy replica needs.
-    pub fn rest(&mut self) {
+    pub fn shrink_to_fit(&mut self) {
         self.state.log.shrink_to_fit();
         self.state.disk.shrink_to_fit();
     }

@@ -38,7 +38,7 @@ impl SavedState {
     pub fn of(state: &QueueState) -> Self {
         let counted = |(offset, count): (Offset, u32)| (offset.0, MessageState { count, ..Default::default() });
         let mut messages: BTreeMap<u64, MessageState> = state.counts().map(counted).collect();
-        for offset in state.doomed().iter().flatten() {
+        for offset in state.refused().iter().flatten() {
             messages.entry(offset).or_default().leaving = Some(REFUSED);
         }
         state.notes().into_iter().for_each(|notes| notes.describe(&mut messages));

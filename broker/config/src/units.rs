@@ -138,7 +138,7 @@ impl FromStr for Size {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        measure::octets(text).map(Self).ok_or_else(|| UnitError { found: text.to_owned(), expected: Self::EXPECTED })
+        measure::bytes(text).map(Self).ok_or_else(|| UnitError { found: text.to_owned(), expected: Self::EXPECTED })
     }
 }
 

@@ -9,8 +9,8 @@ use warren_peer::link::{self as wire, queue_message::Kind};
 use warren_peer::messages;
 use warren_peer::turns::{Decoder, Encoder, MIN_ATTACHMENT};
 use warren_queue_messages::{
-    Bounds, Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Expected, Fetch, Fetched, Flow, Held,
-    NamedAnswer, NamedRequest, QueueMessage, ReadFrom, Reading, Share, Standing, Start, Stored, StreamFilter,
+    Bounds, ClaimedMessage, Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Expected, Fetch, Fetched,
+    Flow, NamedAnswer, NamedRequest, QueueMessage, ReadFrom, Reading, Share, Standing, Start, Stored, StreamFilter,
     Subscriber, ToEntry, ToLeader,
 };
 use warren_replication::message::{Anew, MirrorMessage, SettleReason};
@@ -232,7 +232,10 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
             |(node, consumers, held)| ToLeader::Claim {
                 node: NodeId(node),
                 consumers,
-                held: held.into_iter().map(|(offset, count, consumer)| Held { offset, count, consumer }).collect(),
+                held: held
+                    .into_iter()
+                    .map(|(offset, count, consumer)| ClaimedMessage { offset, count, consumer })
+                    .collect(),
             }
         ),
         spec().prop_map(|spec| ToLeader::Consume { spec }),

@@ -162,7 +162,7 @@ pub enum ReadFrom {
 
 /// An unacknowledged message that an entry node reports in a claim (§6.8).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Held {
+pub struct ClaimedMessage {
     /// The message.
     pub offset: Offset,
     /// Its delivery count when it was delivered.

@@ -12,7 +12,7 @@ use warren_replication::message::MirrorMessage;
 use warren_replication::types::Epoch;
 
 pub use consumer::{
-    ConsumerKey, ConsumerSpec, Flow, Held, ReadFrom, Reading, Share, Standing, StreamFilter, Subscriber,
+    ClaimedMessage, ConsumerKey, ConsumerSpec, Flow, ReadFrom, Reading, Share, Standing, StreamFilter, Subscriber,
 };
 pub use fetch::{Bounds, Fetch, Fetched, Isolation, Start, Stored};
 pub use named::{Expected, NamedAnswer, NamedRequest, ProducerInfo, TransactionId};

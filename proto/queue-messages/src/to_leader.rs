@@ -7,7 +7,7 @@ use warren_replication::message::SettleReason;
 use warren_replication::step::PublishedBlock;
 use warren_replication::types::{NodeId, Offset, Session};
 
-use crate::consumer::{ConsumerKey, ConsumerSpec, Flow, Held, Share};
+use crate::consumer::{ClaimedMessage, ConsumerKey, ConsumerSpec, Flow, Share};
 use crate::fetch::Fetch;
 use crate::named::NamedRequest;
 
@@ -51,7 +51,7 @@ pub enum ToLeader {
         /// Its consumers, in the order in which they were attached.
         consumers: Vec<ConsumerSpec>,
         /// Messages that were delivered and neither settled nor returned.
-        held: Vec<Held>,
+        held: Vec<ClaimedMessage>,
     },
     /// `basic.consume`; answered by [`ToEntry::Consuming`](crate::ToEntry::Consuming).
     Consume {

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::de::{self, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::measure::{millis, octets};
+use super::measure::{bytes, millis};
 use super::retry::{DelayedRetry, RetryType};
 
 /// The limits of a queue. `None` means no limit.
@@ -223,6 +223,6 @@ impl<'de> Deserialize<'de> for Millis {
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let expected = "bytes, or a size like \"64KiB\" or \"1GB\"";
-        deserializer.deserialize_any(Measure { read: octets, expected }).map(Self)
+        deserializer.deserialize_any(Measure { read: bytes, expected }).map(Self)
     }
 }

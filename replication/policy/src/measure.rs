@@ -26,7 +26,7 @@ pub fn millis(text: &str) -> Option<u64> {
 /// Parses a size into bytes: `"65536"`, `"16MiB"`, `"1.5 GB"`, `"512M"`. Case does not matter.
 /// `kB`, `MB`, `GB` and `TB` are powers of 1000, all other units powers of 1024.
 #[must_use]
-pub fn octets(text: &str) -> Option<u64> {
+pub fn bytes(text: &str) -> Option<u64> {
     let (number, unit) = Number::read(text.trim())?;
     let factor = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,
@@ -126,10 +126,10 @@ mod tests {
             ("1.5GB", 1_500_000_000),
             ("0.1GiB", 107_374_182),
         ] {
-            assert_eq!(octets(text), Some(expected), "{text}");
+            assert_eq!(bytes(text), Some(expected), "{text}");
         }
         for wrong in ["", "MiB", "1XB", "-3", "1,5GB", "16777216TiB", "1m s"] {
-            assert_eq!(octets(wrong), None, "{wrong}");
+            assert_eq!(bytes(wrong), None, "{wrong}");
         }
     }
 

@@ -77,7 +77,7 @@ impl Replica {
     /// The highest catalog version that this replica has received from a leader. Older states of the catalog must not
     /// delete the replica (§6.6).
     #[must_use]
-    pub fn told(&self) -> Version {
+    pub fn leader_version(&self) -> Version {
         self.state.leader_version
     }
 

@@ -120,7 +120,7 @@ fn a_refused_publish_stays_refused() {
     leader.propose(on_terms(publish(1, 3, &[4, 5]), true));
     leader.persist();
     let queue_state = leader.replica.queue_state();
-    assert_eq!((queue_state.live().len(), queue_state.doomed().len(), queue_state.doomed().first()), (4, 1, Some(3)));
+    assert_eq!((queue_state.live().len(), queue_state.refused().len(), queue_state.refused().first()), (4, 1, Some(3)));
 }
 
 /// A key deduplicates messages until it expires, including before its own message is committed and after that message

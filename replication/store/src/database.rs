@@ -180,7 +180,7 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
         manifest: Mutex::new(manifest::Recorder::new(path)),
         sweeper,
         written: 0.into(),
-        moments: 0.into(),
+        snapshots: 0.into(),
         data: data.to_owned(),
     });
     Ok(Arc::new(Database {
@@ -312,7 +312,7 @@ impl Database {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn begin_anew(&self) -> Result<(), StoreError> {
+    pub fn reset_identity(&self) -> Result<(), StoreError> {
         identity::reset(&self.logs.db)?;
         // The order matters. In the reverse order, a crash between the two steps would hide the rollback.
         self.logs.vouched.lock().reset(self.logs.db.latest_sequence_number())

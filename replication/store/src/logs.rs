@@ -45,8 +45,8 @@ pub(crate) struct Logs {
     pub(crate) sweeper: Sender<sweeper::Request>,
     /// The approximate bytes of all writes since the store was opened.
     pub(crate) written: AtomicU64,
-    /// The number of [`crate::Moment`]s that exist.
-    pub(crate) moments: AtomicUsize,
+    /// The number of [`crate::StoreSnapshot`]s that exist.
+    pub(crate) snapshots: AtomicUsize,
     /// The data directory.
     pub(crate) data: PathBuf,
 }

@@ -171,7 +171,7 @@ fn a_rolled_back_database_is_detected_and_gets_a_new_identity() {
     assert!(matches!(error, StoreError::RolledBack { .. }), "{error}");
     let (before, boot) = (database.incarnation(), database.next_boot().unwrap());
     database.set_cluster(ClusterId(5)).unwrap();
-    database.begin_anew().unwrap();
+    database.reset_identity().unwrap();
     drop(database);
     let reopened = start(older.path());
     reopened.check_age(0).unwrap();
@@ -257,7 +257,7 @@ fn a_snapshot_is_immutable_and_blocks_writes_during_its_hold() {
     store.commit(&append(1)).unwrap();
     let hold = Duration::from_millis(200);
     let mut writing = None;
-    let moment = store.moment(hold, || {
+    let snapshot = store.snapshot(hold, || {
         let (begun, store, write) = (Instant::now(), Arc::clone(&store), append(2));
         writing = Some(std::thread::spawn(move || {
             store.commit(&write).unwrap();
@@ -267,9 +267,9 @@ fn a_snapshot_is_immutable_and_blocks_writes_during_its_hold() {
     assert!(writing.unwrap().join().unwrap() >= hold);
     store.commit(&[(QueueId(1), None)]).unwrap();
     let found = |queue| {
-        let first = moment.queue(queue).unwrap()?.first;
+        let first = snapshot.queue(queue).unwrap()?.first;
         let mut entries = Vec::new();
-        moment
+        snapshot
             .entries(queue, first, |index, entry| {
                 entries.push((index.0, entry));
                 true

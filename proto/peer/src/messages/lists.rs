@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_message::Message;
 use warren_message::block::Block;
-use warren_queue_messages::{ConsumerKey, Delivery, Held, ToEntry};
+use warren_queue_messages::{ClaimedMessage, ConsumerKey, Delivery, ToEntry};
 use warren_replication::reserved::Reservation;
 use warren_replication::step::PublishedBlock;
 use warren_replication::types::{Confirm, Offset, Session};
@@ -88,7 +88,7 @@ pub(super) fn block_in(publish: wire::Publish) -> Result<PublishedBlock, Message
     Ok(PublishedBlock { session, floor, prev, runs, block })
 }
 
-pub(super) fn held_out(held: &[Held]) -> Bytes {
+pub(super) fn held_out(held: &[ClaimedMessage]) -> Bytes {
     let mut table = Table::with_rows(held.len());
     let mut last = None;
     for held in held {
@@ -104,14 +104,14 @@ pub(super) fn held_out(held: &[Held]) -> Bytes {
     table.finish()
 }
 
-pub(super) fn held_in(table: &[u8]) -> Result<Vec<Held>, MessageError> {
+pub(super) fn held_in(table: &[u8]) -> Result<Vec<ClaimedMessage>, MessageError> {
     let mut rows = Rows::new(table);
     let mut held = Vec::new();
     let mut last = None;
     while !rows.is_empty() {
         let flags = rows.number()?;
         let consumer = consumer_in(&mut rows, flags, &mut last)?;
-        held.push(Held { consumer, offset: Offset(rows.delta()?), count: rows.small()? });
+        held.push(ClaimedMessage { consumer, offset: Offset(rows.delta()?), count: rows.small()? });
     }
     Ok(held)
 }

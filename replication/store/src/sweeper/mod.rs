@@ -127,7 +127,7 @@ impl State<'_> {
         let gaps = dead::gaps(logs);
         // A compaction cannot drop data that a backup is still reading. A backup that starts later does not read these
         // gaps.
-        if logs.moments.load(Relaxed) > 0 || logs.is_rolled_back() {
+        if logs.snapshots.load(Relaxed) > 0 || logs.is_rolled_back() {
             return Ok(true);
         }
         let measure = || dead::regions(&gaps, |keys| dead::size(&logs.db, log, keys));

@@ -49,7 +49,7 @@ fn damaged(store: &Database, queue: QueueId, expected: impl Fn(u64) -> Bytes) ->
         kept.push((index.0, entry));
         true
     };
-    store.moment(Duration::ZERO, || {}).entries(queue, first, keep).unwrap();
+    store.snapshot(Duration::ZERO, || {}).entries(queue, first, keep).unwrap();
     assert!(kept == found);
     assert!(found.iter().all(|(index, entry)| entry.is_empty() || *entry == expected(*index)), "a wrong entry");
     found.into_iter().filter(|(_, entry)| entry.is_empty()).map(|(index, _)| index).collect()
@@ -126,7 +126,7 @@ fn an_older_database_neither_reads_nor_deletes_newer_segments() {
         eventually("another pass", || fs::read(&record).is_ok_and(|now| !now.is_empty() && now != before));
     }
     assert!(segment(dir.path(), 2).exists());
-    store.begin_anew().unwrap();
+    store.reset_identity().unwrap();
     eventually("the unused segment is deleted", || !segment(dir.path(), 2).exists());
 }
 

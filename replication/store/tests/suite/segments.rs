@@ -156,7 +156,7 @@ fn a_few_live_entries_are_moved_and_a_reader_keeps_its_segments() {
     let kept = all(&*store, OTHER);
     assert_eq!(files(&dir.path().join("segments")).len(), 10);
 
-    let moment = store.moment(Duration::ZERO, || {});
+    let snapshot = store.snapshot(Duration::ZERO, || {});
     // One half is released, and the other compacted.
     let entries = (31..=60).map(|index| (Index(index), "compacted".into())).collect();
     store.commit(&[checkpoint("c", 30), (Q, Some(Write::Rewrite { entries, over: None }))]).unwrap();
@@ -171,9 +171,9 @@ fn a_few_live_entries_are_moved_and_a_reader_keeps_its_segments() {
         count += 1;
         entry == large(index.0)
     };
-    moment.entries(Q, Index(1), check).unwrap();
+    snapshot.entries(Q, Index(1), check).unwrap();
     assert_eq!(count, 60);
-    drop(moment);
+    drop(snapshot);
 
     wait_for_segments(dir.path(), 3, || assert_eq!(all(&*store, OTHER), kept));
     drop(store);

@@ -69,7 +69,7 @@ fn deleted_drained_and_shortened_logs_free_their_space() {
     fill(&store, 1..21, 2);
     // Up to 12 MiB are in memtables until the flushes have caught up.
     eventually("the flushes", || table_bytes(dir.path()) > 30 * MIB);
-    let moment = store.moment(Duration::ZERO, || {});
+    let snapshot = store.snapshot(Duration::ZERO, || {});
     let writes = (1..20).map(|queue| match queue % 4 {
         0 => release(queue, 1),
         1 => release(queue, 2),
@@ -81,9 +81,9 @@ fn deleted_drained_and_shortened_logs_free_their_space() {
         kept += u64::from(!entry.is_empty());
         true
     };
-    moment.entries(QueueId(2), Index(1), count).unwrap();
+    snapshot.entries(QueueId(2), Index(1), count).unwrap();
     assert_eq!(kept, 2 * PER_MIB);
-    drop(moment);
+    drop(snapshot);
     eventually("smaller tables", || table_bytes(dir.path()) < 10 * MIB);
     assert_eq!([1, 2, 4, 20].map(|queue| intact(&store, queue)), [0, 0, PER_MIB, 2 * PER_MIB]);
 }

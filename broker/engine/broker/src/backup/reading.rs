@@ -13,7 +13,7 @@ use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Offset, Position, QueueId};
 use warren_shard::schedule::DueTimes;
-use warren_store::{Database, Moment, StoreError};
+use warren_store::{Database, StoreError, StoreSnapshot};
 
 use super::record::{Note, Record, Saved};
 use crate::integrity::{Checked, LogReader, Repairs};
@@ -65,7 +65,7 @@ pub fn read(
     send: impl FnMut(Bytes) -> bool,
 ) {
     let mut out = Outgoing { chunk: BytesMut::new(), queue: None, send, is_open: true };
-    let moment = database.moment(hold, || {
+    let moment = database.snapshot(hold, || {
         out.add(&Record::Note(Note::Begun));
         out.flush();
     });
@@ -119,7 +119,7 @@ impl<F: FnMut(Bytes) -> bool> Outgoing<F> {
 
 /// Sends the messages of one queue, and returns the note that concludes them.
 fn messages<F: FnMut(Bytes) -> bool>(
-    moment: &Moment<'_>,
+    moment: &StoreSnapshot<'_>,
     mut reader: LogReader<'_>,
     node: &str,
     Wanted { is_delay_queue, has_state, has_saved_state, .. }: Wanted,

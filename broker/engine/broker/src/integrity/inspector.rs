@@ -134,7 +134,7 @@ impl Inspector {
         let report = |state, findings| Ok(Some(StateReport { state, durable, findings }));
 
         let (moment, mut reader) =
-            (self.database.moment(Duration::ZERO, || {}), self.reader(queue, log, REPAIR_TIMEOUT));
+            (self.database.snapshot(Duration::ZERO, || {}), self.reader(queue, log, REPAIR_TIMEOUT));
         let mut recovery = match reader.checkpoint(&moment) {
             Err(StoreError::Damaged { index, .. }) => {
                 findings.damaged.push(index);
@@ -202,7 +202,7 @@ impl Inspector {
 
     /// Whether the stored checkpoint is intact. If not, the replica writes a new one.
     pub(super) fn check_checkpoint(&self, queue: QueueId, log: StoredLog) -> Result<bool, StoreError> {
-        match self.reader(queue, log, Duration::ZERO).checkpoint(&self.database.moment(Duration::ZERO, || {})) {
+        match self.reader(queue, log, Duration::ZERO).checkpoint(&self.database.snapshot(Duration::ZERO, || {})) {
             Err(StoreError::Damaged { .. }) => Ok(false),
             read => read.map(|_| true),
         }
@@ -226,7 +226,7 @@ impl Inspector {
         let end = last.next().min(Index(first.0 + MAX_ENTRIES));
         self.database.evict_entries(queue, first..end, max_bytes);
         let mut next = first.next();
-        let moment = self.database.moment(Duration::ZERO, || {});
+        let moment = self.database.snapshot(Duration::ZERO, || {});
         self.reader(queue, log, repair_timeout).scan(&moment, first, |index, checked| {
             findings.add(index, &checked);
             next = index.next();

@@ -9,7 +9,7 @@ use warren_replication::record;
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::StoredLog;
 use warren_replication::types::{Epoch, Index, Position, QueueId};
-use warren_store::{LogStore, Moment, StoreError, is_shortage};
+use warren_store::{LogStore, StoreError, StoreSnapshot, is_shortage};
 
 /// How often a reader checks whether an entry has been repaired.
 const POLL: Duration = Duration::from_millis(10);
@@ -124,7 +124,7 @@ impl<'a> LogReader<'a> {
     /// The node is short of a resource, or the store fails beyond the durable entries.
     pub fn scan(
         &mut self,
-        moment: &Moment<'_>,
+        moment: &StoreSnapshot<'_>,
         first: Index,
         mut visit: impl FnMut(Index, Checked) -> bool,
     ) -> Result<(), StoreError> {
@@ -153,7 +153,7 @@ impl<'a> LogReader<'a> {
     /// # Errors
     /// [`StoreError::Damaged`] if the checkpoint is damaged, in which case the replica writes a new one; otherwise the
     /// node is short of a resource.
-    pub fn checkpoint(&self, moment: &Moment<'_>) -> Result<(Recovery, Index), StoreError> {
+    pub fn checkpoint(&self, moment: &StoreSnapshot<'_>) -> Result<(Recovery, Index), StoreError> {
         let reason = match moment.queue(self.queue) {
             Ok(None) => return Ok((Recovery::empty(self.queue), Index(1))),
             Ok(Some(copied)) => match Recovery::new(self.queue, Epoch(0), copied.checkpoint) {
@@ -262,7 +262,7 @@ mod tests {
         (store, directory)
     }
 
-    fn scan(repairs: &FakeRepairs, moment: &Moment<'_>) -> Vec<Checked> {
+    fn scan(repairs: &FakeRepairs, moment: &StoreSnapshot<'_>) -> Vec<Checked> {
         let mut found = Vec::new();
         let visit = |_, checked| {
             found.push(checked);
@@ -290,7 +290,7 @@ mod tests {
         let (store, _directory) = store();
         let repairs = FakeRepairs::of(store.clone(), QUEUE);
         [2, 3, 6].into_iter().for_each(|index| repairs.flip(Index(index)));
-        let moment = store.moment(Duration::ZERO, || {});
+        let moment = store.snapshot(Duration::ZERO, || {});
         let expected = |damaged: fn(u64) -> Checked| -> Vec<Checked> {
             let checked =
                 |index| if [2, 3, 6].contains(&index) { damaged(index) } else { Checked::Intact(entry(2, index)) };
@@ -310,10 +310,10 @@ mod tests {
     fn a_damaged_checkpoint_is_reported() {
         let (store, _directory) = store();
         let repairs = FakeRepairs::of(store.clone(), QUEUE);
-        assert!(repairs.reader().checkpoint(&store.moment(Duration::ZERO, || {})).is_ok());
+        assert!(repairs.reader().checkpoint(&store.snapshot(Duration::ZERO, || {})).is_ok());
         let checkpoint = Write::Checkpoint { checkpoint: Bytes::from_static(b"not a checkpoint"), release: Index(0) };
         store.commit(&[(QUEUE, Some(checkpoint))]).unwrap();
-        assert!(repairs.reader().checkpoint(&store.moment(Duration::ZERO, || {})).is_err());
+        assert!(repairs.reader().checkpoint(&store.snapshot(Duration::ZERO, || {})).is_err());
         assert_eq!(repairs.reported(), [Index(0)]);
     }
 }

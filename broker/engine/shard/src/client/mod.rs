@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde::{Deserialize, Serialize};
-use warren_queue_messages::{ConsumeOutcome, ConsumerKey, ConsumerSpec, Held, ToEntry, ToLeader};
+use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Moment, NodeId, Offset, QueueId};
 
@@ -209,7 +209,10 @@ impl QueueClient {
         self.out.push(ToLeader::Claim {
             node,
             consumers: attached.iter().map(|c| c.spec.clone()).collect(),
-            held: held.iter().map(|(o, h)| Held { offset: Offset(*o), count: h.count, consumer: h.key }).collect(),
+            held: held
+                .iter()
+                .map(|(o, h)| ClaimedMessage { offset: Offset(*o), count: h.count, consumer: h.key })
+                .collect(),
         });
         let mut settles: BTreeMap<SettleReason, Vec<Offset>> = BTreeMap::new();
         let (mut returns, mut unused) = (Vec::new(), Vec::new());

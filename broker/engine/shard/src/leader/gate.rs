@@ -126,11 +126,11 @@ impl Leader {
     /// Dead-letters messages that were refused because the queue was full.
     pub(super) fn retire_refused(&mut self, log: &mut Log<'_>) {
         let Some(queue) = &mut self.queue else { return };
-        if log.queue_state().doomed().is_empty() {
+        if log.queue_state().refused().is_empty() {
             return;
         }
         let mut dead = Vec::new();
-        for offset in log.queue_state().doomed().iter_from(self.gate.sorted).flatten() {
+        for offset in log.queue_state().refused().iter_from(self.gate.sorted).flatten() {
             if self.intake.awaits(offset) {
                 break;
             }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use warren_queue::{Leave, Reason, Window};
-use warren_queue_messages::{ConsumeOutcome, ConsumerKey, ConsumerSpec, Flow, Held, ONLY_WAITS, ToEntry, ToLeader};
+use warren_queue_messages::{
+    ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Flow, ONLY_WAITS, ToEntry, ToLeader,
+};
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
@@ -368,7 +370,7 @@ impl Leader {
     /// Sets the consumers and unacknowledged messages of a process to what its claim says (§6.8). A
     /// claim is the first message in an epoch or on a new link, so nothing older is still on its
     /// way.
-    fn claim(&mut self, from: Process, consumers: &[ConsumerSpec], held: &[Held], log: &Log<'_>) {
+    fn claim(&mut self, from: Process, consumers: &[ConsumerSpec], held: &[ClaimedMessage], log: &Log<'_>) {
         let Some(queue) = &mut self.queue else { return };
         self.takeover.claimed(from);
         self.departed.claimed(from);

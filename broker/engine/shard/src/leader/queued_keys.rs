@@ -51,7 +51,7 @@ impl Leader {
     pub(super) fn find_queued_keys(&self, terms: &mut Terms, log: &Log<'_>) {
         let Some(queue) = self.queue.as_ref().filter(|_| self.rules.releases_keys) else { return };
         // A dead letter releases its key before it is settled, because it may be routed back here first.
-        let is_queued = |offset: u64| !queue.is_leaving(offset) && !log.queue_state().doomed().contains(offset);
+        let is_queued = |offset: u64| !queue.is_leaving(offset) && !log.queue_state().refused().contains(offset);
         let own = terms.keys.iter().filter_map(|keys| keys.first()).map(|(key, _)| *key);
         terms.queued = Some(own.filter(|key| self.intake.keys.offsets(*key).any(is_queued)).collect());
     }

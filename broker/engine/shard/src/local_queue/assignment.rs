@@ -60,7 +60,7 @@ impl LocalQueue {
         self.plan_handover(handover, turn);
         // §6.6: only the applied catalog makes a node drop its copy. If a leader has taken this
         // node in again since, it counts on this very copy, and the catalog's state is out of date.
-        if !keeps && self.copy.as_ref().is_some_and(|copy| copy.replica.told() <= assignment.version) {
+        if !keeps && self.copy.as_ref().is_some_and(|copy| copy.replica.leader_version() <= assignment.version) {
             self.retain(turn);
         }
         self.attach(turn);

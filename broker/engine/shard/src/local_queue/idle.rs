@@ -19,7 +19,7 @@ impl LocalQueue {
     /// The queue has fallen quiet, and gives back the memory that it needed for its work.
     pub(crate) fn shrink(&mut self) {
         if let Some(copy) = &mut self.copy {
-            copy.replica.rest();
+            copy.replica.shrink_to_fit();
         }
         if let Some(leader) = self.leader_mut() {
             leader.shrink();

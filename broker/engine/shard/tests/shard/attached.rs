@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_message::Message;
 use warren_queue_messages::{
-    ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Held, QueueMessage, ToEntry, ToLeader,
+    ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, QueueMessage, ToEntry, ToLeader,
 };
 use warren_replication::message::SettleReason;
 use warren_replication::types::{
@@ -167,7 +167,7 @@ fn a_consumer_with_cancel_on_failover_is_cancelled_by_a_failover() {
     assert_eq!(replies, [ToChannel::Cancelled { consumer: 2 }]);
     let [ToLeader::Claim { consumers, held, .. }, rest @ ..] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!(consumers.iter().map(|spec| spec.key).collect::<Vec<_>>(), [key(1)]);
-    let claimed = |offset, to| Held { offset: Offset(offset), count: 0, consumer: key(to) };
+    let claimed = |offset, to| ClaimedMessage { offset: Offset(offset), count: 0, consumer: key(to) };
     assert_eq!(*held, [claimed(0, 1), claimed(1, 2), claimed(2, 2)]);
     assert_eq!(
         rest,

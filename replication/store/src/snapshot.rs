@@ -13,7 +13,7 @@ use crate::segments::SegmentReader;
 use crate::view::View;
 
 /// A snapshot of a database. The disk space of its data is not reclaimed until it is dropped.
-pub struct Moment<'a> {
+pub struct StoreSnapshot<'a> {
     database: &'a Database,
     view: View<'a>,
     segments: SegmentReader<'a>,
@@ -21,7 +21,7 @@ pub struct Moment<'a> {
 
 /// A queue in a snapshot, without its entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copied {
+pub struct QueueSnapshot {
     /// Its last checkpoint, if there was one.
     pub checkpoint: Option<Bytes>,
     /// The first index of its log.
@@ -34,7 +34,7 @@ impl Database {
     /// Effects of a write, such as a confirm, wait for its completion. If several nodes take a snapshot and their holds
     /// overlap at some instant, the snapshots therefore form a consistent cut of the cluster: no snapshot contains an
     /// effect whose cause is missing from another.
-    pub fn moment(&self, hold: Duration, started: impl FnOnce()) -> Moment<'_> {
+    pub fn snapshot(&self, hold: Duration, started: impl FnOnce()) -> StoreSnapshot<'_> {
         let segments = self.logs.segments.reader();
         // Every write takes this lock before it completes.
         let guard = self.logs.extents.read();
@@ -42,26 +42,26 @@ impl Database {
         started();
         std::thread::sleep(hold);
         drop(guard);
-        self.logs.moments.fetch_add(1, Relaxed);
-        Moment { database: self, view, segments }
+        self.logs.snapshots.fetch_add(1, Relaxed);
+        StoreSnapshot { database: self, view, segments }
     }
 }
 
-impl Moment<'_> {
+impl StoreSnapshot<'_> {
     /// Looks up a queue. Returns `None` if it had no stored data.
     ///
     /// # Errors
     /// If the disk fails, or a record is damaged.
-    pub fn queue(&self, queue: QueueId) -> Result<Option<Copied>, StoreError> {
+    pub fn queue(&self, queue: QueueId) -> Result<Option<QueueSnapshot>, StoreError> {
         let (checkpoint, first) = (self.view.checkpoint(queue)?, self.view.first(queue)?);
         if checkpoint.is_none() && first.is_none() {
             return Ok(None);
         }
-        Ok(Some(Copied { checkpoint: checkpoint.map(Bytes::from), first: Index(first.unwrap_or(0)) }))
+        Ok(Some(QueueSnapshot { checkpoint: checkpoint.map(Bytes::from), first: Index(first.unwrap_or(0)) }))
     }
 
     /// Passes the entries of a queue from `first` on to `visit`, in order and without gaps, until it
-    /// returns false. `first` must not be below that of [`Copied`]. Damaged entries are empty, as with
+    /// returns false. `first` must not be below that of [`QueueSnapshot`]. Damaged entries are empty, as with
     /// [`crate::LogStore::read`].
     ///
     /// # Errors
@@ -78,8 +78,8 @@ impl Moment<'_> {
     }
 }
 
-impl Drop for Moment<'_> {
+impl Drop for StoreSnapshot<'_> {
     fn drop(&mut self) {
-        self.database.logs.moments.fetch_sub(1, Relaxed);
+        self.database.logs.snapshots.fetch_sub(1, Relaxed);
     }
 }
