@@ -192,3 +192,49 @@ fn each_rule_detects_a_violation() {
         assert!(violations.iter().any(|violation| violation == expected), "{expected}: {violations:#?}");
     }
 }
+
+/// The lines of a source file that name a socket or the traits for its I/O. Only the connection driver may do that.
+fn socket_uses(source: &str) -> Vec<&str> {
+    const PATHS: [&str; 2] = ["tokio::io", "tokio::net"];
+    const PREFIXES: [&str; 7] =
+        ["AsyncRead", "AsyncWrite", "ReadHalf", "TcpListener", "TcpStream", "UdpSocket", "UnixStream"];
+    let is_socket = |word: &str| word == "Socket" || PREFIXES.iter().any(|prefix| word.starts_with(prefix));
+    let names_socket = |line: &&str| {
+        PATHS.iter().any(|path| line.contains(path)) || line.split(|it: char| !it.is_alphanumeric()).any(is_socket)
+    };
+    source.lines().filter(|line| !line.trim_start().starts_with("//")).filter(names_socket).collect()
+}
+
+/// The HTTP server has its own listener. Tests may use sockets as clients.
+#[test]
+fn protocols_use_no_sockets() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let crates = Workspace::read().0.into_keys();
+    let protocols = crates.filter(|it| Layer::of(it) == Some(Layer::Protocol) && it != "broker/protocols/http");
+    let mut pending: Vec<_> = protocols.map(|directory| root.join(directory).join("src")).collect();
+    assert!(pending.len() >= 6, "{pending:?}");
+    while let Some(path) = pending.pop() {
+        if path.file_stem().is_some_and(|name| name == "tests" || name == "testing") {
+            continue;
+        } else if path.is_dir() {
+            pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else {
+            let source = std::fs::read_to_string(&path).unwrap();
+            assert_eq!(socket_uses(&source), [""; 0], "{} bypasses the connection driver", path.display());
+        }
+    }
+}
+
+#[test]
+fn the_socket_rule_detects_a_violation() {
+    let violations = [
+        "use warren_client_layer::net::{Peer, Socket};",
+        "use tokio::{io::AsyncWriteExt, time};",
+        "fn read(from: &mut impl AsyncRead) {}",
+        "tokio::net::lookup_host(name)",
+        "tokio::io::copy(from, to)",
+        "std::net::TcpStream::connect(address)",
+    ];
+    let allowed = "// Not a Socket.\nlet address: SocketAddr = Transport::WebSocket.address();\n";
+    assert_eq!(socket_uses(&(allowed.to_owned() + &violations.join("\n"))), violations);
+}

@@ -83,7 +83,8 @@ pub(super) fn is_quorum(arguments: &Arguments) -> bool {
 }
 
 /// The queue type that the arguments declare.
-pub(super) fn queue_type(arguments: &Arguments) -> QueueType {
+#[must_use]
+pub fn queue_type(arguments: &Arguments) -> QueueType {
     match arguments.get("x-queue-type").and_then(Value::as_str) {
         Some("quorum") => QueueType::Quorum,
         Some("stream") => QueueType::Stream,

@@ -84,6 +84,7 @@ pub mod users;
 pub mod value;
 pub mod version;
 
+pub use arguments::queue_type;
 pub use command::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, Owner};
 pub use conditional::Subject;
 pub use deduplication::Once;

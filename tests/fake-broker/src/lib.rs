@@ -1,9 +1,10 @@
 //! An in-memory broker for the unit tests of the client layer and the protocols. It has the real catalog and routing, minimal
 //! queues, the virtual host `/`, and the users `guest` and `poor`, whose passwords equal their names. Only `guest` has
-//! permissions.
+//! permissions. A [`Node`] serves a protocol from it.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod node;
 mod streams;
 mod tokens;
 
@@ -29,6 +30,7 @@ use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec};
 use warren_replication::types::{Boot, Confirm, Epoch, Incarnation, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{Input, Local, ToChannel};
 
+pub use node::{Node, Pipe};
 pub use tokens::token;
 
 /// The process of the only node.

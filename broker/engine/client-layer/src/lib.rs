@@ -3,7 +3,7 @@
 //! The node creates one [`Clients`] and hands it to every protocol. A connection then passes through these types:
 //!
 //! 1. A [`listener::Listener`] accepts the socket, reads the PROXY protocol header, terminates TLS and WebSocket, and
-//!    calls the protocol's [`listener::Handler`].
+//!    calls the protocol's [`listener::Handler`] with a [`driver::Driver`], which does all further socket I/O.
 //! 2. A [`handshake::Handshake`] authenticates the client, applies the limits, and adds it to the [`Registry`].
 //! 3. A [`connection::Connection`] waits for everything except the socket: queues, the catalog, alarms, token expiry
 //!    and operators. It also decides when the protocol must stop reading.
@@ -21,6 +21,7 @@ mod clients;
 mod confirms;
 pub mod connection;
 pub mod context;
+pub mod driver;
 mod error;
 mod events;
 pub mod handshake;

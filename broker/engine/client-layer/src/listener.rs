@@ -17,6 +17,7 @@ use warren_broker::authorization::Principal;
 use warren_broker::refused;
 
 use crate::clients::Clients;
+use crate::driver::Driver;
 use crate::handshake::Handshake;
 use crate::net::proxy_protocol::{self, ProxyError};
 use crate::net::{Peer, Socket};
@@ -39,11 +40,11 @@ pub trait Handler: Send + Sync + 'static {
     /// The protocol's name in the log.
     fn name(&self) -> &'static str;
 
-    /// Serves a connection from its first byte until it is closed.
+    /// Serves a connection from its first byte until it is closed, usually with [`driver::serve`](crate::driver::serve).
     ///
     /// The future is boxed here because an `async fn` is compiled in the crate that awaits it. The box keeps a
     /// protocol's code in its own crate.
-    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture;
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture;
 }
 
 /// A bound socket that does not accept clients yet.
@@ -152,7 +153,7 @@ pub fn spawn_link(
 ) {
     let handshake = Handshake::for_link(clients, owner, brings_origins, stop);
     let span = info_span!("link", number = handshake.id());
-    tokio::spawn(handler.serve(stream.into(), handshake).instrument(span));
+    tokio::spawn(handler.serve(Driver::new(stream), handshake).instrument(span));
 }
 
 impl Acceptor {
@@ -191,7 +192,7 @@ impl Acceptor {
         let ip = peer.address.ip();
         let handshake = Handshake::for_client(Arc::clone(&self.clients), peer, self.stop.clone());
         let span = info_span!("connection", number = handshake.id(), peer = %ip);
-        Some(Arc::clone(&self.handler).serve(socket, handshake).instrument(span))
+        Some(Arc::clone(&self.handler).serve(Driver::new(socket), handshake).instrument(span))
     }
 
     async fn establish(&self, stream: TcpStream, address: SocketAddr) -> Option<(Socket, Peer)> {

@@ -11,15 +11,18 @@ mod jms;
 mod link;
 mod management;
 mod session;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests;
 mod transactions;
 
 use std::sync::Arc;
 
 use warren_amqp10::{AMQP_HEADER, SASL_HEADER};
 use warren_client_layer::Registry;
+use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
-use warren_client_layer::net::Socket;
 use warren_client_layer::report::{Protocol, Tuning};
 use warren_config::Secret;
 
@@ -68,11 +71,11 @@ impl Amqp10Server {
     }
 
     /// Selects the protocol. Returns `None` if the client has disconnected or sent nothing.
-    async fn select(self: Arc<Self>, socket: Socket, handshake: Handshake) -> Option<ConnectionFuture> {
-        let (socket, is_own) = handshake.with_timeout(socket.begins_with(&[&SASL_HEADER, &AMQP_HEADER])).await?.ok()?;
+    async fn select(self: Arc<Self>, driver: Driver, handshake: Handshake) -> Option<ConnectionFuture> {
+        let (driver, is_own) = handshake.with_timeout(driver.begins_with(&[&SASL_HEADER, &AMQP_HEADER])).await?.ok()?;
         Some(match &self.fallback {
-            Some(fallback) if !is_own => Arc::clone(fallback).serve(socket, handshake),
-            _ => Box::pin(connection::serve(self, socket, handshake)),
+            Some(fallback) if !is_own => Arc::clone(fallback).serve(driver, handshake),
+            _ => driver::serve(connection::open(self, driver, handshake)),
         })
     }
 }
@@ -82,9 +85,9 @@ impl Handler for Amqp10Server {
         self.fallback.as_ref().map_or("AMQP 1.0", |fallback| fallback.name())
     }
 
-    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture {
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
         // Boxed separately, so that its state is freed once the protocol is known.
-        let selecting = Box::pin(self.select(socket, handshake));
+        let selecting = Box::pin(self.select(driver, handshake));
         Box::pin(async move {
             let selected = selecting.await;
             if let Some(connection) = selected {

@@ -1,11 +1,10 @@
 //! The errors that close a connection, and those that a response reports.
 
-use std::io;
-
 use warren_broker::operations::{OperationError, TopicError};
 use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
 use warren_client_layer::connection::CloseReason;
+use warren_client_layer::driver::Lost;
 use warren_client_layer::streams::StreamError;
 use warren_kafka::batch::BatchError;
 use warren_kafka::compression::DecompressError;
@@ -15,10 +14,11 @@ use warren_kafka::{DecodeError, ErrorCode};
 /// Why the node closes a connection. The protocol has no way to tell the client, so the reason is logged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    #[error("the client has disconnected")]
-    Disconnected,
     #[error(transparent)]
-    Io(#[from] io::Error),
+    Lost(#[from] Lost),
+    /// The client layer has logged the reason.
+    #[error("the login was rejected")]
+    Rejected,
     #[error("{0} (kafka.max-request-size, or 64 KiB before the login)")]
     TooLarge(#[from] TooLarge),
     #[error("malformed request: {0}")]

@@ -21,13 +21,16 @@ mod offsets;
 mod produce;
 mod producer_id;
 mod session;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests;
 
 use std::sync::Arc;
 
 use warren_client_layer::Clients;
+use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
-use warren_client_layer::net::Socket;
 use warren_client_layer::report::Protocol;
 use warren_config::{Config, KafkaConfig, UserConfig};
 use warren_coordinator::Coordinator;
@@ -69,7 +72,7 @@ impl Handler for Server {
         "Kafka"
     }
 
-    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture {
-        Box::pin(connection::serve(self, socket, handshake))
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
+        driver::serve(connection::open(self, driver, handshake))
     }
 }

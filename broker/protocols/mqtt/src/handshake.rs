@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::io::AsyncReadExt;
 use tracing::{debug, warn};
 use warren_amqp::{FieldTable, Value};
 use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::channel::unique_name;
 use warren_client_layer::connection::Connection;
+use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open};
-use warren_client_layer::net::Socket;
 use warren_client_layer::report::Tuning;
 use warren_convert::mqtt::{Expiry, Publication, publisher_id};
 use warren_mqtt::{ConnAck, Connect, MAX_PACKET_SIZE, Packet, Problem, Properties, Property, Reason, Version, topic};
@@ -41,14 +40,18 @@ pub(crate) struct Resumed {
 }
 
 /// Performs the handshake. Returns `None` after a client was rejected or has disconnected.
-pub(crate) async fn open(server: Arc<MqttServer>, socket: Socket, handshake: Handshake) -> Option<Box<Session>> {
-    let mut wire = Wire::new(socket, server.config.max_connect_size.get() as usize);
-    let result = match handshake.with_timeout(log_in(&server, &mut wire, &handshake)).await? {
+pub(crate) async fn open(
+    server: Arc<MqttServer>,
+    mut driver: Driver,
+    handshake: Handshake,
+) -> Option<(Driver, Box<Session>)> {
+    let mut wire = Wire::new(server.config.max_connect_size.get() as usize);
+    let result = match handshake.with_timeout(log_in(&server, &mut driver, &mut wire, &handshake)).await? {
         Ok(logged_in) => accept(&server, &mut wire, logged_in?).await,
         Err(fault) => Err(fault),
     };
     match result {
-        Ok(opened) => Some(Box::new(Session::new(server, wire, opened))),
+        Ok(opened) => Some((driver, Box::new(Session::new(server, wire, opened)))),
         Err(fault) => {
             debug!(%fault, "connection rejected");
             let reason = if fault.is_unavailable() { Reason::SERVER_UNAVAILABLE } else { fault.reason };
@@ -66,7 +69,7 @@ pub(crate) async fn open(server: Arc<MqttServer>, socket: Socket, handshake: Han
                     properties: fault.properties(),
                 }));
             }
-            wire.shut_down(handshake.clients().settings().close_timeout).await;
+            driver.close(&mut wire, handshake.clients().settings().close_timeout).await;
             None
         }
     }
@@ -76,8 +79,13 @@ pub(crate) async fn open(server: Arc<MqttServer>, socket: Socket, handshake: Han
 type LoggedIn = (Connection, Box<Connect>, bool);
 
 /// Returns `None` if the client disconnects first.
-async fn log_in(server: &MqttServer, wire: &mut Wire, handshake: &Handshake) -> Result<Option<LoggedIn>, Fault> {
-    let Some(mut connect) = read_connect(wire).await? else { return Ok(None) };
+async fn log_in(
+    server: &MqttServer,
+    driver: &mut Driver,
+    wire: &mut Wire,
+    handshake: &Handshake,
+) -> Result<Option<LoggedIn>, Fault> {
+    let Some(mut connect) = read_connect(driver, wire).await? else { return Ok(None) };
     if let Some(method) = connect.properties.authentication_method() {
         let text = format_args!("the authentication method '{method}' is not supported: use a user name and password");
         return Err(Fault::new(Reason::BAD_AUTHENTICATION_METHOD, text));
@@ -108,7 +116,7 @@ async fn log_in(server: &MqttServer, wire: &mut Wire, handshake: &Handshake) -> 
     Ok(Some((connection, connect, is_assigned)))
 }
 
-async fn read_connect(wire: &mut Wire) -> Result<Option<Box<Connect>>, Fault> {
+async fn read_connect(driver: &mut Driver, wire: &mut Wire) -> Result<Option<Box<Connect>>, Fault> {
     loop {
         let packet = wire.packets.next_packet();
         wire.out.version = wire.packets.version().unwrap_or(wire.out.version);
@@ -125,7 +133,7 @@ async fn read_connect(wire: &mut Wire) -> Result<Option<Box<Connect>>, Fault> {
             }
             Err(error) => return Err(error.into()),
         }
-        if !wire.socket.reader.read_buf(wire.packets.buffer()).await.is_ok_and(|bytes| bytes > 0) {
+        if driver.exchange(wire).await.is_err() {
             return Ok(None);
         }
     }

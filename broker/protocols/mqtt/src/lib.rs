@@ -22,6 +22,9 @@ mod progress;
 mod replays;
 mod session;
 mod subscriptions;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests;
 mod wire;
 
 use std::sync::Arc;
@@ -29,9 +32,9 @@ use std::sync::Arc;
 use warren_amqp::ShortStr;
 use warren_broker::auth::Credentials;
 use warren_client_layer::Registry;
+use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
-use warren_client_layer::net::Socket;
 use warren_client_layer::report::Protocol;
 use warren_config::MqttConfig;
 use warren_mqtt::Version;
@@ -114,15 +117,8 @@ impl Handler for MqttServer {
         "MQTT"
     }
 
-    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture {
-        // Boxed separately, so that the state of the handshake is freed once the connection is open.
-        let opening = Box::pin(handshake::open(self, socket, handshake));
-        Box::pin(async move {
-            let session = opening.await;
-            if let Some(session) = session {
-                session.run().await;
-            }
-        })
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
+        driver::serve(handshake::open(self, driver, handshake))
     }
 }
 

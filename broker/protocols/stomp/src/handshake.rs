@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use rand::distr::{Alphanumeric, SampleString};
-use tokio::io::AsyncReadExt;
 use warren_amqp::{FieldTable, Value};
 use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::channel::Channel;
 use warren_client_layer::connection::Connection;
+use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{Handshake, Open};
 use warren_client_layer::report::Tuning;
 use warren_client_layer::sasl::SaslError;
@@ -34,6 +34,7 @@ pub(crate) struct Opened {
 /// Reads the first frame and opens the connection. Returns `None` if the client disconnects first.
 pub(crate) async fn negotiate(
     server: &StompServer,
+    driver: &mut Driver,
     wire: &mut Wire,
     handshake: &Handshake,
 ) -> Result<Option<Opened>, Fault> {
@@ -41,7 +42,7 @@ pub(crate) async fn negotiate(
         if let Some(frame) = wire.frames.next_frame()? {
             break frame;
         }
-        if !wire.socket.reader.read_buf(wire.frames.buffer()).await.is_ok_and(|bytes| bytes > 0) {
+        if driver.exchange(wire).await.is_err() {
             return Ok(None);
         }
     };
@@ -69,11 +70,11 @@ pub(crate) async fn negotiate(
     let properties = FieldTable::from([("product", Value::from("STOMP client"))]);
     let opened = handshake.open(login, Open { vhost: &vhost, properties, tuning, visitor: None }).await;
     let mut connection = opened.map_err(|error| Fault::fatal(BAD_CONNECT, error))?;
-    let channel = match Channel::open(&mut connection.context, MAIN_CHANNEL) {
+    let channel = match open_channel(&mut connection) {
         Ok(channel) => channel,
-        Err(error) => {
+        Err(fault) => {
             drop(connection.close(Vec::new(), Vec::new()));
-            return Err(Fault::fatal(BAD_CONNECT, error));
+            return Err(fault);
         }
     };
 
@@ -89,6 +90,13 @@ pub(crate) async fn negotiate(
     }
     let first = connect.is_none().then_some(frame);
     Ok(Some(Opened { connection, channel, session, intervals, first }))
+}
+
+fn open_channel(connection: &mut Connection) -> Result<Channel, Fault> {
+    let opened = Channel::open(&mut connection.context, MAIN_CHANNEL);
+    let mut channel = opened.map_err(|error| Fault::fatal(BAD_CONNECT, error))?;
+    channel.enable_confirms()?;
+    Ok(channel)
 }
 
 /// The mechanism and the credentials. The default password applies only to the default user.

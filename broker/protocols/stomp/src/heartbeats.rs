@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, Interval, MissedTickBehavior};
-use warren_client_layer::connection::Heartbeat;
+use warren_client_layer::driver::HeartbeatIntervals;
 use warren_convert::stomp::{HeaderError, number};
 
 /// The shortest interval, in milliseconds.
@@ -28,43 +27,8 @@ impl Intervals {
     }
 }
 
-/// The direction whose timer has fired.
-pub(crate) enum Direction {
-    Send,
-    Receive,
-}
-
-/// The timers of one connection. Each fires twice per interval.
-pub(crate) struct Heartbeats {
-    pub(crate) traffic: Heartbeat,
-    send: Option<Interval>,
-    receive: Option<Interval>,
-}
-
-impl Heartbeats {
-    pub(crate) fn new(intervals: Intervals) -> Self {
-        let timer = |millis: u32| {
-            let period = Duration::from_millis(millis.into()) / 2;
-            let mut timer = (millis > 0).then(|| tokio::time::interval_at(Instant::now() + period, period))?;
-            timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            Some(timer)
-        };
-        Self { traffic: Heartbeat::default(), send: timer(intervals.send), receive: timer(intervals.receive) }
-    }
-
-    /// Waits for a timer, or forever if there is none. Cancel safe.
-    pub(crate) async fn tick(&mut self) -> Direction {
-        std::future::poll_fn(|context| {
-            let mut has_fired =
-                |timer: &mut Option<Interval>| timer.as_mut().is_some_and(|timer| timer.poll_tick(context).is_ready());
-            if has_fired(&mut self.send) {
-                Direction::Send.into()
-            } else if has_fired(&mut self.receive) {
-                Direction::Receive.into()
-            } else {
-                std::task::Poll::Pending
-            }
-        })
-        .await
+impl From<Intervals> for HeartbeatIntervals {
+    fn from(Intervals { send, receive }: Intervals) -> Self {
+        Self { send: Duration::from_millis(send.into()), receive: Duration::from_millis(receive.into()) }
     }
 }

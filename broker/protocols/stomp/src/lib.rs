@@ -11,14 +11,17 @@ mod heartbeats;
 mod receipts;
 mod session;
 mod subscriptions;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests;
 mod wire;
 
 use std::sync::Arc;
 
 use warren_client_layer::Registry;
+use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
-use warren_client_layer::net::Socket;
 use warren_client_layer::report::Protocol;
 use warren_config::StompConfig;
 use warren_stomp::Version;
@@ -94,13 +97,13 @@ impl StompServer {
     }
 
     /// Performs the handshake. Returns `None` after a client was rejected or has disconnected.
-    async fn open(self: Arc<Self>, socket: Socket, handshake: Handshake) -> Option<Box<Session>> {
-        let mut wire = Wire::new(socket, self.transport);
-        match handshake.with_timeout(handshake::negotiate(&self, &mut wire, &handshake)).await? {
-            Ok(opened) => Some(Box::new(Session::new(self, wire, opened?))),
+    async fn open(self: Arc<Self>, mut driver: Driver, handshake: Handshake) -> Option<(Driver, Box<Session>)> {
+        let mut wire = Wire::new(self.transport);
+        match handshake.with_timeout(handshake::negotiate(&self, &mut driver, &mut wire, &handshake)).await? {
+            Ok(opened) => Some((driver, Box::new(Session::new(self, wire, opened?)))),
             Err(fault) => {
                 fault.write(&mut wire.out);
-                wire.shut_down(handshake.clients().settings().close_timeout).await;
+                driver.close(&mut wire, handshake.clients().settings().close_timeout).await;
                 None
             }
         }
@@ -112,14 +115,7 @@ impl Handler for StompServer {
         "STOMP"
     }
 
-    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture {
-        // Boxed separately, so that the state of the handshake is freed once the connection is open.
-        let opening = Box::pin(self.open(socket, handshake));
-        Box::pin(async move {
-            let session = opening.await;
-            if let Some(session) = session {
-                session.run().await;
-            }
-        })
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
+        driver::serve(self.open(driver, handshake))
     }
 }

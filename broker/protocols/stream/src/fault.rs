@@ -1,18 +1,16 @@
 //! Maps errors to response codes, and to reasons for ending a connection.
 
-use std::io;
-
 use warren_broker::operations::{OperationError, TopicError};
 use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
+use warren_client_layer::driver::Lost;
 use warren_client_layer::streams::StreamError;
 use warren_stream::{Code, DecodeError, FrameTooLarge};
 
 /// Why a connection ends.
 #[derive(Debug)]
 pub(crate) enum End {
-    /// The socket is closed, or the client has missed its heartbeats.
-    Lost(String),
+    Lost(Lost),
     /// The last response in the output says why: it confirms the client's `Close`, or rejects its login.
     Answered,
     /// The node ends the connection for this reason, without `Close`: clients reconnect only if the socket just closes.
@@ -22,18 +20,14 @@ pub(crate) enum End {
 }
 
 impl End {
-    pub(crate) fn disconnected() -> Self {
-        Self::Lost("client unexpectedly closed TCP connection".to_owned())
-    }
-
     pub(crate) fn unexpected() -> Self {
         Self::Fault(Code::UnknownFrame, "the command is not allowed in this state of the connection".to_owned())
     }
 }
 
-impl From<io::Error> for End {
-    fn from(error: io::Error) -> Self {
-        Self::Lost(error.to_string())
+impl From<Lost> for End {
+    fn from(lost: Lost) -> Self {
+        Self::Lost(lost)
     }
 }
 

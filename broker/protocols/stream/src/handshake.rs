@@ -1,19 +1,23 @@
 //! The handshake: peer properties, SASL, tuning, and opening a virtual host.
 
+use std::sync::Arc;
+
 use tracing::{debug, info};
 use warren_amqp::{FieldTable, ShortStr, Value};
 use warren_client_layer::connection::Connection;
+use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
 use warren_client_layer::report::Tuning;
 use warren_client_layer::sasl::{self, SaslError};
 use warren_stream::{Code, Command, Key, Properties, Request};
 
 use crate::fault::End;
+use crate::session::Session;
 use crate::wire::Wire;
-use crate::{PROTOCOL, Settings};
+use crate::{PROTOCOL, Settings, StreamServer};
 
 /// The maximum size of a frame until the connection is open. It leaves room for a large access token.
-pub(crate) const MAX_FRAME: u32 = 64 << 10;
+const MAX_FRAME: u32 = 64 << 10;
 
 /// A connection after its handshake.
 pub(crate) struct Opened {
@@ -23,24 +27,41 @@ pub(crate) struct Opened {
 }
 
 /// Performs the handshake. Returns `None` after the client was rejected or has disconnected.
-pub(crate) async fn run(settings: &Settings, wire: &mut Wire, handshake: &Handshake) -> Option<Opened> {
-    let end = match handshake.with_timeout(negotiate(settings, wire, handshake)).await? {
-        Ok(opened) => return Some(opened),
+pub(crate) async fn open(
+    server: Arc<StreamServer>,
+    mut driver: Driver,
+    handshake: Handshake,
+) -> Option<(Driver, Box<Session>)> {
+    let mut wire = Wire::new(MAX_FRAME);
+    let negotiated = handshake.with_timeout(negotiate(&server.settings, &mut driver, &mut wire, &handshake)).await?;
+    let end = match negotiated {
+        Ok(opened) => return Some((driver, Box::new(Session::new(server, wire, handshake, opened)))),
         Err(end) => end,
     };
     debug!(?end, "the handshake failed");
-    wire.shut_down(&end, handshake.clients().settings().close_timeout).await;
+    wire.close(driver, &end, handshake.clients().settings().close_timeout).await;
     None
 }
 
-async fn negotiate(settings: &Settings, wire: &mut Wire, handshake: &Handshake) -> Result<Opened, End> {
+async fn negotiate(
+    settings: &Settings,
+    driver: &mut Driver,
+    wire: &mut Wire,
+    handshake: &Handshake,
+) -> Result<Opened, End> {
     let certificate_user = handshake.peer().and_then(|peer| peer.certificate_user.as_deref());
     let offered =
         || sasl::mechanisms(certificate_user).iter().copied().filter(|name| settings.mechanisms.contains(name));
     let mut tuning = Tuning { channel_max: 0, frame_max: settings.frame_max, heartbeat: settings.heartbeat };
     let (mut properties, mut login, mut wants_committed) = (FieldTable::default(), None, false);
     loop {
-        let (key, correlation, request) = match wire.next_command().await? {
+        // An unauthenticated client that does not read must not accumulate responses.
+        driver.flush(wire).await?;
+        let Some(command) = wire.next_command()? else {
+            driver.exchange(wire).await?;
+            continue;
+        };
+        let (key, correlation, request) = match command {
             Command::Request { key, correlation, request } => (key, correlation, request),
             Command::Tune { frame_max, heartbeat } if login.is_some() => {
                 tuning.frame_max = if frame_max == 0 { settings.frame_max } else { frame_max.min(settings.frame_max) };

@@ -9,18 +9,18 @@ mod fault;
 mod handshake;
 mod session;
 mod staging;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests;
 mod wire;
 
 use std::sync::Arc;
 
 use warren_client_layer::Registry;
+use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
-use warren_client_layer::net::Socket;
 use warren_client_layer::report::Protocol;
-
-use session::Session;
-use wire::Wire;
 
 const PROTOCOL: Protocol = Protocol { name: "stream", event_name: "stream", metrics_label: "stream" };
 
@@ -70,14 +70,7 @@ impl Handler for StreamServer {
         "stream"
     }
 
-    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture {
-        Box::pin(async move {
-            let mut wire = Wire::new(socket, handshake::MAX_FRAME);
-            // Boxed, so that the state of the handshake is freed once the connection is open.
-            let opened = Box::pin(handshake::run(&self.settings, &mut wire, &handshake)).await;
-            if let Some(opened) = opened {
-                Box::new(Session::new(self, wire, handshake, opened)).run().await;
-            }
-        })
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
+        driver::serve(handshake::open(self, driver, handshake))
     }
 }

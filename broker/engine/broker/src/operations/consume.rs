@@ -5,14 +5,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use warren_catalog::partitions::Obstacle;
-use warren_catalog::{Arguments, Value, Verb};
-use warren_policy::measure;
+use warren_catalog::{Arguments, DeclareQueue, Value, Verb, queue_type};
+use warren_policy::{QueueType, measure};
 use warren_queue_messages::{ReadFrom, Reading, StreamFilter};
 use warren_replication::types::{Offset, QueueId};
 use warren_selector::Selector;
 
 use super::{OperationError, Operations, selectors};
 use crate::sites;
+use crate::vhosts::with_default_type;
 
 /// The argument that selects where a consumer of a stream begins.
 const OFFSET: &str = "x-stream-offset";
@@ -66,13 +67,31 @@ impl Operations<'_> {
     pub fn consume(&self, consuming: Consuming<'_>) -> Result<Granted, OperationError> {
         let queue = self.queue(consuming.queue, Some(Verb::Read))?;
         let cancel_on_failover = self.cancel_on_failover(queue, consuming)?;
-        let reading = self.reading(queue, consuming)?;
+        let reading =
+            self.reading(self.catalog.queue(queue).map(|queue| queue.kind()).unwrap_or_default(), consuming)?;
         let (priority, site) = (self.priority(consuming)?, self.site(queue, consuming)?);
         let selector = selectors::of_consumer(self.catalog, &self.access.queue(consuming.queue), consuming.arguments)?;
         let is_browser = self.is_browser(consuming)? && reading.is_none();
         let from_start = Reading { from: ReadFrom::First, unacked: 0, filter: None, subscriber: None };
         let reading = reading.or(is_browser.then_some(from_start));
         Ok(Granted { queue, priority, reading, is_browser, selector, site, cancel_on_failover })
+    }
+
+    /// Checks a consumer's stream arguments, priority and selector before its queue is declared, so that a refusal leaves
+    /// no queue behind.
+    ///
+    /// # Errors
+    /// See [`OperationError`].
+    pub fn check_consumer_arguments(
+        &self,
+        declare: DeclareQueue,
+        consuming: Consuming<'_>,
+    ) -> Result<(), OperationError> {
+        let existing = self.catalog.queue_named(&declare.vhost, &declare.name).map(|(_, queue)| queue.kind());
+        let kind = existing.unwrap_or_else(|_| queue_type(&with_default_type(self.catalog, declare).arguments));
+        self.reading(kind, consuming)?;
+        self.priority(consuming)?;
+        selectors::of_consumer(self.catalog, &self.access.queue(consuming.queue), consuming.arguments).map(drop)
     }
 
     fn is_browser(&self, consuming: Consuming<'_>) -> Result<bool, OperationError> {
@@ -154,7 +173,7 @@ impl Operations<'_> {
         Ok(Some(Bytes::copy_from_slice(site.as_bytes())))
     }
 
-    fn reading(&self, queue: QueueId, consuming: Consuming<'_>) -> Result<Option<Reading>, OperationError> {
+    fn reading(&self, kind: QueueType, consuming: Consuming<'_>) -> Result<Option<Reading>, OperationError> {
         let resource = self.access.queue(consuming.queue);
         let unsupported = |argument: &str, kind: &str| {
             OperationError::PreconditionFailed(format!(
@@ -162,8 +181,7 @@ impl Operations<'_> {
             ))
         };
         let requested = consuming.arguments.get(OFFSET);
-        if !self.is_stream(queue) {
-            let kind = self.catalog.queue(queue).map(|queue| queue.kind()).unwrap_or_default();
+        if kind != QueueType::Stream {
             let given =
                 [OFFSET, FILTER, MATCH_UNFILTERED].into_iter().find(|key| consuming.arguments.contains_key(*key));
             return given.map_or(Ok(None), |key| Err(unsupported(key, kind.name())));

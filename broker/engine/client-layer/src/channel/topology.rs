@@ -30,6 +30,24 @@ pub struct Declare {
     pub arguments: Arguments,
 }
 
+impl Declare {
+    /// The catalog command that declares the queue under this name.
+    #[must_use]
+    pub fn command(&self, ctx: &Context, name: String) -> DeclareQueue {
+        DeclareQueue {
+            vhost: ctx.access.vhost.clone(),
+            name,
+            server_named: self.name.is_empty(),
+            durable: self.durable,
+            exclusive: self.exclusive,
+            auto_delete: self.auto_delete,
+            arguments: self.arguments.clone(),
+            owner: ctx.owner(),
+            live: Vec::new(),
+        }
+    }
+}
+
 /// A request to delete a queue.
 #[derive(Clone, Debug, Default)]
 pub struct Delete {
@@ -122,17 +140,7 @@ impl Channel {
     }
 
     fn declare_named(&mut self, ctx: &mut Context, name: String, request: Box<Declare>) -> Result<(), ChannelError> {
-        let command = DeclareQueue {
-            vhost: ctx.access.vhost.clone(),
-            name: name.clone(),
-            server_named: request.name.is_empty(),
-            durable: request.durable,
-            exclusive: request.exclusive,
-            auto_delete: request.auto_delete,
-            arguments: request.arguments.clone(),
-            owner: ctx.owner(),
-            live: Vec::new(),
-        };
+        let command = request.command(ctx, name.clone());
         let present = match ctx.operate(|operations| operations.declare_queue(command)) {
             Ok(present) => present,
             Err(error) => {

@@ -1,14 +1,13 @@
 //! An open connection. Each connection is one task that owns its socket and its channels, so nothing is locked.
 //!
-//! The protocol runs the task in *turns*. A turn waits for a read, a write or [`Connection::next_event`], processes the
-//! result, and calls [`Connection::end_turn`], which sends one batch of requests to the shards.
+//! The [driver](crate::driver) runs the task in turns. It waits for the socket and for the [`Event`]s of this module, and
+//! ends each turn with one batch of requests to the shards.
 //!
 //! A connection's memory is bounded: [`Connection::may_read`] is false while too many publishes are unconfirmed or too
 //! much output is unwritten, and the delivery windows limit what queues send. A single read may exceed the budgets.
 
 mod alarm;
 mod closing;
-mod heartbeat;
 mod idle;
 mod throttle;
 mod token;
@@ -30,17 +29,12 @@ use crate::report::{ChannelReport, ConnectionReport, SessionReport, StreamReport
 pub use alarm::AlarmNotice;
 use alarm::{Alarm, Publishes};
 pub use closing::ClosingConnection;
-pub use heartbeat::Heartbeat;
 use idle::IdleDetector;
 use token::Renewal;
 pub use token::RenewalError;
 
 /// The longest interval between the ticks of a connection without heartbeats.
 const MAX_TICK: Duration = Duration::from_secs(30);
-
-/// The reason to log for a client that is found disconnected after an [`Event::Probe`].
-pub const LEFT_WHILE_BLOCKED: &str =
-    "client disconnected while an alarm or a quota blocked it; its unread publishes are discarded";
 
 /// A connection to a virtual host.
 pub struct Connection {
@@ -71,13 +65,12 @@ pub enum Event {
     DirectReply(DirectReply),
     /// An alarm was raised or cleared, or reading may resume. Send the [`Connection::take_alarm_notice`], and process buffered input.
     Alarm,
-    /// An alarm or a quota blocks the connection. If the client has disconnected, end the connection without reading its remaining
-    /// input, so that short connections cannot pass the alarm.
+    /// An alarm or a quota blocks the connection, and the driver has to check whether its client has disconnected.
     Probe,
     /// The token from [`Connection::renew_token`] was verified. Process buffered input if it was accepted.
     TokenRenewed(Result<(), RenewalError>),
-    /// Half of the heartbeat timeout has passed. Handle heartbeats, then proceed as for [`Event::CheckTimeouts`]. A
-    /// connection without heartbeats also receives ticks.
+    /// Half of the heartbeat timeout has passed. Proceed as for [`Event::CheckTimeouts`]. A connection without heartbeats
+    /// also receives ticks.
     Tick,
     /// Call [`Channel::check_timeouts`] on every channel.
     CheckTimeouts,
@@ -150,10 +143,10 @@ impl Connection {
     }
 
     /// Waits for the next event. Cancel safe.
-    pub async fn next_event(&mut self) -> Event {
+    pub(crate) async fn next_event(&mut self) -> Event {
         loop {
             let (probe, quota_check) = (self.alarm.next_probe(), self.alarm.throttle.check_at());
-            let has_room = self.has_room(self.pending);
+            let has_room = self.has_room();
             let Self { context, requests, alarm, renewal, ticks, idle, stop, .. } = self;
             return tokio::select! {
                 Some(events) = next_queue_events(&mut context.queue_events) => {
@@ -210,22 +203,26 @@ impl Connection {
         }
     }
 
-    /// Takes further queue events for the current turn, unless `pending` bytes of output exhaust the budget.
-    pub fn more_queue_events(&mut self, pending: usize) -> Option<QueueEvents> {
-        let events = self.has_room(pending).then(|| self.context.queue_events.as_mut()?.try_recv().ok())??;
+    /// Takes further queue events for the current turn, unless the output exhausts its budget.
+    pub(crate) fn more_queue_events(&mut self) -> Option<QueueEvents> {
+        let events = self.has_room().then(|| self.context.queue_events.as_mut()?.try_recv().ok())??;
         Some(self.context.channel_events(events))
     }
 
-    /// Takes a further direct reply for the current turn, unless `pending` bytes of output exhaust the budget.
-    pub fn more_direct_replies(&mut self, pending: usize) -> Option<DirectReply> {
-        self.has_room(pending).then(|| self.context.inbox.as_mut()?.next_now())?
+    /// Takes a further direct reply for the current turn, unless the output exhausts its budget.
+    pub(crate) fn more_direct_replies(&mut self) -> Option<DirectReply> {
+        self.has_room().then(|| self.context.inbox.as_mut()?.next_now())?
     }
 
-    fn has_room(&self, pending: usize) -> bool {
-        pending < self.context.settings().output_budget
+    fn has_room(&self) -> bool {
+        self.pending < self.context.settings().output_budget
     }
 
-    /// Whether the protocol may read from the socket.
+    pub(crate) fn tick_period(&self) -> Duration {
+        self.ticks.period()
+    }
+
+    /// Whether the budgets, alarms and quotas allow reading from the socket.
     #[must_use]
     pub fn may_read(&self) -> bool {
         let (unconfirmed, settings) = (self.context.unconfirmed, self.context.settings());
@@ -233,7 +230,7 @@ impl Connection {
             && self.context.pause.is_none()
             && unconfirmed.bytes < settings.publish_budget
             && unconfirmed.messages < settings.publish_budget_messages
-            && self.has_room(self.pending)
+            && self.has_room()
     }
 
     /// Whether the protocol must also stop processing the input that it has buffered, because of an alarm, a quota or a
@@ -285,26 +282,36 @@ impl Connection {
     }
 
     /// Begins a turn that has read this many bytes.
-    pub fn on_read(&mut self, bytes: usize) {
+    pub(crate) fn on_read(&mut self, bytes: usize) {
         self.received += bytes as u64;
         self.alarm.refresh();
         self.context.refresh();
     }
 
     /// Records that the socket has accepted this many bytes of the output.
-    pub fn on_written(&mut self, bytes: usize) {
+    pub(crate) fn on_written(&mut self, bytes: usize) {
         self.sent += bytes as u64;
         self.context.written.report(self.sent, &mut self.context.batch);
     }
 
     /// The number of bytes that the socket has accepted.
-    #[must_use]
-    pub fn bytes_sent(&self) -> u64 {
+    pub(crate) fn bytes_sent(&self) -> u64 {
         self.sent
     }
 
+    /// Reopens the delivery windows after a turn whose deliveries produced no output. The output must be empty.
+    pub fn skip_deliveries(&mut self) {
+        self.context.written.end_turn(self.sent);
+        self.on_written(0);
+    }
+
+    /// Records that this many bytes of output wait to be written.
+    pub(crate) fn set_pending(&mut self, pending: usize) {
+        self.pending = pending;
+    }
+
     /// Ends a turn, after which `pending` bytes of output wait to be written.
-    pub fn end_turn(&mut self, pending: usize) {
+    pub(crate) fn end_turn(&mut self, pending: usize) {
         self.pending = pending;
         self.context.written.end_turn(self.sent + pending as u64);
         self.context.flush();
@@ -347,7 +354,7 @@ impl Connection {
 }
 
 /// Waits until a deadline, or forever if there is none. Deadlines are rare, so the timer is boxed to keep the task small.
-pub async fn sleep_until(deadline: Option<Instant>) {
+pub(crate) async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => Box::pin(tokio::time::sleep_until(deadline)).await,
         None => std::future::pending().await,

@@ -1,46 +1,117 @@
-//! Listeners, limits and backpressure for more than one protocol.
+//! Listeners, the driver, limits and backpressure for more than one protocol.
 
+use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use warren_fake_broker::TIMEOUT;
 
 use super::{Node, ONE, TWO, log_in, message};
-use crate::connection::{AlarmNotice, Event};
+use crate::connection::{AlarmNotice, Connection, Event};
+use crate::driver::{self, Buffers, Driver, Input, StateMachine};
 use crate::handshake::{Handshake, OpenError};
 use crate::listener::{ConnectionFuture, Handler, Listener};
 use crate::net::Socket;
 use crate::report::Protocol;
 use crate::{LimitError, Settings};
 
-/// Logs each client in and sends it `+`, followed later by the reason for closing its connection.
-struct Greeter(&'static Protocol);
+/// Logs each client in and greets it with `+`. It treats any input as a publish and echoes it, and finally sends the
+/// reason for closing the connection.
+struct EchoServer(&'static Protocol);
 
-impl Handler for Greeter {
+struct Echo {
+    connection: Connection,
+    wire: Wire,
+}
+
+struct Wire {
+    input: BytesMut,
+    output: BytesMut,
+}
+
+impl Handler for EchoServer {
     fn name(&self) -> &'static str {
         self.0.name
     }
 
-    fn serve(self: Arc<Self>, mut socket: Socket, handshake: Handshake) -> ConnectionFuture {
-        Box::pin(async move {
-            let mut connection = log_in(&handshake, self.0).await.unwrap();
-            socket.writer.write_all(b"+").await.unwrap();
-            let reason = loop {
-                connection.end_turn(0);
-                match connection.next_event().await {
-                    Event::Report(request) => connection.send_report(request, std::iter::empty()),
-                    Event::Close(reason) => break reason,
-                    _ => {}
-                }
-            };
-            connection.close(Vec::new(), Vec::new()).wait_for_queues().await;
-            socket.writer.write_all(reason.to_string().as_bytes()).await.unwrap();
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
+        driver::serve(async move {
+            let connection = log_in(&handshake, self.0).await.ok()?;
+            Some((driver, Box::new(Echo { connection, wire: Wire { input: BytesMut::new(), output: "+".into() } })))
         })
     }
+}
+
+impl Buffers for Wire {
+    fn input(&mut self) -> &mut BytesMut {
+        &mut self.input
+    }
+
+    fn output(&mut self) -> &mut impl Buf {
+        &mut self.output
+    }
+}
+
+impl StateMachine for Echo {
+    type Buffers = Wire;
+    type Work = Infallible;
+    type End = String;
+
+    fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Infallible> + Send) {
+        (&mut self.connection, &mut self.wire, std::future::pending())
+    }
+
+    fn may_read(&self) -> bool {
+        self.connection.may_read()
+    }
+
+    fn on_input(&mut self, input: Input<Infallible>) -> Result<(), String> {
+        match input {
+            Input::Read(1..) => self.connection.mark_publisher(),
+            Input::Event(Event::Report(request)) => self.connection.send_report(request, std::iter::empty()),
+            Input::Event(Event::Close(reason)) => return Err(reason.to_string()),
+            Input::Lost(lost) => return Err(lost.to_string()),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self) -> Result<(), String> {
+        self.wire.output.extend(self.wire.input.split());
+        Ok(())
+    }
+
+    async fn finish(self: Box<Self>, driver: Driver, reason: String) {
+        let Self { connection, mut wire } = *self;
+        connection.close(Vec::new(), Vec::new()).wait_for_queues().await;
+        wire.output.extend(reason.bytes());
+        driver.close(&mut wire, TIMEOUT).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn output_is_flushed_while_reads_are_paused() {
+    let node = Node::new(Settings::default());
+    node.broker.alarm(Some("low on disk"));
+    let (mut client, server) = tokio::io::duplex(64);
+    // Like TLS on a full socket, this writer accepts bytes without sending them.
+    let Socket { reader, writer } = server.into();
+    let driver = Driver::new(Socket { reader, writer: Box::new(BufWriter::new(writer)) });
+    client.write_u8(b'a').await.unwrap();
+    tokio::spawn(Arc::new(EchoServer(&ONE)).serve(driver, node.handshake()));
+    let mut received = [0; 2];
+    timeout(TIMEOUT, client.read_exact(&mut received)).await.expect("the output was not flushed").unwrap();
+    assert_eq!(&received, b"+a");
+
+    client.write_u8(b'b').await.unwrap();
+    assert!(timeout(TIMEOUT, client.read_u8()).await.is_err(), "the alarm pauses reads");
+    node.broker.alarm(None);
+    assert_eq!(timeout(TIMEOUT, client.read_u8()).await.unwrap().unwrap(), b'b');
 }
 
 async fn read_to_end(stream: &mut TcpStream) -> String {
@@ -56,7 +127,7 @@ async fn listeners_of_different_protocols_share_the_registry_and_the_sockets() {
     for protocol in [&ONE, &TWO] {
         let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).unwrap();
         let mut stream = TcpStream::connect(listener.address()).await.unwrap();
-        tasks.push(listener.spawn(Arc::clone(&node.clients), Arc::new(Greeter(protocol)), stop.clone()));
+        tasks.push(listener.spawn(Arc::clone(&node.clients), Arc::new(EchoServer(protocol)), stop.clone()));
         assert_eq!(timeout(TIMEOUT, stream.read_u8()).await.unwrap().unwrap(), b'+');
         streams.push(stream);
     }
@@ -73,6 +144,7 @@ async fn listeners_of_different_protocols_share_the_registry_and_the_sockets() {
 
     stop.cancel();
     assert!(read_to_end(&mut streams[0]).await.contains("'shutdown'"));
+    drop(streams);
     for task in tasks {
         timeout(TIMEOUT, task).await.unwrap().unwrap();
     }

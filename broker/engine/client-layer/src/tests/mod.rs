@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use warren_amqp::{PropertiesBuilder, ShortStr};
 use warren_broker::counters::Counters;
-use warren_catalog::{Command, DeclareQueue, Owner};
+use warren_catalog::{Command, Owner};
 use warren_fake_broker::{FakeBroker, PROCESS, TIMEOUT};
 use warren_message::Message;
 
@@ -44,23 +44,16 @@ impl Node {
     }
 
     fn declare(&self, name: &str) {
-        self.broker.agree(Command::DeclareQueue(DeclareQueue {
-            vhost: "/".to_owned(),
-            name: name.to_owned(),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            arguments: Default::default(),
-            owner: Owner { process: PROCESS, connection: 0 },
-            live: vec![PROCESS],
-        }));
+        self.broker.declare(name, Default::default());
+    }
+
+    fn handshake(&self) -> Handshake {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+        Handshake::for_client(Arc::clone(&self.clients), Peer::plain(address, address), CancellationToken::new())
     }
 
     async fn connect(&self, protocol: &'static Protocol) -> Result<Connection, OpenError> {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
-        let peer = Peer::plain(address, address);
-        log_in(&Handshake::for_client(Arc::clone(&self.clients), peer, CancellationToken::new()), protocol).await
+        log_in(&self.handshake(), protocol).await
     }
 
     async fn client(&self, protocol: &'static Protocol) -> Client {

@@ -30,8 +30,8 @@ impl ReadHalf for Half {
 impl AsyncRead for Half {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut stream = self.0.lock();
-        // A write succeeds while the socket is full if rustls can buffer it. Protocols do not flush, but they wait for
-        // input after each turn, so this sends the buffered records. The next write or read reports a failure.
+        // A write succeeds while the socket is full if rustls can buffer it. The driver flushes its own writes, but not
+        // the pongs that WebSocket writes during a read. The next write or read reports a failure.
         if stream.get_ref().1.wants_write() {
             let _ = Pin::new(&mut *stream).poll_flush(context);
         }

@@ -1,4 +1,4 @@
-//! WebSocket as a transport: a protocol reads and writes a [`Socket`] as it does over TCP.
+//! WebSocket as a transport: the driver reads and writes a [`Socket`] as it does over TCP.
 //!
 //! The payloads of a client's messages form one byte stream. In the other direction, each slice of a vectored write
 //! becomes one message, so a protocol that wants one frame per message passes one slice per frame. Neither direction is

@@ -1,16 +1,15 @@
 //! The handshake, from the protocol header to `connection.open`.
 
-use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tracing::{debug, info};
-use warren_amqp::{Arguments, FieldTable, Frame, Method, OutBuffer, PROTOCOL_HEADER, Payload, Value, connection};
+use warren_amqp::{Arguments, FieldTable, Frame, Method, PROTOCOL_HEADER, Payload, Value, connection};
 use warren_broker::identity::LINK_PRODUCT;
 use warren_broker::operations::Visitor;
 use warren_broker::sites;
 use warren_client_layer::connection::Connection;
+use warren_client_layer::driver::{Driver, Lost};
 use warren_client_layer::handshake::{Handshake, Login, Open};
 use warren_client_layer::report::Tuning;
 use warren_client_layer::sasl::SaslError;
@@ -60,8 +59,8 @@ pub(super) enum Failure {
     Silent,
 }
 
-impl From<io::Error> for Failure {
-    fn from(_: io::Error) -> Self {
+impl From<Lost> for Failure {
+    fn from(_: Lost) -> Self {
         Self::Disconnected
     }
 }
@@ -72,18 +71,19 @@ impl From<Fault> for Failure {
     }
 }
 
-/// Runs the handshake. The caller sends `connection.open-ok`.
+/// Runs the handshake, and leaves `connection.open-ok` in the output.
 pub(super) async fn negotiate(
     server: &AmqpServer,
+    driver: &mut Driver,
     wire: &mut Wire,
     handshake: &Handshake,
 ) -> Result<(Connection, Capabilities), Failure> {
     while wire.frames.protocol_header().map_err(|_| Failure::WrongHeader)?.is_none() {
-        wire.read().await?;
+        driver.exchange(wire).await?;
     }
     let (start, drained) = start(server, handshake);
-    wire.send(&start).await?;
-    let start_ok = match wire.next_method().await? {
+    wire.out.send(0, &start);
+    let start_ok = match wire.next_method(driver).await? {
         Method::ConnectionStartOk(start_ok) => start_ok,
         other => return Err(unexpected(&other, "starting")),
     };
@@ -93,12 +93,12 @@ pub(super) async fn negotiate(
     if let Some(peer) = handshake.peer() {
         server.early_links.record(&properties, peer.address.ip());
     }
-    let tuning = tune(wire, server.settings.tuning).await?;
+    let tuning = tune(driver, wire, server.settings.tuning).await?;
     if handshake.peer().is_none() {
         // The node's own links add to headers that may already fill a frame.
         wire.frames.set_frame_max(u32::MAX);
     }
-    let open = match wire.next_method().await? {
+    let open = match wire.next_method(driver).await? {
         Method::ConnectionOpen(open) => open,
         other => return Err(unexpected(&other, "opening")),
     };
@@ -107,47 +107,34 @@ pub(super) async fn negotiate(
     let connection = opened.map_err(|error| Fault::from(error).in_method(connection::Open::ID))?;
     let info = connection.context.info();
     info!(user = info.user, vhost = info.vhost, client, "open");
+    wire.out.send(0, &connection::OpenOk::default());
     Ok((connection, capabilities))
 }
 
 /// Reports a failure in a form that the client understands, and closes the socket.
-pub(super) async fn reject(wire: &mut Wire, failure: Failure, timeout: Duration) {
-    let mut out = OutBuffer::new();
+pub(super) async fn reject(driver: Driver, wire: &mut Wire, failure: Failure, timeout: Duration) {
     match failure {
         Failure::Disconnected => return,
-        Failure::Closed => out.arguments(0, &connection::CloseOk),
+        Failure::Closed => wire.out.send(0, &connection::CloseOk),
         Failure::WrongHeader => {
             debug!("invalid AMQP 0-9-1 protocol header");
-            out.raw(&PROTOCOL_HEADER);
+            wire.out.frames.raw(&PROTOCOL_HEADER);
         }
         Failure::Fault(fault) => {
             debug!(text = fault.text, "refused");
-            return wire.shut_down(&mut out, Some(&fault), timeout).await;
+            return wire.close_with(driver, &fault, timeout).await;
         }
         Failure::Silent => {}
     }
-    wire.shut_down(&mut out, None, timeout).await;
+    driver.close(wire, timeout).await;
 }
 
 impl Wire {
-    async fn read(&mut self) -> Result<(), Failure> {
-        match self.socket.reader.read_buf(self.frames.buffer()).await? {
-            0 => Err(Failure::Disconnected),
-            _ => Ok(()),
-        }
-    }
-
-    async fn send(&mut self, method: &impl Arguments) -> Result<(), Failure> {
-        let mut out = OutBuffer::new();
-        out.arguments(0, method);
-        Ok(self.socket.writer.write_all_buf(&mut out).await?)
-    }
-
     /// Waits for the next method on channel 0 and skips heartbeats.
-    async fn next_method(&mut self) -> Result<Method, Failure> {
+    async fn next_method(&mut self, driver: &mut Driver) -> Result<Method, Failure> {
         loop {
             match self.frames.next_frame().map_err(Fault::from)? {
-                None => self.read().await?,
+                None => driver.exchange(self).await?,
                 Some(Frame { channel: 0, payload: Payload::Heartbeat }) => {}
                 Some(Frame { channel: 0, payload: Payload::Method(Method::ConnectionClose(_)) }) => {
                     return Err(Failure::Closed);
@@ -214,10 +201,10 @@ async fn authenticate(
     })
 }
 
-async fn tune(wire: &mut Wire, proposed: Tuning) -> Result<Tuning, Failure> {
+async fn tune(driver: &mut Driver, wire: &mut Wire, proposed: Tuning) -> Result<Tuning, Failure> {
     let Tuning { channel_max, frame_max, heartbeat } = proposed;
-    wire.send(&connection::Tune { channel_max, frame_max, heartbeat }).await?;
-    let connection::TuneOk { channel_max, frame_max, heartbeat } = match wire.next_method().await? {
+    wire.out.send(0, &connection::Tune { channel_max, frame_max, heartbeat });
+    let connection::TuneOk { channel_max, frame_max, heartbeat } = match wire.next_method(driver).await? {
         Method::ConnectionTuneOk(tune_ok) => tune_ok,
         other => return Err(unexpected(&other, "tuning")),
     };

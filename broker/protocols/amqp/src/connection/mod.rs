@@ -1,6 +1,5 @@
 //! An AMQP connection from its first byte to its last, in one task.
 
-mod closing;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod fuzzing;
@@ -14,19 +13,22 @@ mod testing;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests;
+mod wire;
 
 use std::sync::Arc;
 
 use warren_amqp::FrameReader;
 use warren_client_layer::Registry;
+use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
-use warren_client_layer::net::Socket;
 use warren_client_layer::report::{Protocol, Tuning};
 use warren_config::Secret;
 
+use crate::output::Output;
 use server_properties::EarlyLinks;
 use session::Session;
+use wire::Wire;
 
 const PROTOCOL: Protocol = Protocol { name: "AMQP 0-9-1", event_name: "{0,9,1}", metrics_label: "amqp091" };
 
@@ -73,12 +75,12 @@ impl AmqpServer {
     }
 
     /// Performs the handshake. Returns `None` after a client was rejected or has disconnected.
-    async fn open(self: Arc<Self>, socket: Socket, handshake: Handshake) -> Option<Box<Session>> {
-        let mut wire = Wire { socket, frames: FrameReader::new(self.settings.tuning.frame_max) };
-        match handshake.with_timeout(handshake::negotiate(&self, &mut wire, &handshake)).await? {
-            Ok((connection, capabilities)) => Some(Box::new(Session::new(wire, connection, capabilities))),
+    async fn open(self: Arc<Self>, mut driver: Driver, handshake: Handshake) -> Option<(Driver, Box<Session>)> {
+        let mut wire = Wire { frames: FrameReader::new(self.settings.tuning.frame_max), out: Output::default() };
+        match handshake.with_timeout(handshake::negotiate(&self, &mut driver, &mut wire, &handshake)).await? {
+            Ok((connection, capabilities)) => Some((driver, Box::new(Session::new(wire, connection, capabilities)))),
             Err(failure) => {
-                handshake::reject(&mut wire, failure, handshake.clients().settings().close_timeout).await;
+                handshake::reject(driver, &mut wire, failure, handshake.clients().settings().close_timeout).await;
                 None
             }
         }
@@ -90,20 +92,7 @@ impl Handler for AmqpServer {
         "AMQP"
     }
 
-    fn serve(self: Arc<Self>, socket: Socket, handshake: Handshake) -> ConnectionFuture {
-        // Boxed separately, so that the state of the handshake is freed once the connection is open.
-        let opening = Box::pin(self.open(socket, handshake));
-        Box::pin(async move {
-            let session = opening.await;
-            if let Some(session) = session {
-                session.run().await;
-            }
-        })
+    fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
+        driver::serve(self.open(driver, handshake))
     }
-}
-
-/// A socket and the frames that were read from it.
-struct Wire {
-    socket: Socket,
-    frames: FrameReader,
 }

@@ -3,16 +3,12 @@
 use tracing::debug;
 use warren_amqp10::transport::Begin;
 use warren_amqp10::{Body, Frame, condition};
-use warren_broker::direct::Reply;
 use warren_client_layer::context::QueueEvents;
 
 use super::{Client, End};
 use crate::fault::Fault;
 use crate::link::Input;
 use crate::session::Session;
-
-/// The maximum number of event batches in one turn.
-const MAX_BATCHES_PER_TURN: usize = 64;
 
 impl Client {
     /// Processes the buffered frames.
@@ -65,17 +61,8 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn on_queue_events(&mut self, first: QueueEvents) -> Result<(), Fault> {
-        self.dispatch(first)?;
-        for _ in 1..MAX_BATCHES_PER_TURN {
-            let Some(events) = self.connection.more_queue_events(self.wire.out.frames.len()) else { break };
-            self.dispatch(events)?;
-        }
-        Ok(())
-    }
-
     /// Passes each run of events for the same channel to its link.
-    fn dispatch(&mut self, events: QueueEvents) -> Result<(), Fault> {
+    pub(super) fn on_queue_events(&mut self, events: QueueEvents) -> Result<(), Fault> {
         let mut events = events.into_iter().peekable();
         while let Some(&(number, _)) = events.peek() {
             let mut run = std::iter::from_fn(|| events.next_if(|(other, _)| *other == number).map(|(_, event)| event));
@@ -84,15 +71,6 @@ impl Client {
             if !self.wire.out.links.contains_key(&number) {
                 run.for_each(drop);
             }
-        }
-        Ok(())
-    }
-
-    pub(super) fn on_direct_replies(&mut self, first: Reply) -> Result<(), Fault> {
-        let mut next = Some(first);
-        while let Some(reply) = next {
-            self.with_link(reply.channel, Input::DirectReply(reply))?;
-            next = self.connection.more_direct_replies(self.wire.out.frames.len());
         }
         Ok(())
     }

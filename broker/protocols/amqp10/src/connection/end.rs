@@ -1,19 +1,15 @@
 //! Ends a connection. Its messages are requeued and its exclusive queues deleted before the client is notified.
 
-use std::io;
-use std::time::Duration;
-
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 use warren_amqp10::transport::Close;
+use warren_client_layer::driver::{Driver, Lost};
 
-use super::{Client, Wire};
+use super::Client;
 use crate::fault::Fault;
 
 /// Why a connection ends.
-pub(super) enum End {
-    /// The socket is closed.
-    Lost(String),
+pub(crate) enum End {
+    Lost(Lost),
     /// The client sent `close`.
     ByClient,
     /// The broker closes the connection.
@@ -27,7 +23,7 @@ impl From<Fault> for End {
 }
 
 impl Client {
-    pub(super) async fn finish(self: Box<Self>, end: End) {
+    pub(super) async fn close(self: Box<Self>, driver: Driver, end: End) {
         let Self { mut wire, connection, sessions, .. } = *self;
         let timeout = connection.context.settings().close_timeout;
         let (mut open, mut closing) = (Vec::new(), Vec::new());
@@ -35,7 +31,7 @@ impl Client {
         let mut connection = connection.close(open, closing);
         connection.wait_for_queues().await;
         let error = match end {
-            End::Lost(why) => return warn!(why, "connection lost"),
+            End::Lost(why) => return warn!(why = why.to_string(), "connection lost"),
             End::ByClient => None,
             End::Fault(fault) => Some(*fault.error),
         };
@@ -45,24 +41,6 @@ impl Client {
             None => info!("closed"),
         }
         wire.out.frames.frame(0, &Close { error });
-        wire.shut_down(timeout).await;
-    }
-}
-
-impl Wire {
-    /// Writes the remaining output, and waits until the client has closed the socket. Closing a socket with unread input
-    /// could make the client lose the last frames.
-    pub(super) async fn shut_down(&mut self, timeout: Duration) {
-        let steps = async {
-            self.socket.writer.write_all_buf(&mut self.out.frames).await?;
-            self.socket.writer.shutdown().await?;
-            while self.socket.reader.read(&mut [0; 4096]).await? > 0 {}
-            io::Result::Ok(())
-        };
-        match tokio::time::timeout(timeout, steps).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(%error, "closed by the client"),
-            Err(_) => debug!("the client did not close in time"),
-        }
+        driver.close(&mut wire, timeout).await;
     }
 }

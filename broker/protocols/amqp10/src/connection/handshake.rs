@@ -1,16 +1,15 @@
 //! The handshake, from the protocol header through SASL to `open`.
 
-use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tracing::info;
 use warren_amqp::FieldTable;
 use warren_amqp10::transport::{Close, Open};
 use warren_amqp10::{AMQP_HEADER, Body, Fields, MIN_MAX_FRAME_SIZE, SASL_HEADER, Value, condition, sasl};
 use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::connection::Connection;
+use warren_client_layer::driver::{Driver, Lost};
 use warren_client_layer::handshake::{self, Handshake, Login, OpenError};
 use warren_client_layer::node_name;
 use warren_client_layer::report::Tuning;
@@ -30,8 +29,8 @@ const MIN_IDLE_TIMEOUT: u32 = 100;
 /// The handshake has failed. The output contains what the client should still receive.
 pub(super) struct Failed;
 
-impl From<io::Error> for Failed {
-    fn from(_: io::Error) -> Self {
+impl From<Lost> for Failed {
+    fn from(_: Lost) -> Self {
         Self
     }
 }
@@ -39,19 +38,24 @@ impl From<io::Error> for Failed {
 /// An open connection.
 pub(super) struct Opened {
     pub(super) connection: Connection,
-    /// The interval in which the client needs a frame.
-    pub(super) keepalive: Option<Duration>,
+    /// The interval in which the client needs a frame; zero if it has no idle timeout.
+    pub(super) keepalive: Duration,
     /// The client's `open`.
     pub(super) open: Open,
 }
 
 /// Runs the handshake. If it succeeds, the caller must [`answer`] the client's `open`.
-pub(super) async fn negotiate(server: &Amqp10Server, wire: &mut Wire, handshake: &Handshake) -> Result<Opened, Failed> {
+pub(super) async fn negotiate(
+    server: &Amqp10Server,
+    driver: &mut Driver,
+    wire: &mut Wire,
+    handshake: &Handshake,
+) -> Result<Opened, Failed> {
     let settings = &server.settings;
-    wire.exchange_header(SASL_HEADER).await?;
-    let login = authenticate(server, wire, handshake).await?;
-    wire.exchange_header(AMQP_HEADER).await?;
-    let opened = match wire.next_body().await? {
+    wire.exchange_header(driver, SASL_HEADER).await?;
+    let login = authenticate(server, driver, wire, handshake).await?;
+    wire.exchange_header(driver, AMQP_HEADER).await?;
+    let opened = match wire.next_body(driver).await? {
         Ok(Body::Open(open)) => open_connection(settings, wire, handshake, login, *open).await,
         Ok(_) => Err(Fault::connection(condition::ILLEGAL_STATE, "expected open")),
         Err(fault) => Err(fault),
@@ -73,17 +77,22 @@ pub(super) fn answer(settings: &Settings, wire: &mut Wire, handshake: &Handshake
     wire.out.frames.frame(0, &own);
 }
 
-async fn authenticate(server: &Amqp10Server, wire: &mut Wire, handshake: &Handshake) -> Result<Login, Failed> {
+async fn authenticate(
+    server: &Amqp10Server,
+    driver: &mut Driver,
+    wire: &mut Wire,
+    handshake: &Handshake,
+) -> Result<Login, Failed> {
     let settings = &server.settings;
     let certificate_user = handshake.peer().and_then(|peer| peer.certificate_user.as_deref());
     let is_usable = |name: &&str| *name == ANONYMOUS || mechanisms(certificate_user).contains(name);
     let offered = sasl::Mechanisms { mechanisms: settings.mechanisms.iter().copied().filter(is_usable).collect() };
     wire.out.frames.sasl(&offered);
-    let Ok(Body::SaslInit(init)) = wire.next_body().await? else { return Err(Failed) };
+    let Ok(Body::SaslInit(init)) = wire.next_body(driver).await? else { return Err(Failed) };
     let (mechanism, mut response) = (init.mechanism.0, init.initial_response);
     if response.is_none() && mechanism == "PLAIN" {
         wire.out.frames.sasl(&sasl::Challenge::default());
-        let Ok(Body::SaslResponse(answer)) = wire.next_body().await? else { return Err(Failed) };
+        let Ok(Body::SaslResponse(answer)) = wire.next_body(driver).await? else { return Err(Failed) };
         response = Some(answer.response);
     }
     let (user, password) = &settings.anonymous;
@@ -136,7 +145,7 @@ async fn open_connection(
     })?;
     let info = connection.context.info();
     info!(user = info.user, vhost = info.vhost, container = open.container_id, "open");
-    Ok(Opened { connection, open, keepalive: idle_timeout.map(|timeout| Duration::from_millis((timeout / 2).into())) })
+    Ok(Opened { connection, open, keepalive: Duration::from_millis((idle_timeout.unwrap_or(0) / 2).into()) })
 }
 
 /// The client's properties and its container ID, for operators.
@@ -168,30 +177,23 @@ fn own_open(settings: &Settings, handshake: &Handshake) -> Open {
 }
 
 impl Wire {
-    /// Writes the output, and reads more input.
-    async fn exchange(&mut self) -> Result<(), Failed> {
-        self.socket.writer.write_all_buf(&mut self.out.frames).await?;
-        self.socket.writer.flush().await?;
-        if self.socket.reader.read_buf(self.frames.buffer()).await? == 0 { Err(Failed) } else { Ok(()) }
-    }
-
     /// Answers any protocol header with the expected one (part 2.2).
-    async fn exchange_header(&mut self, expected: [u8; 8]) -> Result<(), Failed> {
+    async fn exchange_header(&mut self, driver: &mut Driver, expected: [u8; 8]) -> Result<(), Failed> {
         loop {
             if let Some(header) = self.frames.protocol_header() {
                 self.out.frames.protocol_header(expected);
                 return if header == expected { Ok(()) } else { Err(Failed) };
             }
-            self.exchange().await?;
+            driver.exchange(self).await?;
         }
     }
 
-    async fn next_body(&mut self) -> Result<Result<Body, Fault>, Failed> {
+    async fn next_body(&mut self, driver: &mut Driver) -> Result<Result<Body, Fault>, Failed> {
         loop {
             match self.frames.next_frame() {
                 Ok(Some(frame)) if matches!(frame.body, Body::Heartbeat) => {}
                 Ok(Some(frame)) => return Ok(Ok(frame.body)),
-                Ok(None) => self.exchange().await?,
+                Ok(None) => driver.exchange(self).await?,
                 Err(error) => return Ok(Err(error.into())),
             }
         }

@@ -1,22 +1,19 @@
-//! Runs a connection in turns. A turn processes one read or a batch of events, and ends with one batch of requests to
-//! the shards and one vectored write to the client.
+//! The state machine of a connection.
 
 mod dispatch;
 mod end;
 mod handshake;
 
 use std::convert::Infallible;
-use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use rustc_hash::FxHashMap;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, Interval, MissedTickBehavior};
 use warren_amqp10::{FrameReader, FrameWriter, condition};
-use warren_client_layer::connection::{CloseReason, Connection, Event, Heartbeat};
+use warren_client_layer::connection::{CloseReason, Connection, Event};
+use warren_client_layer::driver::{Buffers, Driver, HeartbeatIntervals, Input, Lost, StateMachine};
 use warren_client_layer::handshake::Handshake;
-use warren_client_layer::net::Socket;
 
 use crate::Amqp10Server;
 use crate::fault::Fault;
@@ -45,115 +42,103 @@ pub(crate) struct Shared {
     pub(crate) token: Option<Bytes>,
 }
 
-/// A socket with its input and output.
-struct Wire {
-    socket: Socket,
+/// A connection's input and output.
+pub(crate) struct Wire {
     frames: FrameReader,
     out: Shared,
 }
 
+impl Buffers for Wire {
+    fn input(&mut self) -> &mut BytesMut {
+        self.frames.buffer()
+    }
+
+    fn output(&mut self) -> &mut impl Buf {
+        &mut self.out.frames
+    }
+}
+
 /// An open connection.
-struct Client {
+pub(crate) struct Client {
     wire: Wire,
     connection: Connection,
     /// The sessions by their channel number, which is the same in both directions.
     sessions: FxHashMap<u16, Session>,
-    /// Detects a silent client; `None` if the node has no idle timeout.
-    heartbeat: Option<Heartbeat>,
-    /// When the client needs a frame; `None` if it has no idle timeout.
-    keepalive: Option<Interval>,
+    /// See [`Opened::keepalive`].
+    keepalive: Duration,
 }
 
-/// The input that starts a turn.
-enum Input {
-    Read(io::Result<usize>),
-    Written(io::Result<usize>),
-    Event(Event),
-    Keepalive,
+/// Performs the handshake. Returns `None` after a client was rejected or has disconnected.
+pub(crate) async fn open(
+    server: Arc<Amqp10Server>,
+    mut driver: Driver,
+    handshake: Handshake,
+) -> Option<(Driver, Box<Client>)> {
+    let settings = &server.settings;
+    let mut wire = Wire { frames: FrameReader::new(settings.tuning.frame_max), out: Shared::default() };
+    let negotiated = handshake.with_timeout(handshake::negotiate(&server, &mut driver, &mut wire, &handshake)).await?;
+    let Ok(Opened { mut connection, keepalive, open }) = negotiated else {
+        driver.close(&mut wire, handshake.clients().settings().close_timeout).await;
+        return None;
+    };
+    // The handshake's timeout must not cancel this, because only closing the connection releases the lock.
+    let locked = crate::jms::lock_client_id(&mut connection.context, &open).await;
+    handshake::answer(settings, &mut wire, &handshake, locked.is_ok());
+    let client = Box::new(Client { wire, connection, sessions: FxHashMap::default(), keepalive });
+    let Err(fault) = locked else { return Some((driver, client)) };
+    client.close(driver, fault.into()).await;
+    None
 }
 
-/// Serves a connection from its protocol header until it is closed.
-pub(crate) async fn serve(server: Arc<Amqp10Server>, socket: Socket, handshake: Handshake) {
-    // The first and last steps are boxed so that the task of an open connection does not reserve memory for them.
-    let opened = Box::pin(Client::open(server, socket, handshake)).await;
-    if let Some(mut client) = opened {
-        let Err(end) = client.run_turns().await;
-        Box::pin(client.finish(end)).await;
+impl StateMachine for Client {
+    type Buffers = Wire;
+    type Work = Infallible;
+    type End = End;
+
+    fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Infallible> + Send) {
+        (&mut self.connection, &mut self.wire, std::future::pending())
+    }
+
+    fn may_read(&self) -> bool {
+        self.connection.may_read()
+    }
+
+    fn heartbeats(&self) -> HeartbeatIntervals {
+        let receive = Duration::from_secs(self.connection.context.info().tuning.heartbeat.into());
+        HeartbeatIntervals { send: self.keepalive, receive }
+    }
+
+    fn on_input(&mut self, input: Input<Infallible>) -> Result<(), End> {
+        match input {
+            Input::Read(_) => self.on_frames()?,
+            Input::Event(event) => self.on_event(event)?,
+            Input::Heartbeat => self.wire.out.frames.heartbeat(),
+            Input::Lost(Lost::MissedHeartbeats) => {
+                return Err(Fault::connection(condition::RESOURCE_LIMIT_EXCEEDED, "idle timeout expired").into());
+            }
+            Input::Lost(lost) => return Err(End::Lost(lost)),
+            Input::Written | Input::Deadline => {}
+        }
+        Ok(())
+    }
+
+    fn advance(&mut self) -> Result<(), End> {
+        self.send_confirms()?;
+        self.renew_token();
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>, driver: Driver, end: End) -> impl Future<Output = ()> + Send {
+        self.close(driver, end)
     }
 }
 
 impl Client {
-    async fn open(server: Arc<Amqp10Server>, socket: Socket, handshake: Handshake) -> Option<Box<Self>> {
-        let settings = &server.settings;
-        let mut wire = Wire { socket, frames: FrameReader::new(settings.tuning.frame_max), out: Shared::default() };
-        let negotiated = handshake.with_timeout(handshake::negotiate(&server, &mut wire, &handshake)).await?;
-        let Ok(Opened { mut connection, keepalive, open }) = negotiated else {
-            wire.shut_down(handshake.clients().settings().close_timeout).await;
-            return None;
-        };
-        // The handshake's timeout must not cancel this, because only closing the connection releases the lock.
-        let locked = crate::jms::lock_client_id(&mut connection.context, &open).await;
-        handshake::answer(settings, &mut wire, &handshake, locked.is_ok());
-        let keepalive = keepalive.map(|period| {
-            let mut interval = tokio::time::interval_at(Instant::now() + period, period);
-            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            interval
-        });
-        let heartbeat = (settings.tuning.heartbeat > 0).then(Heartbeat::default);
-        let client = Box::new(Self { wire, connection, sessions: FxHashMap::default(), heartbeat, keepalive });
-        let Err(fault) = locked else { return Some(client) };
-        drop(handshake);
-        client.finish(fault.into()).await;
-        None
-    }
-
-    async fn run_turns(&mut self) -> Result<Infallible, End> {
-        // The client may have sent frames together with `open`.
-        self.on_frames()?;
-        loop {
-            self.end_turn()?;
-            match self.next_input().await {
-                Input::Read(Ok(0)) => return Err(End::Lost("client unexpectedly closed TCP connection".to_owned())),
-                Input::Read(Ok(bytes)) => {
-                    self.connection.on_read(bytes);
-                    self.heartbeat.iter_mut().for_each(Heartbeat::on_read);
-                    self.on_frames()?;
-                }
-                Input::Written(Ok(0)) => return Err(End::Lost(io::ErrorKind::WriteZero.to_string())),
-                Input::Written(Ok(bytes)) => self.connection.on_written(bytes),
-                Input::Read(Err(error)) | Input::Written(Err(error)) => return Err(End::Lost(error.to_string())),
-                Input::Event(event) => self.on_event(event)?,
-                Input::Keepalive if self.wire.out.frames.is_empty() => self.wire.out.frames.heartbeat(),
-                Input::Keepalive => {}
-            }
-        }
-    }
-
-    async fn next_input(&mut self) -> Input {
-        let Self { wire: Wire { socket, frames, out }, connection, keepalive, .. } = self;
-        let (may_read, out) = (connection.may_read(), &mut out.frames);
-        // The socket usually accepts a turn's output immediately, which saves polling the other sources.
-        if !out.is_empty() {
-            tokio::select! {
-                biased;
-                written = socket.writer.write_buf(out) => return Input::Written(written),
-                () = std::future::ready(()) => {}
-            }
-        }
-        let has_output = !out.is_empty();
-        tokio::select! {
-            read = socket.reader.read_buf(frames.buffer()), if may_read => Input::Read(read),
-            event = connection.next_event() => Input::Event(event),
-            written = socket.writer.write_buf(out), if has_output => Input::Written(written),
-            Some(_) = async { Some(keepalive.as_mut()?.tick().await) } => Input::Keepalive,
-        }
-    }
-
     fn on_event(&mut self, event: Event) -> Result<(), End> {
         match event {
             Event::Queues(events) => self.on_queue_events(events)?,
             Event::Proposal(result) => self.with_link(result.channel, LinkInput::Proposal(result))?,
-            Event::DirectReply(reply) => self.on_direct_replies(reply)?,
+            Event::DirectReply(reply) => self.with_link(reply.channel, LinkInput::DirectReply(reply))?,
             // An alarm withdraws credit instead of blocking the connection, so there is nothing to probe.
             Event::Alarm | Event::Probe => self.update_alarm()?,
             Event::TokenRenewed(Ok(())) => {
@@ -165,13 +150,7 @@ impl Client {
                     Fault::connection(condition::UNAUTHORIZED_ACCESS, "the new access token was refused").into()
                 );
             }
-            Event::Tick => {
-                self.with_each_link(|| LinkInput::CheckTimeouts)?;
-                if self.heartbeat.as_mut().is_some_and(|heartbeat| heartbeat.has_expired(self.connection.may_read())) {
-                    return Err(Fault::connection(condition::RESOURCE_LIMIT_EXCEEDED, "idle timeout expired").into());
-                }
-            }
-            Event::CheckTimeouts => self.with_each_link(|| LinkInput::CheckTimeouts)?,
+            Event::Tick | Event::CheckTimeouts => self.with_each_link(|| LinkInput::CheckTimeouts)?,
             Event::BarrierTimeout => self.with_each_link(|| LinkInput::PollBarrier)?,
             Event::Idle => {
                 self.wire.frames.shrink();
@@ -199,13 +178,6 @@ impl Client {
         if std::mem::replace(&mut self.wire.out.has_alarm, has_alarm) != has_alarm {
             self.with_each_link(|| LinkInput::Confirm)?;
         }
-        Ok(())
-    }
-
-    fn end_turn(&mut self) -> Result<(), Fault> {
-        self.send_confirms()?;
-        self.renew_token();
-        self.connection.end_turn(self.wire.out.frames.len());
         Ok(())
     }
 

@@ -36,7 +36,7 @@ use consumer::Consumer;
 use coordinator::Coordinator;
 pub(crate) use inbound::Inbound;
 use inbound::Received;
-use publisher::Publisher;
+use publisher::PublishingLink;
 pub(crate) use sink::{Completed, Encoder};
 use steps::Step;
 
@@ -66,7 +66,7 @@ pub(crate) enum Input<'a> {
 pub(crate) enum Role {
     /// The attach has not been planned, or the link only looks up a subscription.
     None,
-    Publisher(Box<Publisher>),
+    Publisher(Box<PublishingLink>),
     Consumer(Consumer),
     /// The link of a pair that carries management requests. The responses use a [`Role::Consumer`].
     Management(Box<Management>),

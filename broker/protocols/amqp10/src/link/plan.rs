@@ -9,7 +9,7 @@ use warren_client_layer::channel::{Declare, unique_name};
 
 use super::consumer::{Consumer, Kind};
 use super::coordinator::{self, Coordinator};
-use super::publisher::Publisher;
+use super::publisher::PublishingLink;
 use super::steps::Step;
 use super::{Inbound, Link, Phase, Role, Turn, filters, subscriptions};
 use crate::address::Address;
@@ -113,7 +113,7 @@ impl Link {
         }
         self.channel.enable_confirms()?;
         turn.shared.publishers += 1;
-        Ok(Role::Publisher(Box::new(Publisher::new(
+        Ok(Role::Publisher(Box::new(PublishingLink::new(
             Inbound::new(attach, turn.ctx.settings().max_message_size),
             address,
             kind,

@@ -63,8 +63,9 @@ impl Confirms {
 /// A `to` with the kind of its JMS destination, and their meaning.
 type LastTo = (Vec<u8>, Option<jms::Kind>, Address);
 
+/// A link on which the client publishes.
 #[derive(Debug)]
-pub(crate) struct Publisher {
+pub(crate) struct PublishingLink {
     pub(super) inbound: Inbound,
     pub(super) confirms: Confirms,
     /// `None` if each message names its target.
@@ -80,7 +81,7 @@ pub(crate) struct Publisher {
     window: Window,
 }
 
-impl Publisher {
+impl PublishingLink {
     pub(super) fn new(inbound: Inbound, address: Option<Address>, kind: Option<jms::Kind>) -> Self {
         Self {
             inbound,

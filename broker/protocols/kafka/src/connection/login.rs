@@ -8,6 +8,7 @@ use warren_amqp::{FieldTable, Value};
 use warren_broker::auth::{Credentials, LoginError, Proof};
 use warren_broker::scram;
 use warren_client_layer::connection::Connection;
+use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
 use warren_client_layer::sasl::{self, SaslError};
 use warren_config::KafkaMechanism as Mechanism;
@@ -15,7 +16,7 @@ use warren_kafka::frame::{self, Header};
 use warren_kafka::messages::{api_versions, sasl_authenticate, sasl_handshake};
 use warren_kafka::{Api, ErrorCode};
 
-use super::io::{Input, Output};
+use super::wire::Wire;
 use crate::error::Fault;
 use crate::{PROTOCOL, Server, dispatch};
 
@@ -26,8 +27,8 @@ const MAX_REQUEST: usize = 64 << 10;
 pub(super) struct Login<'a> {
     server: &'a Arc<Server>,
     handshake: &'a Handshake,
-    input: &'a mut Input,
-    output: &'a mut Output,
+    driver: &'a mut Driver,
+    wire: &'a mut Wire,
     client_id: String,
     software: api_versions::Request,
     /// Whether SASL messages travel without headers, as they do after version 0 of SaslHandshake.
@@ -55,11 +56,11 @@ impl<'a> Login<'a> {
     pub(super) fn new(
         server: &'a Arc<Server>,
         handshake: &'a Handshake,
-        input: &'a mut Input,
-        output: &'a mut Output,
+        driver: &'a mut Driver,
+        wire: &'a mut Wire,
     ) -> Self {
         let (client_id, software, unanswered) = Default::default();
-        Self { server, handshake, input, output, client_id, software, is_bare: false, unanswered }
+        Self { server, handshake, driver, wire, client_id, software, is_bare: false, unanswered }
     }
 
     /// Logs the client in. The first request of a client without SASL stays in the input.
@@ -109,20 +110,20 @@ impl<'a> Login<'a> {
     /// The API key of the next request.
     async fn peek_key(&mut self) -> Result<i16, Fault> {
         loop {
-            frame::length(&self.input.buffer, self.server.config.max_request_size.as_usize())?;
-            match self.input.buffer.get(frame::PREFIX..).and_then(|rest| rest.first_chunk()) {
+            frame::length(&self.wire.requests, self.server.config.max_request_size.as_usize())?;
+            match self.wire.requests.get(frame::PREFIX..).and_then(|rest| rest.first_chunk()) {
                 Some(key) => return Ok(i16::from_be_bytes(*key)),
-                None => self.input.read().await?,
-            };
+                None => self.driver.exchange(self.wire).await?,
+            }
         }
     }
 
     async fn frame(&mut self) -> Result<Bytes, Fault> {
         loop {
-            match frame::split(&mut self.input.buffer, MAX_REQUEST)? {
+            match frame::split(&mut self.wire.requests, MAX_REQUEST)? {
                 Some(frame) => return Ok(frame),
-                None => self.input.read().await?,
-            };
+                None => self.driver.exchange(self.wire).await?,
+            }
         }
     }
 
@@ -133,8 +134,8 @@ impl<'a> Login<'a> {
     }
 
     async fn send(&mut self, pieces: Vec<Bytes>) -> Result<(), Fault> {
-        self.output.push(pieces);
-        Ok(self.output.flush().await?)
+        self.wire.send(pieces);
+        Ok(self.driver.flush(self.wire).await?)
     }
 
     async fn sasl(&mut self) -> Result<Connection, Fault> {
@@ -164,7 +165,7 @@ impl<'a> Login<'a> {
         match self.open(name, vhost, credentials.ok_or(SaslError::Malformed(name))).await {
             Ok(connection) => {
                 // The session writes this, because an open connection must be closed in order even if the write fails.
-                self.output.push(self.sasl_response(last.unwrap_or_default()));
+                self.wire.send(self.sasl_response(last.unwrap_or_default()));
                 Ok(connection)
             }
             Err(Refused { fault, text }) => {
@@ -231,8 +232,7 @@ impl<'a> Login<'a> {
         let login = self.handshake.authenticate(&PROTOCOL, mechanism, credentials).await.map_err(|error| {
             let is_transient = matches!(error, AuthenticationError::Rejected(LoginError::Backend(_)));
             let text = (!is_transient).then(|| "Authentication failed: Invalid username or password".to_owned());
-            // The client layer has logged the reason.
-            Refused { fault: Fault::Disconnected, text }
+            Refused { fault: Fault::Rejected, text }
         })?;
         let properties = [
             ("connection_name", &self.client_id),
@@ -243,7 +243,7 @@ impl<'a> Login<'a> {
         let properties: FieldTable = known.map(|(name, value)| (Bytes::from(name), Value::text(value))).collect();
         self.handshake.open(login, Open { vhost, properties, ..Open::default() }).await.map_err(|error| {
             let is_transient = matches!(error, OpenError::Limit(_) | OpenError::Redirected(_));
-            Refused { fault: Fault::Disconnected, text: (!is_transient).then(|| error.to_string()) }
+            Refused { fault: Fault::Rejected, text: (!is_transient).then(|| error.to_string()) }
         })
     }
 }

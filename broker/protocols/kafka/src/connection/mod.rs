@@ -1,49 +1,58 @@
 //! One connection. Responses keep the order of their requests, and only produce requests overlap.
 
-mod io;
 mod login;
+mod wire;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
+use warren_client_layer::Settings;
 use warren_client_layer::connection::{Connection, Event};
+use warren_client_layer::driver::{Driver, Input, Priority, StateMachine};
 use warren_client_layer::handshake::Handshake;
-use warren_client_layer::net::Socket;
 use warren_kafka::frame;
 
 use crate::Server;
 use crate::dispatch::{self, Boxed, Job, Reply};
 use crate::error::Fault;
 use crate::session::Session;
-use io::{Input, Output};
 use login::Login;
+use wire::Wire;
 
 /// The maximum number of produce requests that wait for their commit. The publish budget limits their size.
 const MAX_IN_FLIGHT: usize = 1024;
 
-/// Serves a client until its connection is closed.
-pub(crate) async fn serve(server: Arc<Server>, socket: Socket, handshake: Handshake) {
-    let (mut input, mut output) = (Input::new(socket.reader), Output::new(socket.writer));
-    let login = Box::pin(Login::new(&server, &handshake, &mut input, &mut output).run());
-    let mut connection = match handshake.with_timeout(login).await {
-        Some(Ok(connection)) => connection,
-        Some(Err(fault)) => return log(&fault),
-        None => return,
-    };
-    let session = Arc::new(Session::new(server, &mut connection.context));
-    let mut open = Open { connection, session, input, output, requests: Requests::default() };
-    let Err(fault) = open.run().await;
-    log(&fault);
-    open.close(&fault).await;
+/// Logs a client in. Returns `None` after it was rejected or has disconnected.
+pub(crate) async fn open(server: Arc<Server>, mut driver: Driver, handshake: Handshake) -> Option<(Driver, Box<Open>)> {
+    let mut wire = Wire::default();
+    let login = handshake.with_timeout(Login::new(&server, &handshake, &mut driver, &mut wire).run()).await?;
+    match login {
+        Ok(mut connection) => {
+            connection.expect_retries();
+            let session = Arc::new(Session::new(server, &mut connection.context));
+            Some((driver, Box::new(Open { connection, session, wire, requests: Requests::default() })))
+        }
+        Err(fault) => {
+            log(&fault);
+            driver.close(&mut wire, close_timeout(server.clients.settings())).await;
+            None
+        }
+    }
+}
+
+/// The timeout for each step of closing. It is short, because some clients notice a close only at their next request.
+fn close_timeout(settings: &Settings) -> Duration {
+    settings.close_timeout / 4
 }
 
 fn log(fault: &Fault) {
     match fault {
-        Fault::Disconnected | Fault::Io(_) => debug!(reason = %fault, "Kafka connection closed"),
+        Fault::Lost(_) | Fault::Rejected => debug!(reason = %fault, "Kafka connection closed"),
         Fault::Closed(_) => info!(reason = %fault, "closing a Kafka connection"),
         _ => warn!(reason = %fault, "closing a Kafka connection"),
     }
@@ -88,41 +97,58 @@ impl Requests {
 }
 
 /// A connection after its login.
-struct Open {
+pub(crate) struct Open {
     connection: Connection,
     session: Arc<Session>,
-    input: Input,
-    output: Output,
+    wire: Wire,
     requests: Requests,
 }
 
 impl Open {
-    async fn run(&mut self) -> Result<std::convert::Infallible, Fault> {
-        let limit = self.session.server.config.max_request_size.as_usize();
-        self.connection.expect_retries();
-        loop {
-            self.connection.end_turn(self.output.size());
-            if self.requests.has_room()
-                && self.connection.may_read()
-                && let Some(frame) = frame::split(&mut self.input.buffer, limit)?
-            {
-                self.start(frame)?;
-            }
-            // Reading ahead by one request bounds the input, and detects a client that leaves during a long request.
-            let is_paused = self.connection.is_paused();
-            let reads = !self.input.has_frame(limit) && !is_paused;
-            // The input comes last, so that its end is seen only after the request before it has started.
-            tokio::select! {
-                biased;
-                event = self.connection.next_event() => self.on_event(event)?,
-                responses = self.requests.progress(is_paused) => self.output.push(responses?),
-                written = self.output.write(), if !self.output.is_flushed() => self.connection.on_written(written?),
-                read = self.input.read(), if reads => self.connection.on_read(read?),
-            }
-        }
+    fn max_request_size(&self) -> usize {
+        self.session.server.config.max_request_size.as_usize()
+    }
+}
+
+impl StateMachine for Open {
+    type Buffers = Wire;
+    type Work = Result<Vec<Bytes>, Fault>;
+    type End = Fault;
+
+    /// The end of the input must be seen only after the request before it has started.
+    const PRIORITY: Priority = Priority::Work;
+
+    fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Self::Work> + Send) {
+        let progress = self.requests.progress(self.connection.is_paused());
+        (&mut self.connection, &mut self.wire, progress)
     }
 
-    fn start(&mut self, frame: Bytes) -> Result<(), Fault> {
+    /// Reading ahead by one request bounds the input, and detects a client that leaves during a long request.
+    fn may_read(&self) -> bool {
+        !self.wire.has_frame(self.max_request_size()) && !self.connection.is_paused()
+    }
+
+    fn on_input(&mut self, input: Input<Self::Work>) -> Result<(), Fault> {
+        match input {
+            Input::Read(bytes) => self.wire.last_read = bytes,
+            Input::Work(responses) => self.wire.send(responses?),
+            Input::Lost(lost) => return Err(lost.into()),
+            Input::Event(Event::Close(reason)) => return Err(reason.into()),
+            Input::Event(Event::Report(request)) => self.connection.send_report(request, std::iter::empty()),
+            Input::Event(Event::Idle) => self.wire.shrink(),
+            // The connection has no channels, heartbeats or token renewals.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Starts the next request.
+    fn advance(&mut self) -> Result<(), Fault> {
+        if !self.requests.has_room() || !self.connection.may_read() {
+            return Ok(());
+        }
+        let limit = self.max_request_size();
+        let Some(frame) = frame::split(&mut self.wire.requests, limit)? else { return Ok(()) };
         match dispatch::job(&self.session, frame)? {
             Job::Exclusive(reply) => {
                 self.requests.replies.push_back(reply);
@@ -136,37 +162,27 @@ impl Open {
         Ok(())
     }
 
-    fn on_event(&mut self, event: Event) -> Result<(), Fault> {
-        match event {
-            Event::Close(reason) => return Err(reason.into()),
-            Event::Report(request) => self.connection.send_report(request, std::iter::empty()),
-            // Clients reconnect and resend when their requests time out, so blocked connections would accumulate.
-            Event::Probe if self.input.reader.is_disconnected() => return Err(Fault::Disconnected),
-            Event::Idle => self.input.shrink(),
-            // The connection has no channels, heartbeats or token renewals.
-            _ => {}
-        }
-        Ok(())
-    }
-
     /// Completes the produce requests in progress, so that a planned close causes no retries, and a producer with
     /// `acks=0` may disconnect immediately after its last request.
-    async fn close(self, fault: &Fault) {
-        let Self { connection, mut requests, mut output, .. } = self;
+    async fn finish(self: Box<Self>, driver: Driver, fault: Fault) {
+        log(&fault);
+        let Self { connection, mut requests, mut wire, session } = *self;
         if std::mem::take(&mut requests.is_exclusive) {
             requests.replies.pop_back();
         }
-        let is_listening = !matches!(fault, Fault::Disconnected | Fault::Io(_));
-        let finish = async {
-            while requests.starting.is_some() || (is_listening && !requests.replies.is_empty()) {
-                output.push(requests.progress(false).await?);
-            }
-            Ok::<_, Fault>(output.flush().await?)
-        };
+        let (is_listening, limit) = (!matches!(fault, Fault::Lost(_)), close_timeout(connection.context.settings()));
         if !connection.is_paused() {
+            let complete = async {
+                while requests.starting.is_some() || (is_listening && !requests.replies.is_empty()) {
+                    let Ok(responses) = requests.progress(false).await else { break };
+                    wire.send(responses);
+                }
+            };
             // The connection is closed whatever the outcome.
-            let _ = timeout(connection.context.settings().close_timeout / 4, finish).await;
+            let _ = timeout(limit, complete).await;
         }
+        drop((requests, session));
         connection.close(Vec::new(), Vec::new()).wait_for_queues().await;
+        driver.close(&mut wire, limit).await;
     }
 }

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tracing::{info, warn};
+use warren_client_layer::driver::{Driver, Lost, StateMachine};
 use warren_mqtt::{Packet, Reason, Status};
 use warren_mqtt_state::{Ending, Eviction};
 
@@ -18,8 +17,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a connection ends.
 pub(super) enum End {
-    /// The socket is closed.
-    Lost(String),
+    Lost(Lost),
     /// The client sent `DISCONNECT`.
     ByClient(Ending),
     Fault(Fault),
@@ -45,12 +43,13 @@ impl Session {
         Ok(())
     }
 
+    /// A client that disconnects and immediately reconnects must not have its will published.
+    pub(super) fn reads_before_eviction(&self, eviction: &Eviction) -> bool {
+        matches!(eviction, Eviction::TakenOver) && self.may_read()
+    }
+
     pub(super) fn on_evicted(&mut self, eviction: Eviction) -> Result<(), Fault> {
-        // A client that disconnects and immediately reconnects must not have its will published.
-        if matches!(eviction, Eviction::TakenOver) && self.may_read() {
-            if let Some(Ok(bytes)) = self.wire.socket.reader.read_buf(self.wire.packets.buffer()).now_or_never() {
-                self.connection.on_read(bytes);
-            }
+        if self.reads_before_eviction(&eviction) {
             self.take_packets()?;
         }
         self.close(End::Fault(eviction.into()));
@@ -110,7 +109,7 @@ impl Session {
     }
 
     /// Returns the unacknowledged messages to their queues, and then gives up the client ID.
-    pub(super) async fn finish(self: Box<Self>) {
+    pub(super) async fn release(self: Box<Self>, driver: Driver) {
         let Self { mut wire, connection, claim, client_id, is_persistent, channel, task, closing, .. } = *self;
         let timeout = connection.context.settings().close_timeout;
         let release = |ending| async move {
@@ -124,15 +123,15 @@ impl Session {
             claim.end(ending).await;
         };
         let abnormal = Ending { publishes_will: true, session_expiry: None };
-        match closing.map_or(End::Lost(String::new()), |closing| closing.end) {
+        match closing.map_or(End::Lost(Lost::Closed), |closing| closing.end) {
             End::Lost(why) => {
-                warn!(client_id, why, "connection lost");
-                tokio::join!(wire.shut_down(timeout), release(abnormal));
+                warn!(client_id, why = why.to_string(), "connection lost");
+                tokio::join!(driver.close(&mut wire, timeout), release(abnormal));
             }
             End::ByClient(ending) => {
                 info!(client_id, "closed");
                 release(ending).await;
-                wire.shut_down(timeout).await;
+                driver.close(&mut wire, timeout).await;
             }
             End::Fault(fault) => {
                 warn!(client_id, text = fault.to_string(), "connection error");
@@ -140,7 +139,7 @@ impl Session {
                     wire.out.send(&Packet::Disconnect(Status { reason: fault.reason, properties: fault.properties() }));
                 }
                 // The client need not wait for queues that this node may be unable to reach.
-                tokio::join!(wire.shut_down(timeout), release(abnormal));
+                tokio::join!(driver.close(&mut wire, timeout), release(abnormal));
             }
         }
     }

@@ -1,5 +1,4 @@
-//! Runs an open connection in turns. A turn processes one read or a batch of events, and ends with one batch of requests
-//! to the shards and one write to the client.
+//! The state machine of an open connection.
 //!
 //! Publishes and acknowledgements never wait for each other. Everything else is a sequence of [`Step`]s, and the next
 //! packet is taken when they have run.
@@ -10,8 +9,7 @@ mod publish;
 mod steps;
 mod subscribe;
 
-use std::future::{pending, poll_fn};
-use std::io;
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -19,11 +17,11 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use warren_broker::mqtt::Subscriber;
 use warren_broker::operations::Operations;
-use warren_buffer::WriteBuffer;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Channel;
-use warren_client_layer::connection::{Connection, Event, LEFT_WHILE_BLOCKED, sleep_until};
-use warren_client_layer::context::{Context, QueueEvents};
+use warren_client_layer::connection::{Connection, Event};
+use warren_client_layer::context::Context;
+use warren_client_layer::driver::{Driver, Input, Lost, StateMachine};
 use warren_convert::mqtt::publisher_id;
 use warren_mqtt::{Packet, Reason};
 use warren_mqtt_state::{Claim, Eviction};
@@ -35,7 +33,7 @@ use crate::keep_alive::KeepAlive;
 use crate::outbound::{Awaited, MAX_IN_FLIGHT, Outbound};
 use crate::progress::Progress;
 use crate::subscriptions::{Subscriptions, is_shared};
-use crate::wire::{self, Wire};
+use crate::wire::Wire;
 use closing::{Closing, End};
 use deliver::{Encoder, State};
 use publish::Inbound;
@@ -43,8 +41,6 @@ use steps::{OnFailure, Step};
 
 /// The connection's only channel.
 const CHANNEL: u16 = 1;
-/// The maximum number of event batches in one turn.
-const MAX_BATCHES_PER_TURN: usize = 64;
 /// The socket is not read while this many packets wait for their answers.
 const MAX_UNANSWERED: usize = 65_536;
 
@@ -74,21 +70,84 @@ pub(crate) struct Session {
     inbound: Inbound,
     task: Option<Task>,
     keep_alive: KeepAlive,
-    /// Set after a failed write. The input is still processed, because it may end with `DISCONNECT`.
-    is_broken: bool,
     closing: Option<Box<Closing>>,
 }
 
-/// The input that starts a turn.
-enum Input {
-    Read(io::Result<usize>),
-    Written(io::Result<usize>),
-    Event(Event),
+/// The result of waiting for anything but the socket and the client layer.
+pub(crate) enum Work {
     Task(Result<Vec<Step>, Fault>),
     /// A direct message has arrived, or a retained message is committed or found.
     Progress,
     Evicted(Eviction),
-    Deadline,
+}
+
+impl StateMachine for Session {
+    type Buffers = Wire;
+    type Work = Work;
+    /// The reason is in [`Closing`], because turns continue while the connection drains.
+    type End = ();
+
+    fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Work> + Send) {
+        let (has_room, is_open) = (self.state.may_send(&self.wire.out), self.closing.is_none());
+        let Self { wire, connection, claim, subscriber, state, inbound, task, .. } = self;
+        let work = async move {
+            tokio::select! {
+                Some(()) = async { subscriber.as_mut()?.ready(has_room).map(Some).await } => Work::Progress,
+                () = poll_fn(|context| state.replays.poll_search(context)) => Work::Progress,
+                () = poll_fn(|context| inbound.poll_retained(context)) => Work::Progress,
+                Some(result) = async { Some(task.as_mut()?.await) } => Work::Task(result),
+                eviction = poll_fn(|context| claim.poll_evicted(context)), if is_open => Work::Evicted(eviction),
+            }
+        };
+        (connection, wire, work)
+    }
+
+    fn may_read(&self) -> bool {
+        self.closing.is_none()
+            && !self.is_waiting()
+            && self.connection.may_read()
+            && self.inbound.held_bytes() < self.connection.context.settings().publish_budget
+            && self.state.acks.len() + self.state.gated.len() < MAX_UNANSWERED
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.closing.as_ref().map_or(self.keep_alive.deadline, |closing| Some(closing.deadline))
+    }
+
+    fn reads_before(&self, work: &Work) -> bool {
+        matches!(work, Work::Evicted(eviction) if self.reads_before_eviction(eviction))
+    }
+
+    fn on_input(&mut self, input: Input<Work>) -> Result<(), ()> {
+        if let Err(fault) = self.check_subscriptions() {
+            self.fail(fault);
+        }
+        if let Err(fault) = self.apply(input) {
+            self.fail(fault);
+        }
+        if self.is_aborted() { self.advance() } else { Ok(()) }
+    }
+
+    fn advance(&mut self) -> Result<(), ()> {
+        // Each failure may leave work that closing completes, such as answers that are due.
+        while let Err(fault) = self.try_advance() {
+            if !self.fail(fault) {
+                break;
+            }
+        }
+        for place in std::mem::take(&mut self.state.skipped) {
+            let cause = "the message is malformed";
+            self.connection.context.broker().incidents().skipped(place.queue, place.offset, "an MQTT session", cause);
+        }
+        if std::mem::take(&mut self.state.has_deliveries) && self.wire.out.buffer.is_empty() {
+            self.connection.skip_deliveries();
+        }
+        if self.may_finish() { Err(()) } else { Ok(()) }
+    }
+
+    fn finish(self: Box<Self>, driver: Driver, (): ()) -> impl Future<Output = ()> + Send {
+        self.release(driver)
+    }
 }
 
 impl Session {
@@ -125,34 +184,9 @@ impl Session {
             inbound: Inbound::new(publisher),
             task: None,
             keep_alive: KeepAlive::new(connect.keep_alive, Instant::now()),
-            is_broken: false,
             closing: None,
             server,
         }
-    }
-
-    pub(crate) async fn run(mut self: Box<Self>) {
-        loop {
-            // Each failure may leave work that closing completes, such as answers that are due.
-            while let Err(fault) = self.advance() {
-                if !self.fail(fault) {
-                    break;
-                }
-            }
-            self.end_turn();
-            if self.may_finish() {
-                break;
-            }
-            let input = self.next_input().await;
-            if let Err(fault) = self.check_subscriptions() {
-                self.fail(fault);
-            }
-            if let Err(fault) = self.on_input(input) {
-                self.fail(fault);
-            }
-        }
-        // Boxed so that the task of an open connection does not reserve memory for closing it.
-        Box::pin(self.finish()).await;
     }
 
     /// Fails if the user may no longer make one of the subscriptions. The next `CONNECT` removes it from the session.
@@ -167,61 +201,20 @@ impl Session {
         ctx.revocation(&mut self.authorized_at, check).map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
-    async fn next_input(&mut self) -> Input {
-        let (may_read, is_open) = (self.may_read(), self.closing.is_none());
-        let has_room = self.state.may_send(&self.wire.out);
-        let deadline = self.closing.as_ref().map_or(self.keep_alive.deadline, |closing| Some(closing.deadline));
-        let Self { wire: Wire { socket, packets, out }, connection, claim, subscriber, state, inbound, task, .. } =
-            self;
-        // The socket usually accepts a turn's output immediately, which saves polling the other sources.
-        if !out.buffer.is_empty() {
-            tokio::select! {
-                biased;
-                written = wire::write(&mut socket.writer, &mut out.buffer) => return Input::Written(written),
-                () = std::future::ready(()) => {}
-            }
-        }
-        let direct = async {
-            match subscriber {
-                Some(subscriber) => subscriber.ready(has_room).await,
-                None => pending().await,
-            }
-        };
-        tokio::select! {
-            read = wire::read(&mut socket.reader, packets), if may_read => Input::Read(read),
-            written = wire::write(&mut socket.writer, &mut out.buffer), if !out.buffer.is_empty() => Input::Written(written),
-            event = connection.next_event() => Input::Event(event),
-            () = direct => Input::Progress,
-            () = poll_fn(|context| state.replays.poll_search(context)) => Input::Progress,
-            () = poll_fn(|context| inbound.poll_retained(context)) => Input::Progress,
-            result = poll_fn(|context| task.as_mut().map_or(std::task::Poll::Pending, |task| task.poll_unpin(context))) => Input::Task(result),
-            eviction = poll_fn(|context| claim.poll_evicted(context)), if is_open => Input::Evicted(eviction),
-            () = sleep_until(deadline) => Input::Deadline,
-        }
-    }
-
-    fn on_input(&mut self, input: Input) -> Result<(), Fault> {
+    fn apply(&mut self, input: Input<Work>) -> Result<(), Fault> {
         match input {
-            Input::Read(Ok(0)) => self.close(End::Lost("client unexpectedly closed the connection".to_owned())),
-            Input::Read(Err(error)) => self.close(End::Lost(error.to_string())),
-            Input::Read(Ok(bytes)) => {
-                self.connection.on_read(bytes);
-                self.keep_alive.on_activity(Instant::now());
-            }
-            Input::Written(Ok(bytes)) => {
-                if self.is_output_full() {
-                    self.keep_alive.on_activity(Instant::now());
-                }
-                self.connection.on_written(bytes);
-            }
-            Input::Written(Err(_)) => self.is_broken = true,
+            Input::Read(_) => self.keep_alive.on_activity(Instant::now()),
+            Input::Written if self.is_output_full() => self.keep_alive.on_activity(Instant::now()),
+            Input::Written | Input::Heartbeat | Input::Work(Work::Progress) => {}
+            // The input is still processed after a failed write, because it may end with `DISCONNECT`.
+            Input::Lost(Lost::Write(_)) => {}
+            Input::Lost(lost) => self.close(End::Lost(lost)),
             Input::Event(event) => self.on_event(event)?,
-            Input::Task(result) => {
+            Input::Work(Work::Task(result)) => {
                 self.task = None;
                 self.state.push_steps(result?);
             }
-            Input::Progress => {}
-            Input::Evicted(eviction) => self.on_evicted(eviction)?,
+            Input::Work(Work::Evicted(eviction)) => self.on_evicted(eviction)?,
             Input::Deadline if self.closing.is_some() => self.abort(),
             Input::Deadline => self.check_keep_alive()?,
         }
@@ -239,20 +232,12 @@ impl Session {
         self.channel.as_ref().is_some_and(|channel| channel.is_waiting())
     }
 
-    fn may_read(&self) -> bool {
-        self.closing.is_none()
-            && !self.is_waiting()
-            && self.connection.may_read()
-            && self.inbound.held_bytes() < self.connection.context.settings().publish_budget
-            && self.state.acks.len() + self.state.gated.len() < MAX_UNANSWERED
-    }
-
     fn is_output_full(&self) -> bool {
         self.wire.out.buffer.len() >= self.connection.context.settings().output_budget
     }
 
     /// Does everything that is possible without waiting.
-    fn advance(&mut self) -> Result<(), Fault> {
+    fn try_advance(&mut self) -> Result<(), Fault> {
         if self.is_aborted() {
             return Ok(());
         }
@@ -309,23 +294,6 @@ impl Session {
         Ok(())
     }
 
-    fn end_turn(&mut self) {
-        if self.is_broken {
-            self.wire.out.buffer = WriteBuffer::default();
-        }
-        for place in std::mem::take(&mut self.state.skipped) {
-            let cause = "the message is malformed";
-            self.connection.context.broker().incidents().skipped(place.queue, place.offset, "an MQTT session", cause);
-        }
-        let pending = self.wire.out.buffer.len();
-        self.connection.end_turn(pending);
-        // Deliveries that produced no output must also reopen their window.
-        if std::mem::take(&mut self.state.has_deliveries) && pending == 0 {
-            self.connection.on_written(0);
-            self.connection.end_turn(0);
-        }
-    }
-
     /// Calls the channel, which is opened first if necessary.
     #[inline]
     fn with_channel<T>(
@@ -351,22 +319,16 @@ impl Session {
 
     fn on_event(&mut self, event: Event) -> Result<(), Fault> {
         match event {
-            Event::Queues(first) => {
-                self.dispatch(first)?;
-                for _ in 1..MAX_BATCHES_PER_TURN {
-                    let Some(events) = self.connection.more_queue_events(self.wire.out.buffer.len()) else { break };
-                    self.dispatch(events)?;
+            Event::Queues(events) => {
+                for (_, event) in events {
+                    self.notify_channel(|channel, ctx, sink| channel.on_event(ctx, sink, event))?;
                 }
             }
             Event::Proposal(result) => {
                 self.notify_channel(|channel, ctx, sink| channel.on_proposal(ctx, sink, result))?
             }
             // MQTT has no packet that announces an alarm or renews a token, and no direct reply-to.
-            Event::Alarm | Event::TokenRenewed(_) | Event::DirectReply(_) => {}
-            Event::Probe if self.wire.socket.reader.is_disconnected() => {
-                self.close(End::Lost(LEFT_WHILE_BLOCKED.to_owned()));
-            }
-            Event::Probe => {}
+            Event::Alarm | Event::Probe | Event::TokenRenewed(_) | Event::DirectReply(_) => {}
             Event::Tick | Event::CheckTimeouts => {
                 if let Some(channel) = &mut self.channel {
                     channel.check_timeouts(&mut self.connection.context, Instant::now())?;
@@ -383,12 +345,6 @@ impl Session {
             Event::Close(reason) => return Err(reason.into()),
         }
         Ok(())
-    }
-
-    fn dispatch(&mut self, events: QueueEvents) -> Result<(), Fault> {
-        events
-            .into_iter()
-            .try_for_each(|(_, event)| self.notify_channel(|channel, ctx, sink| channel.on_event(ctx, sink, event)))
     }
 
     fn check_keep_alive(&mut self) -> Result<(), Fault> {
@@ -433,11 +389,9 @@ mod tests {
 
     #[test]
     fn an_open_connection_stays_small() {
-        fn size_of_future<A, F: Future>(_: impl Fn(A) -> F) -> usize {
-            size_of::<F>()
-        }
+        let task = warren_client_layer::driver::serve::<Session>(std::future::pending());
         // An idle connection has 10 KiB in all, most of which the socket, the runtime and the registry take.
-        let size = size_of::<Session>() + size_of_future(Session::run);
+        let size = size_of::<Session>() + size_of_val(&*task);
         assert!(size <= 3584, "{size} bytes");
     }
 }

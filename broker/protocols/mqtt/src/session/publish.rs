@@ -30,13 +30,14 @@ const OVERHEAD: usize = 256;
 pub(super) struct Inbound {
     publisher: u64,
     aliases: InboundAliases,
-    held: VecDeque<Held>,
+    held: VecDeque<HeldPublish>,
     held_bytes: usize,
     /// The publishes that count against the server's Receive Maximum.
     unanswered: u32,
 }
 
-struct Held {
+/// A publish that waits for its own commits or for those of an earlier one.
+struct HeldPublish {
     answer: Answer,
     /// An encoded [`Publication`]; `None` if the publish is only answered.
     publication: Option<Bytes>,
@@ -44,7 +45,7 @@ struct Held {
     retaining: Option<MaybeDone<BoxFuture<'static, Result<(), StateError>>>>,
 }
 
-impl Held {
+impl HeldPublish {
     fn weight(&self) -> usize {
         OVERHEAD + self.publication.as_ref().map_or(0, Bytes::len)
     }
@@ -68,7 +69,7 @@ impl Inbound {
         }
     }
 
-    fn hold(&mut self, held: Held) {
+    fn hold(&mut self, held: HeldPublish) {
         self.held_bytes += held.weight();
         self.held.push_back(held);
     }
@@ -107,7 +108,7 @@ impl Session {
         } else if qos == QoS::ExactlyOnce {
             self.state.steps.push_back(Step::Prepare(answer, publication.encode()));
         } else if !inbound.held.is_empty() || !self.route(answer, publication, false)? {
-            self.inbound.hold(Held {
+            self.inbound.hold(HeldPublish {
                 answer,
                 publication: Some(publication.encode()),
                 is_repeat: false,
@@ -126,7 +127,7 @@ impl Session {
                 self.state.steps.push_front(Step::Prepare(answer, encoded));
             } else {
                 answer.reason = self.reject(answer.qos, error.into())?;
-                self.inbound.hold(Held { answer, publication: None, is_repeat: false, retaining: None });
+                self.inbound.hold(HeldPublish { answer, publication: None, is_repeat: false, retaining: None });
             }
             return Ok(());
         }
@@ -144,7 +145,7 @@ impl Session {
         let is_routed = receipt != Receipt::Duplicate;
         let retaining = (is_routed && publication.retain).then(|| MaybeDone::Future(self.claim.retain(&publication)));
         let (publication, is_repeat) = (is_routed.then_some(encoded), receipt == Receipt::Uncertain);
-        self.inbound.hold(Held { answer, publication, is_repeat, retaining });
+        self.inbound.hold(HeldPublish { answer, publication, is_repeat, retaining });
         Ok(())
     }
 
@@ -154,8 +155,9 @@ impl Session {
             // The next wait polls the future again with the task's waker.
             let _ = self.inbound.poll_retained(&mut Context::from_waker(Waker::noop()));
             let stored = self.state.progress.stored();
-            let is_due =
-                |held: &mut Held| held.answer.after <= stored && !matches!(held.retaining, Some(MaybeDone::Future(_)));
+            let is_due = |held: &mut HeldPublish| {
+                held.answer.after <= stored && !matches!(held.retaining, Some(MaybeDone::Future(_)))
+            };
             let Some(mut held) = self.inbound.held.pop_front_if(is_due) else { break };
             let result = self.route_one(&mut held);
             if result == Ok(false) {
@@ -172,7 +174,7 @@ impl Session {
         Ok(())
     }
 
-    fn route_one(&mut self, held: &mut Held) -> Result<bool, Fault> {
+    fn route_one(&mut self, held: &mut HeldPublish) -> Result<bool, Fault> {
         match held.retaining.take() {
             Some(MaybeDone::Done(Err(error @ StateError::Limit(_)))) if held.answer.qos == QoS::AtMostOnce => {
                 warn!(%error, "a QoS 0 message is routed, but not retained");

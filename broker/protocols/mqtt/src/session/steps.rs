@@ -20,7 +20,7 @@ use crate::replays::Replay;
 use crate::subscriptions::{Options, Path, group_tag, is_shared};
 
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// Updates this node's retained messages if they leave no room for this one, and then prepares it.
     Retain(Answer, Bytes),
     /// Starts the commits of a retained or QoS 2 publish.

@@ -13,7 +13,7 @@ use crate::subscriptions::{Options, Path, is_shared};
 
 /// A valid `SUBSCRIBE`.
 #[derive(Clone, Debug)]
-pub(super) struct Request {
+pub(crate) struct Request {
     id: u16,
     /// The distinct filters that are within the limit.
     wanted: Vec<Wanted>,

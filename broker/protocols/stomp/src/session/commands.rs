@@ -1,5 +1,6 @@
 //! Translates frames into steps. A frame is checked completely before its first step is added.
 
+use warren_broker::arguments::from_wire;
 use warren_catalog::{Arguments, Bind, DestinationName};
 use warren_client_layer::channel::{Consume, Disposition};
 use warren_convert::stomp::number;
@@ -86,11 +87,18 @@ impl Session {
             Destination::Exchange(exchange, key) => bound(exchange, key)?,
         };
         self.state.subscriptions.add(&tag, id, mode)?.owns_queue = bind.is_some();
-        if declare.is_some() {
+        let (no_ack, declare) = (mode == AckMode::Auto, declare.map(Box::new));
+        if let Some(declare) = declare.clone() {
             self.state.steps.push_back(Step::CheckNewConsumer(queue.clone(), bind.clone().map(Box::new)));
+            self.state.steps.push_back(Step::CheckArguments {
+                declare,
+                arguments: from_wire(&arguments),
+                no_ack,
+                prefetch,
+            });
         }
-        let consume = Consume { queue, tag, no_ack: mode == AckMode::Auto, arguments, ..Consume::default() };
-        self.state.steps.extend(declare.map(Box::new).map(Step::Declare));
+        let consume = Consume { queue, tag, no_ack, arguments, ..Consume::default() };
+        self.state.steps.extend(declare.map(Step::Declare));
         self.state.steps.extend(bind.map(Box::new).map(Step::Bind));
         self.state.steps.push_back(Step::Consume(Box::new(consume), prefetch));
         Ok(())

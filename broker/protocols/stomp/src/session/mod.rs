@@ -1,5 +1,4 @@
-//! Runs an open connection in turns. A turn processes one read or a batch of events, and ends with one batch of requests
-//! to the shards and one write to the client.
+//! The state machine of an open connection.
 
 mod commands;
 mod send;
@@ -8,26 +7,26 @@ mod steps;
 mod transactions;
 
 use std::collections::VecDeque;
-use std::io;
+use std::convert::Infallible;
 use std::sync::Arc;
 
-use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use warren_amqp::ReplyCode;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Channel;
-use warren_client_layer::connection::{Connection, Event, LEFT_WHILE_BLOCKED};
-use warren_client_layer::context::{Context, QueueEvents};
+use warren_client_layer::connection::{Connection, Event};
+use warren_client_layer::context::Context;
+use warren_client_layer::driver::{Driver, HeartbeatIntervals, Input, Lost, StateMachine};
 use warren_stomp::{Command, Frame};
 
 use crate::StompServer;
 use crate::fault::Fault;
 use crate::handshake::Opened;
-use crate::heartbeats::{Direction, Heartbeats};
+use crate::heartbeats::Intervals;
 use crate::receipts::Receipts;
 use crate::subscriptions::Subscriptions;
-use crate::wire::{self, Wire};
+use crate::wire::Wire;
 use send::Targets;
 use sink::{Encoder, State};
 use steps::Step;
@@ -39,8 +38,6 @@ pub(crate) const MAIN_CHANNEL: u16 = 1;
 const COMMIT_CHANNEL: u16 = 2;
 /// The socket is not read while receipts retain this many bytes.
 const RECEIPT_BUDGET: usize = 4 << 20;
-/// The maximum number of event batches in one turn.
-const MAX_BATCHES_PER_TURN: usize = 64;
 
 /// An open connection.
 pub(crate) struct Session {
@@ -54,23 +51,14 @@ pub(crate) struct Session {
     current: Option<Frame>,
     targets: Targets,
     transactions: Transactions,
-    heartbeats: Heartbeats,
+    intervals: Intervals,
     /// Set once `DISCONNECT` was processed, with its receipt.
     disconnect: Option<Option<Vec<u8>>>,
 }
 
-/// The input that starts a turn.
-enum Input {
-    Read(io::Result<usize>),
-    Written(io::Result<usize>),
-    Event(Event),
-    Heartbeat(Direction),
-}
-
 /// Why a connection ends.
-enum End {
-    /// The socket is closed, or the client has missed its heartbeats.
-    Lost(String),
+pub(crate) enum End {
+    Lost(Lost),
     /// The client sent `DISCONNECT`.
     ByClient,
     Fault(Fault),
@@ -89,7 +77,7 @@ impl Session {
             server,
             subscriptions: Subscriptions::new(session, wire.out.version),
             receipts: Receipts::default(),
-            steps: VecDeque::new(),
+            steps: VecDeque::from_iter(first.is_some().then_some(Step::Translate)),
             declared: String::new(),
         };
         Self {
@@ -101,69 +89,8 @@ impl Session {
             current: first,
             targets: Targets::default(),
             transactions: Transactions::default(),
-            heartbeats: Heartbeats::new(intervals),
+            intervals,
             disconnect: None,
-        }
-    }
-
-    pub(crate) async fn run(mut self: Box<Self>) {
-        let (Ok(end) | Err(end)) = self.run_turns().await;
-        // Boxed so that the task of an open connection does not reserve memory for closing it.
-        Box::pin(self.finish(end)).await;
-    }
-
-    async fn run_turns(&mut self) -> Result<End, End> {
-        self.main.enable_confirms().map_err(Fault::from)?;
-        self.state.steps.extend(self.current.is_some().then_some(Step::Translate));
-        loop {
-            let result = self.advance();
-            // Receipts that are due precede an error.
-            self.end_turn()?;
-            result?;
-            if self.disconnect.is_some() && self.state.receipts.is_settled() {
-                return Ok(End::ByClient);
-            }
-            match self.next_input().await {
-                Input::Read(Ok(0)) if self.disconnect.is_some() => {
-                    // Without the confirms, there is no receipt to give.
-                    self.disconnect = Some(None);
-                    return Ok(End::ByClient);
-                }
-                Input::Read(Ok(0)) => return Err(End::Lost("client unexpectedly closed the connection".to_owned())),
-                Input::Read(Ok(bytes)) => {
-                    self.connection.on_read(bytes);
-                    self.heartbeats.traffic.on_read();
-                    if self.disconnect.is_some() {
-                        self.wire.frames = warren_stomp::FrameReader::new(0);
-                    }
-                }
-                Input::Written(Ok(bytes)) => self.connection.on_written(bytes),
-                Input::Read(Err(error)) | Input::Written(Err(error)) => return Err(End::Lost(error.to_string())),
-                Input::Event(Event::Probe) if self.wire.socket.reader.is_disconnected() => {
-                    return Err(End::Lost(LEFT_WHILE_BLOCKED.to_owned()));
-                }
-                Input::Event(event) => self.on_event(event)?,
-                Input::Heartbeat(direction) => self.on_heartbeat(&direction)?,
-            }
-        }
-    }
-
-    async fn next_input(&mut self) -> Input {
-        let may_read = self.may_read();
-        let Self { wire: Wire { socket, frames, out }, connection, heartbeats, .. } = self;
-        // The socket usually accepts a turn's output immediately, which saves polling the other sources.
-        if !out.is_empty() {
-            tokio::select! {
-                biased;
-                written = wire::write(&mut socket.writer, out) => return Input::Written(written),
-                () = std::future::ready(()) => {}
-            }
-        }
-        tokio::select! {
-            read = socket.reader.read_buf(frames.buffer()), if may_read => Input::Read(read),
-            event = connection.next_event() => Input::Event(event),
-            written = wire::write(&mut socket.writer, out), if !out.is_empty() => Input::Written(written),
-            direction = heartbeats.tick() => Input::Heartbeat(direction),
         }
     }
 
@@ -172,12 +99,8 @@ impl Session {
         self.main.is_waiting() || self.committer.as_ref().is_some_and(|channel| channel.is_waiting())
     }
 
-    fn may_read(&self) -> bool {
-        !self.is_waiting() && self.state.receipts.size() < RECEIPT_BUDGET && self.connection.may_read()
-    }
-
     /// Runs steps, and translates further frames, until a step waits or the buffer is exhausted.
-    fn advance(&mut self) -> Result<(), Fault> {
+    fn run_steps(&mut self) -> Result<(), Fault> {
         self.targets.begin_turn();
         while !self.is_waiting() && !self.connection.is_paused() {
             if let Some(step) = self.state.steps.pop_front() {
@@ -205,16 +128,14 @@ impl Session {
         Ok(())
     }
 
-    fn end_turn(&mut self) -> Result<(), Fault> {
+    fn send_receipts(&mut self) -> Result<(), Fault> {
         while let Some(number) = self.connection.context.next_confirming_channel() {
             self.with_channel(number, |channel, ctx, sink| {
                 channel.send_confirms(ctx, sink);
                 Ok(())
             })?;
         }
-        self.state.receipts.write_due(&mut self.wire.out)?;
-        self.connection.end_turn(self.wire.out.len());
-        Ok(())
+        self.state.receipts.write_due(&mut self.wire.out)
     }
 
     /// Calls the channel with this number, if it is open.
@@ -239,11 +160,9 @@ impl Session {
 
     fn on_event(&mut self, event: Event) -> Result<(), Fault> {
         match event {
-            Event::Queues(first) => {
-                self.dispatch(first)?;
-                for _ in 1..MAX_BATCHES_PER_TURN {
-                    let Some(events) = self.connection.more_queue_events(self.wire.out.len()) else { break };
-                    self.dispatch(events)?;
+            Event::Queues(events) => {
+                for (number, event) in events {
+                    self.with_channel(number, |channel, ctx, sink| channel.on_event(ctx, sink, event))?;
                 }
             }
             Event::Proposal(result) => {
@@ -253,8 +172,7 @@ impl Session {
                 self.main.on_direct_reply(&mut Encoder { out: &mut self.wire.out, state: &mut self.state }, reply);
             }
             // STOMP has no frame that announces an alarm or renews a token.
-            Event::Alarm | Event::TokenRenewed(_) => {}
-            Event::Probe => {}
+            Event::Alarm | Event::Probe | Event::TokenRenewed(_) => {}
             Event::Tick | Event::CheckTimeouts => {
                 self.with_each_channel(|channel, ctx, _| channel.check_timeouts(ctx, Instant::now()))?;
             }
@@ -274,36 +192,58 @@ impl Session {
         }
         Ok(())
     }
+}
 
-    fn dispatch(&mut self, events: QueueEvents) -> Result<(), Fault> {
-        events.into_iter().try_for_each(|(number, event)| {
-            self.with_channel(number, |channel, ctx, sink| channel.on_event(ctx, sink, event))
-        })
+impl StateMachine for Session {
+    type Buffers = Wire;
+    type Work = Infallible;
+    type End = End;
+
+    fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Infallible> + Send) {
+        (&mut self.connection, &mut self.wire, std::future::pending())
     }
 
-    fn on_heartbeat(&mut self, direction: &Direction) -> Result<(), End> {
-        let (is_reading, traffic) = (self.may_read(), &mut self.heartbeats.traffic);
-        match direction {
-            Direction::Send if traffic.is_due(self.connection.bytes_sent()) && self.wire.out.is_empty() => {
-                self.wire.out.heartbeat();
+    fn may_read(&self) -> bool {
+        !self.is_waiting() && self.state.receipts.size() < RECEIPT_BUDGET && self.connection.may_read()
+    }
+
+    fn heartbeats(&self) -> HeartbeatIntervals {
+        self.intervals.into()
+    }
+
+    fn on_input(&mut self, input: Input<Infallible>) -> Result<(), End> {
+        match input {
+            Input::Read(_) if self.disconnect.is_some() => self.wire.frames = warren_stomp::FrameReader::new(0),
+            Input::Event(event) => self.on_event(event)?,
+            Input::Heartbeat => self.wire.out.heartbeat(),
+            Input::Lost(Lost::Closed) if self.disconnect.is_some() => {
+                // Without the confirms, there is no receipt to give.
+                self.disconnect = Some(None);
+                return Err(End::ByClient);
             }
-            Direction::Receive if traffic.has_expired(is_reading) => {
-                return Err(End::Lost("missed heartbeats from client".to_owned()));
-            }
-            _ => {}
+            Input::Lost(lost) => return Err(End::Lost(lost)),
+            Input::Read(_) | Input::Written | Input::Deadline => {}
         }
         Ok(())
     }
 
+    fn advance(&mut self) -> Result<(), End> {
+        let result = self.run_steps();
+        // Receipts that are due precede an error.
+        self.send_receipts()?;
+        result?;
+        if self.disconnect.is_some() && self.state.receipts.is_settled() { Err(End::ByClient) } else { Ok(()) }
+    }
+
     /// Requeues the connection's messages and deletes its exclusive queues before the client is notified.
-    async fn finish(self, end: End) {
-        let Self { mut wire, connection, main, committer, disconnect, .. } = self;
+    async fn finish(self: Box<Self>, driver: Driver, end: End) {
+        let Self { mut wire, connection, main, committer, disconnect, .. } = *self;
         let timeout = connection.context.settings().close_timeout;
         let channels = std::iter::once(main).chain(committer.map(|channel| *channel)).collect();
         let mut connection = connection.close(channels, Vec::new());
         connection.wait_for_queues().await;
         match end {
-            End::Lost(why) => return warn!(why, "connection lost"),
+            End::Lost(why) => return warn!(why = why.to_string(), "connection lost"),
             End::ByClient => {
                 info!("closed");
                 if let Some(receipt) = disconnect.flatten() {
@@ -316,6 +256,6 @@ impl Session {
             }
         }
         connection.wait_for_cleanup().await;
-        wire.shut_down(timeout).await;
+        driver.close(&mut wire, timeout).await;
     }
 }

@@ -1,7 +1,8 @@
 //! The operations that frames are translated into.
 
 use warren_amqp::ShortStr;
-use warren_catalog::{Bind, Verb};
+use warren_broker::operations::Consuming;
+use warren_catalog::{Arguments, Bind, Verb};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, Consume, Declare, Delete, Disposition, Publish};
 
@@ -20,6 +21,13 @@ pub(super) enum Step {
     Settle(MessageId, Disposition),
     /// Checks that the user may declare this queue, bind it and consume from it, before any of that is done.
     CheckNewConsumer(String, Option<Box<Bind>>),
+    /// Checks a consumer's arguments before this queue is declared for it.
+    CheckArguments {
+        declare: Box<Declare>,
+        arguments: Arguments,
+        no_ack: bool,
+        prefetch: u32,
+    },
     /// Checks that the user may declare this queue and publish to it.
     CheckNewTarget(String),
     Declare(Box<Declare>),
@@ -81,6 +89,11 @@ impl Session {
             Step::CheckNewConsumer(queue, bind) => {
                 let source = bind.as_ref().map(|bind| (&*bind.exchange, &*bind.routing_key));
                 ctx.operate(|it| it.check_new_consumer(&queue, source))?;
+            }
+            Step::CheckArguments { declare, arguments, no_ack, prefetch } => {
+                let consuming =
+                    Consuming { queue: &declare.name, arguments: &arguments, no_ack, prefetch, shares_prefetch: false };
+                ctx.operate(|it| it.check_consumer_arguments(declare.command(ctx, declare.name.clone()), consuming))?;
             }
             Step::CheckNewTarget(queue) => ctx.operate(|it| {
                 it.access.check(it.catalog, Verb::Configure, &it.access.queue(&queue))?;

@@ -1,5 +1,5 @@
-//! Runs an open connection in turns. A turn waits for the socket, the client layer or the connection's streams, processes
-//! the buffered commands, appends what was published, and delivers what credit allows.
+//! The state machine of an open connection. Each turn processes the buffered commands, appends what was published, and
+//! delivers what credit allows.
 //!
 //! Requests are answered one at a time, as in RabbitMQ. Confirms and deliveries continue while a request waits.
 
@@ -10,17 +10,15 @@ mod subscriptions;
 mod topology;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tracing::{info, warn};
-use warren_client_layer::connection::{Connection, Event, Heartbeat};
+use warren_client_layer::connection::{Connection, Event};
+use warren_client_layer::driver::{Driver, HeartbeatIntervals, Input, Priority, StateMachine};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::report::StreamReport;
 use warren_client_layer::streams::Streams;
@@ -30,7 +28,7 @@ use crate::StreamServer;
 use crate::fault::End;
 use crate::handshake::{Opened, accepts_deliver_2};
 use crate::wire::Wire;
-use publishers::Publisher;
+use publishers::DeclaredPublisher;
 use subscriptions::Subscription;
 
 /// The maximum length of a publisher's or consumer's name, in bytes.
@@ -62,7 +60,6 @@ pub(crate) struct Session {
     blocked: Option<Publish>,
     /// Notifies of changes of the catalog, while there are publishers.
     catalog: watch::Receiver<u64>,
-    heartbeat: Option<Heartbeat>,
     wants_committed: bool,
     last_correlation: u32,
     /// The request whose new access token is being verified.
@@ -75,7 +72,7 @@ pub(crate) struct Session {
 #[derive(Default)]
 struct Work {
     request: Option<BoxFuture<Completion>>,
-    publishers: BTreeMap<u8, Publisher>,
+    publishers: BTreeMap<u8, DeclaredPublisher>,
     subscriptions: BTreeMap<u8, Subscription>,
     stores: VecDeque<BoxFuture<()>>,
 }
@@ -107,12 +104,10 @@ impl Work {
     }
 }
 
-/// The input that starts a turn.
-enum Input {
-    Read(io::Result<usize>),
-    Written(io::Result<usize>),
-    Event(Event),
-    Work(Option<Completion>),
+/// The result of waiting for the connection's streams and the catalog.
+pub(crate) enum Progress {
+    /// The request has completed, or the next turn finds other results.
+    Streams(Option<Completion>),
     CatalogChanged,
 }
 
@@ -127,7 +122,6 @@ impl Session {
             work: Work::default(),
             blocked: None,
             catalog: connection.context.broker().catalog_changes(),
-            heartbeat: (connection.context.info().tuning.heartbeat > 0).then(Heartbeat::default),
             wants_committed,
             last_correlation: 0,
             renewal: None,
@@ -136,58 +130,10 @@ impl Session {
         }
     }
 
-    pub(crate) async fn run(mut self: Box<Self>) {
-        let Err(end) = self.run_turns().await;
-        // Boxed so that the task of an open connection does not reserve memory for closing it.
-        Box::pin(self.finish(end)).await;
-    }
-
-    async fn run_turns(&mut self) -> Result<Infallible, End> {
-        loop {
-            self.send_confirms();
-            self.update_subscriptions();
-            self.on_commands()?;
-            self.append_staged();
-            self.deliver();
-            self.connection.end_turn(self.wire.out.len());
-            match self.next_input().await {
-                Input::Read(Ok(0)) => return Err(End::disconnected()),
-                Input::Read(bytes) => {
-                    self.connection.on_read(bytes?);
-                    self.heartbeat.iter_mut().for_each(Heartbeat::on_read);
-                }
-                Input::Written(Ok(0)) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
-                Input::Written(bytes) => self.connection.on_written(bytes?),
-                Input::Event(event) => self.on_event(event)?,
-                Input::Work(completion) => completion.into_iter().for_each(|complete| complete(self)),
-                Input::CatalogChanged => self.drop_deleted_publishers(),
-            }
-        }
-    }
-
-    async fn next_input(&mut self) -> Input {
-        let may_read = self.may_read();
-        let needs_room = self.blocked.is_some() && !self.connection.is_paused();
-        let Self { wire: Wire { socket, frames, out }, connection, streams, work, catalog, .. } = self;
-        let has_publishers = !work.publishers.is_empty();
-        tokio::select! {
-            read = socket.reader.read_buf(frames.buffer()), if may_read => Input::Read(read),
-            written = socket.writer.write_buf(out.buffer()), if !out.is_empty() => Input::Written(written),
-            event = connection.next_event() => Input::Event(event),
-            completion = poll_fn(|cx| work.poll(cx)) => Input::Work(completion),
-            () = streams.ready(), if needs_room => Input::Work(None),
-            Ok(()) = catalog.changed(), if has_publishers => Input::CatalogChanged,
-        }
-    }
-
     fn on_event(&mut self, event: Event) -> Result<(), End> {
         match event {
-            Event::Probe if self.wire.socket.reader.is_disconnected() => return Err(End::disconnected()),
             Event::TokenRenewed(result) => self.on_token_renewed(&result),
-            Event::Tick => {
-                self.check_heartbeat()?;
-                self.check_consumer_updates()?;
-            }
+            Event::Tick => self.check_consumer_updates()?,
             Event::Idle => {
                 self.wire.frames.shrink();
                 self.wire.out.shrink();
@@ -195,7 +141,7 @@ impl Session {
             Event::Report(request) => {
                 let Work { publishers, subscriptions, .. } = &self.work;
                 let report = StreamReport {
-                    publishers: publishers.values().map(Publisher::report).collect(),
+                    publishers: publishers.values().map(DeclaredPublisher::report).collect(),
                     subscriptions: subscriptions.values().map(Subscription::report).collect(),
                 };
                 self.connection.send_stream_report(request, report);
@@ -214,15 +160,11 @@ impl Session {
             || self.wire.out.len() >= self.connection.context.settings().output_budget
     }
 
-    fn may_read(&self) -> bool {
-        !self.is_paused() && self.blocked.is_none()
-    }
-
     fn on_commands(&mut self) -> Result<(), End> {
         while !self.is_answered && !self.is_paused() {
             let command = match self.blocked.take() {
                 Some(publish) => Command::Publish(publish),
-                None => match self.wire.buffered_command()? {
+                None => match self.wire.next_command()? {
                     Some(command) => command,
                     None => break,
                 },
@@ -317,22 +259,62 @@ impl Session {
             self.wire.out.metadata_update(&name);
         }
     }
+}
 
-    fn check_heartbeat(&mut self) -> Result<(), End> {
-        let is_reading = self.may_read();
-        let Some(heartbeat) = &mut self.heartbeat else { return Ok(()) };
-        if heartbeat.is_due(self.connection.bytes_sent()) && self.wire.out.is_empty() {
-            self.wire.out.heartbeat();
-        }
-        if heartbeat.has_expired(is_reading) {
-            return Err(End::Lost("missed heartbeats from client".to_owned()));
+impl StateMachine for Session {
+    type Buffers = Wire;
+    type Work = Progress;
+    type End = End;
+
+    /// Fetches advance only when they are polled, so they must not wait until a large output is written.
+    const PRIORITY: Priority = Priority::Equal;
+
+    fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Progress> + Send) {
+        let needs_room = self.blocked.is_some() && !self.connection.is_paused();
+        let Self { wire, connection, streams, work, catalog, .. } = self;
+        let progress = async move {
+            let has_publishers = !work.publishers.is_empty();
+            tokio::select! {
+                completion = poll_fn(|cx| work.poll(cx)) => Progress::Streams(completion),
+                () = streams.ready(), if needs_room => Progress::Streams(None),
+                Ok(()) = catalog.changed(), if has_publishers => Progress::CatalogChanged,
+            }
+        };
+        (connection, wire, progress)
+    }
+
+    fn may_read(&self) -> bool {
+        !self.is_paused() && self.blocked.is_none()
+    }
+
+    fn heartbeats(&self) -> HeartbeatIntervals {
+        HeartbeatIntervals::symmetric(self.connection.context.info().tuning.heartbeat)
+    }
+
+    fn on_input(&mut self, input: Input<Progress>) -> Result<(), End> {
+        match input {
+            Input::Event(event) => self.on_event(event)?,
+            Input::Work(Progress::Streams(completion)) => completion.into_iter().for_each(|complete| complete(self)),
+            Input::Work(Progress::CatalogChanged) => self.drop_deleted_publishers(),
+            Input::Heartbeat => self.wire.out.heartbeat(),
+            Input::Lost(lost) => return Err(lost.into()),
+            Input::Read(_) | Input::Written | Input::Deadline => {}
         }
         Ok(())
     }
 
-    async fn finish(mut self, end: End) {
+    fn advance(&mut self) -> Result<(), End> {
+        self.send_confirms();
+        self.update_subscriptions();
+        self.on_commands()?;
+        self.append_staged();
+        self.deliver();
+        Ok(())
+    }
+
+    async fn finish(mut self: Box<Self>, driver: Driver, end: End) {
         match &end {
-            End::Lost(why) => warn!(why, "connection lost"),
+            End::Lost(why) => warn!(why = why.to_string(), "connection lost"),
             End::Fault(_, text) => warn!(text, "connection error"),
             End::Forced(reason) => info!(reason, "closed by the node"),
             End::Answered => info!("closed"),
@@ -341,10 +323,10 @@ impl Session {
         // Offsets for a stream without a leader are given up.
         let _ = tokio::time::timeout(timeout, self.work.finish_stores()).await;
         self.drop_subscriptions(|_| true);
-        let Self { mut wire, connection, work, streams, .. } = self;
+        let Self { mut wire, connection, work, streams, .. } = *self;
         drop((work, streams));
         // The connection has no channels, and so nothing to wait for.
         drop(connection.close(Vec::new(), Vec::new()));
-        wire.shut_down(&end, timeout).await;
+        wire.close(driver, &end, timeout).await;
     }
 }

@@ -16,7 +16,8 @@ use crate::staging::Staging;
 
 type Appended = Result<Option<Offset>, StreamError>;
 
-pub(super) struct Publisher {
+/// A publisher ID that the client has declared for a stream.
+pub(super) struct DeclaredPublisher {
     stream: Stream,
     staging: Staging,
     /// The unanswered appends with their publishing IDs, oldest first. The publish budget bounds them.
@@ -27,7 +28,7 @@ pub(super) struct Publisher {
     report: PublisherReport,
 }
 
-impl Publisher {
+impl DeclaredPublisher {
     pub(super) fn stream_name(&self) -> &str {
         self.stream.name()
     }
@@ -87,7 +88,8 @@ impl Session {
 
     fn add_publisher(&mut self, id: u8, reference: String, stream: Stream) -> Code {
         let publishers = &mut self.work.publishers;
-        let has_name = |other: &Publisher| other.report.reference == reference && other.stream.id() == stream.id();
+        let has_name =
+            |other: &DeclaredPublisher| other.report.reference == reference && other.stream.id() == stream.id();
         let is_taken = publishers.contains_key(&id) || (!reference.is_empty() && publishers.values().any(has_name));
         if is_taken || reference.len() > MAX_REFERENCE {
             return Code::PreconditionFailed;
@@ -97,7 +99,7 @@ impl Session {
         let report = PublisherReport { id, reference, stream: stream.name().to_owned(), ..PublisherReport::default() };
         let ids_per_frame = (self.connection.context.info().tuning.frame_max as usize / 16).max(1);
         let (appends, answered) = Default::default();
-        publishers.insert(id, Publisher { stream, staging, appends, answered, ids_per_frame, report });
+        publishers.insert(id, DeclaredPublisher { stream, staging, appends, answered, ids_per_frame, report });
         Code::Ok
     }
 
@@ -142,12 +144,13 @@ impl Session {
     }
 
     pub(super) fn append_staged(&mut self) {
-        self.work.publishers.values_mut().for_each(Publisher::append);
+        self.work.publishers.values_mut().for_each(DeclaredPublisher::append);
     }
 
     pub(super) fn send_confirms(&mut self) {
         let out = &mut self.wire.out;
-        let lost = |publisher: &mut Publisher| (!publisher.answer(out)).then(|| publisher.stream_name().to_owned());
+        let lost =
+            |publisher: &mut DeclaredPublisher| (!publisher.answer(out)).then(|| publisher.stream_name().to_owned());
         let lost: Vec<_> = self.work.publishers.values_mut().filter_map(lost).collect();
         self.drop_streams(lost);
     }

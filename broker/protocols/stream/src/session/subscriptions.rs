@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tracing::debug;
 use warren_catalog::Verb;
+use warren_client_layer::driver::StateMachine;
 use warren_client_layer::report::SubscriptionReport;
 use warren_client_layer::streams::{Fetch, Fetched, Reader, Start, Stream, StreamError, StreamFilter, Subscriber};
 use warren_replication::types::Offset;

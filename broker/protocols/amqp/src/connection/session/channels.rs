@@ -12,9 +12,6 @@ use crate::channel::Channel;
 use crate::fault::Fault;
 use crate::output::Output;
 
-/// The maximum number of event batches in one turn.
-const MAX_BATCHES_PER_TURN: usize = 64;
-
 /// The state of a channel number that is in use.
 pub(super) enum Slot {
     Open(Box<Channel>),
@@ -60,7 +57,7 @@ impl Session {
     pub(super) fn on_channel_frame(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {
         match (self.channels.get_mut(&number), payload) {
             (Some(Slot::Open(channel)), payload) => {
-                let (ctx, out) = (&mut self.connection.context, &mut self.out);
+                let (ctx, out) = (&mut self.connection.context, &mut self.wire.out);
                 let result =
                     accounted(&mut self.deferred_bytes, channel, |channel| channel.on_frame(ctx, out, payload));
                 if result.is_err() || channel.is_closed() {
@@ -77,7 +74,7 @@ impl Session {
                 drop(self.channels.remove(&number))
             }
             (Some(Slot::AwaitingCloseOk), Payload::Method(Method::ChannelClose(_))) => {
-                self.out.send(number, &channel::CloseOk)
+                self.wire.out.send(number, &channel::CloseOk)
             }
             (Some(_), _) => {}
             (None, payload) => self.open_channel(number, payload)?,
@@ -102,20 +99,11 @@ impl Session {
             )));
         }
         self.channels.insert(number, Slot::Open(Box::new(Channel::open(ctx, number)?)));
-        self.out.send(number, &channel::OpenOk::default());
+        self.wire.out.send(number, &channel::OpenOk::default());
         Ok(())
     }
 
-    pub(super) fn on_queue_events(&mut self, first: QueueEvents) -> Result<(), Fault> {
-        self.dispatch(first)?;
-        for _ in 1..MAX_BATCHES_PER_TURN {
-            let Some(events) = self.connection.more_queue_events(self.out.frames.len()) else { break };
-            self.dispatch(events)?;
-        }
-        Ok(())
-    }
-
-    fn dispatch(&mut self, events: QueueEvents) -> Result<(), Fault> {
+    pub(super) fn on_queue_events(&mut self, events: QueueEvents) -> Result<(), Fault> {
         events.into_iter().try_for_each(|(number, event)| {
             self.with_channel(number, event, Channel::on_event, |channel, ctx, event| channel.on_event(ctx, &event))
         })
@@ -127,13 +115,9 @@ impl Session {
         })
     }
 
-    pub(super) fn on_direct_replies(&mut self, first: DirectReply) {
-        let mut next = Some(first);
-        while let Some(reply) = next {
-            if let Some(Slot::Open(channel)) = self.channels.get_mut(&reply.channel) {
-                channel.on_direct_reply(&mut self.out, reply);
-            }
-            next = self.connection.more_direct_replies(self.out.frames.len());
+    pub(super) fn on_direct_reply(&mut self, reply: DirectReply) {
+        if let Some(Slot::Open(channel)) = self.channels.get_mut(&reply.channel) {
+            channel.on_direct_reply(&mut self.wire.out, reply);
         }
     }
 
@@ -165,7 +149,7 @@ impl Session {
         if_open: impl FnOnce(&mut Channel, &mut Context, &mut Output, T) -> Result<(), Fault>,
         if_closing: impl FnOnce(&mut ClosingChannel, &mut Context, T),
     ) -> Result<(), Fault> {
-        let (ctx, out) = (&mut self.connection.context, &mut self.out);
+        let (ctx, out) = (&mut self.connection.context, &mut self.wire.out);
         match self.channels.get_mut(&number) {
             Some(Slot::Open(channel)) => {
                 let result = accounted(&mut self.deferred_bytes, channel, |channel| if_open(channel, ctx, out, input));
@@ -192,7 +176,7 @@ impl Session {
         let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else { return Ok(()) };
         let (ctx, is_requested) = (&mut self.connection.context, fault.is_none());
         if is_requested {
-            channel.send_confirms(ctx, &mut self.out);
+            channel.send_confirms(ctx, &mut self.wire.out);
         }
         self.deferred_bytes -= channel.deferred_bytes();
         let closing = Closing { channel: channel.inner.close(ctx), fault, is_requested };
@@ -208,10 +192,10 @@ impl Session {
             return;
         }
         if let Some(fault) = &closing.fault {
-            self.out.send(number, &fault.channel_close());
+            self.wire.out.send(number, &fault.channel_close());
         }
         if closing.is_requested {
-            self.out.send(number, &channel::CloseOk);
+            self.wire.out.send(number, &channel::CloseOk);
         }
         if closing.fault.is_some() {
             self.channels.insert(number, Slot::AwaitingCloseOk);

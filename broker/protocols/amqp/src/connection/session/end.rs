@@ -2,14 +2,14 @@
 
 use tracing::{info, warn};
 use warren_amqp::connection;
+use warren_client_layer::driver::{Driver, Lost};
 
 use super::{Session, Slot};
 use crate::fault::Fault;
 
 /// Why a connection ends.
-pub(super) enum End {
-    /// The socket is closed, or the client has missed its heartbeats.
-    Lost(String),
+pub(in crate::connection) enum End {
+    Lost(Lost),
     /// The client sent `connection.close`.
     ByClient,
     /// The broker closes the connection.
@@ -25,8 +25,8 @@ impl From<Fault> for End {
 }
 
 impl Session {
-    pub(super) async fn finish(self, end: End) {
-        let Self { mut wire, mut out, connection, channels, .. } = self;
+    pub(super) async fn close(self, driver: Driver, end: End) {
+        let Self { mut wire, connection, channels, .. } = self;
         let timeout = connection.context.settings().close_timeout;
         let (mut open, mut closing) = (Vec::new(), Vec::new());
         for slot in channels.into_values() {
@@ -37,25 +37,28 @@ impl Session {
             }
         }
         let mut connection = connection.close(open, closing);
-        if let End::Redirected(fault) = &end {
-            info!(text = fault.text, "redirected a link to another node");
-            wire.shut_down(&mut out.frames, Some(fault), timeout).await;
-        }
-        connection.wait_for_queues().await;
         let fault = match end {
-            End::Lost(why) => return warn!(why, "connection lost"),
-            End::Redirected(_) => return,
+            End::Lost(why) => {
+                connection.wait_for_queues().await;
+                return warn!(why = why.to_string(), "connection lost");
+            }
+            End::Redirected(fault) => {
+                info!(text = fault.text, "redirected a link to another node");
+                wire.close_with(driver, &fault, timeout).await;
+                return connection.wait_for_queues().await;
+            }
             End::ByClient => None,
             End::Fault(fault) => Some(fault),
         };
+        connection.wait_for_queues().await;
         connection.wait_for_cleanup().await;
-        match &fault {
-            Some(fault) => warn!(text = fault.text, "connection error"),
-            None => {
-                info!("closed");
-                out.send(0, &connection::CloseOk);
-            }
+        if let Some(fault) = fault {
+            warn!(text = fault.text, "connection error");
+            wire.close_with(driver, &fault, timeout).await;
+        } else {
+            info!("closed");
+            wire.out.send(0, &connection::CloseOk);
+            driver.close(&mut wire, timeout).await;
         }
-        wire.shut_down(&mut out.frames, fault.as_ref(), timeout).await;
     }
 }

@@ -3,36 +3,34 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::task::JoinHandle;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use warren_amqp::{
     Arguments, BASIC, ContentHeader, FieldTable, Frame, Method, OutBuffer, PROTOCOL_HEADER, Payload, Value, basic,
     channel, connection, decode_frame,
 };
-use warren_fake_broker::TIMEOUT;
+use warren_fake_broker::{Pipe, TIMEOUT};
 
 use super::short;
 
 /// A client.
 pub(in crate::connection) struct Client {
-    pub(super) stream: DuplexStream,
+    pub(super) pipe: Pipe,
     pub(super) input: BytesMut,
-    pub(super) served: JoinHandle<()>,
 }
 
 impl Client {
     pub(in crate::connection) async fn send_raw(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).await.unwrap();
+        self.pipe.stream.write_all(bytes).await.unwrap();
     }
 
     /// Returns false if the broker has closed the connection.
     pub(in crate::connection) async fn try_send_raw(&mut self, bytes: &[u8]) -> bool {
-        self.stream.write_all(bytes).await.is_ok()
+        self.pipe.stream.write_all(bytes).await.is_ok()
     }
 
     pub(in crate::connection) async fn read_exact(&mut self, bytes: &mut [u8]) {
-        timeout(TIMEOUT, self.stream.read_exact(bytes)).await.expect("no answer").unwrap();
+        timeout(TIMEOUT, self.pipe.stream.read_exact(bytes)).await.expect("no answer").unwrap();
     }
 
     /// Returns false if the broker does not read. The publish is incomplete then.
@@ -43,7 +41,7 @@ impl Client {
     pub(in crate::connection) async fn send<M: Arguments>(&mut self, channel: u16, method: M) {
         let mut out = OutBuffer::new();
         out.arguments(channel, &method);
-        self.stream.write_all_buf(&mut out).await.unwrap();
+        self.pipe.stream.write_all_buf(&mut out).await.unwrap();
     }
 
     pub(in crate::connection) async fn publish(
@@ -55,7 +53,7 @@ impl Client {
     ) {
         let mut out = OutBuffer::new();
         out.publish(channel, &method, properties, &Bytes::copy_from_slice(body), 4096);
-        self.stream.write_all_buf(&mut out).await.unwrap();
+        self.pipe.stream.write_all_buf(&mut out).await.unwrap();
     }
 
     /// Publishes to the default exchange, without properties.
@@ -70,8 +68,7 @@ impl Client {
             if let Some(frame) = decode_frame(&mut self.input, u32::MAX).unwrap() {
                 return Some(frame);
             }
-            let read = timeout(TIMEOUT, self.stream.read_buf(&mut self.input)).await.expect("no answer");
-            if read.unwrap() == 0 {
+            if !self.pipe.read(&mut self.input).await {
                 return None;
             }
         }
@@ -89,7 +86,7 @@ impl Client {
     pub(in crate::connection) async fn method_within(&mut self, limit: Duration) -> (u16, Method) {
         let read = timeout(limit, async {
             while self.input.is_empty() {
-                self.stream.read_buf(&mut self.input).await.unwrap();
+                self.pipe.stream.read_buf(&mut self.input).await.unwrap();
             }
         });
         read.await.expect("no answer");
@@ -190,12 +187,10 @@ impl Client {
     /// Expects the broker to close the socket, and its task to end without a panic.
     pub(in crate::connection) async fn expect_end(mut self) {
         assert_eq!(self.frame().await, None);
-        drop(self.stream);
-        timeout(TIMEOUT, self.served).await.expect("the task goes on").expect("the task panicked");
+        self.pipe.hang_up().await;
     }
 
     pub(in crate::connection) async fn hang_up(self) {
-        drop(self.stream);
-        timeout(TIMEOUT, self.served).await.expect("the task goes on").expect("the task panicked");
+        self.pipe.hang_up().await;
     }
 }

@@ -1,0 +1,180 @@
+//! The connection driver, which does the socket I/O of every protocol.
+//!
+//! A protocol decodes from and encodes into its own [`Buffers`]. The [`Driver`] moves their bytes in three phases:
+//!
+//! 1. During the handshake, the protocol calls [`Driver::exchange`] whenever it needs more input.
+//! 2. The open connection is a [`StateMachine`], which [`serve`] runs in *turns*. A turn waits for one [`Input`], passes it
+//!    to the machine, lets the machine advance, and sends one batch of requests to the shards.
+//! 3. The machine's `finish` adds the last frames to the output, and calls [`Driver::close`].
+//!
+//! The driver is generic over the machine, so each protocol's loop is compiled in its own crate without dynamic calls.
+
+mod heartbeat;
+mod machine;
+mod turns;
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tracing::debug;
+
+use crate::net::Socket;
+pub use heartbeat::HeartbeatIntervals;
+pub use machine::{Input, Priority, StateMachine};
+pub use turns::serve;
+
+/// The maximum number of slices in one vectored write.
+const MAX_SLICES: usize = 256;
+
+/// The input and output buffers of a protocol's codec.
+pub trait Buffers: Send {
+    /// The buffer to read into. Its spare capacity limits the size of the read.
+    fn input(&mut self) -> &mut BytesMut;
+
+    /// The bytes that wait to be written. Over WebSocket, each of its chunks becomes one message.
+    fn output(&mut self) -> &mut impl Buf;
+
+    /// Called when a read finds no input. A protocol with many quiet clients can free its input buffer here.
+    fn on_no_input(&mut self) {}
+}
+
+/// Why a client can no longer be reached.
+#[derive(Debug, thiserror::Error)]
+pub enum Lost {
+    /// The input has ended.
+    #[error("client unexpectedly closed TCP connection")]
+    Closed,
+    /// A read has failed.
+    #[error(transparent)]
+    Read(io::Error),
+    /// A write has failed. If the connection continues, the driver discards its output.
+    #[error(transparent)]
+    Write(io::Error),
+    /// The client has disconnected while it was blocked. Its remaining input is not read, so that short connections
+    /// cannot bypass an alarm.
+    #[error("client disconnected while an alarm or a quota blocked it; its unread publishes are discarded")]
+    WhileBlocked,
+    /// The client has been silent for two heartbeat intervals.
+    #[error("missed heartbeats from client")]
+    MissedHeartbeats,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteState {
+    Flushed,
+    /// TLS and WebSocket may hold back bytes that they have accepted.
+    Unflushed,
+    Failed,
+}
+
+/// The owner of a client's socket. Dropping it closes the socket without waiting for the client.
+pub struct Driver {
+    socket: Socket,
+    write_state: WriteState,
+}
+
+impl Driver {
+    /// Takes over a socket whose TLS and WebSocket handshakes are complete.
+    pub fn new(socket: impl Into<Socket>) -> Self {
+        Self { socket: socket.into(), write_state: WriteState::Flushed }
+    }
+
+    /// Reads just enough to decide whether the input begins with one of these protocol headers, without consuming it.
+    ///
+    /// # Errors
+    /// The read fails, or the input ends first.
+    pub async fn begins_with(self, headers: &[&[u8; 8]]) -> Result<(Self, bool), Lost> {
+        let (socket, matches) = self.socket.begins_with(headers).await.map_err(Lost::Read)?;
+        Ok((Self { socket, ..self }, matches))
+    }
+
+    /// Writes and flushes all output. Cancel safe.
+    ///
+    /// # Errors
+    /// A write fails.
+    pub async fn flush(&mut self, buffers: &mut impl Buffers) -> Result<(), Lost> {
+        while poll_fn(|cx| self.poll_write(cx, buffers.output())).await? > 0 {}
+        Ok(())
+    }
+
+    /// Writes and flushes all output, and then waits for more input. Cancel safe.
+    ///
+    /// # Errors
+    /// A write or the read fails, or the input has ended.
+    pub async fn exchange(&mut self, buffers: &mut impl Buffers) -> Result<(), Lost> {
+        self.flush(buffers).await?;
+        poll_fn(|cx| self.poll_read(cx, buffers)).await.map(drop)
+    }
+
+    /// Writes the remaining output, ends it, and discards input until the client closes the socket, all within `timeout`.
+    /// Closing a socket with unread input resets it, which can discard the last frames before the client reads them.
+    pub async fn close(self, buffers: &mut impl Buffers, timeout: Duration) {
+        self.close_after(buffers, timeout, |_| true).await;
+    }
+
+    /// Like [`Driver::close`], but the output stays open until `is_acknowledged` finds the client's reply in the input.
+    pub async fn close_after<B: Buffers>(
+        mut self,
+        buffers: &mut B,
+        timeout: Duration,
+        mut is_acknowledged: impl FnMut(&mut B) -> bool,
+    ) {
+        let steps = async {
+            while !is_acknowledged(buffers) {
+                match self.exchange(buffers).await {
+                    Err(Lost::Closed) => break,
+                    result => result?,
+                }
+            }
+            self.flush(buffers).await?;
+            self.socket.writer.shutdown().await.map_err(Lost::Write)?;
+            tokio::io::copy(&mut self.socket.reader, &mut tokio::io::sink()).await.map_err(Lost::Read)
+        };
+        match tokio::time::timeout(timeout, steps).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => debug!(%error, "closed by the client"),
+            Err(_) => debug!("the client did not close in time"),
+        }
+    }
+
+    /// Reads once, and returns the number of bytes.
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffers: &mut impl Buffers) -> Poll<Result<usize, Lost>> {
+        let read = pin!(self.socket.reader.read_buf(buffers.input())).poll(cx);
+        if read.is_pending() {
+            buffers.on_no_input();
+        }
+        read.map(|read| match read {
+            Ok(0) => Err(Lost::Closed),
+            read => read.map_err(Lost::Read),
+        })
+    }
+
+    /// Writes once, and returns the number of bytes. If `output` is empty, it flushes instead and returns 0.
+    fn poll_write(&mut self, cx: &mut Context<'_>, output: &mut impl Buf) -> Poll<Result<usize, Lost>> {
+        let writer = Pin::new(&mut self.socket.writer);
+        let result = match self.write_state {
+            WriteState::Failed => return Poll::Ready(Ok(0)),
+            _ if output.has_remaining() => {
+                let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+                let count = output.chunks_vectored(&mut slices);
+                match ready!(writer.poll_write_vectored(cx, &slices[..count])) {
+                    Ok(0) => Err(io::ErrorKind::WriteZero.into()),
+                    written => written.inspect(|bytes| output.advance(*bytes)),
+                }
+            }
+            WriteState::Unflushed => ready!(writer.poll_flush(cx)).map(|()| 0),
+            WriteState::Flushed => Ok(0),
+        };
+        self.write_state = match result {
+            Ok(0) => WriteState::Flushed,
+            Ok(_) => WriteState::Unflushed,
+            Err(_) => WriteState::Failed,
+        };
+        Poll::Ready(result.map_err(Lost::Write))
+    }
+}
