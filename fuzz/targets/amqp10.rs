@@ -22,7 +22,7 @@ fn publish_and_deliver(body: Bytes) {
     let properties = if amqp10::needs_view(&sections) { amqp10::view(&body, &sections) } else { Bytes::new() };
     let envelope = amqp10::envelope(&body, &sections, &properties).encode();
     let mut message = Message { envelope, properties, body: body.clone(), ..Message::default() };
-    amqp091::BARE.annotate(&mut message, &[("x-opt-a".into(), Encoded::new(&true).into())]);
+    warren_convert::CODEC.annotate(&mut message, &[("x-opt-a".into(), Encoded::new(&true).into())]);
     assert!(Properties::parse(&amqp091::converted(message.clone()).properties).is_ok());
     let mut delivery = BytesMut::new();
     let rest = amqp10::encode_for_delivery(message, amqp10::Delivered::default(), &mut delivery);

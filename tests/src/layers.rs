@@ -24,7 +24,9 @@ const IO_CRATES: [&str; 2] = ["proto/peer", "replication/store"];
 /// The pure crates in other directories.
 const OTHER_PURE_CRATES: [&str; 3] = ["membership/catalog", "broker/engine/queue", "broker/engine/shard"];
 /// The crates in `proto/` that belong to no wire protocol.
-const NEUTRAL_CRATES: [&str; 3] = ["proto/message", "proto/queue-messages", "proto/selector"];
+const NEUTRAL_CRATES: [&str; 4] = ["proto/fields", "proto/message", "proto/queue-messages", "proto/selector"];
+/// The one use of another protocol's codec. The HTTP API defines its messages as AMQP 0-9-1 properties.
+const SHARED_CODEC: (&str, &str) = ("broker/protocols/http", "proto/amqp");
 /// Libraries that only the server needs.
 const SERVER_LIBRARIES: [&str; 4] = ["chitchat", "openraft", "rocksdb", "tonic"];
 
@@ -118,6 +120,14 @@ impl Workspace {
         found
     }
 
+    /// Whether a protocol or the client layer would use the codec of a protocol that is not its own.
+    fn is_foreign_codec(&self, directory: &str, dependency: &str) -> bool {
+        let server = dependency.strip_prefix("proto/").map(|name| format!("broker/protocols/{name}"));
+        (Layer::of(directory) == Some(Layer::Protocol) || directory == "broker/engine/client-layer")
+            && server.is_some_and(|server| server != directory && self.0.contains_key(&server))
+            && (directory, dependency) != SHARED_CODEC
+    }
+
     fn violations(&self) -> Vec<String> {
         let mut violations = Vec::new();
         for (directory, direct) in &self.0 {
@@ -128,6 +138,9 @@ impl Workspace {
             for dependency in direct.iter().filter(|dependency| self.0.contains_key(*dependency)) {
                 if let Some(other) = Layer::of(dependency).filter(|other| !layer.may_use(*other)) {
                     violations.push(format!("{directory} ({layer:?}) depends on {dependency} ({other:?})"));
+                }
+                if self.is_foreign_codec(directory, dependency) {
+                    violations.push(format!("{directory} uses the codec {dependency}"));
                 }
             }
             for dependency in self.transitive(directory) {
@@ -179,6 +192,9 @@ fn each_rule_detects_a_violation() {
             "broker/protocols/amqp",
             "broker/protocols/new (Protocol) depends on broker/protocols/amqp (Protocol)",
         ),
+        ("broker/protocols/mqtt", "proto/amqp", "broker/protocols/mqtt uses the codec proto/amqp"),
+        ("broker/protocols/http", "proto/kafka", "broker/protocols/http uses the codec proto/kafka"),
+        ("broker/engine/client-layer", "proto/amqp10", "broker/engine/client-layer uses the codec proto/amqp10"),
         ("broker/node", "tools/load", "broker/node (Node) depends on tools/load (Tool)"),
         ("tools/load", "broker/node", "tools/load (Tool) depends on broker/node (Node)"),
         ("client", "replication/store", "client is a client library, but depends on rocksdb"),

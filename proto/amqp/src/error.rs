@@ -13,26 +13,26 @@ use crate::wire::WireError;
 pub struct FrameError {
     /// The channel that the frame is for, if that was read.
     pub channel: u16,
-    /// What is wrong.
+    /// The cause.
     #[source]
     pub kind: ErrorKind,
 }
 
-/// What is wrong with a frame.
+/// Why a frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ErrorKind {
-    /// An unknown frame type: the input is probably not AMQP, or frames are out of step.
+    /// An unknown frame type: the input is probably not AMQP, or the frame boundaries were lost.
     #[error("unknown frame type {0}")]
     UnknownType(u8),
     /// The frame is longer than agreed. None of it was buffered.
     #[error("frame of {size} octets is larger than the agreed {max}")]
     TooLarge {
-        /// Payload and the eight octets around it.
+        /// Payload and the eight bytes around it.
         size: u64,
-        /// The agreed limit, with the same eight octets.
+        /// The agreed limit, with the same eight bytes.
         max: u32,
     },
-    /// The frame does not end with the octet 206.
+    /// The frame does not end with the byte 206.
     #[error("invalid frame end marker {0:#04x}")]
     End(u8),
     /// A heartbeat frame with a payload.
@@ -46,7 +46,7 @@ pub enum ErrorKind {
     Payload {
         /// The method.
         method: MethodId,
-        /// What is wrong with it.
+        /// The cause.
         error: WireError,
     },
     /// A content header cannot be read.
@@ -60,7 +60,7 @@ impl FrameError {
         self.kind.reply_code()
     }
 
-    /// The method at fault, for `connection.close`; {0,0} if there is none.
+    /// The offending method, for `connection.close`; {0,0} if there is none.
     pub fn method(&self) -> MethodId {
         match self.kind {
             ErrorKind::UnknownMethod(method) | ErrorKind::Payload { method, .. } => method,
@@ -74,18 +74,9 @@ impl ErrorKind {
     pub fn reply_code(&self) -> ReplyCode {
         match self {
             ErrorKind::UnknownMethod(_) => ReplyCode::CommandInvalid,
-            ErrorKind::Payload { error, .. } | ErrorKind::Header(error) => error.reply_code(),
-            _ => ReplyCode::FrameError,
-        }
-    }
-}
-
-impl WireError {
-    /// The code to close the connection with: 501 for fields that do not fit into their frame,
-    /// 502 for values that fit but have no meaning.
-    pub fn reply_code(&self) -> ReplyCode {
-        match self {
-            WireError::FieldType(_) | WireError::TooDeep => ReplyCode::SyntaxError,
+            // These values fit into their frame, but have no meaning.
+            ErrorKind::Payload { error: WireError::FieldType(_) | WireError::TooDeep, .. }
+            | ErrorKind::Header(WireError::FieldType(_) | WireError::TooDeep) => ReplyCode::SyntaxError,
             _ => ReplyCode::FrameError,
         }
     }

@@ -9,12 +9,12 @@ use crate::generated::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_HEARTBEAT, FRA
 use crate::properties::ContentHeader;
 use crate::wire::Cursor;
 
-/// Octets of a frame besides the payload: type, channel and length before it, [`FRAME_END`] after
+/// Bytes of a frame besides the payload: type, channel and length before it, [`FRAME_END`] after
 /// it.
 pub const FRAME_OVERHEAD: usize = FRAME_HEAD + 1;
 const FRAME_HEAD: usize = 7;
 
-/// The first octets that a client sends, and a broker's answer to any others.
+/// The first bytes that a client sends, and a broker's answer to any others.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
 
 /// The header of AMQP 0-9, which some clients of AMQP 0-9-1 send too.
@@ -28,7 +28,7 @@ const PROTOCOL_HEADER_1_1: [u8; 8] = *b"AMQP\x01\x01\x09\x01";
 #[error("not a protocol header of AMQP 0-9-1")]
 pub struct BadProtocolHeader;
 
-/// Removes the protocol header from `input`; `None` if more octets are needed.
+/// Removes the protocol header from `input`; `None` if more bytes are needed.
 ///
 /// # Errors
 /// If `input` cannot be the beginning of an accepted header, even if it is incomplete.
@@ -67,10 +67,10 @@ pub enum Payload {
     Heartbeat,
 }
 
-/// Removes the first frame from `input`; `None` if more octets are needed.
+/// Removes the first frame from `input`; `None` if more bytes are needed.
 ///
 /// # Errors
-/// See [`FrameError`]. A frame that is too long is rejected before its octets have arrived.
+/// See [`FrameError`]. A frame that is too long is rejected before its bytes have arrived.
 pub fn decode_frame(input: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>, FrameError> {
     let Some(size) = complete(input, frame_max)? else {
         return Ok(None);
@@ -84,7 +84,7 @@ fn complete(input: &[u8], frame_max: u32) -> Result<Option<usize>, FrameError> {
     if let Some(&kind) = input.first()
         && !is_frame_type(kind)
     {
-        // Reported at once, and for no channel, since a whole frame may never follow.
+        // Reported immediately, and for no channel, since a whole frame may never follow.
         return Err(FrameError { channel: 0, kind: ErrorKind::UnknownType(kind) });
     }
     let Some(&[_, channel_high, channel_low, a, b, c, d]) = input.first_chunk::<FRAME_HEAD>() else {
@@ -141,29 +141,29 @@ pub struct FrameReader {
     whole: Bytes,
     at: usize,
     frame_max: u32,
-    /// The room that the buffer got last; 0 at first, and after a rest.
-    room: usize,
-    /// The size of the largest frame since the buffer last got room.
+    /// The capacity that was reserved last; 0 initially, and after the buffer was freed.
+    reserved: usize,
+    /// The size of the largest frame since capacity was last reserved.
     largest: usize,
 }
 
-/// The room of the first read buffer. Each further one has eight times as much, up to the most.
-const LEAST_ROOM: usize = 512;
-const MOST_ROOM: usize = 64 * 1024;
-/// After a large frame, a buffer has room for this many of its size. The incomplete frame at the end of a buffer is
+/// The capacity of the first read buffer. Each further buffer is eight times larger, up to the maximum.
+const MIN_CAPACITY: usize = 512;
+const MAX_CAPACITY: usize = 64 * 1024;
+/// After a large frame, a buffer has the capacity for this many frames of that size. The incomplete frame at the end of a buffer is
 /// copied to the next one.
 const LARGE_FRAMES: usize = 4;
-const MOST_ROOM_FOR_LARGE: usize = 512 * 1024;
+const MAX_CAPACITY_FOR_LARGE: usize = 512 * 1024;
 
 impl FrameReader {
-    /// Frames of more than `frame_max` octets (overhead included) are rejected; 0 means no limit.
+    /// Frames of more than `frame_max` bytes (overhead included) are rejected; 0 means no limit.
     pub fn new(frame_max: u32) -> Self {
         FrameReader {
             buffer: BytesMut::new(),
             whole: Bytes::new(),
             at: 0,
             frame_max: limit(frame_max),
-            room: 0,
+            reserved: 0,
             largest: 0,
         }
     }
@@ -173,21 +173,21 @@ impl FrameReader {
         self.frame_max = limit(frame_max);
     }
 
-    /// The buffer to read into, with room for a read. It stays bounded, as an incomplete frame
-    /// has at most frame-max octets.
+    /// The buffer to read into, with capacity for a read. It stays bounded, as an incomplete frame
+    /// has at most frame-max bytes.
     pub fn buffer(&mut self) -> &mut BytesMut {
-        if self.buffer.capacity() - self.buffer.len() <= self.room.min(MOST_ROOM) / 4 {
-            let most = (std::mem::take(&mut self.largest) * LARGE_FRAMES).clamp(MOST_ROOM, MOST_ROOM_FOR_LARGE);
-            self.room = (self.room * 8).clamp(LEAST_ROOM, most);
-            self.buffer.reserve(self.room);
+        if self.buffer.capacity() - self.buffer.len() <= self.reserved.min(MAX_CAPACITY) / 4 {
+            let max = (std::mem::take(&mut self.largest) * LARGE_FRAMES).clamp(MAX_CAPACITY, MAX_CAPACITY_FOR_LARGE);
+            self.reserved = (self.reserved * 8).clamp(MIN_CAPACITY, max);
+            self.buffer.reserve(self.reserved);
         }
         &mut self.buffer
     }
 
-    /// Gives the buffer's memory back, unless a part of a frame is in it.
+    /// Frees the buffer, unless it holds part of a frame.
     pub fn rest(&mut self) {
         if self.buffer.is_empty() {
-            (self.buffer, self.room) = (BytesMut::new(), 0);
+            (self.buffer, self.reserved) = (BytesMut::new(), 0);
         }
     }
 
@@ -199,7 +199,7 @@ impl FrameReader {
         decode_protocol_header(&mut self.buffer)
     }
 
-    /// The next frame that was read; `None` if more octets are needed.
+    /// The next frame that was read; `None` if more bytes are needed.
     ///
     /// # Errors
     /// See [`FrameError`]. All frames before the bad one have been returned.
@@ -226,8 +226,8 @@ impl FrameReader {
         decode(&self.whole, begin..self.at).map(Some)
     }
 
-    /// How many octets of the buffer are complete frames. An error after the first of them is
-    /// reported when its turn comes.
+    /// How many bytes of the buffer are complete frames. An error after the first of them is
+    /// reported after the frames that precede it.
     fn whole_frames(&self) -> Result<usize, FrameError> {
         let mut end = 0;
         loop {

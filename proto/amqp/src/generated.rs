@@ -5,8 +5,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::ShortStr;
 use crate::method::{Arguments, MethodId};
-use crate::short_str::ShortStr;
 use crate::table::FieldTable;
 use crate::wire::{self, Cursor, WireError};
 

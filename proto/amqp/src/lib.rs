@@ -6,7 +6,8 @@
 //!   the read buffer. It never panics, allocates nothing in proportion to what a length field
 //!   claims, and rejects bad input with a [`FrameError`] that has the reply code.
 //! - Writing: [`OutBuffer`] collects frames for vectored writes, without copying large bodies.
-//! - [`uri::Uri`] says where a broker is, and how to log in there.
+//! - [`uri::Uri`] holds a broker's address and the credentials for it.
+//! - [`ShortStr`] and [`FieldTable`] are re-exported from `warren-fields`, because all protocols use them.
 //! - [`Method`] and its structs, constants and reply codes are generated from the
 //!   protocol's definition (`spec/`, see `examples/generate`).
 
@@ -18,10 +19,7 @@ mod method;
 mod out;
 mod properties;
 mod sequence;
-mod short_str;
-pub mod table;
 pub mod uri;
-pub mod wire;
 
 pub use error::{ErrorKind, FrameError};
 pub use frame::{
@@ -38,5 +36,4 @@ pub use properties::{
     BASIC, ContentHeader, Properties, PropertiesBuilder, encoded_header, has_header, with_long_header,
 };
 pub use sequence::{BadSequence, Sequence};
-pub use short_str::{ShortStr, TooLong};
-pub use table::{FieldArray, FieldTable, Value};
+pub use warren_fields::{FieldArray, FieldTable, ShortStr, TooLong, Value, table, wire};

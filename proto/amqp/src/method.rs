@@ -1,4 +1,4 @@
-//! What all methods have in common. The methods themselves are in `generated.rs`.
+//! The interface that all methods share. The methods themselves are in `generated.rs`.
 
 use std::fmt;
 

@@ -5,11 +5,11 @@ use std::io::IoSlice;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use warren_buffer::{SHARE_FROM, WriteBuffer};
 
+use crate::ShortStr;
 use crate::frame::FRAME_OVERHEAD;
 use crate::generated::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_HEARTBEAT, FRAME_METHOD, Method, basic};
 use crate::method::{Arguments, MethodId};
 use crate::properties::BASIC;
-use crate::short_str::ShortStr;
 use crate::wire::put_short_str;
 
 /// Frames to be written, as a list of chunks. It is a [`Buf`]: write it with
@@ -25,7 +25,7 @@ impl OutBuffer {
         Self::default()
     }
 
-    /// How many octets are still to be written.
+    /// How many bytes are still to be written.
     #[inline]
     pub fn len(&self) -> usize {
         self.buffer.len()
@@ -57,9 +57,9 @@ impl OutBuffer {
         self.frame(FRAME_HEARTBEAT, 0, |_| {});
     }
 
-    /// Adds octets that are not a frame, such as the protocol header.
-    pub fn raw(&mut self, octets: &[u8]) {
-        self.buffer.tail.put_slice(octets);
+    /// Adds bytes that are not a frame, such as the protocol header.
+    pub fn raw(&mut self, bytes: &[u8]) {
+        self.buffer.tail.put_slice(bytes);
     }
 
     /// Adds a method with its message (`basic.publish`, `.return`, `.get-ok`; for deliveries see
@@ -179,7 +179,7 @@ pub struct Delivery<'a> {
     pub routing_key: &'a ShortStr,
 }
 
-/// How many octets of body fit into a frame; a `frame_max` of 0 means no limit.
+/// How many bytes of body fit into a frame; a `frame_max` of 0 means no limit.
 #[inline]
 fn most_body(frame_max: u32) -> usize {
     match usize::try_from(frame_max) {

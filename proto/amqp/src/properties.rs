@@ -14,7 +14,7 @@ pub const BASIC: u16 = 60;
 pub struct ContentHeader {
     /// The class number, which is [`BASIC`].
     pub class: u16,
-    /// Octets of the body that follows.
+    /// Bytes of the body that follows.
     pub body_size: u64,
     /// The flags and the property list in wire form, as a broker keeps them and passes them on.
     pub properties: Bytes,
@@ -49,7 +49,7 @@ impl ContentHeader {
     }
 }
 
-/// A property, by its place in the list (bit 15 is the flag of the first one).
+/// A property, by its position in the list (bit 15 is the flag of the first one).
 #[derive(Clone, Copy)]
 #[repr(u8)]
 enum Slot {
@@ -94,8 +94,8 @@ impl Slot {
     }
 }
 
-/// Properties in wire form that were checked, with the places of those present. Strings may have
-/// any octets, as RabbitMQ does not require UTF-8 here either.
+/// Validated properties in wire form, with the offset of each. Strings may have
+/// any bytes, as RabbitMQ does not require UTF-8 here either.
 #[derive(Clone, Debug)]
 pub struct Properties {
     wire: Bytes,
@@ -113,11 +113,11 @@ impl Properties {
         let mut from = Cursor::new(wire);
         let flags = from.u16()?;
         let mut at = [0; SLOTS];
-        for (slot, place) in Slot::ALL.into_iter().zip(&mut at) {
+        for (slot, offset) in Slot::ALL.into_iter().zip(&mut at) {
             if flags & slot.flag() == 0 {
                 continue;
             }
-            *place = u32::try_from(from.position()).map_err(|_| WireError::Truncated)?;
+            *offset = u32::try_from(from.position()).map_err(|_| WireError::Truncated)?;
             match slot {
                 Slot::Headers => drop(from.table()?),
                 Slot::DeliveryMode | Slot::Priority => from.skip(1)?,
@@ -254,7 +254,7 @@ pub(crate) struct Split<'a> {
     flags: u16,
     before: &'a [u8],
     headers: &'a [u8],
-    behind: &'a [u8],
+    after: &'a [u8],
 }
 
 impl<'a> Split<'a> {
@@ -270,11 +270,11 @@ impl<'a> Split<'a> {
         }
         let (before, rest) = list.split_at_checked(begin)?;
         if flags & Slot::Headers.flag() == 0 {
-            return Some(Self { flags, before, headers: &[], behind: rest });
+            return Some(Self { flags, before, headers: &[], after: rest });
         }
         let (length, rest) = rest.split_first_chunk()?;
-        let (headers, behind) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
-        Some(Self { flags, before, headers, behind })
+        let (headers, after) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+        Some(Self { flags, before, headers, after })
     }
 
     /// The value of a header in wire form, beginning with the letter of its type.
@@ -286,7 +286,7 @@ impl<'a> Split<'a> {
     /// are written into `scratch`, so that many messages share an allocation.
     pub(crate) fn with(&self, name: &str, value: Option<&[u8]>, scratch: &mut BytesMut) -> Bytes {
         let added = value.map_or(0, |value| 1 + name.len() + value.len());
-        scratch.reserve(2 + self.before.len() + 4 + self.headers.len() + added + self.behind.len());
+        scratch.reserve(2 + self.before.len() + 4 + self.headers.len() + added + self.after.len());
         scratch.put_u16(self.flags | Slot::Headers.flag());
         scratch.put_slice(self.before);
         let table = scratch.len();
@@ -308,12 +308,12 @@ impl<'a> Split<'a> {
             }
             length => scratch[table..table + 4].copy_from_slice(&length.to_be_bytes()),
         }
-        scratch.put_slice(self.behind);
+        scratch.put_slice(self.after);
         scratch.split().freeze()
     }
 }
 
-/// Whether properties in wire form have a header of this name. Nothing behind it is read.
+/// Whether properties in wire form have a header of this name. Later headers are not read.
 #[must_use]
 pub fn has_header(wire: &[u8], name: &str) -> bool {
     encoded_header(wire, name).is_some()
@@ -337,7 +337,7 @@ pub fn with_long_header(wire: &Bytes, name: &str, number: i64, scratch: &mut Byt
     Ok(Split::of(wire).ok_or(WireError::Truncated)?.with(name, Some(&value), scratch))
 }
 
-/// Properties to be encoded. Strings are cut off after 255 octets.
+/// Properties to be encoded. Strings are truncated to 255 bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "named as in Properties")]
 pub struct PropertiesBuilder {
@@ -383,10 +383,10 @@ impl PropertiesBuilder {
                     continue;
                 }
                 Slot::DeliveryMode | Slot::Priority => {
-                    let octet = if matches!(slot, Slot::Priority) { self.priority } else { self.delivery_mode };
-                    if let Some(octet) = octet {
+                    let byte = if matches!(slot, Slot::Priority) { self.priority } else { self.delivery_mode };
+                    if let Some(byte) = byte {
                         flags |= slot.flag();
-                        to.put_u8(octet);
+                        to.put_u8(byte);
                     }
                     continue;
                 }
@@ -417,7 +417,7 @@ mod tests {
     use crate::table::Value;
 
     #[test]
-    fn a_long_header_is_put_beside_everything_that_is_there() {
+    fn adding_a_long_header_preserves_all_other_properties() {
         let mut scratch = BytesMut::new();
         let name = "x-stream-offset";
         let all = PropertiesBuilder {

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use percent_encoding::{percent_decode_str, percent_encode_byte};
 
-/// Where to connect, and as whom.
+/// A broker's address, and the credentials and options for a connection.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Uri {
     /// The broker's name or address, and port. Empty for the broker that reads the URI, which
@@ -104,7 +104,7 @@ pub enum UriError {
     Parameter {
         /// The parameter.
         name: String,
-        /// What is wrong with it.
+        /// The reason.
         what: &'static str,
     },
 }
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_host_it_is_this_broker() {
+    fn a_uri_without_a_host_names_the_local_broker() {
         let uri: Uri = "amqp://".parse().unwrap();
         assert!(uri.is_local() && uri.username.is_empty() && uri.vhost == "/");
         let uri: Uri = "amqp:///shop".parse().unwrap();
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_checks_certificates_unless_told_not_to() {
+    fn tls_verifies_certificates_by_default() {
         let uri: Uri = "amqps://host".parse().unwrap();
         assert_eq!(uri.authority, "host:5671");
         assert!(uri.tls.unwrap().verify);
@@ -398,14 +398,14 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn malformed_uris_are_rejected() {
         for text in ["", "http://host", "amqp://a%zz@host", "amqp://:5672", "amqp://host:", "amqps://"] {
             assert_eq!(text.parse::<Uri>(), Err(UriError::Form), "{text}");
         }
     }
 
     #[test]
-    fn a_parameter_that_is_not_understood_is_an_error_that_names_it() {
+    fn the_error_names_an_invalid_parameter() {
         for (query, name) in [
             ("heartbeat=x", "heartbeat"),
             ("auth_mechanism=crdemo", "auth_mechanism"),
@@ -413,8 +413,8 @@ mod tests {
             ("verify=maybe", "verify"),
             ("colour=blue", "colour"),
         ] {
-            let told = format!("amqps://host?{query}").parse::<Uri>().unwrap_err().to_string();
-            assert!(told.contains(&format!(": {name}: ")) && !told.contains("secret"), "{told}");
+            let message = format!("amqps://host?{query}").parse::<Uri>().unwrap_err().to_string();
+            assert!(message.contains(&format!(": {name}: ")) && !message.contains("secret"), "{message}");
         }
     }
 
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn who_logs_in_by_certificate_is_not_a_guest() {
+    fn a_certificate_login_has_no_default_user() {
         let text = "amqps://host?certfile=/c.pem&keyfile=/k.pem&auth_mechanism=external&auth_mechanism=plain";
         let uri: Uri = text.parse().unwrap();
         assert_eq!(uri.mechanisms, [Mechanism::External, Mechanism::Plain]);
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn the_servers_name_is_the_hosts_or_another_or_none() {
+    fn the_server_name_defaults_to_the_host() {
         for (query, name) in [
             ("", ServerName::Host),
             ("?server_name_indication=b", ServerName::Is("b".to_owned())),
@@ -450,14 +450,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_uri_without_a_path_means_the_virtual_host_that_is_given() {
+    fn the_default_virtual_host_applies_only_without_a_path() {
         let vhost = |text| Uri::read(text, "shop").unwrap().vhost;
         assert_eq!((vhost("amqp://host").as_str(), vhost("amqp://").as_str()), ("shop", "shop"));
         assert_eq!((vhost("amqp://host/").as_str(), vhost("amqp://host/%2F").as_str()), ("/", "/"));
     }
 
     #[test]
-    fn what_is_shown_is_read_as_it_was() {
+    fn a_displayed_uri_round_trips() {
         for vhost in ["/", "a/b", "50% off?", "#1"] {
             let uri = Uri { vhost: vhost.to_owned(), ..Uri::local("/") };
             assert_eq!(uri.to_string().parse::<Uri>(), Ok(uri));

@@ -41,7 +41,7 @@ fn code(octets: &[u8]) -> ReplyCode {
 }
 
 #[test]
-fn every_mistake_has_its_reply_code() {
+fn every_error_has_its_reply_code() {
     assert_eq!(code(&support::frame(4, 0, b"")), ReplyCode::FrameError);
     assert_eq!(code(b"GET / HTTP/1.1\r\n"), ReplyCode::FrameError);
     assert_eq!(code(&support::frame(8, 0, b"x")), ReplyCode::FrameError);
@@ -52,7 +52,7 @@ fn every_mistake_has_its_reply_code() {
     assert_eq!(code(&[3, 0, 1, 0xff, 0xff, 0xff, 0xff]), ReplyCode::FrameError);
     assert_eq!(code(&support::frame(1, 1, &[0, 60, 0, 99])), ReplyCode::CommandInvalid);
     assert_eq!(code(&support::frame(1, 1, &[0, 60])), ReplyCode::FrameError);
-    // basic.ack that is one field too short, and one that is an octet too long.
+    // basic.ack that is one field too short, and one that is a byte too long.
     assert_eq!(code(&support::frame(1, 1, &[0, 60, 0, 80, 0, 0])), ReplyCode::FrameError);
     assert_eq!(code(&support::frame(1, 1, &[0, 60, 0, 80, 0, 0, 0, 0, 0, 0, 0, 1, 0, 9])), ReplyCode::FrameError);
     // basic.cancel with a consumer tag that is not UTF-8.
@@ -65,14 +65,14 @@ fn every_mistake_has_its_reply_code() {
 }
 
 #[test]
-fn a_mistake_names_channel_and_method() {
+fn an_error_names_channel_and_method() {
     let error = read(&support::frame(1, 5, &[0, 60, 0, 80, 0, 0]), 4096).unwrap();
     assert_eq!((error.channel, error.method().class, error.method().method), (5, 60, 80));
     assert_eq!(error.to_string(), "channel 5: cannot decode method {60,80}: truncated field");
 }
 
 #[test]
-fn names_of_messages_may_be_any_octets_as_with_rabbitmq() {
+fn exchanges_and_routing_keys_need_not_be_utf8() {
     let payload = Bytes::from_static(&[0, 60, 0, 40, 0, 0, 1, 0xff, 2, b'k', 0xfe, 0]);
     let Method::BasicPublish(publish) = Method::decode(&payload).unwrap() else { panic!("not a publish") };
     assert_eq!((publish.exchange.as_bytes(), publish.exchange.as_str()), (&[0xff][..], ""));
@@ -80,7 +80,7 @@ fn names_of_messages_may_be_any_octets_as_with_rabbitmq() {
 }
 
 #[test]
-fn frames_before_a_mistake_are_given() {
+fn frames_before_an_error_are_returned() {
     let mut octets = support::frame(8, 0, b"");
     octets.extend(support::frame(3, 2, b"body"));
     octets.push(99);
@@ -92,7 +92,7 @@ fn frames_before_a_mistake_are_given() {
 }
 
 #[test]
-fn what_is_wrong_does_not_depend_on_where_the_stream_was_cut() {
+fn the_error_does_not_depend_on_read_boundaries() {
     for octets in [&[16, 1, 0][..], &[16, 1, 0, 0, 0, 0, 1, 7, 206]] {
         let error = FrameError { channel: 0, kind: ErrorKind::UnknownType(16) };
         assert_eq!(read(octets, 4096), Some(error));
@@ -100,7 +100,7 @@ fn what_is_wrong_does_not_depend_on_where_the_stream_was_cut() {
 }
 
 #[test]
-fn a_frame_too_large_is_refused_before_it_is_there() {
+fn an_oversized_frame_is_rejected_before_its_payload_arrives() {
     let mut reader = FrameReader::new(4096);
     reader.buffer().put_slice(&[3, 0, 9, 0, 0, 0x0f, 0xf9]);
     let error = FrameError { channel: 9, kind: ErrorKind::TooLarge { size: 4097, max: 4096 } };
@@ -118,7 +118,7 @@ fn a_claimed_length_reserves_nothing() {
 }
 
 #[test]
-fn tables_within_tables_end_somewhere() {
+fn the_nesting_of_tables_is_limited() {
     let nested = |depth: usize| {
         let mut inside = FieldTable::default();
         for _ in 0..depth {
@@ -149,7 +149,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn arbitrary_octets_do_no_harm(octets in vec(any::<u8>(), 0..600)) {
+    fn arbitrary_bytes_do_not_panic(octets in vec(any::<u8>(), 0..600)) {
         read(&octets, 4096);
         let octets = Bytes::from(octets);
         drop(Method::decode(&octets));
@@ -160,12 +160,12 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_payloads_in_good_frames_do_no_harm(kind in 1..4_u8, payload in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_payloads_in_valid_frames_do_not_panic(kind in 1..4_u8, payload in vec(any::<u8>(), 0..300)) {
         read(&support::frame(kind, 1, &payload), 4096);
     }
 
     #[test]
-    fn a_method_cut_anywhere_is_refused(payload in support::method_payload(), at in any::<prop::sample::Index>()) {
+    fn a_truncated_method_is_rejected(payload in support::method_payload(), at in any::<prop::sample::Index>()) {
         let cut = at.index(payload.len());
         prop_assert!(Method::decode(&payload.slice(..cut)).is_err());
         let mut longer = payload.to_vec();
@@ -174,7 +174,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_octet_does_no_harm(
+    fn a_corrupt_byte_does_not_panic(
         payload in support::method_payload(),
         at in any::<prop::sample::Index>(),
         octet in any::<u8>(),
@@ -186,7 +186,7 @@ proptest! {
     }
 
     #[test]
-    fn properties_cut_or_changed_do_no_harm(
+    fn truncated_or_corrupt_properties_do_not_panic(
         properties in support::properties(),
         at in any::<prop::sample::Index>(),
         octet in any::<u8>(),

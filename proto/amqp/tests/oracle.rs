@@ -146,7 +146,7 @@ fn every_method_means_the_same_to_both() {
                 prop_assert_eq!(*channel, channel_of(&method));
                 same_method(&method, class);
                 // Their codec drops reserved fields and the order of table fields. After that
-                // both agree on every octet.
+                // both agree on every byte.
                 let settled = write(&frame);
                 let again = decode_frame(&mut BytesMut::from(&settled[..]), 0x7fff_ffff).unwrap().unwrap();
                 let Payload::Method(again) = again.payload else { panic!("{again:?}") };

@@ -1,4 +1,4 @@
-//! Every method, table, property list and message is read as it was written, however the octets
+//! Every method, table, property list and message is read as it was written, however the bytes
 //! are split between reads.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
@@ -146,7 +146,7 @@ proptest! {
         out.deliver(3, &delivery, &Bytes::from_static(&[0, 0]), &body, frame_max);
         out.nack(3, 6, false, true);
 
-        // Takes octets as a socket does: vectored, a part at a time.
+        // Takes bytes as a socket does: vectored, a part at a time.
         let mut wire = Vec::new();
         while out.has_remaining() {
             let mut slices = [std::io::IoSlice::new(&[]); 3];

@@ -3,7 +3,7 @@
 use warren_kafka::batch::Batch;
 use warren_message::{Format, Malformed, Message};
 
-/// The most messages in a small batch.
+/// The maximum number of messages in a small batch.
 const MAX_SMALL: u64 = 8_192;
 
 /// The single messages of a batch, each with the distance of its offset from the batch's first.

@@ -1,14 +1,15 @@
 //! Everything that reads or writes the protocol-specific parts of a [`Message`](warren_message::Message).
 //!
-//! Each format has a module with two directions: it derives the envelope from a message that its protocol
-//! published, and it converts a message of any other format for delivery. A message is converted only if its
-//! publisher and its consumer use different protocols.
+//! Each format has a module with two directions. For publishing, it implements [`Incoming`], the view by which the broker
+//! authorizes and routes a message. For delivery, it converts a message of any other format. A message is converted only
+//! if its publisher and its consumer use different protocols.
 
 pub mod amqp091;
 pub mod amqp10;
 pub mod batch;
 mod codec;
 mod headers;
+mod incoming;
 pub mod kafka;
 mod keys;
 pub mod mqtt;
@@ -19,4 +20,5 @@ pub mod stored;
 mod stream;
 
 pub use codec::CODEC;
+pub use incoming::{Incoming, Metadata};
 pub use original::Original;

@@ -4,9 +4,8 @@ use bytes::Bytes;
 use warren_amqp10::Sections;
 use warren_message::{Format, Message};
 
-use crate::amqp091::BARE;
 use crate::mqtt::Publication;
-use crate::{amqp10, mqtt};
+use crate::{CODEC, amqp10, mqtt};
 
 /// The format and the body of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,7 +30,7 @@ impl Original {
     #[must_use]
     pub fn restore(&self, changed: Message) -> Message {
         let Some((format, body)) = &self.0 else { return changed };
-        let sender = BARE.envelope_of(&changed).annotations.sender;
+        let sender = CODEC.envelope_of(&changed).annotations.sender;
         let envelope = match *format {
             Format::MQTT => Publication::parse(body).map(|it| mqtt::envelope(&it, &changed.properties, sender)),
             _ => Sections::parse(body).ok().map(|sections| {

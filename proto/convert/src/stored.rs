@@ -2,8 +2,11 @@
 //! body. Everything else is one row of a block, in the only header of the properties.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use warren_message::Message;
+use warren_amqp::ShortStr;
 use warren_message::block::{self, Rows};
+use warren_message::{Envelope, Format, Message};
+
+use crate::{Incoming, Metadata, amqp091, mqtt};
 
 /// The name of the header, and of the argument by which a consumer requests this form.
 pub const HEADER: &str = "x-warren-stored";
@@ -44,11 +47,72 @@ pub fn unwrap(properties: &Bytes, body: &Bytes) -> Option<Message> {
     Some(Message { body: body.clone(), ..row.message(properties) })
 }
 
+/// A stored message that a link publishes. It is routed by the address of its carrier, but keeps its own exchange and
+/// routing key.
+#[derive(Debug)]
+pub struct StoredPublish {
+    address: (ShortStr, ShortStr),
+    is_mandatory: bool,
+    envelope: Envelope,
+    message: Message,
+}
+
+impl StoredPublish {
+    /// `None` if the carrier is not a result of [`wrap`], or its message has no valid envelope.
+    pub fn of(carrier: impl Incoming, scratch: &mut BytesMut) -> Option<Self> {
+        let (exchange, routing_key) = carrier.address();
+        let (address, is_mandatory) = ((exchange.clone(), routing_key.clone()), carrier.is_mandatory());
+        let carrier = carrier.into_message(scratch);
+        let message = unwrap(&carrier.properties, &carrier.body)?;
+        Some(Self { address, is_mandatory, envelope: message.envelope.decode()?, message })
+    }
+}
+
+impl Incoming for StoredPublish {
+    fn address(&self) -> (&ShortStr, &ShortStr) {
+        (&self.address.0, &self.address.1)
+    }
+
+    fn topic(&self) -> Option<&str> {
+        mqtt::topic_of(&self.message)
+    }
+
+    fn size(&self) -> usize {
+        self.message.body.len()
+    }
+
+    fn is_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
+    fn properties(&self) -> Option<&Bytes> {
+        Some(&self.message.properties).filter(|properties| !properties.is_empty())
+    }
+
+    fn set_properties(&mut self, properties: Bytes) {
+        self.message.properties = properties;
+    }
+
+    fn metadata(&self) -> Metadata {
+        Metadata::parse(&self.message.properties).unwrap_or_default()
+    }
+
+    fn into_message(self, _: &mut BytesMut) -> Message {
+        let Self { mut envelope, message, .. } = self;
+        if envelope.format == Format::AMQP_091 {
+            // The broker has authorized the properties, and may have changed them.
+            let sender = envelope.annotations.sender;
+            envelope = amqp091::envelope(&message.properties);
+            envelope.annotations.sender = sender;
+        }
+        Message { envelope: Envelope { batch: None, transaction: None, ..envelope }.encode(), ..message }
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use warren_amqp::Properties;
-    use warren_message::{Envelope, Format};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use warren_amqp::{PropertiesBuilder, Value};
-use warren_convert::amqp091::BARE;
+use warren_convert::CODEC;
 use warren_message::{GROUP_HEADER, GroupKey, Message};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
@@ -159,7 +159,7 @@ impl Client {
             ToChannel::Refused(_, ranges) => self.seen.extend(each(ranges).map(Seen::Refused)),
             ToChannel::Consuming { attached, .. } => self.seen.push(Seen::Consuming(attached)),
             ToChannel::Deliver { consumer, offset, count, message, .. } => {
-                let group = BARE.group_hash(&GroupKey::Id, &message);
+                let group = CODEC.group_hash(&GroupKey::Id, &message);
                 self.has_seen_groups |= group.is_some();
                 self.seen.push(Seen::Delivered { message: message.routing_key, count, group });
                 requests.push(Local::Written(self.key(process, consumer), 1));

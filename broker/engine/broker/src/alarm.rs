@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_amqp::{Properties, has_header};
+use warren_amqp::has_header;
 use warren_catalog::State;
+use warren_convert::Metadata;
 use warren_convert::amqp091::schedule;
 use warren_message::ScheduleCommand;
 
@@ -44,13 +45,13 @@ pub fn frees_memory(catalog: &State, vhost: &str, (exchange, routing_key): (&str
     if !has_header(properties, staging::HEADER) && !schedule::is_likely(properties) {
         return false;
     }
-    let Some(properties) = Properties::parse(properties).ok().filter(|it| !copies::are_asked_for(it)) else {
-        return false;
-    };
+    let has_copies =
+        |it: &Metadata| it.headers.as_ref().is_some_and(|headers| copies::is_requested(properties, headers));
+    let Some(metadata) = Metadata::parse(properties).ok().filter(|it| !has_copies(it)) else { return false };
     if exchange.is_empty() {
         let is_staging = |(_, queue)| staging::settings(catalog, queue).is_some();
-        return staging::is_decision(&properties) && catalog.queue_named(vhost, routing_key).is_ok_and(is_staging);
+        return staging::is_decision(&metadata) && catalog.queue_named(vhost, routing_key).is_ok_and(is_staging);
     }
-    schedule::read(&properties) == Ok(Some(ScheduleCommand::Cancel))
+    metadata.schedule_command() == Ok(Some(ScheduleCommand::Cancel))
         && catalog.exchange(vhost, exchange).is_ok_and(|exchange| exchange.delay_queue().is_some())
 }

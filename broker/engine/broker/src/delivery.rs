@@ -8,18 +8,30 @@ use warren_message::Message;
 use crate::routing::copies;
 
 const DELIVERY_COUNT: &str = "x-delivery-count";
+const STREAM_OFFSET: &str = "x-stream-offset";
 
 /// Converts a message of another protocol, removes the hidden headers, and adds the number of earlier deliveries if the queue counts them.
 /// As with RabbitMQ's quorum queues, the count appears from the second delivery on.
 #[inline]
 pub fn prepare(message: &mut Message, count: Option<u32>, scratch: &mut BytesMut) {
     amqp091::convert(message);
-    if let Some(shown) = copies::shown(&message.properties) {
-        message.properties = shown;
+    if let Some(visible) = copies::visible(&message.properties) {
+        message.properties = visible;
     }
-    let Some(count) = count.filter(|count| *count > 0) else { return };
-    // This cannot fail, because unreadable properties are refused when a message is published.
-    if let Ok(properties) = with_long_header(&message.properties, DELIVERY_COUNT, count.into(), scratch) {
+    if let Some(count) = count.filter(|count| *count > 0) {
+        set_header(message, DELIVERY_COUNT, count.into(), scratch);
+    }
+}
+
+/// Adds the header with a message's offset in its stream.
+#[inline]
+pub fn add_stream_offset(message: &mut Message, offset: u64, scratch: &mut BytesMut) {
+    set_header(message, STREAM_OFFSET, i64::try_from(offset).unwrap_or(i64::MAX), scratch);
+}
+
+fn set_header(message: &mut Message, name: &str, value: i64, scratch: &mut BytesMut) {
+    // This cannot fail for a 0-9-1 message, because malformed properties are rejected when a message is published.
+    if let Ok(properties) = with_long_header(&message.properties, name, value, scratch) {
         message.properties = properties;
     }
 }

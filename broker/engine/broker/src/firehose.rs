@@ -74,7 +74,7 @@ impl Traced {
 
 /// A message's properties by name, as clients may see them.
 fn property_table(properties: &Properties) -> FieldTable {
-    let shown = Properties::parse(&copies::shown_unqueued(properties.as_bytes())).ok();
+    let shown = Properties::parse(&copies::visible_unqueued(properties.as_bytes())).ok();
     let visible = shown.as_ref().unwrap_or(properties).to_builder();
     let number =
         |n: u64| i32::try_from(n).map_or_else(|_| Value::I64(i64::try_from(n).unwrap_or(i64::MAX)), Value::I32);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Value};
 use warren_message::Message;
 
-/// The hidden header. Consumers never see it ([`crate::routing::copies::shown`]).
+/// The hidden header. Consumers never see it ([`crate::routing::copies::visible`]).
 pub(crate) const HEADER: &str = "x-warren-first-death";
 
 const DEATHS: &str = "x-death";

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use warren_amqp::Properties;
 use warren_catalog::{Bind, Command, DestinationName, history};
-use warren_convert::{amqp091, mqtt};
+use warren_convert::{Metadata, amqp091, mqtt};
 use warren_message::Message;
 use warren_queue_messages::ReadFrom;
 use warren_replication::types::{Offset, QueueId};
@@ -101,8 +100,8 @@ impl Replay {
                 (exchange.as_str(), std::str::from_utf8(&message.routing_key).unwrap_or_default())
             }
         };
-        let properties = Properties::parse(&amqp091::converted(message.clone()).properties).ok();
-        let addressed = Addressed { keys: &[key], topic: mqtt::topic_of(message), properties: properties.as_ref() };
+        let metadata = Metadata::parse(&amqp091::converted(message.clone()).properties).ok();
+        let addressed = Addressed { keys: &[key], topic: mqtt::topic_of(message), metadata: metadata.as_ref() };
         let route = self.broker.routing().route_message(&self.bind.vhost, exchange, addressed).unwrap_or_default();
         outbox.push(route.audience, message);
         // Exchanges can be bound in a cycle.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use parking_lot::RwLockReadGuard;
 use tokio::sync::{mpsc, watch};
-use warren_amqp::Properties;
 use warren_auth::Backends;
 use warren_catalog::{Command, Outcome, Refusal, State};
+use warren_convert::Metadata;
 pub use warren_membership::Endpoint;
 use warren_membership::Usage;
 use warren_oauth::Tokens;
@@ -136,14 +136,8 @@ pub trait Routing: Send + Sync {
     fn route_message(&self, vhost: &str, exchange: &str, message: Addressed<'_>) -> Option<Route>;
 
     /// Like [`Routing::route_message`], for a caller that is only interested in queues.
-    fn route(
-        &self,
-        vhost: &str,
-        exchange: &str,
-        keys: &[&str],
-        properties: Option<&Properties>,
-    ) -> Option<Vec<QueueId>> {
-        Some(self.route_message(vhost, exchange, Addressed { keys, topic: None, properties })?.queues)
+    fn route(&self, vhost: &str, exchange: &str, keys: &[&str], metadata: Option<&Metadata>) -> Option<Vec<QueueId>> {
+        Some(self.route_message(vhost, exchange, Addressed { keys, topic: None, metadata })?.queues)
     }
 
     /// The direct MQTT subscribers.
@@ -158,7 +152,7 @@ pub struct Addressed<'a> {
     /// The original topic of an MQTT message. Without it, MQTT subscriptions match the translation of the first key.
     pub topic: Option<&'a str>,
     /// Needed if [`Routing::reads_properties`] is true.
-    pub properties: Option<&'a Properties>,
+    pub metadata: Option<&'a Metadata>,
 }
 
 /// The destinations of a message.

@@ -1,7 +1,7 @@
 //! Recognizes staging queues, which hold prepared messages, and the decisions that applications publish to them.
 
-use warren_amqp::Properties;
 use warren_catalog::{Queue, State};
+use warren_convert::Metadata;
 use warren_policy::{Prepared, QueueType};
 
 /// The header of decisions and check-backs.
@@ -20,8 +20,8 @@ pub fn settings<'a>(catalog: &'a State, queue: &'a Queue) -> Option<&'a Prepared
     (is_permanent && queue.kind() != QueueType::Stream && !is_own).then_some(settings)
 }
 
-/// Whether these are the properties of a commit or a rollback.
-pub(crate) fn is_decision(properties: &Properties) -> bool {
-    let value = properties.headers().and_then(|headers| headers.get(HEADER));
-    properties.message_id().is_some() && value.is_some_and(|it| matches!(it.as_str(), Some("commit" | "rollback")))
+/// Whether this is the metadata of a commit or a rollback.
+pub(crate) fn is_decision(metadata: &Metadata) -> bool {
+    let value = metadata.headers.as_ref().and_then(|headers| headers.get(HEADER));
+    metadata.message_id.is_some() && value.is_some_and(|it| matches!(it.as_str(), Some("commit" | "rollback")))
 }

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::UNIX_EPOCH;
 
-use warren_amqp::Value;
 use warren_broker::arguments::from_wire;
 use warren_broker::events::{Event, pid, terms};
 use warren_broker::ports::Broker;
+use warren_fields::Value;
 
 use crate::net::Peer;
 use crate::report::{ConnectionInfo, ConsumerReport, Protocol, SubscriptionReport};

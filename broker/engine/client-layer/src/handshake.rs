@@ -7,12 +7,12 @@ use std::time::SystemTime;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use warren_amqp::FieldTable;
 use warren_broker::auth::{self, Credentials, LoginError};
 use warren_broker::authorization::Principal;
 use warren_broker::operations::{Access, OperationError, Visitor};
 use warren_broker::refused;
 use warren_catalog::Refusal;
+use warren_fields::FieldTable;
 use warren_replication::types::SessionKind;
 
 use crate::clients::Clients;

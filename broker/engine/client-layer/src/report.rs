@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use warren_amqp::FieldTable;
 use warren_broker::counters::Counters;
+use warren_fields::FieldTable;
 use warren_replication::types::QueueId;
 
 /// The names under which RabbitMQ's tools expect a protocol.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, timeout_at};
-use warren_amqp::{FieldTable, ShortStr};
 use warren_broker::alarm::{self, Blocked};
 use warren_broker::operations::{Access, OperationError};
+use warren_fields::{FieldTable, ShortStr};
 use warren_message::Message;
 
 use crate::channel::{Batch, Channel, Confirm, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};

@@ -1,8 +1,8 @@
 //! RabbitMQ's address formats. Version 2 is percent-encoded and declares nothing; version 1 is the older format.
 
 use percent_encoding::percent_decode_str;
-use warren_amqp::ShortStr;
 use warren_amqp10::condition;
+use warren_fields::ShortStr;
 
 use crate::fault::Fault;
 

@@ -1,13 +1,13 @@
 //! JMS destinations. A client marks a plain name as a queue or a topic, by a capability of its terminus or by an
 //! annotation of its message. Addresses that begin with `/` keep their usual meaning.
 
-use warren_amqp::ShortStr;
 use warren_amqp10::transport::Open;
 use warren_amqp10::{Fields, Sections, Symbol, Symbols, condition};
 use warren_broker::vhosts::Metadata;
 use warren_catalog::{Arguments, Value};
 use warren_client_layer::channel::Declare;
 use warren_client_layer::context::Context;
+use warren_fields::ShortStr;
 
 use crate::address::{Address, short};
 use crate::fault::Fault;

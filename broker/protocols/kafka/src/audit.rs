@@ -3,8 +3,8 @@
 use std::fmt::Display;
 
 use tracing::info;
-use warren_amqp::Value;
 use warren_broker::events::Event;
+use warren_fields::Value;
 use warren_kafka::ErrorCode;
 
 use crate::session::Session;

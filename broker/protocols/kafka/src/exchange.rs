@@ -5,11 +5,11 @@ use std::hash::Hasher;
 use std::sync::Arc;
 
 use fnv::FnvHasher;
-use warren_amqp::ShortStr;
 use warren_broker::heavy;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Publish;
 use warren_client_layer::request::{PublishError, Published, RequestChannel};
+use warren_fields::ShortStr;
 use warren_kafka::batch::Batch;
 use warren_kafka::{ErrorCode, Uuid};
 

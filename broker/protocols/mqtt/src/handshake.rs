@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tracing::{debug, warn};
-use warren_amqp::{FieldTable, Value};
 use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::channel::unique_name;
 use warren_client_layer::connection::Connection;
@@ -12,6 +11,7 @@ use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open};
 use warren_client_layer::report::Tuning;
 use warren_convert::mqtt::{Expiry, Publication, publisher_id};
+use warren_fields::{FieldTable, Value};
 use warren_mqtt::{ConnAck, Connect, MAX_PACKET_SIZE, Packet, Problem, Properties, Property, Reason, Version, topic};
 use warren_mqtt_state::{Claim, Ending, queues};
 

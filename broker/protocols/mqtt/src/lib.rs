@@ -29,7 +29,6 @@ mod wire;
 
 use std::sync::Arc;
 
-use warren_amqp::ShortStr;
 use warren_broker::auth::Credentials;
 use warren_client_layer::Registry;
 use warren_client_layer::driver::{self, Driver};
@@ -37,6 +36,7 @@ use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
 use warren_client_layer::report::Protocol;
 use warren_config::MqttConfig;
+use warren_fields::ShortStr;
 use warren_mqtt::Version;
 use warren_mqtt_state::MqttState;
 

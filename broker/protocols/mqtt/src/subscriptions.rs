@@ -2,8 +2,8 @@
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
-use warren_amqp::ShortStr;
 use warren_convert::mqtt::Publication;
+use warren_fields::ShortStr;
 use warren_mqtt::QoS;
 use warren_mqtt::topic::TopicTree;
 use warren_mqtt_state::queues;

@@ -2,7 +2,6 @@
 
 use std::fmt::{self, Display};
 
-use warren_amqp::ReplyCode;
 use warren_broker::operations::OperationError;
 use warren_client_layer::{ChannelError, LimitError};
 use warren_convert::stomp::HeaderError;
@@ -30,9 +29,9 @@ impl Fault {
         Self { is_fatal: true, ..Self::new(message, detail) }
     }
 
-    /// An error that closes the connection, named after the reply code of AMQP 0-9-1.
-    pub(crate) fn of_code(code: ReplyCode, detail: impl Display) -> Self {
-        Self::fatal(&code.name().to_ascii_lowercase(), format_args!("{} - {detail}", code.name()))
+    /// An error that closes the connection, with one of RabbitMQ's error names, such as `NOT_FOUND`.
+    pub(crate) fn of_code(code: &str, detail: impl Display) -> Self {
+        Self::fatal(&code.to_ascii_lowercase(), format_args!("{code} - {detail}"))
     }
 
     /// Names the receipt of the frame that failed, unless one is named already.
@@ -84,23 +83,21 @@ impl From<HeaderError> for Fault {
 
 impl From<LimitError> for Fault {
     fn from(error: LimitError) -> Self {
-        Self::of_code(ReplyCode::NotAllowed, error)
+        Self::of_code("NOT_ALLOWED", error)
     }
 }
 
 impl From<ChannelError> for Fault {
     fn from(error: ChannelError) -> Self {
         let code = match &error {
-            ChannelError::Operation(OperationError::Refused(refusal)) => {
-                ReplyCode::from_code(refusal.code().0).unwrap_or(ReplyCode::InternalError)
-            }
+            ChannelError::Operation(OperationError::Refused(refusal)) => refusal.code().1,
             ChannelError::Operation(OperationError::AccessRefused(_)) | ChannelError::ExclusiveUse(_) => {
-                ReplyCode::AccessRefused
+                "ACCESS_REFUSED"
             }
-            ChannelError::Operation(OperationError::NotSupported(_)) => ReplyCode::NotImplemented,
-            ChannelError::CatalogUnavailable(_) => ReplyCode::InternalError,
-            ChannelError::QueueTimeout | ChannelError::QueueDeleted(_) => ReplyCode::NotFound,
-            _ => ReplyCode::PreconditionFailed,
+            ChannelError::Operation(OperationError::NotSupported(_)) => "NOT_IMPLEMENTED",
+            ChannelError::CatalogUnavailable(_) => "INTERNAL_ERROR",
+            ChannelError::QueueTimeout | ChannelError::QueueDeleted(_) => "NOT_FOUND",
+            _ => "PRECONDITION_FAILED",
         };
         Self::of_code(code, error)
     }

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use rand::distr::{Alphanumeric, SampleString};
-use warren_amqp::{FieldTable, Value};
 use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::channel::Channel;
 use warren_client_layer::connection::Connection;
@@ -11,6 +10,7 @@ use warren_client_layer::handshake::{Handshake, Open};
 use warren_client_layer::report::Tuning;
 use warren_client_layer::sasl::SaslError;
 use warren_config::StompConfig;
+use warren_fields::{FieldTable, Value};
 use warren_stomp::{Command, Frame, Version};
 
 use crate::StompServer;

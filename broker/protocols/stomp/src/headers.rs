@@ -5,11 +5,11 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use rand::distr::{Alphanumeric, SampleString};
-use warren_amqp::{FieldTable, Value};
 use warren_broker::arguments::from_wire;
 use warren_broker::operations::queue_name;
 use warren_client_layer::channel::Declare;
 use warren_convert::stomp::{HeaderError, number};
+use warren_fields::{FieldTable, Value};
 use warren_stomp::{Destination, Frame};
 
 use crate::fault::Fault;

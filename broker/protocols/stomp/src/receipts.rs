@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Buf, BytesMut};
-use warren_amqp::ReplyCode;
 use warren_client_layer::channel::Confirm;
 use warren_stomp::{Command, Output};
 
@@ -82,7 +81,7 @@ impl Receipts {
             let id = &self.ids[..receipt.id_len];
             if receipt.is_rejected {
                 let detail = "a queue rejected the message: it is full or unavailable";
-                return Err(Fault::of_code(ReplyCode::ResourceError, detail).with_receipt(Some(id)));
+                return Err(Fault::of_code("RESOURCE_ERROR", detail).with_receipt(Some(id)));
             }
             out.frame(Command::Receipt, &[("receipt-id", id)], b"");
             self.ids.advance(receipt.id_len);

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::BytesMut;
 use rustc_hash::FxHashMap;
-use warren_amqp::{ReplyCode, ShortStr};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Delivery;
 use warren_convert::stomp::{HeaderError, ToHeaders};
+use warren_fields::ShortStr;
 use warren_stomp::{Command, Frame, Output, Version, put_escaped, put_header, put_number};
 
 use crate::fault::Fault;
@@ -90,7 +90,7 @@ impl Subscriptions {
         }
         if self.by_tag.len() == MAX_SUBSCRIPTIONS {
             let detail = format_args!("a connection may have at most {MAX_SUBSCRIPTIONS} subscriptions");
-            return Err(Fault::of_code(ReplyCode::NotAllowed, detail));
+            return Err(Fault::of_code("NOT_ALLOWED", detail));
         }
         let mut id_prefix = BytesMut::new();
         put_escaped(&mut id_prefix, self.version, format!("{tag}{SEPARATOR}{}{SEPARATOR}", self.session).as_bytes());

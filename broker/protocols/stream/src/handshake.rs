@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use tracing::{debug, info};
-use warren_amqp::{FieldTable, ShortStr, Value};
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
 use warren_client_layer::report::Tuning;
 use warren_client_layer::sasl::{self, SaslError};
+use warren_fields::{FieldTable, ShortStr, Value};
 use warren_stream::{Code, Command, Key, Properties, Request};
 
 use crate::fault::End;

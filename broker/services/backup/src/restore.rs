@@ -12,7 +12,8 @@ use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::{alarm, events};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_catalog::{Command, State};
-use warren_convert::amqp091::{BARE, delay, mark, origin};
+use warren_convert::CODEC;
+use warren_convert::amqp091::{delay, mark, origin};
 use warren_http_client::model::Restored;
 use warren_membership::clock;
 use warren_message::{History, Message, Origin, RemoteQueue};
@@ -277,7 +278,7 @@ impl Restore {
     fn addressed(&mut self, Saved { offset, time, message }: Saved) -> Message {
         let message = if self.target.is_room { delayed(message, time, self.target.has_history) } else { message };
         if self.target.has_history || !message.envelope.is_missing() {
-            let mut envelope = BARE.envelope_of(&message);
+            let mut envelope = CODEC.envelope_of(&message);
             let annotations = &mut envelope.annotations;
             annotations.is_late = self.saved.is_late;
             annotations.sender.origin = Some(Origin { queue: self.source, sequence: offset.0 + 1, floor: 1 });

@@ -2,8 +2,7 @@
 //! its format, routing keys and annotations.
 
 use warren_amqp::ShortStr;
-use warren_convert::amqp091::{self, BARE};
-use warren_convert::stored;
+use warren_convert::{CODEC, amqp091, stored};
 use warren_membership::clock;
 use warren_message::{Envelope, Format, History, Message, Sender};
 
@@ -54,7 +53,7 @@ pub(super) fn prepare(
 }
 
 fn of_stored(mut message: Message, marks: &Marks, redelivered: bool) -> Option<(Message, Envelope)> {
-    let mut envelope = BARE.envelope_of(&message);
+    let mut envelope = CODEC.envelope_of(&message);
     let has_view = matches!(envelope.format, Format::AMQP_10 | Format::MQTT);
     if !has_view && envelope.format != Format::AMQP_091 {
         amqp091::convert(&mut message);

@@ -17,8 +17,8 @@ const HEAD: &str = "\
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::ShortStr;
 use crate::method::{Arguments, MethodId};
-use crate::short_str::ShortStr;
 use crate::table::FieldTable;
 use crate::wire::{self, Cursor, WireError};
 

@@ -3,8 +3,8 @@
 use warren_amqp::{FieldTable, Properties, Value};
 use warren_message::Message;
 
-use super::{BARE, converted, mark};
-use crate::Original;
+use super::{converted, mark};
+use crate::{CODEC, Original};
 
 /// The header with the delay in milliseconds.
 pub const HEADER: &str = "x-delay";
@@ -36,13 +36,13 @@ fn fraction(value: &Value) -> Option<f64> {
 /// The delay of a message in milliseconds; 0 if it has none.
 #[must_use]
 pub fn of(message: &Message) -> u32 {
-    BARE.envelope_of(message).annotations.delay.unwrap_or(0)
+    CODEC.envelope_of(message).annotations.delay.unwrap_or(0)
 }
 
 /// The message with another delay in its envelope, of one millisecond at least. Consumers see the original header.
 #[must_use]
 pub fn set_remaining(message: Message, millis: u64) -> Message {
-    let mut envelope = BARE.envelope_of(&message);
+    let mut envelope = CODEC.envelope_of(&message);
     envelope.annotations.delay = Some(u32::try_from(millis).unwrap_or(u32::MAX).max(1));
     Message { envelope: envelope.encode(), ..message }
 }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_are_numbers_from_1_on_however_they_are_written() {
+    fn a_delay_is_a_positive_number_of_any_type() {
         let of = |value: Value| read(&FieldTable::from([(HEADER, value)]));
         let cases = [
             (Value::from(5), Some(5)),

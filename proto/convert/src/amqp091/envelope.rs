@@ -60,7 +60,7 @@ fn annotations(properties: &Properties, headers: &FieldTable) -> Annotations {
     let ttl = || headers.get("x-cache-ttl")?.as_i64()?.try_into().ok();
     Annotations {
         delay: delay::read(headers),
-        schedule: schedule::read(properties).ok().flatten(),
+        schedule: schedule::read(headers, properties.message_id().as_deref()).ok().flatten(),
         deduplication_ttl: deduplication_value.as_ref().and_then(|_| ttl()),
         deduplication_value,
         notify: request.map(|request| Notify { check_after: request.check_after }),
@@ -93,7 +93,7 @@ mod tests {
     use warren_message::{GroupKey, Message, ScheduleCommand, group_hash};
 
     use super::*;
-    use crate::amqp091::BARE;
+    use crate::CODEC;
 
     #[test]
     fn bare_and_sealed_messages_have_the_same_group() {
@@ -106,10 +106,10 @@ mod tests {
             let bare = Message::bare("x".into(), name.unwrap_or_default().into(), properties, Bytes::new());
             let sealed = Message { envelope: envelope(&bare.properties).encode(), ..bare.clone() };
             for key in [GroupKey::Id, GroupKey::Header("tenant".into()), GroupKey::RoutingKey] {
-                let hashes = [&bare, &sealed].map(|message| BARE.group_hash(&key, message));
+                let hashes = [&bare, &sealed].map(|message| CODEC.group_hash(&key, message));
                 assert_eq!(hashes, [name.map(|name| group_hash(name.as_bytes())); 2], "{key} {name:?}");
             }
-            assert_eq!(BARE.group_hash(&GroupKey::Header("other".into()), &sealed), None);
+            assert_eq!(CODEC.group_hash(&GroupKey::Header("other".into()), &sealed), None);
         }
     }
 

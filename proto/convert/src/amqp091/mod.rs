@@ -5,15 +5,18 @@ mod envelope;
 pub mod mark;
 pub mod notify;
 pub mod origin;
+mod publish;
 pub mod schedule;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 use warren_message::{EncodedEnvelope, Format, GROUP_HEADER, Message};
 
-pub use crate::CODEC as BARE;
+use crate::CODEC;
+
 pub use envelope::envelope;
 pub(crate) use envelope::header;
+pub use publish::Publish;
 
 /// The longest exchange name, routing key and message ID, in bytes.
 const SHORT: usize = u8::MAX as usize;
@@ -42,7 +45,7 @@ pub fn converted(mut message: Message) -> Message {
 
 #[cold]
 fn translate(message: &mut Message) {
-    let envelope = BARE.envelope_of(message);
+    let envelope = CODEC.envelope_of(message);
     let mut added: Vec<(&'static str, Bytes)> = Vec::new();
     let own = warren_amqp::Properties::parse(&message.properties).ok().filter(|_| envelope.format == Format::AMQP_091);
     let mut builder = own.map(|own| own.to_builder()).unwrap_or_else(|| {
@@ -92,7 +95,7 @@ mod tests {
         let properties = PropertiesBuilder { priority: Some(9), ..PropertiesBuilder::default() }.encode();
         let bare = Message::bare("x".into(), "k".into(), properties, "body".into());
         let mut sealed = [(1, bare.clone())];
-        BARE.seal(&mut sealed, false);
+        CODEC.seal(&mut sealed, false);
         assert!(sealed[0].1.envelope.is_special());
         let delivered = converted(sealed[0].1.clone());
         assert_eq!((delivered.properties.as_ptr(), &delivered), (bare.properties.as_ptr(), &bare));
@@ -126,7 +129,7 @@ mod tests {
         let numbered = |number| Sequence { session: 7, number, floor: 1 }.write(&plain, &mut bytes::BytesMut::new());
         let all = [numbered(1), plain.clone(), plain.clone(), numbered(2), numbered(2)];
         let mut messages = all.map(|properties| (0, Message { properties, ..Message::default() }));
-        BARE.seal(&mut messages, false);
+        CODEC.seal(&mut messages, false);
         assert!(messages.iter().all(|(_, message)| message.properties == plain));
         let origins = messages.map(|(_, mut message)| message.envelope.take_sender()?.origin);
         let origin = |sequence| Some(Origin { queue: RemoteQueue::session(7), sequence, floor: 1 });

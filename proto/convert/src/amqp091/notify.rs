@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_publisher_names_a_queue_and_perhaps_a_time() {
+    fn a_request_has_a_queue_and_an_optional_check_time() {
         let of = |check: Value| read(&FieldTable::from([(HEADER, Value::from("q")), (CHECK_AFTER, check)]));
         let request = |check_after| Ok(Some(Request { queue: "q".into(), check_after }));
         assert_eq!(read(&FieldTable::from([(HEADER, Value::from("q"))])), request(None));
@@ -65,8 +65,8 @@ mod tests {
             (of(Value::from(5)), of(Value::F64(5.5)), of(Value::from(0))),
             (request(Some(5)), request(Some(5)), request(Some(0)))
         );
-        for odd in [Value::from("5"), Value::from(-1), Value::from(true)] {
-            assert!(of(odd).is_err_and(|text| text.contains(CHECK_AFTER)));
+        for invalid in [Value::from("5"), Value::from(-1), Value::from(true)] {
+            assert!(of(invalid).is_err_and(|text| text.contains(CHECK_AFTER)));
         }
         assert!(read(&FieldTable::from([(HEADER, Value::from(1))])).is_err_and(|text| text.contains(HEADER)));
         assert_eq!(read(&FieldTable::from([(CHECK_AFTER, Value::from("alone"))])), Ok(None));

@@ -1,18 +1,109 @@
-//! Derives the envelope of a message that an AMQP 1.0 client has published.
+//! A message that an AMQP 1.0 client publishes, and its envelope.
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use warren_amqp::ShortStr;
 use warren_amqp10::section::{header, property};
 use warren_amqp10::{Sections, Value};
-use warren_message::{Envelope, Format};
+use warren_message::{Envelope, Format, Message};
 
 use super::to_091;
 use super::values::seconds;
-use crate::amqp091;
+use crate::{Incoming, Metadata, amqp091};
 
 /// The annotation with the time before which a message is not delivered, in milliseconds since 1970.
 const DELIVERY_TIME: &str = "x-opt-delivery-time";
+/// The bytes that the envelopes of several messages share in one allocation.
+const SCRATCH: usize = 2048;
+
+/// A published AMQP 1.0 message.
+#[derive(Debug)]
+pub struct Amqp10Publish<'a> {
+    address: (ShortStr, ShortStr),
+    source: &'a Bytes,
+    sections: &'a Sections<'a>,
+    topic_client: Option<Bytes>,
+    /// Empty unless the message [needs a view](needs_view).
+    view: Bytes,
+}
+
+impl<'a> Amqp10Publish<'a> {
+    /// `address` is the exchange and the routing key. `sections` must be parsed from `source`.
+    ///
+    /// `topic_client` is the client's ID if the message goes to a JMS topic. The message then carries the ID for
+    /// subscriptions that exclude their own client, and is not mandatory, because a topic need not have subscribers.
+    #[inline]
+    #[must_use]
+    pub fn new(
+        address: (ShortStr, ShortStr),
+        source: &'a Bytes,
+        sections: &'a Sections<'a>,
+        topic_client: Option<Bytes>,
+    ) -> Self {
+        let view = if needs_view(sections) { to_091::view(source, sections) } else { Bytes::new() };
+        Self { address, source, sections, topic_client, view }
+    }
+}
+
+impl Incoming for Amqp10Publish<'_> {
+    #[inline]
+    fn address(&self) -> (&ShortStr, &ShortStr) {
+        (&self.address.0, &self.address.1)
+    }
+
+    #[inline]
+    fn size(&self) -> usize {
+        self.source.len()
+    }
+
+    #[inline]
+    fn is_mandatory(&self) -> bool {
+        self.topic_client.is_none()
+    }
+
+    #[inline]
+    fn raw_user_id(&self) -> Option<&[u8]> {
+        // Every message with a user ID has a view.
+        match self.properties().map(|_| self.sections.properties.field(property::USER_ID))? {
+            Value::Binary(user) | Value::String(user) => Some(user),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    fn properties(&self) -> Option<&Bytes> {
+        Some(&self.view).filter(|view| !view.is_empty())
+    }
+
+    fn set_properties(&mut self, properties: Bytes) {
+        self.view = properties;
+    }
+
+    fn metadata(&self) -> Metadata {
+        match self.properties() {
+            Some(view) => Metadata::parse(view).unwrap_or_default(),
+            None => to_091::metadata(self.source, self.sections),
+        }
+    }
+
+    #[inline]
+    fn into_message(self, scratch: &mut BytesMut) -> Message {
+        let Self { address: (exchange, routing_key), source, sections, topic_client, view } = self;
+        if scratch.capacity() < SCRATCH / 8 {
+            scratch.reserve(SCRATCH);
+        }
+        let mut envelope = envelope(source, sections, &view);
+        envelope.annotations.client = topic_client;
+        Message {
+            exchange: exchange.into_bytes(),
+            routing_key: routing_key.into_bytes(),
+            envelope: envelope.encode_into(scratch),
+            properties: view,
+            body: source.clone(),
+        }
+    }
+}
 
 /// Whether the message has a user ID, which must be checked, or a header that the broker may act on. Such a message is
 /// stored with its [`view`](super::view), so that it is treated exactly as a 0-9-1 message with these headers.

@@ -8,6 +8,7 @@ use warren_message::Message;
 
 use super::values::{Converter, seconds, uuid_urn};
 use super::{CC, ENCODED_BODY, EXCHANGE, ROUTING_KEY, SHORT, TYPE};
+use crate::Metadata;
 
 /// Headers beyond this many bytes are dropped, because 0-9-1 delivers all properties in one frame.
 pub(super) const MAX_HEADERS: usize = 120 << 10;
@@ -41,6 +42,24 @@ pub(crate) fn to_091(message: &mut Message) {
 /// The encoded 0-9-1 properties of a message. `sections` must be parsed from `source`.
 #[must_use]
 pub fn view(source: &Bytes, sections: &Sections<'_>) -> Bytes {
+    let Sections { header, properties, annotations, .. } = *sections;
+    let short_property = |index| short(source, properties.field(index));
+    let kind = sections.has_typed_body.then(|| ENCODED_BODY.into());
+    metadata(source, sections).encode(PropertiesBuilder {
+        delivery_mode: match header.field(header::DURABLE) {
+            Value::Bool(durable) => Some(1 + u8::from(durable)),
+            _ => None,
+        },
+        priority: if let Value::U8(priority) = header.field(header::PRIORITY) { Some(priority) } else { None },
+        content_type: short_property(property::CONTENT_TYPE),
+        content_encoding: short_property(property::CONTENT_ENCODING),
+        app_id: short_property(property::GROUP_ID),
+        kind: kind.or_else(|| short(source, annotations.get(TYPE)?)),
+        ..PropertiesBuilder::default()
+    })
+}
+
+pub(super) fn metadata(source: &Bytes, sections: &Sections<'_>) -> Metadata {
     let Sections { header, properties, annotations, application_properties, .. } = *sections;
     let short_property = |index| short(source, properties.field(index));
     let mut headers = Headers { source, fields: Vec::new(), converter: Converter { space: MAX_HEADERS } };
@@ -53,30 +72,18 @@ pub fn view(source: &Bytes, sections: &Sections<'_>) -> Bytes {
             headers.add(source.slice_ref(name), value);
         }
     }
-    let kind = sections.has_typed_body.then(|| ENCODED_BODY.into());
-    let properties = PropertiesBuilder {
-        delivery_mode: match header.field(header::DURABLE) {
-            Value::Bool(durable) => Some(1 + u8::from(durable)),
-            _ => None,
-        },
-        priority: if let Value::U8(priority) = header.field(header::PRIORITY) { Some(priority) } else { None },
-        expiration: if let Value::U32(ttl) = header.field(header::TTL) { Some(ttl.to_string().into()) } else { None },
+    Metadata {
+        headers: headers.finish(),
         message_id,
-        user_id: short_property(property::USER_ID).filter(|user| std::str::from_utf8(user).is_ok()),
-        reply_to: short_property(property::REPLY_TO).map(reply_queue),
         correlation_id,
-        content_type: short_property(property::CONTENT_TYPE),
-        content_encoding: short_property(property::CONTENT_ENCODING),
         timestamp: match properties.field(property::CREATION_TIME) {
             Value::Timestamp(time) => Some(seconds(time)),
             _ => None,
         },
-        app_id: short_property(property::GROUP_ID),
-        kind: kind.or_else(|| short(source, annotations.get(TYPE)?)),
-        headers: headers.finish(),
-        cluster_id: None,
-    };
-    properties.encode()
+        expiration: if let Value::U32(ttl) = header.field(header::TTL) { Some(ttl.to_string().into()) } else { None },
+        reply_to: short_property(property::REPLY_TO).map(reply_queue),
+        user_id: short_property(property::USER_ID).filter(|user| std::str::from_utf8(user).is_ok()),
+    }
 }
 
 fn short(source: &Bytes, value: Value<'_>) -> Option<Bytes> {

@@ -8,6 +8,7 @@
 
 mod from_091;
 mod publication;
+mod publish;
 mod request;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -23,6 +24,7 @@ use warren_mqtt::{Property, PropertyIter, topic};
 
 pub use from_091::from_091;
 pub use publication::{Expiry, Publication, publisher_id};
+pub use publish::MqttPublish;
 pub(crate) use request::Request;
 pub(crate) use to_091::to_091;
 pub use to_091::view;

@@ -5,8 +5,9 @@ use warren_amqp10::{Sections, Value as Amqp10};
 use warren_message::GroupKey;
 
 use super::*;
+use crate::CODEC;
 use crate::Original;
-use crate::amqp091::{BARE, converted};
+use crate::amqp091::converted;
 
 fn encoded(properties: &[Property<'_>]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -81,7 +82,7 @@ fn properties_become_those_of_amqp() {
         Message::bare("amq.topic".into(), "v1.0.a".into(), expected.encode(), "p".into())
     );
     assert_eq!(message.envelope.decode().unwrap().ttl, Some(60_000));
-    assert_eq!(BARE.group_name(&GroupKey::Header("b".into()), &message.row()).as_deref(), Some(&b"first"[..]));
+    assert_eq!(CODEC.group_name(&GroupKey::Header("b".into()), &message.row()).as_deref(), Some(&b"first"[..]));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use warren_message::Message;
 use warren_mqtt::{Property, PropertyIter, topic};
 
 use super::{CORRELATION, Publication, RESPONSE_TOPIC, TOPIC, user_properties};
+use crate::Metadata;
 
 /// Headers beyond this many bytes are dropped, because 0-9-1 delivers all properties in one frame.
 const MAX_HEADERS: usize = 120 << 10;
@@ -24,23 +25,32 @@ pub(crate) fn to_091(message: &mut Message) {
 /// The encoded 0-9-1 properties of a message.
 #[must_use]
 pub fn view(publication: &Publication<'_>) -> Bytes {
-    let mut builder = PropertiesBuilder {
+    let content_type = PropertyIter::new(publication.properties).filter_map(|property| match property {
+        Property::ContentType(text) if is_short(text.as_bytes()) => Some(Bytes::copy_from_slice(text.as_bytes())),
+        _ => None,
+    });
+    metadata(publication).encode(PropertiesBuilder {
         delivery_mode: Some(if publication.qos > 0 { 2 } else { 1 }),
-        expiration: publication.expiry.map(|expiry| expiry.ttl().to_string().into()),
+        content_type: content_type.last(),
         ..PropertiesBuilder::default()
-    };
-    let mut headers = Headers { fields: BTreeMap::new(), room: MAX_HEADERS };
+    })
+}
+
+fn is_short(bytes: &[u8]) -> bool {
+    bytes.len() <= ShortStr::MAX && !bytes.contains(&0) && str::from_utf8(bytes).is_ok()
+}
+
+pub(super) fn metadata(publication: &Publication<'_>) -> Metadata {
+    let expiration = publication.expiry.map(|expiry| expiry.ttl().to_string().into());
+    let mut metadata = Metadata { expiration, ..Metadata::default() };
+    let mut headers = Headers { fields: BTreeMap::new(), space: MAX_HEADERS };
     if publication.topic.len() > ShortStr::MAX || publication.topic.contains('.') {
         headers.add(TOPIC, publication.topic.as_bytes());
     }
-    let is_short = |bytes: &[u8]| bytes.len() <= ShortStr::MAX && !bytes.contains(&0) && str::from_utf8(bytes).is_ok();
     for property in PropertyIter::new(publication.properties) {
         match property {
-            Property::ContentType(text) if is_short(text.as_bytes()) => {
-                builder.content_type = Some(Bytes::copy_from_slice(text.as_bytes()));
-            }
             Property::CorrelationData(data) if is_short(data) => {
-                builder.correlation_id = Some(Bytes::copy_from_slice(data));
+                metadata.correlation_id = Some(Bytes::copy_from_slice(data));
             }
             Property::CorrelationData(data) => headers.add(CORRELATION, data),
             Property::ResponseTopic(topic) => headers.add(RESPONSE_TOPIC, topic::to_key(topic).as_bytes()),
@@ -53,27 +63,27 @@ pub fn view(publication: &Publication<'_>) -> Bytes {
     }
     if !headers.fields.is_empty() {
         let fields = headers.fields.into_iter().map(|(name, value)| (Bytes::copy_from_slice(name.as_bytes()), value));
-        builder.headers = Some(fields.collect());
+        metadata.headers = Some(fields.collect());
     }
-    builder.encode()
+    metadata
 }
 
 /// The headers of the converted message, sorted by name.
 struct Headers<'a> {
     fields: BTreeMap<&'a str, Value>,
-    room: usize,
+    space: usize,
 }
 
 impl<'a> Headers<'a> {
     /// Adds a header, unless its name is taken or too long, or it does not fit.
     fn add(&mut self, name: &'a str, value: &[u8]) {
         // A field also has a type and two lengths.
-        let Some(room) = self.room.checked_sub(name.len() + value.len() + 6) else { return };
+        let Some(space) = self.space.checked_sub(name.len() + value.len() + 6) else { return };
         if name.len() <= ShortStr::MAX && !self.fields.contains_key(name) {
             // AMQP clients decode a string as text, so other bytes become a byte array.
             let kind = if str::from_utf8(value).is_ok() { Value::LongStr } else { Value::Octets };
             self.fields.insert(name, kind(Bytes::copy_from_slice(value)));
-            self.room = room;
+            self.space = space;
         }
     }
 }

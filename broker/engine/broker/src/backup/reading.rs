@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use warren_convert::amqp091::BARE;
+use warren_convert::CODEC;
 use warren_message::Message;
 use warren_replication::queue_state::QueueState;
 use warren_replication::ranges::RangeSet;
@@ -167,7 +167,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
             if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
                 stream.set_deleted(Offset(offset), state.live());
             }
-            let time = if is_delay_queue { due.of(BARE, offset, time, message) } else { Some(time) };
+            let time = if is_delay_queue { due.of(CODEC, offset, time, message) } else { Some(time) };
             if let Some(time) = time {
                 out.add(&Record::Message(Saved { offset: Offset(offset), time, message: message.clone() }));
             }

@@ -21,11 +21,11 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use warren_amqp::{Properties, PropertiesBuilder};
+use warren_amqp::ShortStr;
 use warren_convert::amqp091::{mark, notify};
-use warren_convert::mqtt::{self, Publication};
+use warren_convert::mqtt::{self, MqttPublish, Publication};
+use warren_convert::{Incoming, Metadata};
 use warren_message::{Format, Message, Sender};
-use warren_mqtt::topic;
 
 pub use fan_out::{Outbox, Pause};
 pub use run::Run;
@@ -59,17 +59,17 @@ pub async fn publish(
     exchange: &str,
     publications: Vec<(Bytes, Sender)>,
 ) -> Vec<Outcome> {
-    let (routing, mut outbox) = (broker.routing(), Outbox::default());
+    let (routing, mut outbox, name) = (broker.routing(), Outbox::default(), ShortStr::truncated(exchange));
     let route = |(body, sender): (Bytes, Sender)| {
         let Some(publication) = Publication::parse(&body) else { return Default::default() };
-        let (key, view) = (topic::to_short_key(publication.topic), mqtt::view(&publication));
-        let parsed = Properties::parse(&view).ok();
-        let addressed = Addressed { keys: &[&key], topic: Some(publication.topic), properties: parsed.as_ref() };
+        let mut publish = MqttPublish::new(&name, publication, sender, false);
+        let (key, metadata) = (publish.address().1.as_str(), publish.metadata());
+        let addressed = Addressed { keys: &[key], topic: publish.topic(), metadata: Some(&metadata) };
         let route = routing.route_message(vhost, exchange, addressed).unwrap_or_default();
-        let properties = parsed.filter(|_| mqtt::needs_view(&publication)).map(untrusted).unwrap_or_default();
-        let envelope = mqtt::envelope(&publication, &properties, sender);
-        let message =
-            Message { exchange: exchange.to_owned().into(), routing_key: key.into(), envelope, properties, body };
+        if let Some(view) = publish.properties() {
+            publish.set_properties(untrusted(view, metadata));
+        }
+        let message = publish.into_message(&mut BytesMut::new());
         outbox.push(route.audience, &message);
         (route.queues, message)
     };
@@ -81,14 +81,14 @@ pub async fn publish(
 }
 
 /// The view of a message whose publisher's permissions are unknown, so that it cannot claim to be a dead letter.
-fn untrusted(view: Properties) -> Bytes {
-    match view.headers().filter(|headers| headers.names().any(first_death::is_claimed_by)) {
+fn untrusted(view: &Bytes, metadata: Metadata) -> Bytes {
+    match metadata.headers.as_ref().filter(|headers| headers.names().any(first_death::is_claimed_by)) {
         Some(headers) => {
             // The mark that hides the added header would also enable a request for notifications.
-            let headers = first_death::distrust(&headers);
+            let headers = first_death::distrust(headers);
             let headers = headers.iter().filter(|(name, _)| !notify::is_one(name)).collect();
-            mark::set(&PropertiesBuilder { headers: Some(headers), ..view.to_builder() }.encode())
+            mark::set(&Metadata { headers: Some(headers), ..metadata }.rewrite(view))
         }
-        None => view.as_bytes().clone(),
+        None => view.clone(),
     }
 }

@@ -166,7 +166,7 @@ impl Access {
         }
     }
 
-    /// Checks the user ID of an AMQP 1.0 message.
+    /// Checks the [raw user ID](warren_convert::Incoming::raw_user_id) of a message.
     ///
     /// # Errors
     /// It names another user, whom this one may not impersonate.

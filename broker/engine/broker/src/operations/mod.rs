@@ -3,15 +3,13 @@
 //!
 //! - `access.rs`: a principal in one virtual host, which every operation needs
 //! - `topology.rs`: declaring, deleting, binding; `topics.rs`: streams and super streams
-//! - `publish.rs`: the destinations of messages; `routes.rs`: the route cache; `orders.rs`: schedule commands for
-//!   delayed messages
+//! - `publish.rs`: the authorization and routing of messages; `routes.rs`: the route cache
 //! - `consume.rs`: the validation of consumers; `selectors.rs`: the selectors of consumers and queues
 //! - `mqtt.rs`: the permissions of MQTT topics and filters
 
 mod access;
 mod consume;
 mod mqtt;
-mod orders;
 mod publish;
 mod routes;
 mod selectors;
@@ -22,8 +20,8 @@ use warren_catalog::Refusal;
 
 pub use access::{Access, Visitor};
 pub use consume::{Consuming, Granted, not_for_streams};
-pub use publish::{Destinations, Publisher, Publishing};
-pub use routes::Routes;
+pub use publish::{Destinations, PublishRouter, PublishSource};
+pub use routes::RouteCache;
 pub use selectors::{SELECTOR, queue_selector};
 pub use topics::{MAX_TOPIC_PARTITIONS, NewPartition, Partition, Topic, TopicError};
 pub use topology::{Change, Operations, Present, exchange_name, queue_name};
@@ -61,7 +59,7 @@ impl OperationError {
         Err(Self::PreconditionFailed(format!("{part} size {size} is larger than configured max size {max_size}")))
     }
 
-    /// Whether the reason is that something does not exist.
+    /// Whether the operation names an object that does not exist.
     #[must_use]
     pub const fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused(Refusal::NotFound(_)))

@@ -1,41 +1,36 @@
-//! Publishing, whatever protocol a message comes by: checks permissions and properties, and finds
-//! the message's destinations.
+//! Authorizes and routes a published message of any format.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tracing::debug;
+use warren_amqp::Sequence;
 use warren_amqp::table::MAX_DEPTH;
 use warren_amqp::wire::WireError;
-use warren_amqp::{Properties, Sequence, ShortStr};
+use warren_catalog::State;
 use warren_convert::amqp091::{notify, schedule};
+use warren_convert::{Incoming, Metadata};
 use warren_replication::types::QueueId;
 
-use super::{Access, OperationError, Routes, orders};
+use super::{Access, OperationError, RouteCache};
 use crate::direct::{self, Address};
 use crate::mqtt::Audience;
 use crate::ports::{Addressed, CatalogAccess};
 use crate::routing::copies;
 use crate::{first_death, sites};
 
-/// A message to publish, without its body.
-#[derive(Debug)]
-pub struct Publishing<'a> {
-    /// The exchange to publish to.
-    pub exchange: &'a ShortStr,
-    /// The message's routing key.
-    pub routing_key: &'a ShortStr,
-    /// The original topic of an MQTT message.
-    pub topic: Option<&'a str>,
-    /// As AMQP encodes them.
-    pub properties: Bytes,
-    /// Where direct replies to this channel go, if it consumes them.
+/// The channel that publishes a message.
+#[derive(Clone, Copy, Debug)]
+pub struct PublishSource<'a> {
+    /// The channel's user and virtual host.
+    pub access: &'a Access,
+    /// The channel's address for direct replies, if it consumes them.
     pub reply_to: Option<Address>,
-    /// The message comes from another multi-active site, over a link that states its origin.
-    pub from_site: bool,
+    /// Whether the channel belongs to a link that forwards the messages of another multi-active site.
+    pub is_site_link: bool,
 }
 
-/// Where a message goes, and with which properties.
+/// The destinations of a message.
 #[derive(Debug)]
 pub struct Destinations {
     /// The target queues.
@@ -44,136 +39,152 @@ pub struct Destinations {
     pub audience: Audience,
     /// The requesters, if the message is a direct reply.
     pub replies: Vec<Address>,
-    /// The properties to store with the message.
-    pub properties: Bytes,
 }
 
-/// Finds the destinations of a publisher's messages. It remembers the last valid properties,
-/// because publishers tend to repeat them.
+/// Authorizes and routes the messages of one channel. It caches the last valid properties, because publishers tend to
+/// repeat them.
 #[derive(Debug, Default)]
-pub struct Publisher {
-    checked: Vec<u8>,
-    /// [`Routes::renewals`] when they were checked.
+pub struct PublishRouter {
+    authorized: Vec<u8>,
+    /// [`RouteCache::renewals`] when they were authorized.
     renewals: u64,
-    asks: Asks,
+    directives: Directives,
 }
 
-/// What properties ask for that most do not.
+/// The features that a message's metadata requests. Most messages request none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Asks {
-    /// The message is a request: `reply-to` names the pseudo-queue [`direct::QUEUE`].
-    reply: bool,
-    /// The headers `CC` or `BCC` name further routing keys; see [`copies`].
+struct Directives {
+    /// `reply-to` names the pseudo-queue [`direct::QUEUE`].
+    direct_reply: bool,
+    /// The headers `CC` or `BCC` add routing keys; see [`copies`].
     copies: bool,
-    /// The publisher wants to hear what becomes of the message; see [`notify`].
-    notice: bool,
-    /// The message may change what waits in a delayed-message exchange; see [`schedule`].
-    order: bool,
-    /// The headers claim that the message has died before, and the publisher is not trusted with that;
-    /// see [`first_death`].
-    deaths: bool,
+    /// The publisher requests notifications; see [`notify`].
+    notify: bool,
+    /// The message may be a [`schedule`] command.
+    schedule: bool,
+    /// The headers claim that the message was dead-lettered, and the publisher is not trusted with that claim; see
+    /// [`first_death`].
+    untrusted_deaths: bool,
 }
 
-impl Publisher {
-    /// The destinations of a message. There are none if no queue is bound.
+impl PublishRouter {
+    /// Returns the destinations of a message, and rewrites its properties if they request it. An unroutable message has no
+    /// destinations.
     ///
     /// # Errors
-    /// See [`OperationError`].
+    /// The exchange does not exist, the user lacks a permission, or the properties are invalid.
+    #[inline]
     pub fn route(
         &mut self,
-        routes: &mut Routes,
+        routes: &mut RouteCache,
         cluster: &dyn CatalogAccess,
-        access: &Access,
-        publishing: Publishing<'_>,
+        source: PublishSource<'_>,
+        message: &mut impl Incoming,
     ) -> Result<Destinations, OperationError> {
-        let Publishing { exchange, routing_key, topic, properties, reply_to, from_site } = publishing;
-        let parsed = || Properties::parse(&properties).ok();
-        let (queues, audience) = routes.find(cluster, access, exchange, (routing_key, topic), parsed)?;
-        if properties != self.checked || routes.renewals() != self.renewals {
-            let mut asks = check(&properties, access, || access.may_impersonate(&cluster.catalog()))?;
-            // Both kinds of header name a queue. A link's messages were written by others, so its own
-            // rights say nothing about them; links remove `x-notify` where it must not apply.
-            if asks.notice && !access.is_link() {
-                access.check_any_queue(&cluster.catalog())?;
-            }
-            if asks.deaths && !access.is_link() {
-                match access.check_any_queue(&cluster.catalog()) {
-                    Err(error) if access.is_undecided() => return Err(error),
-                    checked => asks.deaths = checked.is_err(),
-                }
-            }
-            (self.asks, self.renewals) = (asks, routes.renewals());
-            // Copied, because a slice would keep the whole read buffer alive. Encoded properties begin
-            // with flags, so the first ones never equal the empty initial value and are always checked.
-            properties[..].clone_into(&mut self.checked);
-        }
-        if self.asks.order {
-            orders::check(&cluster.catalog(), &access.vhost, exchange.as_str(), &properties)?;
-        }
-        let mut replies = Vec::new();
+        let (access, (exchange, routing_key)) = (source.access, message.address());
+        let (queues, audience) = routes.find(cluster, access, message)?;
+        let mut destinations = Destinations { queues, audience, replies: Vec::new() };
         if exchange.is_empty() {
-            replies.extend(Address::parse(routing_key.as_bytes()));
+            destinations.replies.extend(Address::parse(routing_key.as_bytes()));
         }
-        let mut destinations = Destinations { queues, audience, replies, properties };
-        if self.asks.reply || self.asks.copies || self.asks.notice || self.asks.deaths {
-            let publishing = (exchange, routing_key, topic, reply_to, from_site);
-            self.arrange(routes, cluster, access, publishing, &mut destinations)?;
+        if let Some(properties) = message.properties() {
+            if *properties != self.authorized || routes.renewals() != self.renewals {
+                (self.directives, self.renewals) = (authorize(cluster, access, properties)?, routes.renewals());
+                // Copied, because a slice would keep the whole read buffer alive. Encoded properties begin
+                // with flags, so the first ones never equal the empty initial value and are always checked.
+                properties[..].clone_into(&mut self.authorized);
+            }
+            if self.directives != Directives::default() {
+                self.apply_directives(routes, cluster, source, message, &mut destinations)?;
+            }
         }
-        if from_site {
+        if source.is_site_link {
             destinations.queues = without_site_links(cluster, destinations.queues);
         }
         Ok(destinations)
     }
 
-    /// Applies what the properties ask for: an address for direct replies, the mark, and further routing keys.
-    fn arrange(
+    /// Checks a schedule command, rewrites the properties, and routes the message again if it has further routing keys.
+    fn apply_directives(
         &self,
-        routes: &Routes,
+        routes: &RouteCache,
         cluster: &dyn CatalogAccess,
-        access: &Access,
-        (exchange, routing_key, topic, reply_to, from_site): (
-            &ShortStr,
-            &ShortStr,
-            Option<&str>,
-            Option<Address>,
-            bool,
-        ),
+        PublishSource { access, reply_to, is_site_link }: PublishSource<'_>,
+        message: &mut dyn Incoming,
         destinations: &mut Destinations,
     ) -> Result<(), OperationError> {
-        let mut parsed = parse(&destinations.properties)?;
-        if self.asks.reply {
-            parsed = parse(&addressed(&parsed, reply_to)?)?;
+        let (Some(mut properties), directives) = (message.properties().cloned(), self.directives) else {
+            return Ok(());
+        };
+        let ((exchange, routing_key), mut metadata) = (message.address(), parse(&properties)?);
+        if directives.schedule {
+            check_schedule_command(&cluster.catalog(), &access.vhost, exchange.as_str(), &metadata)?;
         }
-        if self.asks.deaths {
-            let mut distrusted = parsed.to_builder();
-            distrusted.headers = distrusted.headers.as_ref().map(first_death::distrust);
-            parsed = parse(&distrusted.encode())?;
+        if directives == (Directives { schedule: true, ..Directives::default() }) {
+            return Ok(());
         }
-        destinations.properties = copies::kept(&parsed);
+        if directives.direct_reply {
+            let missing = || OperationError::PreconditionFailed("fast reply consumer does not exist".to_owned());
+            metadata.reply_to = Some(reply_to.ok_or_else(missing)?.to_string().into());
+        }
+        if directives.untrusted_deaths {
+            metadata.headers = metadata.headers.as_ref().map(first_death::distrust);
+        }
+        if directives.direct_reply || directives.untrusted_deaths {
+            properties = metadata.clone().rewrite(&properties);
+        }
         // A message from another site's queue was already routed by these keys there.
-        let copies = self.asks.copies && !(from_site && exchange.is_empty());
-        let Some(headers) = parsed.headers().filter(|_| copies) else { return Ok(()) };
-        let selected = copies::keys(&headers).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
-        if exchange.is_empty() {
-            destinations.replies.extend(selected.iter().filter_map(|key| Address::parse(key)));
-            destinations.replies.sort_unstable();
-            destinations.replies.dedup();
+        let has_copies = directives.copies && !(is_site_link && exchange.is_empty());
+        if let Some(headers) = metadata.headers.as_ref().filter(|_| has_copies) {
+            let added = copies::keys(headers).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
+            if exchange.is_empty() {
+                destinations.replies.extend(added.iter().filter_map(|key| Address::parse(key)));
+                destinations.replies.sort_unstable();
+                destinations.replies.dedup();
+            }
+            let added = added.iter().filter_map(|key| std::str::from_utf8(key).ok());
+            let keys: Vec<&str> = std::iter::once(routing_key.as_str()).chain(added).collect();
+            let addressed = Addressed { keys: &keys, topic: message.topic(), metadata: Some(&metadata) };
+            (destinations.queues, destinations.audience) = routes.find_all(cluster, access, exchange, addressed)?;
         }
-        let keys: Vec<&str> = std::iter::once(routing_key.as_str())
-            .chain(selected.iter().filter_map(|key| std::str::from_utf8(key).ok()))
-            .collect();
-        let message = Addressed { keys: &keys, topic, properties: Some(&parsed) };
-        (destinations.queues, destinations.audience) = routes.find_all(cluster, access, exchange, message)?;
+        message.set_properties(copies::for_storage(properties));
         Ok(())
     }
 }
 
-/// The properties of a request, with the requester's address as `reply-to`.
-fn addressed(properties: &Properties, reply_to: Option<Address>) -> Result<Bytes, OperationError> {
-    let missing = || OperationError::PreconditionFailed("fast reply consumer does not exist".to_owned());
-    let mut addressed = properties.to_builder();
-    addressed.reply_to = Some(reply_to.ok_or_else(missing)?.to_string().into());
-    Ok(addressed.encode())
+/// Validates the properties that will be stored, and checks the permissions that their directives need.
+fn authorize(cluster: &dyn CatalogAccess, access: &Access, properties: &Bytes) -> Result<Directives, OperationError> {
+    let mut directives = validate(properties, access, || access.may_impersonate(&cluster.catalog()))?;
+    // Both kinds of header name a queue. A link forwards the messages of other users, so its own permissions are
+    // irrelevant; links remove `x-notify` where it must not apply.
+    if directives.notify && !access.is_link() {
+        access.check_any_queue(&cluster.catalog())?;
+    }
+    if directives.untrusted_deaths && !access.is_link() {
+        match access.check_any_queue(&cluster.catalog()) {
+            Err(error) if access.is_undecided() => return Err(error),
+            checked => directives.untrusted_deaths = checked.is_err(),
+        }
+    }
+    Ok(directives)
+}
+
+/// Rejects a schedule command for a delayed-message exchange if it is incomplete, or if a node does not support it yet.
+/// Other exchanges treat it as an ordinary message.
+fn check_schedule_command(
+    catalog: &State,
+    vhost: &str,
+    exchange: &str,
+    metadata: &Metadata,
+) -> Result<(), OperationError> {
+    let reason = match metadata.schedule_command() {
+        _ if catalog.exchange(vhost, exchange).is_ok_and(|exchange| exchange.delay_queue().is_none()) => return Ok(()),
+        Err(missing) => missing,
+        Ok(Some(_)) if !catalog.reschedules() => "not all nodes of the cluster run a version that supports it",
+        Ok(_) => return Ok(()),
+    };
+    let text = format!("invalid {} for exchange '{exchange}' in vhost '{vhost}': {reason}", schedule::HEADER);
+    Err(OperationError::PreconditionFailed(text))
 }
 
 /// Removes link queues from the targets of a message that comes from another site. They would send
@@ -188,8 +199,8 @@ fn without_site_links(cluster: &dyn CatalogAccess, queues: Arc<[QueueId]>) -> Ar
     queues.iter().filter(|id| !is_link(id)).copied().collect()
 }
 
-fn parse(properties: &Bytes) -> Result<Properties, OperationError> {
-    Properties::parse(properties).map_err(|error| {
+fn parse(properties: &Bytes) -> Result<Metadata, OperationError> {
+    Metadata::parse(properties).map_err(|error| {
         debug!(%error, "cannot decode content properties");
         match error {
             WireError::TooDeep => OperationError::PreconditionFailed(format!(
@@ -200,39 +211,39 @@ fn parse(properties: &Bytes) -> Result<Properties, OperationError> {
     })
 }
 
-/// Checks that the properties can be decoded, that the expiration, the sequence and the
-/// wish for notices are valid, and that the user id is the user's own, unless this user may impersonate others.
-fn check(properties: &Bytes, access: &Access, may_impersonate: impl FnOnce() -> bool) -> Result<Asks, OperationError> {
-    let properties = parse(properties)?;
-    if let Some(expiration) = properties.expiration() {
+/// Checks that the properties can be decoded, that the expiration, the sequence number and a request for notifications are
+/// valid, and that the user ID names the user, unless the user may impersonate others.
+fn validate(
+    properties: &Bytes,
+    access: &Access,
+    may_impersonate: impl FnOnce() -> bool,
+) -> Result<Directives, OperationError> {
+    let Metadata { headers, expiration, reply_to, user_id, .. } = parse(properties)?;
+    if let Some(expiration) = expiration {
         let text = String::from_utf8_lossy(&expiration);
-        if let Some(why) = expiration_error(&text) {
-            return Err(OperationError::PreconditionFailed(format!("invalid expiration '{text}': {why}")));
+        if let Some(reason) = expiration_error(&text) {
+            return Err(OperationError::PreconditionFailed(format!("invalid expiration '{text}': {reason}")));
         }
     }
-    match properties.user_id() {
-        Some(named) if named != access.user.as_bytes() && !may_impersonate() => {
-            return Err(OperationError::PreconditionFailed(access.user_id_mismatch(&named)));
-        }
-        _ => {}
+    if let Some(named) = user_id.filter(|named| named != access.user.as_bytes() && !may_impersonate()) {
+        return Err(OperationError::PreconditionFailed(access.user_id_mismatch(&named)));
     }
-    Sequence::read(properties.as_bytes()).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
-    let headers = properties.headers();
-    let wish = headers.as_ref().map(notify::read).transpose();
-    let wish = wish.map_err(|text| OperationError::PreconditionFailed(text.to_owned()))?;
-    Ok(Asks {
-        reply: properties.reply_to().is_some_and(|queue| queue == direct::QUEUE),
-        copies: copies::are_asked_for(&properties),
-        notice: wish.flatten().is_some(),
-        order: schedule::is_likely(properties.as_bytes()),
-        deaths: headers.is_some_and(|headers| headers.iter().any(|(name, _)| first_death::is_claimed_by(&name))),
+    Sequence::read(properties).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
+    let headers = headers.unwrap_or_default();
+    let request = notify::read(&headers).map_err(|text| OperationError::PreconditionFailed(text.to_owned()))?;
+    Ok(Directives {
+        direct_reply: reply_to.is_some_and(|queue| queue == direct::QUEUE),
+        copies: copies::is_requested(properties, &headers),
+        notify: request.is_some(),
+        schedule: schedule::is_likely(properties),
+        untrusted_deaths: headers.names().any(first_death::is_claimed_by),
     })
 }
 
 /// Ten years: the longest time to live, in milliseconds.
-const MOST_EXPIRATION: u64 = 315_360_000_000;
+const MAX_EXPIRATION: u64 = 315_360_000_000;
 
-/// What is wrong with an expiration, in RabbitMQ's words.
+/// RabbitMQ's error text for an invalid expiration.
 fn expiration_error(text: &str) -> Option<String> {
     let negative = text.starts_with('-');
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -244,7 +255,7 @@ fn expiration_error(text: &str) -> Option<String> {
             Some(format!("{{value_negative,{text}}}"))
         }
         (digits, _) => {
-            let fits = digits.parse::<u64>().is_ok_and(|number| number <= MOST_EXPIRATION);
+            let fits = digits.parse::<u64>().is_ok_and(|number| number <= MAX_EXPIRATION);
             (!fits).then(|| format!("{{value_too_large,{digits}}}"))
         }
     }
@@ -256,9 +267,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use parking_lot::{RwLock, RwLockReadGuard};
-    use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-    use warren_catalog::{Command, Pattern, Permissions, State};
-    use warren_convert::amqp091::mark;
+    use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
+    use warren_catalog::{Command, Pattern, Permissions};
+    use warren_convert::amqp091::{Publish, mark};
     use warren_replication::types::Process;
 
     use super::*;
@@ -272,12 +283,12 @@ mod tests {
     }
 
     #[test]
-    fn properties_are_refused_for_what_is_wrong_with_them() {
+    fn invalid_properties_are_rejected_with_the_reason() {
         let good =
             PropertiesBuilder { user_id: Some("me".into()), expiration: Some("60000".into()), ..Default::default() };
-        let check = |properties: &Bytes, name: &str| check(properties, &user(name), || name == "impersonator");
-        assert_eq!(check(&good.encode(), "me"), Ok(Asks::default()));
-        assert_eq!(check(&good.encode(), "impersonator"), Ok(Asks::default()));
+        let check = |properties: &Bytes, name: &str| validate(properties, &user(name), || name == "impersonator");
+        assert_eq!(check(&good.encode(), "me"), Ok(Directives::default()));
+        assert_eq!(check(&good.encode(), "impersonator"), Ok(Directives::default()));
         let text = check(&good.encode(), "you").unwrap_err().to_string();
         assert_eq!(text, "user_id property set to 'me' but authenticated user was 'you'");
         for (bad, why) in [
@@ -302,7 +313,7 @@ mod tests {
         assert_eq!(text, "invalid message: its headers are nested more than 64 deep");
     }
 
-    /// A catalog with the routes that follow it.
+    /// A catalog and its routing table.
     struct Cluster {
         state: RwLock<State>,
         routing: Arc<routing::Routes>,
@@ -314,7 +325,7 @@ mod tests {
         }
 
         fn propose(&self, _: &str, _: Command) -> Proposal {
-            Box::pin(async { Err(ProposalError::Unavailable("nobody is there".to_owned())) })
+            Box::pin(async { Err(ProposalError::Unavailable("no cluster".to_owned())) })
         }
 
         fn live(&self) -> Vec<Process> {
@@ -343,54 +354,55 @@ mod tests {
     /// A publisher that repeats its properties, on a connection that refreshes its routes.
     struct Client {
         cluster: Cluster,
-        routes: Routes,
-        publisher: Publisher,
+        routes: RouteCache,
+        router: PublishRouter,
     }
 
     impl Client {
         fn new() -> Self {
             let routing = Arc::new(routing::Routes::new());
-            let routes = Routes::new(Arc::clone(&routing) as _, Arc::new(ExchangeStats::default()));
+            let routes = RouteCache::new(Arc::clone(&routing) as _, Arc::new(ExchangeStats::default()));
             let cluster = Cluster { state: RwLock::default(), routing };
             cluster.apply(&Command::PutVhost { name: "/".into() });
             cluster.user(&[]);
             cluster.allow(".*");
-            Self { cluster, routes, publisher: Publisher::default() }
+            Self { cluster, routes, router: PublishRouter::default() }
         }
 
         fn publish(&mut self, properties: &Bytes) -> Result<Bytes, String> {
             self.routes.refresh();
-            let (exchange, routing_key) = (&ShortStr::from_static("amq.fanout"), &ShortStr::default());
-            let properties = properties.clone();
-            let publishing =
-                Publishing { exchange, routing_key, topic: None, properties, reply_to: None, from_site: false };
-            let found = self.publisher.route(&mut self.routes, &self.cluster, &user("me"), publishing);
-            found.map(|found| found.properties).map_err(|error| error.to_string())
+            let exchange = ShortStr::from_static("amq.fanout");
+            let mut message = Publish { exchange, properties: properties.clone(), ..Publish::default() };
+            let source = PublishSource { access: &user("me"), reply_to: None, is_site_link: false };
+            let result = self.router.route(&mut self.routes, &self.cluster, source, &mut message);
+            result.map(|_| message.properties).map_err(|error| error.to_string())
         }
     }
 
     #[test]
-    fn who_loses_a_right_cannot_go_on_with_the_same_properties() {
+    fn cached_properties_are_checked_again_after_a_permission_is_revoked() {
         let mut client = Client::new();
-        let anothers = PropertiesBuilder { user_id: Some("another".into()), ..Default::default() }.encode();
+        let impersonating = PropertiesBuilder { user_id: Some("another".into()), ..Default::default() }.encode();
         client.cluster.user(&["impersonator"]);
-        assert_eq!(client.publish(&anothers), Ok(anothers.clone()));
+        assert_eq!(client.publish(&impersonating), Ok(impersonating.clone()));
         client.cluster.user(&[]);
-        assert!(client.publish(&anothers).is_err_and(|text| text.starts_with("user_id property set to 'another'")));
+        assert!(
+            client.publish(&impersonating).is_err_and(|text| text.starts_with("user_id property set to 'another'"))
+        );
     }
 
     #[test]
-    fn notices_need_the_right_to_publish_to_queues() {
+    fn notifications_need_the_permission_to_publish_to_queues() {
         let mut client = Client::new();
-        let asking = |queue| {
+        let requesting = |queue| {
             let headers = Some(FieldTable::from([(notify::HEADER, queue)]));
             PropertiesBuilder { headers, ..Default::default() }.encode()
         };
-        assert!(client.publish(&asking("heard".into())).is_ok_and(|kept| mark::is_set(&kept)));
-        assert!(client.publish(&asking(1.into())).is_err_and(|text| text.contains("'x-notify'")));
+        assert!(client.publish(&requesting("outcomes".into())).is_ok_and(|stored| mark::is_set(&stored)));
+        assert!(client.publish(&requesting(1.into())).is_err_and(|text| text.contains("'x-notify'")));
         client.cluster.allow("amq.fanout");
         assert_eq!(
-            client.publish(&asking("heard".into())).unwrap_err(),
+            client.publish(&requesting("outcomes".into())).unwrap_err(),
             "access to exchange 'amq.default' in vhost '/' refused for user 'me'"
         );
     }

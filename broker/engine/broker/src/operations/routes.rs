@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use rustc_hash::FxHashMap;
-use warren_amqp::{Properties, ShortStr};
+use warren_amqp::ShortStr;
 use warren_catalog::{ExchangeKind, Refusal, Resource, Verb};
+use warren_convert::Incoming;
 use warren_message::Message;
 use warren_replication::types::QueueId;
 
@@ -18,22 +19,22 @@ use crate::ports::{Addressed, CatalogAccess, Route, Routing};
 const MAX_ROUTES: usize = 4096;
 
 /// The cache of one connection.
-pub struct Routes {
+pub struct RouteCache {
     routing: Arc<dyn Routing>,
     stats: Arc<ExchangeStats>,
     /// The routing table's generation when the cache was last emptied. It is read before any route
     /// is looked up, so that no outdated route stays.
     generation: u64,
-    /// How often everything was to be checked anew.
+    /// How often the cache was invalidated.
     renewals: u64,
-    exchanges: FxHashMap<ShortStr, Exchange>,
+    exchanges: FxHashMap<ShortStr, CachedExchange>,
     count: usize,
-    /// Whether anything was published since the last [`Routes::flush_counters`].
+    /// Whether anything was published since the last [`RouteCache::flush_counters`].
     is_used: bool,
 }
 
-/// What the cache knows of an exchange.
-struct Exchange {
+/// The cached permissions, routes and counts of an exchange.
+struct CachedExchange {
     /// The node's counters for this exchange.
     counters: Arc<ExchangeCounters>,
     /// Messages published since they were last added to `counters`, and the queues that these reached.
@@ -50,7 +51,7 @@ struct Exchange {
 /// A [`Route`] that is cheap to clone.
 pub(super) type Targets = (Arc<[QueueId]>, Audience);
 
-impl Routes {
+impl RouteCache {
     /// An empty cache.
     #[must_use]
     pub fn new(routing: Arc<dyn Routing>, stats: Arc<ExchangeStats>) -> Self {
@@ -70,7 +71,7 @@ impl Routes {
         }
     }
 
-    /// Empties the cache if routes have changed, and says whether they have. Once per turn is
+    /// Empties the cache if routes have changed, and returns whether they have. Once per turn is
     /// enough, because a channel's own changes are answered in a later turn.
     pub fn refresh(&mut self) -> bool {
         let generation = self.routing.generation();
@@ -82,13 +83,13 @@ impl Routes {
         has_changed
     }
 
-    /// Empties the cache because the user may do other things now.
+    /// Empties the cache because the user's permissions may have changed.
     pub fn renew(&mut self) {
         self.renewals += 1;
-        self.forget();
+        self.clear();
     }
 
-    /// Changes whenever routes or permissions may have changed. What was checked before counts no more.
+    /// Changes whenever routes or permissions may have changed. Earlier checks are then outdated.
     #[inline]
     #[must_use]
     pub fn renewals(&self) -> u64 {
@@ -99,13 +100,6 @@ impl Routes {
     #[must_use]
     pub fn is_traced(&self, vhost: &str) -> bool {
         self.routing.is_traced(vhost)
-    }
-
-    /// Whether routing through this exchange may depend on a message's properties. True if it is not in the cache.
-    #[inline]
-    #[must_use]
-    pub fn reads_properties(&self, exchange: &ShortStr) -> bool {
-        self.exchanges.get(exchange).is_none_or(|known| known.reads_properties)
     }
 
     /// The destinations of a traced copy. Clients cannot publish to its exchange.
@@ -124,13 +118,13 @@ impl Routes {
         self.routing.subscribers()
     }
 
-    fn forget(&mut self) {
+    fn clear(&mut self) {
         self.flush_counters();
         self.exchanges.clear();
         self.count = 0;
     }
 
-    /// The destinations of a publish. `topic` is set for an MQTT message.
+    /// The destinations of a publish.
     ///
     /// # Errors
     /// The exchange does not exist or is internal, or the user may not publish to it.
@@ -138,56 +132,55 @@ impl Routes {
         &mut self,
         cluster: &dyn CatalogAccess,
         access: &Access,
-        exchange: &ShortStr,
-        (routing_key, topic): (&ShortStr, Option<&str>),
-        properties: impl FnOnce() -> Option<Properties>,
+        message: &impl Incoming,
     ) -> Result<Targets, OperationError> {
+        let ((exchange, routing_key), topic) = (message.address(), message.topic());
         if !self.exchanges.contains_key(exchange) {
-            self.admit(cluster, access, exchange)?;
+            self.add_exchange(cluster, access, exchange)?;
         }
         self.is_used = true;
-        let mut known = self.exchanges.get_mut(exchange);
-        if let Some(known) = &mut known
+        let mut cached = self.exchanges.get_mut(exchange);
+        if let Some(cached) = &mut cached
             && let Some(targets) = match topic {
-                None => known.by_key.get(routing_key),
-                Some(topic) => known.by_topic.get(topic.as_bytes()),
+                None => cached.by_key.get(routing_key),
+                Some(topic) => cached.by_topic.get(topic.as_bytes()),
             }
         {
-            known.published += 1;
-            known.routed += targets.0.len() as u64;
+            cached.published += 1;
+            cached.routed += targets.0.len() as u64;
             return Ok(targets.clone());
         }
-        let reads_properties = known.as_ref().is_some_and(|known| known.reads_properties);
-        if known.as_ref().is_some_and(|known| known.limits_topics) {
+        let reads_properties = cached.as_ref().is_some_and(|cached| cached.reads_properties);
+        if cached.as_ref().is_some_and(|cached| cached.limits_topics) {
             let whole_key = topic.map(warren_mqtt::topic::to_key);
             let key = whole_key.as_deref().unwrap_or(routing_key.as_str());
             access.check_topic(&cluster.catalog(), Verb::Write, exchange.as_str(), key)?;
         }
-        if let Some(known) = &mut known {
-            known.published += 1;
+        if let Some(cached) = &mut cached {
+            cached.published += 1;
         }
-        let properties = if reads_properties { properties() } else { None };
-        let message = Addressed { keys: &[routing_key.as_str()], topic, properties: properties.as_ref() };
+        let metadata = reads_properties.then(|| message.metadata());
+        let message = Addressed { keys: &[routing_key.as_str()], topic, metadata: metadata.as_ref() };
         let targets = route(&*self.routing, access, exchange, message)?;
-        if let Some(known) = &mut known {
-            known.routed += targets.0.len() as u64;
+        if let Some(cached) = &mut cached {
+            cached.routed += targets.0.len() as u64;
         }
-        if let Some(known) = known.filter(|_| !reads_properties) {
+        if let Some(cached) = cached.filter(|_| !reads_properties) {
             match topic.map(ShortStr::try_from) {
-                None => known.by_key.insert(routing_key.detached(), targets.clone()),
-                Some(Ok(topic)) => known.by_topic.insert(topic, targets.clone()),
+                None => cached.by_key.insert(routing_key.detached(), targets.clone()),
+                Some(Ok(topic)) => cached.by_topic.insert(topic, targets.clone()),
                 // Long topics are not cached, which bounds the size of the cache.
                 Some(Err(_)) => return Ok(targets),
             };
             self.count += 1;
             if self.count > MAX_ROUTES {
-                self.forget();
+                self.clear();
             }
         }
         Ok(targets)
     }
 
-    /// The destinations of a publish with several routing keys. Call [`Routes::find`] first,
+    /// The destinations of a publish with several routing keys. Call [`RouteCache::find`] first,
     /// which checks the permissions for the exchange and the first key.
     ///
     /// # Errors
@@ -199,8 +192,8 @@ impl Routes {
         exchange: &ShortStr,
         message: Addressed<'_>,
     ) -> Result<Targets, OperationError> {
-        // A full cache was emptied by `find`; then the catalog has to tell.
-        if self.exchanges.get(exchange).is_none_or(|known| known.limits_topics) {
+        // `find` may have emptied a full cache. The catalog then decides.
+        if self.exchanges.get(exchange).is_none_or(|cached| cached.limits_topics) {
             let (catalog, name) = (cluster.catalog(), exchange.as_str());
             if catalog.exchange(&access.vhost, name)?.kind == ExchangeKind::Topic {
                 message.keys.iter().skip(1).try_for_each(|key| access.check_topic(&catalog, Verb::Write, name, key))?;
@@ -209,7 +202,7 @@ impl Routes {
         route(&*self.routing, access, exchange, message)
     }
 
-    fn admit(
+    fn add_exchange(
         &mut self,
         cluster: &dyn CatalogAccess,
         access: &Access,
@@ -218,14 +211,14 @@ impl Routes {
         let name = exchange.as_str();
         let limits_topics = {
             let catalog = cluster.catalog();
-            let known = access.check_publish(&catalog, name)?;
-            known.kind == ExchangeKind::Topic && access.limits_topics(&catalog, name)
+            access.check_publish(&catalog, name)?.kind == ExchangeKind::Topic && access.limits_topics(&catalog, name)
         };
         let reads_properties = self.routing.reads_properties(&access.vhost, name);
         let counters = self.stats.of(&access.vhost, name);
         let (by_key, by_topic) = Default::default();
-        let known = Exchange { counters, published: 0, routed: 0, reads_properties, limits_topics, by_key, by_topic };
-        self.exchanges.insert(exchange.detached(), known);
+        let cached =
+            CachedExchange { counters, published: 0, routed: 0, reads_properties, limits_topics, by_key, by_topic };
+        self.exchanges.insert(exchange.detached(), cached);
         Ok(())
     }
 }

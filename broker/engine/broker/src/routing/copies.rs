@@ -1,11 +1,9 @@
-//! Sender-selected distribution: the headers `CC` and `BCC` name further routing keys. Everybody
-//! may see `CC`. `BCC` is hidden from clients but stays in force: as in RabbitMQ, a dead letter
-//! that keeps its routing key is routed by all of them again.
+//! Sender-selected distribution: the headers `CC` and `BCC` add routing keys. Consumers see `CC`, but not `BCC`. As in
+//! RabbitMQ, a dead letter that keeps its routing key is routed by all keys again.
 //!
-//! So stored messages keep their `BCC`, and an otherwise unused bit of the property flags marks
-//! them. To find out whether something must be hidden from a client, only that bit is checked. The
-//! same mark tells a queue's leader that a publisher wants to hear of its message
-//! ([`warren_convert::amqp091::notify`]), and covers the hidden record of a message's first death.
+//! Stored messages therefore keep their `BCC`, and carry the broker's [`mark`]. A delivery checks only that bit to find out
+//! whether it must hide a header. The mark also covers a request for notifications ([`notify`]) and the hidden record of a
+//! message's first death.
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Sequence, Value};
@@ -27,9 +25,8 @@ pub struct UnacceptableHeader {
 
 /// Whether the headers name further routing keys, or the mark is set.
 #[must_use]
-pub fn are_asked_for(properties: &Properties) -> bool {
-    mark::is_set(properties.as_bytes())
-        || properties.headers().is_some_and(|headers| headers.iter().any(|(name, _)| name == CC || name == BCC))
+pub fn is_requested(properties: &[u8], headers: &FieldTable) -> bool {
+    mark::is_set(properties) || headers.names().any(is_one)
 }
 
 /// The distinct routing keys in `CC` and `BCC`. Values that are not text are ignored.
@@ -45,7 +42,7 @@ pub fn keys(headers: &FieldTable) -> Result<Vec<Bytes>, UnacceptableHeader> {
     Ok(keys)
 }
 
-/// The routing keys in `CC`, which everybody may see.
+/// The routing keys in `CC`, which consumers may see.
 ///
 /// # Errors
 /// As [`keys`].
@@ -76,32 +73,32 @@ fn is_hidden(header: &[u8]) -> bool {
 }
 
 /// Whether messages with these headers are marked.
-fn are_special(headers: &FieldTable) -> bool {
+fn needs_mark(headers: &FieldTable) -> bool {
     headers.iter().any(|(name, _)| is_hidden(&name) || name == notify::HEADER)
 }
 
 /// The properties to store for a message from a client. If the client has set the mark itself, it is removed.
 #[must_use]
-pub fn kept(properties: &Properties) -> Bytes {
-    let special = properties.headers().is_some_and(|headers| are_special(&headers));
-    match (special, mark::is_set(properties.as_bytes())) {
-        (true, _) => mark::set(properties.as_bytes()),
-        (false, true) => properties.to_builder().encode(),
-        (false, false) => properties.as_bytes().clone(),
+pub fn for_storage(properties: Bytes) -> Bytes {
+    let Ok(parsed) = Properties::parse(&properties) else { return properties };
+    match (parsed.headers().is_some_and(|headers| needs_mark(&headers)), mark::is_set(&properties)) {
+        (true, _) => mark::set(&properties),
+        (false, true) => parsed.to_builder().encode(),
+        (false, false) => properties,
     }
 }
 
-/// Encodes properties with changed headers. They stay marked if `before` was and the headers that matter are still there.
+/// Encodes properties with changed headers. They keep the mark of `before` if the new headers need it.
 #[must_use]
 pub fn with_headers(before: &Bytes, properties: PropertiesBuilder) -> Bytes {
-    let special = mark::is_set(before) && properties.headers.as_ref().is_some_and(are_special);
+    let is_marked = mark::is_set(before) && properties.headers.as_ref().is_some_and(needs_mark);
     let encoded = properties.encode();
-    if special { mark::set(&encoded) } else { encoded }
+    if is_marked { mark::set(&encoded) } else { encoded }
 }
 
 /// The properties to show to clients; `None` if nothing has to be hidden.
 #[must_use]
-pub fn shown(properties: &Bytes) -> Option<Bytes> {
+pub fn visible(properties: &Bytes) -> Option<Bytes> {
     if !mark::is_set(properties) {
         return None;
     }
@@ -113,8 +110,8 @@ pub fn shown(properties: &Bytes) -> Option<Bytes> {
 /// The properties to show of a message that has passed no queue, such as a direct reply or a traced
 /// publish. These still have the publisher's session, which a queue would have removed.
 #[must_use]
-pub fn shown_unqueued(properties: &Bytes) -> Bytes {
-    let mut properties = shown(properties).unwrap_or_else(|| properties.clone());
+pub fn visible_unqueued(properties: &Bytes) -> Bytes {
+    let mut properties = visible(properties).unwrap_or_else(|| properties.clone());
     Sequence::take(&mut properties, &mut BytesMut::new());
     properties
 }
@@ -137,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn senders_select_further_keys() {
+    fn cc_and_bcc_add_routing_keys() {
         let headers = FieldTable::from([
             ("BCC", array(&[Value::from("d")])),
             ("CC", array(&[Value::from("b"), Value::from(5), Value::from("c")])),
@@ -150,35 +147,35 @@ mod tests {
     }
 
     #[test]
-    fn blind_copies_are_kept_and_not_shown() {
+    fn blind_copies_are_stored_but_hidden() {
         let both = FieldTable::from([("BCC", array(&[Value::from("d")])), ("CC", array(&[Value::from("b")]))]);
         let published = properties(&both);
-        assert!(are_asked_for(&published));
-        let kept = kept(&published);
-        assert_eq!(Properties::parse(&kept).unwrap().headers(), Some(both.clone()));
-        let shown = Properties::parse(&shown(&kept).unwrap()).unwrap();
-        assert_eq!(shown.headers(), Some(FieldTable::from([("CC", array(&[Value::from("b")]))])));
-        assert_eq!((shown.priority(), super::shown(shown.as_bytes())), (Some(3), None));
+        assert!(is_requested(published.as_bytes(), &published.headers().unwrap()));
+        let stored = for_storage(published.as_bytes().clone());
+        assert_eq!(Properties::parse(&stored).unwrap().headers(), Some(both.clone()));
+        let visible = Properties::parse(&visible(&stored).unwrap()).unwrap();
+        assert_eq!(visible.headers(), Some(FieldTable::from([("CC", array(&[Value::from("b")]))])));
+        assert_eq!((visible.priority(), super::visible(visible.as_bytes())), (Some(3), None));
         // Changed headers hide `BCC` as well, as long as it is among them.
-        let other = |headers: &FieldTable| with_headers(&kept, properties(headers).to_builder());
-        assert!(super::shown(&other(&both)).is_some());
-        assert_eq!(super::shown(&other(&FieldTable::from([("x", Value::from(1))]))), None);
+        let other = |headers: &FieldTable| with_headers(&stored, properties(headers).to_builder());
+        assert!(super::visible(&other(&both)).is_some());
+        assert_eq!(super::visible(&other(&FieldTable::from([("x", Value::from(1))]))), None);
     }
 
     #[test]
-    fn wishes_for_notices_are_marked_and_clients_see_them_without_the_mark() {
-        let asking = properties(&FieldTable::from([(notify::HEADER, Value::from("q"))]));
-        let kept = kept(&asking);
-        assert!(mark::is_set(&kept) && mark::is_set(&with_headers(&kept, asking.to_builder())));
-        assert_eq!(shown(&kept).as_ref(), Some(asking.as_bytes()));
+    fn notification_requests_are_stored_with_the_mark_and_delivered_without_it() {
+        let requesting = properties(&FieldTable::from([(notify::HEADER, Value::from("q"))]));
+        let stored = for_storage(requesting.as_bytes().clone());
+        assert!(mark::is_set(&stored) && mark::is_set(&with_headers(&stored, requesting.to_builder())));
+        assert_eq!(visible(&stored).as_ref(), Some(requesting.as_bytes()));
     }
 
     #[test]
-    fn a_client_cannot_make_the_broker_hide_or_rewrite_anything() {
+    fn a_mark_that_a_client_has_set_is_removed() {
         let plain = properties(&FieldTable::from([("x", Value::from(1))]));
-        assert!(!are_asked_for(&plain));
-        let odd = Properties::parse(&mark::set(plain.as_bytes())).unwrap();
-        assert!(are_asked_for(&odd));
-        assert_eq!(kept(&odd), *plain.as_bytes());
+        assert!(!is_requested(plain.as_bytes(), &plain.headers().unwrap()));
+        let marked = Properties::parse(&mark::set(plain.as_bytes())).unwrap();
+        assert!(is_requested(marked.as_bytes(), &marked.headers().unwrap()));
+        assert_eq!(for_storage(marked.as_bytes().clone()), *plain.as_bytes());
     }
 }

@@ -15,7 +15,7 @@ use fnv::FnvHasher;
 use warren_catalog::{Destination, HashOn};
 use warren_queue::partition::jump_hash;
 
-use super::message::Routed;
+use super::message::RoutingInput;
 use super::targets::Found;
 
 /// Destinations by weight.
@@ -42,7 +42,7 @@ impl ConsistentHash {
         let (weight, bindings) = self.weights.entry(destination).or_default();
         *weight += weight_of(key);
         *bindings += 1;
-        self.lay();
+        self.assign_buckets();
     }
 
     pub(super) fn remove(&mut self, key: &str, destination: &Destination) {
@@ -52,11 +52,11 @@ impl ConsistentHash {
             if *bindings == 0 {
                 self.weights.remove(destination);
             }
-            self.lay();
+            self.assign_buckets();
         }
     }
 
-    fn lay(&mut self) {
+    fn assign_buckets(&mut self) {
         let mut end = 0;
         self.ends.clear();
         self.ends.extend(self.weights.iter().map(|(destination, (weight, _))| {
@@ -65,18 +65,17 @@ impl ConsistentHash {
         }));
     }
 
-    pub(super) fn route<'a>(&'a self, message: &Routed<'_>, found: &mut Found<'a>) {
+    pub(super) fn route<'a>(&'a self, message: &RoutingInput<'_>, found: &mut Found<'a>) {
         let Some((total, _)) = self.ends.last() else { return };
         let bucket = jump_hash(self.hash(message), *total);
-        let place = self.ends.partition_point(|(end, _)| *end <= bucket);
-        if let Some((_, destination)) = self.ends.get(place) {
+        let index = self.ends.partition_point(|(end, _)| *end <= bucket);
+        if let Some((_, destination)) = self.ends.get(index) {
             found.add(destination);
         }
     }
 
     /// All messages without the header or property have the same hash.
-    fn hash(&self, message: &Routed<'_>) -> u64 {
-        let properties = message.properties;
+    fn hash(&self, message: &RoutingInput<'_>) -> u64 {
         match &self.on {
             HashOn::RoutingKey => hash(message.keys.first().map_or(&[][..], |key| key.as_bytes())),
             HashOn::Header(name) => {
@@ -86,10 +85,12 @@ impl ConsistentHash {
                     |value| hash(&warren_amqp::FieldArray::from_iter([value]).as_bytes()[..]),
                 )
             }
-            HashOn::CorrelationId => hash(&properties.and_then(|p| p.correlation_id()).unwrap_or_default()),
-            HashOn::MessageId => hash(&properties.and_then(|p| p.message_id()).unwrap_or_default()),
+            HashOn::CorrelationId => {
+                hash(message.metadata.and_then(|it| it.correlation_id.as_deref()).unwrap_or_default())
+            }
+            HashOn::MessageId => hash(message.metadata.and_then(|it| it.message_id.as_deref()).unwrap_or_default()),
             HashOn::Timestamp => {
-                let timestamp = properties.and_then(|p| p.timestamp());
+                let timestamp = message.metadata.and_then(|it| it.timestamp);
                 timestamp.map_or_else(|| hash(&[]), |seconds| hash(&seconds.to_be_bytes()))
             }
         }
@@ -117,14 +118,15 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
-    use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
+    use warren_amqp::{FieldTable, Value};
+    use warren_convert::Metadata;
     use warren_replication::types::QueueId;
 
     use super::*;
     use crate::ports::Addressed;
 
     #[test]
-    fn the_hash_is_that_of_earlier_releases() {
+    fn the_hash_is_stable_across_releases() {
         assert_eq!(hash(b""), 0xefd0_1f60_ba99_2926);
         assert_eq!(hash(b"orders.eu"), 0x96a0_b920_bfad_9a82);
     }
@@ -139,9 +141,9 @@ mod tests {
         exchange
     }
 
-    fn route(exchange: &ConsistentHash, key: &str, properties: Option<&Properties>) -> u64 {
+    fn route(exchange: &ConsistentHash, key: &str, metadata: Option<&Metadata>) -> u64 {
         let mut found = Found::default();
-        exchange.route(&Routed::new(Addressed { keys: &[key], topic: None, properties }), &mut found);
+        exchange.route(&RoutingInput::new(Addressed { keys: &[key], topic: None, metadata }), &mut found);
         let [queue] = found.queues[..] else { panic!("{:?}", found.queues) };
         queue.0
     }
@@ -159,12 +161,12 @@ mod tests {
             assert!(got.abs_diff(share) < 300, "queue {id}: {got}");
         }
         let (empty, mut found) = (of(HashOn::RoutingKey, &[]), Found::default());
-        empty.route(&Routed::new(Addressed { keys: &["k"], ..Addressed::default() }), &mut found);
+        empty.route(&RoutingInput::new(Addressed { keys: &["k"], ..Addressed::default() }), &mut found);
         assert!(found.queues.is_empty());
     }
 
     #[test]
-    fn one_more_destination_takes_its_share_and_moves_nothing_else() {
+    fn a_new_destination_takes_its_share_and_moves_nothing_else() {
         let mut exchange = of(HashOn::RoutingKey, &[(1, "1"), (2, "1"), (3, "1")]);
         let before = shares(&exchange);
         exchange.insert("1", queue(4));
@@ -185,29 +187,23 @@ mod tests {
     #[test]
     fn headers_and_properties_decide_instead_of_the_key() {
         let by = |headers: FieldTable, id: Option<&'static str>, timestamp| {
-            let builder = PropertiesBuilder {
-                headers: Some(headers),
-                message_id: id.map(Into::into),
-                correlation_id: id.map(Into::into),
-                timestamp,
-                ..PropertiesBuilder::default()
-            };
-            Properties::parse(&builder.encode()).unwrap()
+            let (message_id, correlation_id) = (id.map(Into::into), id.map(Into::into));
+            Metadata { headers: Some(headers), message_id, correlation_id, timestamp, ..Metadata::default() }
         };
         let weights = [(1, "1"), (2, "1"), (3, "1"), (4, "1"), (5, "1"), (6, "1"), (7, "1")];
-        let mut met = std::collections::BTreeSet::new();
+        let mut seen = std::collections::BTreeSet::new();
         for n in 0..50_i32 {
             let id: &'static str = Box::leak(n.to_string().into_boxed_str());
-            let properties = by(FieldTable::from([("h", Value::from(n))]), Some(id), Some(n.unsigned_abs().into()));
+            let metadata = by(FieldTable::from([("h", Value::from(n))]), Some(id), Some(n.unsigned_abs().into()));
             for on in [HashOn::Header("h".into()), HashOn::MessageId, HashOn::CorrelationId, HashOn::Timestamp] {
                 let exchange = of(on.clone(), &weights);
                 assert!(exchange.reads_properties());
-                let chosen = route(&exchange, "a", Some(&properties));
-                assert_eq!(chosen, route(&exchange, "b", Some(&properties)));
-                met.insert((format!("{on:?}"), chosen));
+                let chosen = route(&exchange, "a", Some(&metadata));
+                assert_eq!(chosen, route(&exchange, "b", Some(&metadata)));
+                seen.insert((format!("{on:?}"), chosen));
             }
         }
-        assert_eq!(met.len(), 4 * 7);
+        assert_eq!(seen.len(), 4 * 7);
         // Messages without the header have a destination, too.
         let exchange = of(HashOn::Header("h".into()), &weights);
         assert_eq!(route(&exchange, "a", None), route(&exchange, "b", Some(&by(FieldTable::default(), None, None))));

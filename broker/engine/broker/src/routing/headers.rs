@@ -32,29 +32,29 @@ impl Condition {
         }
     }
 
-    fn holds(&self, headers: &Arguments) -> bool {
+    fn is_met_by(&self, headers: &Arguments) -> bool {
         let mut met = self.wanted.iter().map(|(name, wanted)| {
-            headers.get(name).is_some_and(|value| *wanted == Value::Void || alike(wanted, value))
+            headers.get(name).is_some_and(|value| *wanted == Value::Void || are_equal(wanted, value))
         });
         if self.all { met.all(|met| met) } else { met.any(|met| met) }
     }
 }
 
 /// Equality as RabbitMQ defines it here: numbers (including timestamps) are compared by value,
-/// whatever their type, and texts by their octets.
-fn alike(one: &Value, other: &Value) -> bool {
-    let whole = |value: &Value| match value {
+/// whatever their type, and texts by their bytes.
+fn are_equal(one: &Value, other: &Value) -> bool {
+    let integer = |value: &Value| match value {
         Value::Timestamp(seconds) => Some(i128::from(*seconds)),
         other => other.as_integer().map(i128::from),
     };
     let float = |value: &Value| match value {
         Value::F32(bits) => Some(f64::from(f32::from_bits(*bits))),
         Value::F64(bits) => Some(f64::from_bits(*bits)),
-        other => whole(other).map(|number| number as f64),
+        other => integer(other).map(|number| number as f64),
     };
     match (one, other) {
         (Value::Text(one) | Value::Binary(one), Value::Text(other) | Value::Binary(other)) => one == other,
-        _ => match (whole(one), whole(other)) {
+        _ => match (integer(one), integer(other)) {
             (Some(one), Some(other)) => one == other,
             _ => match (float(one), float(other)) {
                 (Some(one), Some(other)) => one.partial_cmp(&other) == Some(Ordering::Equal),
@@ -81,7 +81,7 @@ impl Headers {
 
     pub(super) fn route<'a>(&'a self, headers: &Arguments, found: &mut Found<'a>) {
         for (condition, targets) in self.0.values() {
-            if condition.holds(headers) {
+            if condition.is_met_by(headers) {
                 targets.add_to(found);
             }
         }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn all_or_any_of_the_arguments_must_be_met() {
+    fn all_or_any_of_the_arguments_must_match() {
         let (a, b, x) = (("a", Value::I32(1)), ("b", Value::text("t")), ("x-c", Value::Bool(true)));
         let kind = |kind: &str| ("x-match", Value::text(kind));
         let cases = [
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_alike_by_number_and_by_octets() {
+    fn numbers_are_compared_by_value_and_strings_by_bytes() {
         let numbers = [
             Value::I32(1),
             Value::I64(1),
@@ -149,7 +149,7 @@ mod tests {
             Value::F32(1f32.to_bits()),
             Value::Timestamp(1),
         ];
-        let octets = [Value::text("1"), Value::Binary("1".into())];
+        let bytes = [Value::text("1"), Value::Binary("1".into())];
         let others = [
             Value::Bool(true),
             Value::Decimal(0, 1),
@@ -157,12 +157,12 @@ mod tests {
             Value::Table(table(&[("k", Value::I32(1))])),
             Value::I32(2),
         ];
-        let classes: Vec<&[Value]> = [&numbers[..], &octets[..]].into_iter().chain(others.chunks(1)).collect();
+        let classes: Vec<&[Value]> = [&numbers[..], &bytes[..]].into_iter().chain(others.chunks(1)).collect();
         for (n, class) in classes.iter().enumerate() {
             for (m, other) in classes.iter().enumerate() {
                 let all = class.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
                 for (a, b) in all {
-                    assert_eq!(alike(a, b), n == m, "{a:?} {b:?}");
+                    assert_eq!(are_equal(a, b), n == m, "{a:?} {b:?}");
                 }
             }
         }
@@ -181,16 +181,16 @@ mod tests {
                     all = false;
                     break;
                 }
-                [(name, _), behind @ ..] if wanted > name => headers = behind,
+                [(name, _), later @ ..] if wanted > name => headers = later,
                 [(name, _), ..] if wanted < name => {
                     all = false;
                     binding = rest;
                 }
-                [(_, found), behind @ ..] => {
-                    let met = *value == Value::Void || alike(value, found);
+                [(_, found), later @ ..] => {
+                    let met = *value == Value::Void || are_equal(value, found);
                     any |= met;
                     all &= met;
-                    (binding, headers) = (rest, behind);
+                    (binding, headers) = (rest, later);
                 }
             }
         }

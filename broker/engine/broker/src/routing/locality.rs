@@ -1,11 +1,11 @@
-//! Where the queues behind `x-local-random` exchanges are. This is separate from the routing table
+//! The locations of the queues that are bound to `x-local-random` exchanges. This is separate from the routing table
 //! because a change of leaders must not empty the route caches of all connections.
 
 use rustc_hash::FxHashMap;
 use warren_catalog::{Change, Destination, ExchangeKind, State};
 use warren_replication::types::{NodeId, QueueId};
 
-/// This node's part in a queue. The greater is the nearer.
+/// This node's role for a queue. A greater value is preferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Locality {
     Mirror,

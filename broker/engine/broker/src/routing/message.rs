@@ -1,32 +1,30 @@
-//! What exchanges read of a message: its routing keys and properties. There are several keys if
-//! headers name more (see `copies`).
+//! The parts of a message that exchanges read: its routing keys and its metadata.
 
 use std::cell::OnceCell;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_catalog::Arguments;
-use warren_convert::amqp091::{delay, schedule};
+use warren_convert::Metadata;
+use warren_convert::amqp091::delay;
 use warren_mqtt::topic;
 
 use super::copies;
 use crate::arguments::from_wire;
 use crate::ports::Addressed;
 
-/// A message that is being routed. Its headers are decoded at most once, and only if an exchange reads them.
-pub(super) struct Routed<'m> {
+/// A message that is being routed. Derived values are computed at most once, and only if an exchange reads them.
+pub(super) struct RoutingInput<'m> {
     pub(super) keys: &'m [&'m str],
-    pub(super) properties: Option<&'m Properties>,
+    pub(super) metadata: Option<&'m Metadata>,
     topic: Option<&'m str>,
     translated_key: OnceCell<Option<String>>,
-    headers: OnceCell<Option<FieldTable>>,
     arguments: OnceCell<Arguments>,
 }
 
-impl<'m> Routed<'m> {
-    pub(super) fn new(Addressed { keys, topic, properties }: Addressed<'m>) -> Self {
-        let (translated_key, headers, arguments) = Default::default();
-        Self { keys, properties, topic, translated_key, headers, arguments }
+impl<'m> RoutingInput<'m> {
+    pub(super) fn new(Addressed { keys, topic, metadata }: Addressed<'m>) -> Self {
+        Self { keys, metadata, topic, translated_key: OnceCell::new(), arguments: OnceCell::new() }
     }
 
     /// The topic that MQTT subscriptions match. `CC` and `BCC` do not count, because a subscriber must receive a topic
@@ -36,7 +34,7 @@ impl<'m> Routed<'m> {
     }
 
     pub(super) fn headers(&self) -> Option<&FieldTable> {
-        self.headers.get_or_init(|| self.properties?.headers()).as_ref()
+        self.metadata?.headers.as_ref()
     }
 
     /// The headers, in the form in which they are compared with binding arguments.
@@ -44,34 +42,33 @@ impl<'m> Routed<'m> {
         self.arguments.get_or_init(|| self.headers().map(from_wire).unwrap_or_default())
     }
 
-    /// Whether a delayed-message exchange has to hold it back.
+    /// Whether a delayed-message exchange must delay the message.
     pub(super) fn is_delayed(&self) -> bool {
         self.headers().is_some_and(|headers| delay::read(headers).is_some())
     }
 
-    /// Whether a recent-history exchange has to keep it.
+    /// Whether a recent-history exchange must store the message.
     pub(super) fn is_for_history(&self) -> bool {
         self.headers().and_then(|headers| headers.get("x-recent-history-no-store")) != Some(Value::Bool(true))
     }
 
-    /// Whether it changes messages that a delayed-message exchange holds back.
-    pub(super) fn is_order(&self) -> bool {
-        let read = |properties: &&Properties| matches!(schedule::read(properties), Ok(Some(_)));
-        self.properties.filter(|properties| schedule::is_likely(properties.as_bytes())).is_some_and(|it| read(&it))
+    /// Whether the message cancels or moves delayed messages.
+    pub(super) fn is_schedule_command(&self) -> bool {
+        self.metadata.is_some_and(|metadata| matches!(metadata.schedule_command(), Ok(Some(_))))
     }
 }
 
-/// The properties of a message whose delay is over. As RabbitMQ's plugin does, this negates
+/// The properties of a message whose delay has elapsed. As RabbitMQ's plugin does, this negates
 /// `x-delay`, so that the message is not delayed again. The result is an integer, whatever type the
 /// header had.
 #[must_use]
 pub fn no_longer_delayed(properties: &Properties) -> Option<Bytes> {
     let headers = properties.headers()?;
-    let over = -i64::from(delay::read(&headers)?);
-    let over = i32::try_from(over).map_or(Value::I64(over), Value::I32);
+    let elapsed = -i64::from(delay::read(&headers)?);
+    let elapsed = i32::try_from(elapsed).map_or(Value::I64(elapsed), Value::I32);
     let negated = headers.iter().map(|(name, value)| {
         let is_delay = name == delay::HEADER;
-        (name, if is_delay { over.clone() } else { value })
+        (name, if is_delay { elapsed.clone() } else { value })
     });
     let headers = Some(negated.collect());
     Some(copies::with_headers(properties.as_bytes(), PropertiesBuilder { headers, ..properties.to_builder() }))
@@ -88,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_delayed_says_so_and_is_not_delayed_again() {
+    fn an_elapsed_delay_is_negated_and_not_applied_again() {
         let longest = -i64::from(u32::MAX);
         for (before, after) in [
             (Value::I32(7), Value::I32(-7)),

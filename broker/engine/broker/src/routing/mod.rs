@@ -1,11 +1,11 @@
 //! Finds the queues for an exchange and a routing key. The routing table is compiled from the
-//! applied catalog and follows it change by change, so that a declare costs the same with a hundred
+//! applied catalog and is updated incrementally, so that a declaration costs the same with a hundred
 //! thousand queues as with one.
 //!
 //! - `table.rs`: the exchanges of all vhosts
 //! - `direct.rs`, `fanout.rs`, `topic.rs`, `headers.rs`, `hashed.rs`, `one_of.rs`: the kinds of
 //!   exchange; `locality.rs`: which queues are on this node
-//! - `message.rs`: what exchanges read of a message; `copies.rs`: routing keys in `CC` and `BCC`
+//! - `message.rs`: the parts of a message that exchanges read; `copies.rs`: routing keys in `CC` and `BCC`
 //! - `targets.rs`: the destinations of bindings
 
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl Routes {
         let mut localities = self.localities.write();
         changes.iter().for_each(|change| localities.apply(state, change));
         drop(localities);
-        if !changes.iter().any(Table::concerns) {
+        if !changes.iter().any(Table::is_affected_by) {
             return;
         }
         let mut table = self.table.write();

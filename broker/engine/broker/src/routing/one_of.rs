@@ -16,16 +16,16 @@ pub(super) struct OneOf(Vec<(Destination, u32)>);
 impl OneOf {
     pub(super) fn insert(&mut self, destination: Destination) {
         match self.0.binary_search_by(|(known, _)| known.cmp(&destination)) {
-            Ok(place) => self.0[place].1 += 1,
-            Err(place) => self.0.insert(place, (destination, 1)),
+            Ok(index) => self.0[index].1 += 1,
+            Err(index) => self.0.insert(index, (destination, 1)),
         }
     }
 
     pub(super) fn remove(&mut self, destination: &Destination) {
-        if let Ok(place) = self.0.binary_search_by(|(known, _)| known.cmp(destination)) {
-            self.0[place].1 -= 1;
-            if self.0[place].1 == 0 {
-                self.0.remove(place);
+        if let Ok(index) = self.0.binary_search_by(|(known, _)| known.cmp(destination)) {
+            self.0[index].1 -= 1;
+            if self.0[index].1 == 0 {
+                self.0.remove(index);
             }
         }
     }
@@ -59,7 +59,7 @@ impl OneOf {
     }
 }
 
-/// Every new `RandomState` has other keys, so the hash of nothing is a random number.
+/// Every new `RandomState` has different keys, so the hash of no input is a random number.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_message_goes_to_one_and_all_get_some() {
+    fn each_message_has_one_destination_and_all_destinations_are_used() {
         let mut exchange = OneOf::default();
         let queue = |id| Destination::Queue(QueueId(id));
         for id in [2, 1, 3, 1] {
@@ -82,13 +82,13 @@ mod tests {
         }
         exchange.remove(&queue(3));
         exchange.remove(&queue(1));
-        let mut met = BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for _ in 0..200 {
             let mut found = Found::default();
             exchange.at_random(&mut found);
             assert_eq!(found.queues.len(), 1);
-            met.insert(found.queues[0].0);
+            seen.insert(found.queues[0].0);
         }
-        assert_eq!(met, BTreeSet::from([1, 2]));
+        assert_eq!(seen, BTreeSet::from([1, 2]));
     }
 }

@@ -1,5 +1,5 @@
-//! The compiled exchanges of all vhosts: how a message gets from one exchange to the next, and how
-//! changes of the catalog are applied.
+//! The compiled exchanges of all vhosts. The table routes a message from exchange to exchange, and applies changes of the
+//! catalog incrementally.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::fanout::Fanout;
 use super::hashed::ConsistentHash;
 use super::headers::Headers;
 use super::locality::Localities;
-use super::message::Routed;
+use super::message::RoutingInput;
 use super::one_of::OneOf;
 use super::targets::{Found, Targets};
 use super::topic::Topic;
@@ -45,11 +45,11 @@ struct Exchange {
     subscriptions: TopicTree<Targets>,
     /// The exchanges bound to this one, with their number of bindings.
     chains: BTreeMap<Box<str>, usize>,
-    /// The alternate exchange, for messages that reach nothing from here.
+    /// The alternate exchange, for messages that match no binding.
     alternate: Option<Box<str>>,
-    /// The queue in which a delayed-message exchange holds messages back.
-    waiting_room: Option<QueueId>,
-    /// Whether publishes may change what waits there.
+    /// The queue in which a delayed-message exchange stores messages until they are due.
+    delay_queue: Option<QueueId>,
+    /// Whether the cluster supports schedule commands.
     reschedules: bool,
     /// The stream in which a recent-history exchange keeps its messages.
     history: Option<QueueId>,
@@ -91,7 +91,7 @@ impl Exchange {
             subscriptions: TopicTree::default(),
             chains: BTreeMap::new(),
             alternate: alternate.map(Into::into),
-            waiting_room: declared.delay_queue(),
+            delay_queue: declared.delay_queue(),
             history: declared.history(),
             reschedules: state.reschedules(),
         }
@@ -149,7 +149,7 @@ impl Exchange {
 
     /// Whether this exchange itself reads more than routing keys.
     fn reads_properties(&self) -> bool {
-        self.waiting_room.is_some()
+        self.delay_queue.is_some()
             || self.history.is_some()
             || match &self.kind {
                 Kind::Headers(_) | Kind::Random(_) | Kind::LocalRandom(_) => true,
@@ -160,17 +160,18 @@ impl Exchange {
 
     /// Adds the queues and exchanges that a message reaches from here. `add_direct` adds its direct subscribers, and returns
     /// whether there are any. If the message reaches nothing, it goes to the alternate exchange. Returns false if the
-    /// exchange holds the message back.
+    /// exchange delays the message.
     fn route<'a>(
         &'a self,
-        message: &Routed<'_>,
+        message: &RoutingInput<'_>,
         localities: &RwLock<Localities>,
         found: &mut Found<'a>,
         add_direct: impl FnOnce() -> bool,
     ) -> bool {
-        if let Some(room) = self.waiting_room.filter(|_| message.is_delayed() || self.reschedules && message.is_order())
+        if let Some(queue) =
+            self.delay_queue.filter(|_| message.is_delayed() || self.reschedules && message.is_schedule_command())
         {
-            found.queues.push(room);
+            found.queues.push(queue);
             return false;
         }
         found.queues.extend(self.history.filter(|_| message.is_for_history()));
@@ -255,7 +256,7 @@ impl Table {
     }
 
     /// Whether a change may affect routes or permissions. Connections cache both under a generation.
-    pub(super) fn concerns(change: &Change) -> bool {
+    pub(super) fn is_affected_by(change: &Change) -> bool {
         match change {
             Change::Vhost(_)
             | Change::VhostDeleted(_)
@@ -274,23 +275,23 @@ impl Table {
         }
     }
 
-    /// Applies one change. `state` may already include later changes of the same batch. What these
-    /// have deleted again is skipped, and so is its deletion.
+    /// Applies one change. `state` may already include later changes of the same batch. An object that
+    /// they have deleted again is skipped, and so is its deletion.
     pub(super) fn apply(&mut self, state: &State, change: &Change) {
         match change {
             Change::Vhost(name) => {
                 // A new vhost's default exchanges have no changes of their own.
-                if let Ok(made) = state.vhost(name) {
-                    self.0.insert(name.as_str().into(), Vhost::with(state, name, &made.exchanges));
+                if let Ok(declared) = state.vhost(name) {
+                    self.0.insert(name.as_str().into(), Vhost::with(state, name, &declared.exchanges));
                 }
             }
             Change::VhostDeleted(name) => {
                 self.0.remove(name.as_str());
             }
             Change::Exchange { vhost, name } => {
-                if let (Some(table), Ok(made)) = (self.0.get_mut(vhost.as_str()), state.exchange(vhost, name)) {
-                    let alternate = state.alternate_of(vhost, name, made);
-                    table.insert(name, Exchange::new(state, made, alternate));
+                if let (Some(table), Ok(declared)) = (self.0.get_mut(vhost.as_str()), state.exchange(vhost, name)) {
+                    let alternate = state.alternate_of(vhost, name, declared);
+                    table.insert(name, Exchange::new(state, declared, alternate));
                 }
             }
             Change::ExchangeDeleted { vhost, name } => {
@@ -309,10 +310,10 @@ impl Table {
                 }
             }
             Change::QueueDeclared(id) => {
-                let made = state.queue(*id).and_then(|queue| Some((self.0.get_mut(queue.vhost.as_str())?, queue)));
+                let declared = state.queue(*id).and_then(|queue| Some((self.0.get_mut(queue.vhost.as_str())?, queue)));
                 // Clients cannot address the hidden queue of an exchange, or a single partition.
                 let is_listed = |(_, queue): &(_, &Queue)| queue.hidden_queue_of.is_none() && id.partition() == 0;
-                if let Some((table, queue)) = made.filter(is_listed) {
+                if let Some((table, queue)) = declared.filter(is_listed) {
                     table.queues.insert(queue.name.as_str().into(), *id);
                 }
             }
@@ -351,17 +352,17 @@ impl Table {
         self.0.get(vhost).is_some_and(|vhost| vhost.is_traced)
     }
 
-    /// Whether a message to this exchange can meet one that reads more than routing keys.
+    /// Whether a message to this exchange can reach an exchange that reads more than routing keys.
     pub(super) fn reads_properties(&self, vhost: &str, exchange: &str) -> bool {
         let Some(vhost) = self.0.get(vhost) else { return false };
-        let (mut ahead, mut visited) = (vec![exchange], BTreeSet::new());
-        while let Some(name) = ahead.pop() {
+        let (mut pending, mut visited) = (vec![exchange], BTreeSet::new());
+        while let Some(name) = pending.pop() {
             let Some(exchange) = vhost.exchanges.get(name).filter(|_| visited.insert(name)) else { continue };
             if exchange.reads_properties() {
                 return true;
             }
-            ahead.extend(exchange.chains.keys().map(|name| &**name).chain(exchange.alternate.as_deref()));
-            ahead.extend(vhost.taps_of(name));
+            pending.extend(exchange.chains.keys().map(|name| &**name).chain(exchange.alternate.as_deref()));
+            pending.extend(vhost.taps_of(name));
         }
         false
     }
@@ -382,10 +383,10 @@ impl Table {
         } else {
             found.exchanges.push(&**vhost.exchanges.get_key_value(exchange)?.0);
         }
-        let message = Routed::new(message);
+        let message = RoutingInput::new(message);
         let (mut visited, mut scopes) = (BTreeSet::new(), Vec::new());
         while let Some(name) = found.exchanges.pop() {
-            // Exchanges may be bound in a circle.
+            // Exchanges may be bound in a cycle.
             if let Some(exchange) = vhost.exchanges.get(name).filter(|_| visited.insert(name)) {
                 let add_direct =
                     || subscribers.find(vhost_name, name, || message.topic()).map(|it| scopes.push(it)).is_some();

@@ -65,7 +65,7 @@ impl Targets {
     }
 }
 
-/// What one exchange leads to for one message. It may contain duplicates.
+/// The destinations that a message has reached so far. They may contain duplicates.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Found<'a> {
     pub(super) queues: Vec<QueueId>,

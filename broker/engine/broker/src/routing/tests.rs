@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value as Wire};
+use warren_amqp::{FieldTable, Value as Wire};
 use warren_catalog::{
     Addresses, Arguments, Bind, Binding, Command, DeclareExchange, DeclareQueue, Destination, DestinationName,
     ExchangeKind, Owner, State, Value,
 };
+use warren_convert::Metadata;
 use warren_policy::PolicySource;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId};
 
@@ -17,7 +18,7 @@ use crate::ports::Routing;
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
 const OWNER: Owner = Owner { process: ME, connection: 1 };
 
-/// A catalog with the routes that follow it.
+/// A catalog and its routing table.
 struct World {
     state: State,
     routes: Routes,
@@ -50,8 +51,7 @@ impl World {
     }
 
     fn with_headers(&self, exchange: &str, keys: &[&str], headers: FieldTable) -> Option<Vec<QueueId>> {
-        let properties = PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.encode();
-        self.routes.route("/", exchange, keys, Some(&Properties::parse(&properties).unwrap()))
+        self.routes.route("/", exchange, keys, Some(&Metadata { headers: Some(headers), ..Metadata::default() }))
     }
 
     fn route(&self, exchange: &str, key: &str) -> Option<Vec<QueueId>> {
@@ -103,7 +103,7 @@ fn to_queue(source: &str, queue: &str, key: &str) -> Bind {
 }
 
 #[test]
-fn the_default_exchange_leads_to_the_queue_of_that_name() {
+fn the_default_exchange_routes_by_queue_name() {
     let mut world = World::new();
     assert_eq!(world.route("", "q"), Some(vec![]));
     let queue = world.declare("q");
@@ -115,7 +115,7 @@ fn the_default_exchange_leads_to_the_queue_of_that_name() {
 }
 
 #[test]
-fn the_generation_grows_with_what_can_change_a_route() {
+fn the_generation_increases_when_a_route_may_have_changed() {
     let mut world = World::new();
     let before = world.routes.generation();
     world.apply(&Command::PutUser { name: "u".into(), password_hash: String::new(), tags: BTreeSet::new() });
@@ -136,7 +136,7 @@ fn the_generation_grows_with_what_can_change_a_route() {
 }
 
 #[test]
-fn bindings_that_differ_in_arguments_only_lead_once_and_go_one_by_one() {
+fn bindings_that_differ_in_arguments_only_route_once_and_are_removed_separately() {
     let mut world = World::new();
     let queue = world.declare("q");
     let other = Bind { arguments: Arguments::from([("n".into(), Value::I32(1))]), ..to_queue("amq.direct", "q", "k") };
@@ -150,7 +150,7 @@ fn bindings_that_differ_in_arguments_only_lead_once_and_go_one_by_one() {
 }
 
 #[test]
-fn headers_are_read_where_a_headers_exchange_can_be_met() {
+fn headers_are_read_if_a_headers_exchange_is_reachable() {
     let mut world = World::new();
     let queue = world.declare("q");
     let wanted = Bind { arguments: Arguments::from([("a".into(), Value::I32(1))]), ..to_queue("amq.headers", "q", "") };
@@ -170,7 +170,7 @@ fn headers_are_read_where_a_headers_exchange_can_be_met() {
 }
 
 #[test]
-fn exchanges_in_a_circle_end() {
+fn routing_terminates_in_a_cycle_of_exchanges() {
     let mut world = World::new();
     let queue = world.declare("q");
     for (from, to) in [("amq.fanout", "amq.topic"), ("amq.topic", "amq.fanout")] {
@@ -181,7 +181,7 @@ fn exchanges_in_a_circle_end() {
 }
 
 #[test]
-fn a_state_ahead_of_its_changes_ends_in_the_same_routes() {
+fn a_state_ahead_of_its_changes_yields_the_same_routes() {
     let mut world = World::new();
     let mut changes = vec![];
     for command in [
@@ -210,14 +210,14 @@ fn with(name: &str, kind: ExchangeKind, arguments: &[(&str, &str)]) -> Command {
 }
 
 #[test]
-fn what_leads_nowhere_goes_to_the_alternate_exchange_once() {
+fn an_unroutable_message_goes_to_the_alternate_exchange_once() {
     let mut world = World::new();
     let (lost, found) = (world.declare("lost"), world.declare("found"));
     world.apply(&with("a", ExchangeKind::Direct, &[("alternate-exchange", "b")]));
     assert_eq!(world.route("a", "k"), Some(vec![]), "there is no such exchange yet");
     world.apply(&with("b", ExchangeKind::Direct, &[("alternate-exchange", "c")]));
     world.apply(&with("c", ExchangeKind::Fanout, &[("alternate-exchange", "a")]));
-    assert_eq!(world.route("a", "k"), Some(vec![]), "a circle ends");
+    assert_eq!(world.route("a", "k"), Some(vec![]), "a cycle terminates");
     world.apply(&Command::Bind(to_queue("c", "lost", "")));
     world.apply(&Command::Bind(to_queue("b", "found", "k")));
     assert_eq!((world.route("a", "k"), world.route("a", "l")), (Some(vec![found]), Some(vec![lost])));
@@ -235,7 +235,7 @@ fn what_leads_nowhere_goes_to_the_alternate_exchange_once() {
 }
 
 #[test]
-fn an_alternate_exchange_may_come_by_policy_and_go_with_it() {
+fn a_policy_sets_and_removes_the_alternate_exchange() {
     let mut world = World::new();
     let (lost, own) = (world.declare("lost"), world.declare("own"));
     for name in ["a", "ae", "other"] {
@@ -249,8 +249,8 @@ fn an_alternate_exchange_may_come_by_policy_and_go_with_it() {
     let generation = world.routes.generation();
     world.apply(&Command::ApplyPolicies { revision: 1, policies });
     assert!(world.routes.generation() > generation, "what connections remember is over");
-    assert_eq!(world.route("a", "k"), Some(vec![lost]), "it holds for exchanges that are there");
-    assert_eq!(world.route("b", "k"), Some(vec![own]), "what an exchange was declared with wins");
+    assert_eq!(world.route("a", "k"), Some(vec![lost]), "it applies to existing exchanges");
+    assert_eq!(world.route("b", "k"), Some(vec![own]), "the exchange's own argument takes precedence");
     world.apply(&exchange("c", ExchangeKind::Direct));
     assert_eq!(world.route("c", "k"), Some(vec![lost]));
     world.apply(&Command::ApplyPolicies { revision: 2, policies: Vec::new() });
@@ -258,7 +258,7 @@ fn an_alternate_exchange_may_come_by_policy_and_go_with_it() {
 }
 
 #[test]
-fn several_keys_lead_to_each_queue_once() {
+fn several_keys_reach_each_queue_once() {
     let mut world = World::new();
     let (p, q) = (world.declare("p"), world.declare("q"));
     for (exchange, queue, key) in [("amq.direct", "p", "k"), ("amq.topic", "q", "l.#"), ("amq.topic", "p", "k")] {
@@ -272,25 +272,25 @@ fn several_keys_lead_to_each_queue_once() {
 }
 
 #[test]
-fn a_delayed_message_goes_to_the_waiting_room_of_its_exchange() {
+fn a_delayed_message_goes_to_the_delay_queue_of_its_exchange() {
     let mut world = World::new();
     let queue = world.declare("q");
     world.apply(&with("later", ExchangeKind::Delayed, &[("x-delayed-type", "topic")]));
     world.apply(&Command::Bind(to_queue("later", "q", "k.*")));
-    let room = world.state.exchange("/", "later").unwrap().hidden_queue.unwrap();
+    let delay_queue = world.state.exchange("/", "later").unwrap().hidden_queue.unwrap();
     assert!(world.routes.reads_properties("/", "later"));
     let delayed = |delay: i32| FieldTable::from([("x-delay", Wire::from(delay))]);
     let route = |world: &World, exchange: &str, delay| world.with_headers(exchange, &["k.l"], delayed(delay)).unwrap();
-    assert_eq!(route(&world, "later", 5), [room]);
+    assert_eq!(route(&world, "later", 5), [delay_queue]);
     assert_eq!((route(&world, "later", 0), route(&world, "later", -5)), (vec![queue], vec![queue]));
     assert_eq!(world.route("later", "k.l"), Some(vec![queue]));
     assert_eq!(world.route("later", "k"), Some(vec![]));
-    // Clients cannot address the waiting room by its name.
+    // Clients cannot address the delay queue by its name.
     assert_eq!(world.route("", "x-delayed-message:later"), Some(vec![]));
     // The same behind another exchange that also leads to a queue.
     world.apply(&Command::Bind(binding("amq.fanout", DestinationName::Exchange("later".into()), "")));
     world.apply(&Command::Bind(to_queue("amq.fanout", "q", "")));
-    assert_eq!(route(&world, "amq.fanout", 5), [queue, room]);
+    assert_eq!(route(&world, "amq.fanout", 5), [queue, delay_queue]);
     let rebuilt = Routes::new();
     rebuilt.reset(&world.state);
     assert_eq!(rebuilt.route("/", "", &["x-delayed-message:later"], None), Some(vec![]));
@@ -361,7 +361,7 @@ fn command() -> impl Strategy<Value = Command> {
 
 proptest! {
     #[test]
-    fn routes_followed_change_by_change_are_the_catalogs(commands in prop::collection::vec(command(), 1..60)) {
+    fn incrementally_updated_routes_match_the_catalog(commands in prop::collection::vec(command(), 1..60)) {
         let mut world = World::new();
         for command in &commands {
             world.apply(command);

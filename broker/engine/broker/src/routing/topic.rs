@@ -19,7 +19,7 @@ pub(super) struct Topic {
     root: usize,
 }
 
-/// What may follow the words that lead to this node.
+/// The continuations of the words that lead to this node.
 #[derive(Debug, Default)]
 struct Node {
     words: FxHashMap<Box<str>, usize>,
@@ -57,7 +57,7 @@ impl Topic {
     pub(super) fn insert(&mut self, key: &str, destination: Destination) {
         let mut at = self.root;
         for word in pattern(key) {
-            at = self.child(at, word).unwrap_or_else(|| self.grow(at, word));
+            at = self.child(at, word).unwrap_or_else(|| self.add_child(at, word));
         }
         self.nodes[at].targets.insert(destination);
     }
@@ -88,7 +88,7 @@ impl Topic {
 
     pub(super) fn route<'a>(&'a self, key: &str, found: &mut Found<'a>) {
         let mut active = Active::from_slice(&[self.root]);
-        self.with_none(&mut active);
+        self.add_empty_matches(&mut active);
         for word in words(key) {
             let mut next = Active::new();
             for &at in &active {
@@ -99,7 +99,7 @@ impl Topic {
                     next.push(at);
                 }
             }
-            self.with_none(&mut next);
+            self.add_empty_matches(&mut next);
             active = next;
             if active.is_empty() {
                 return;
@@ -112,7 +112,7 @@ impl Topic {
 
     /// Adds the nodes that a `#` without any word leads to, and removes duplicates. One pass is
     /// enough, because a `#` never follows a `#`.
-    fn with_none(&self, active: &mut Active) {
+    fn add_empty_matches(&self, active: &mut Active) {
         let further: Active = active.iter().filter_map(|&at| self.nodes[at].rest).collect();
         active.extend(further);
         active.sort_unstable();
@@ -128,7 +128,7 @@ impl Topic {
         }
     }
 
-    fn grow(&mut self, at: usize, word: &str) -> usize {
+    fn add_child(&mut self, at: usize, word: &str) -> usize {
         let child = self.nodes.insert(Node { repeats: word == "#", ..Node::default() });
         let node = &mut self.nodes[at];
         match word {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn stars_are_words_and_hashes_any_number_of_them() {
+    fn a_star_matches_one_word_and_a_hash_any_number() {
         let cases = [
             ("a.b", "a.b", true),
             ("a.b", "a", false),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unbound_leaves_no_nodes() {
+    fn unbinding_removes_unused_nodes() {
         let mut topic = of(&["a.*.#.b", "a.*", "#", "a.*"]);
         for (pattern, id) in [("a.*.#.b", 0), ("nothing", 0), ("a.*", 1), ("#", 2), ("a.*", 9), ("a.*", 3)] {
             topic.remove(pattern, &Destination::Queue(QueueId(id)));

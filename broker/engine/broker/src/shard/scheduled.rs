@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use warren_convert::amqp091::BARE;
+use warren_convert::CODEC;
 use warren_message::Message;
 use warren_replication::record;
 use warren_replication::types::{Index, QueueId};
@@ -100,7 +100,7 @@ fn find(entries: &[Bytes], offset: u64) -> Lookup {
 }
 
 fn summarize(due: u64, offset: u64, message: &Message) -> ScheduledMessage {
-    let id = BARE.envelope_of(message).id;
+    let id = CODEC.envelope_of(message).id;
     // The entry that they are slices of may be large.
     let copy = |part: &Bytes| Bytes::copy_from_slice(part);
     ScheduledMessage {

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
+use warren_convert::Metadata;
 use warren_convert::amqp091::notify;
 use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
@@ -184,8 +185,8 @@ fn sort(fields: &mut Fields) {
 }
 
 /// The tables of a message's `x-death`, for [`is_cycle`].
-pub(super) fn deaths(properties: &Properties) -> Vec<FieldTable> {
-    let headers = properties.headers();
+pub(super) fn deaths(metadata: &Metadata) -> Vec<FieldTable> {
+    let headers = metadata.headers.as_ref();
     let Some(Value::Array(deaths)) = headers.and_then(|headers| headers.get(X_DEATH)) else { return Vec::new() };
     // Only clients write entries that are not tables. An empty table signals to `is_cycle` that a client was involved.
     deaths.iter().map(|death| if let Value::Table(table) = death { table } else { FieldTable::default() }).collect()
@@ -311,18 +312,18 @@ mod tests {
     /// dead-letter routing key.
     #[test]
     fn bcc_keys_are_kept_but_hidden() {
-        let headers_of = |fields| Properties::parse(&with(fields).encode()).unwrap();
-        let published = copies::kept(&headers_of(FieldTable::from([("BCC", keys(&["b"])), ("CC", keys(&["c"]))])));
+        let fields = FieldTable::from([("BCC", keys(&["b"])), ("CC", keys(&["c"]))]);
+        let published = copies::for_storage(with(fields).encode());
         let message = Message::bare(Bytes::new(), "k".into(), published, "x".into());
         let dead = of(&message, "q", Reason::Expired, &to("dlx", None), TIME);
         assert_eq!(copies::keys(&headers(&dead)).unwrap(), ["c", "b"]);
-        let shown = copies::shown(&dead.properties).unwrap();
-        let shown = Properties::parse(&shown).unwrap();
-        assert_eq!(shown.headers().unwrap().get("BCC"), None);
+        let shown = copies::visible(&dead.properties).unwrap();
+        let shown = Metadata::parse(&shown).unwrap();
+        assert_eq!(shown.headers.as_ref().unwrap().get("BCC"), None);
         assert_eq!(deaths(&shown)[0].get("routing-keys"), Some(keys(&["k", "c"])));
         let again = of(&dead, "q", Reason::Expired, &to("dlx", Some("own")), TIME);
         assert_eq!(copies::keys(&headers(&again)), Ok(vec![]));
-        assert_eq!(copies::shown(&again.properties), None);
+        assert_eq!(copies::visible(&again.properties), None);
     }
 
     #[test]
@@ -357,7 +358,7 @@ mod tests {
         let tables = ["a", "b", "a", "a"].map(|queue| Value::Table(death(queue)));
         let before = FieldTable::from([("x-death", Value::Array(FieldArray::from_iter(tables)))]);
         let dead = of(&message("k", with(before)), "a", Reason::Expired, &to("", None), TIME);
-        let deaths = deaths(&Properties::parse(&dead.properties).unwrap());
+        let deaths = deaths(&Metadata::parse(&dead.properties).unwrap());
         let counts: Vec<_> =
             deaths.iter().map(|death| (death.get("queue").unwrap(), death.get("count").unwrap())).collect();
         assert_eq!(counts, [(text("a"), Value::I64(4)), (text("b"), Value::I64(1))]);
@@ -371,7 +372,7 @@ mod tests {
             dead = super::of(&dead, &format!("queue-{queue}"), Reason::Expired, &to("", None), TIME, 4_000);
             assert!(dead.properties.len() <= 4_000);
         }
-        let deaths = deaths(&Properties::parse(&dead.properties).unwrap());
+        let deaths = deaths(&Metadata::parse(&dead.properties).unwrap());
         assert!(deaths.len() > 10 && deaths[0].get("queue") == Some(text("queue-99")), "{deaths:?}");
         assert_eq!(headers(&dead).get("x-first-death-queue"), Some(text("queue-0")));
         let none = super::of(&dead, "q", Reason::Expired, &to("", None), TIME, 100);
@@ -386,7 +387,7 @@ mod tests {
             for hop in 0..4 * length {
                 let reason = if hop % length == 0 { first } else { Reason::Expired };
                 dead = of(&dead, &queue(hop), reason, &to("", None), TIME);
-                let deaths = deaths(&Properties::parse(&dead.properties).unwrap());
+                let deaths = deaths(&Metadata::parse(&dead.properties).unwrap());
                 let order: Vec<_> = deaths.iter().map(|death| death.get("queue").unwrap()).collect();
                 let latest_first: Vec<_> = (0..=hop).rev().take(length).map(|hop| Value::text(queue(hop))).collect();
                 assert_eq!(order, latest_first);

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use tracing::warn;
 use warren_amqp::Properties;
 use warren_catalog::{Queue, State, Value};
+use warren_convert::Metadata;
 use warren_convert::Original;
 use warren_convert::amqp091::{self, mark};
 use warren_message::{Message, Origin, RemoteQueue};
@@ -285,13 +286,11 @@ impl Mover {
             _ => return Err(Discard::of(*reason)),
         };
         let keeps = moving.dead_letter.as_ref().is_some_and(|to| to.at_least_once);
-        let properties = Properties::parse(&message.properties).ok();
-        let headers = properties.as_ref().and_then(Properties::headers);
-        let selected = headers.and_then(|headers| copies::keys(&headers).ok()).unwrap_or_default();
+        let metadata = Metadata::parse(&message.properties).unwrap_or_default();
+        let selected = metadata.headers.as_ref().and_then(|headers| copies::keys(headers).ok()).unwrap_or_default();
         let keys = std::iter::once(&message.routing_key).chain(&selected);
         let keys: SmallVec<[&str; 2]> = keys.filter_map(|key| std::str::from_utf8(key).ok()).collect();
-        let addressed =
-            Addressed { keys: &keys, topic: moving.original.topic(&message), properties: properties.as_ref() };
+        let addressed = Addressed { keys: &keys, topic: moving.original.topic(&message), metadata: Some(&metadata) };
         let route = self.routing.route_message(&queue.vhost, exchange, addressed);
         drop(keys);
         let (routes, audience) = route.map(|route| (route.queues, route.audience)).unzip();
@@ -312,7 +311,7 @@ impl Mover {
         }
         let mut targets = routes.filter(|routes| !routes.is_empty()).ok_or(Some(Discard::Unroutable))?;
         if !matches!(reason, Reason::Due | Reason::Rejected) {
-            let deaths = properties.as_ref().map(death::deaths).unwrap_or_default();
+            let deaths = death::deaths(&metadata);
             targets.retain(|target| {
                 let Some(to) = catalog.queue(*target).filter(|to| death::is_cycle(&to.name, &deaths)) else {
                     return true;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::links::ForLink;
+use super::links::LinkOptions;
 use rand::distr::{Alphanumeric, SampleString};
-use warren_amqp::{FieldTable, ShortStr};
 use warren_broker::arguments::from_wire;
 use warren_broker::operations::{Consuming, Granted};
 use warren_broker::{consumer_timeout, direct};
 use warren_convert::amqp091::origin;
 use warren_convert::stored;
+use warren_fields::{FieldTable, ShortStr};
 use warren_message::RemoteQueue;
 use warren_queue_messages::{ConsumerSpec, Flow, Standing};
 use warren_replication::types::QueueId;
@@ -45,7 +45,7 @@ pub(super) struct Consumer {
     pub(super) is_browser: bool,
     pub(super) prefetch: u32,
     /// The queue's identity among sites, if the consumer asked for the origins of its messages.
-    pub(super) link: Option<ForLink>,
+    pub(super) link: Option<LinkOptions>,
     /// The renewal of the connection's routes at which the permission was last checked.
     pub(super) authorized_at: u64,
     _retained: Retained,
@@ -121,7 +121,7 @@ impl Channel {
         let mut retained = Retained::default();
         retained.set(ctx, CONSUMER_SIZE + 2 * arguments.as_bytes().len())?;
         let wants = |argument| arguments.get(argument).is_some_and(|value| value.as_bool() == Some(true));
-        let link = (wants(origin::HEADER) || site.is_some()).then(|| ForLink {
+        let link = (wants(origin::HEADER) || site.is_some()).then(|| LinkOptions {
             queue: RemoteQueue::new(ctx.broker().cluster_number(), &ctx.access.vhost, &queue_name, queue.0),
             is_stored: wants(stored::HEADER) && ctx.access.visitor.is_some(),
         });

@@ -1,7 +1,7 @@
 //! Credit-based flow control for a channel with one consumer. Unlike a prefetch, credit is not renewed by
 //! acknowledgements.
 //!
-//! The channel enforces the credit, and the queue's leader only approximates it: deliveries that were under way when
+//! The channel enforces the credit, and the queue's leader only approximates it: deliveries that were in flight when
 //! the credit was lowered are parked, and so is the surplus from the partitions of a queue, which each get all of it.
 
 use warren_shard::step::Local;
@@ -54,7 +54,7 @@ impl Channel {
         self.finish_drain(sink);
     }
 
-    /// Withdraws the consumer's credit, and replies [`Reply::Done`](super::Reply::Done) when no delivery is under way.
+    /// Withdraws the consumer's credit, and replies [`Reply::Done`](super::Reply::Done) when no delivery is in flight.
     ///
     /// # Errors
     /// As [`Channel::poll_barrier`].
@@ -72,8 +72,8 @@ impl Channel {
     /// As [`Channel::settle`].
     pub fn release_all(&mut self, ctx: &mut Context, sink: &mut impl Sink) -> Result<(), ChannelError> {
         self.grant(ctx, sink, 0, false);
-        let is_held = |queue| !self.streams.is_stream(queue) && !self.consumers.values().any(|it| it.is_browser);
-        self.parked.drain(..).filter(|it| is_held(it.queue)).for_each(|it| ctx.batch.release(it.queue, it.offset));
+        let is_acquired = |queue| !self.streams.is_stream(queue) && !self.consumers.values().any(|it| it.is_browser);
+        self.parked.drain(..).filter(|it| is_acquired(it.queue)).for_each(|it| ctx.batch.release(it.queue, it.offset));
         self.settle(ctx, sink, 0, true, Disposition::Release)
     }
 

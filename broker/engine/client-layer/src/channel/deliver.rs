@@ -1,12 +1,11 @@
 //! Passes messages from queues and streams to the client, as deliveries to consumers or as the results of gets.
 
-use warren_broker::delivery;
-use warren_message::{Format, Message};
+use warren_message::Message;
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
 
-use super::unacked::Held;
+use super::unacked::UnackedDelivery;
 use super::{Channel, Delivery, Fetched, Pending, Place, Reply, Sink};
 use crate::context::Context;
 use crate::error::ChannelError;
@@ -58,12 +57,12 @@ impl Channel {
             self.count(ctx, |counters| counters.got_nothing += 1);
             return sink.reply(Reply::Fetched(None));
         };
-        self.prepare(&mut message, delivery_count);
+        sink.prepare(&mut message, delivery_count, &mut self.scratch);
         let tag = if no_ack {
             ctx.batch.settle(queue, offset, SettleReason::Acked);
             self.unacked.next_tag()
         } else {
-            self.unacked.hold(Held { queue, offset, consumer: None, is_requeued: false })
+            self.unacked.insert(UnackedDelivery { queue, offset, consumer: None, is_requeued: false })
         };
         ctx.trace_delivery(self.number, &message, &name, redelivered);
         self.count(ctx, |counters| {
@@ -75,24 +74,6 @@ impl Channel {
         sink.reply(Reply::Fetched(Some(Fetched { tag, redelivered, message, remaining })));
     }
 
-    /// Passes the messages of queues to the sink as they are stored, so the protocol must convert them.
-    pub fn deliver_unconverted(&mut self) {
-        self.delivers_unconverted = true;
-    }
-
-    /// Converts a stored message to the form that clients see.
-    #[inline]
-    pub(super) fn prepare(&mut self, message: &mut Message, delivery_count: Option<u32>) {
-        if self.delivers_unconverted {
-            return;
-        }
-        if !self.delivers_amqp10 {
-            delivery::prepare(message, delivery_count, &mut self.scratch);
-        } else if message.envelope.format() != Format::AMQP_10 {
-            delivery::prepare(message, None, &mut self.scratch);
-        }
-    }
-
     /// Delivers, parks or requeues a message for a consumer.
     pub(super) fn on_arrival(&mut self, ctx: &mut Context, sink: &mut impl Sink, arrival: Arrival) {
         if !self.consumers.contains_key(&arrival.consumer) {
@@ -101,7 +82,7 @@ impl Channel {
         if let Some(credit) = &mut self.credit {
             credit.at_queue = credit.at_queue.saturating_sub(1);
         }
-        if self.parked.is_empty() && self.has_room(sink) {
+        if self.parked.is_empty() && self.can_deliver(sink) {
             self.deliver(ctx, sink, arrival);
             self.rebalance_if_unstable(ctx);
         } else {
@@ -131,7 +112,7 @@ impl Channel {
         let tag = if no_ack {
             self.unacked.next_tag()
         } else {
-            self.unacked.hold(Held { queue, offset, consumer: Some(number), is_requeued: false })
+            self.unacked.insert(UnackedDelivery { queue, offset, consumer: Some(number), is_requeued: false })
         };
         if ctx.is_traced() {
             ctx.trace_delivery(self.number, &message, &consumer.queue_name, redelivered);

@@ -1,10 +1,10 @@
 //! Direct reply-to: the channel's consumer of the pseudo-queue, and the replies that it receives.
 
 use bytes::Bytes;
-use warren_amqp::ShortStr;
 use warren_broker::direct::{self, Address};
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Outcome, Refusal};
+use warren_fields::ShortStr;
 use warren_message::Message;
 
 use super::topology::AfterProposal;
@@ -51,7 +51,7 @@ impl Channel {
     /// Delivers a direct reply. As in RabbitMQ, it shows the next delivery tag without consuming it.
     pub fn on_direct_reply(&mut self, sink: &mut impl Sink, reply: direct::Reply) {
         let mut message = Message { exchange: Bytes::new(), ..reply.message };
-        self.prepare(&mut message, None);
+        sink.prepare(&mut message, None, &mut self.scratch);
         let Some(requester) = self.requester.as_ref().filter(|requester| requester.number == reply.consumer) else {
             return;
         };

@@ -8,7 +8,6 @@
 //! A refused publish or topology change leaves the channel usable. After any other error, the protocol must close the
 //! channel, unless [`Channel::must_repeat`] returns true.
 
-mod amqp10;
 mod authorization;
 mod barrier;
 mod closing;
@@ -17,7 +16,6 @@ mod credit;
 mod deliver;
 mod direct_reply;
 mod links;
-mod mqtt;
 mod positions;
 mod prefetch;
 mod publish;
@@ -35,11 +33,12 @@ mod used_queues;
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use rustc_hash::FxHashMap;
-use warren_amqp::ShortStr;
 use warren_broker::counters::Counters;
-use warren_broker::operations::Publisher;
+use warren_broker::operations::PublishRouter;
+pub use warren_convert::amqp091::Publish;
+use warren_fields::ShortStr;
 use warren_replication::types::{Offset, Session};
 use warren_shard::shares::Shares;
 use warren_shard::step::ToChannel;
@@ -56,10 +55,8 @@ pub use consume::{Consume, unique_name};
 use credit::Credit;
 use deliver::Arrival;
 use direct_reply::Requester;
-pub use mqtt::MqttPublish;
 pub use positions::{PositionAnswer, PositionRequest};
 pub(crate) use publish::Batch;
-pub use publish::Publish;
 use schedule_commands::ScheduleCommands;
 pub use settle::Disposition;
 pub use shared_transaction::SharedTransaction;
@@ -85,7 +82,7 @@ pub struct Channel {
     timeouts: Timeouts,
     counters: Counters,
 
-    publisher: Publisher,
+    router: PublishRouter,
     confirms: ConfirmTracker,
     /// Whether the channel is listed in [`Context::confirming`].
     is_confirming: bool,
@@ -112,17 +109,11 @@ pub struct Channel {
     shares: Option<Box<Shares>>,
     /// Set if the channel's consumer needs credit.
     credit: Option<Credit>,
-    /// See [`Channel::deliver_amqp10`].
-    delivers_amqp10: bool,
-    /// See [`Channel::deliver_unconverted`].
-    delivers_unconverted: bool,
-    position_request: Option<Box<positions::Asked>>,
-    /// See [`Channel::publish_to_topics_as`].
-    topic_client: Option<Bytes>,
+    position_request: Option<Box<positions::PendingPosition>>,
     /// Deliveries that exceed `channel_prefetch` or the credit, or that the sink is not ready for. The delivery windows
     /// bound their number.
     parked: VecDeque<Arrival>,
-    /// A buffer for rewriting properties.
+    /// A buffer for envelopes and rewritten properties.
     scratch: BytesMut,
 }
 
@@ -211,7 +202,7 @@ impl Channel {
             queues: UsedQueues::default(),
             timeouts: Timeouts::default(),
             counters: Counters::default(),
-            publisher: Publisher::default(),
+            router: PublishRouter::default(),
             confirms: ConfirmTracker::new(ctx.first_sequence),
             is_confirming: false,
             ignores_deleted_queues: false,
@@ -228,10 +219,7 @@ impl Channel {
             channel_prefetch: 0,
             shares: None,
             credit: None,
-            delivers_amqp10: false,
-            delivers_unconverted: false,
             position_request: None,
-            topic_client: None,
             parked: VecDeque::new(),
             scratch: BytesMut::new(),
         }
@@ -274,9 +262,9 @@ impl Channel {
                     // A reserved message is identified by the number of its reservation (REPLICATION.md §4.9).
                     let (number, lowest) =
                         reservation.map_or((offset, floor), |to| (Offset(to.number), Offset(to.floor)));
-                    self.prepare_for(consumer, &mut message, count, (queue, number, lowest));
+                    self.prepare_for(sink, consumer, &mut message, count, (queue, number, lowest));
                 } else {
-                    self.prepare(&mut message, count);
+                    sink.prepare(&mut message, count, &mut self.scratch);
                 }
                 self.on_arrival(
                     ctx,

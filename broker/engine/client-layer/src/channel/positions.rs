@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use warren_amqp::ShortStr;
 use warren_broker::operations::OperationError;
+use warren_fields::ShortStr;
 use warren_queue_messages::{Expected, NamedAnswer, NamedRequest};
 use warren_replication::positions::StoredPosition;
 use warren_replication::types::{Offset, QueueId};
@@ -36,9 +36,9 @@ pub enum PositionAnswer {
     Refused,
 }
 
-/// A request that is under way.
+/// An unanswered request.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingPosition {
     queue: QueueId,
     request: u64,
     since: Instant,
@@ -67,14 +67,14 @@ impl Channel {
             }
         });
         let request = ctx.clients.next_request_id();
-        self.position_request = Some(Box::new(Asked { queue, request, since: Instant::now() }));
+        self.position_request = Some(Box::new(PendingPosition { queue, request, since: Instant::now() }));
         ctx.batch.push(queue, Local::Named { connection: ctx.info.id, channel: self.number, request, named });
         Ok(())
     }
 
     /// Handles a queue's answer; `None` if the queue was deleted.
     pub(super) fn on_position(&mut self, sink: &mut impl Sink, request: u64, answer: Option<NamedAnswer>) {
-        if self.position_request.take_if(|asked| asked.request == request).is_some() {
+        if self.position_request.take_if(|pending| pending.request == request).is_some() {
             sink.position(match answer {
                 Some(NamedAnswer::Positions(mut found)) => PositionAnswer::Found(found.pop().map(|(_, it)| it)),
                 Some(NamedAnswer::Stored) => PositionAnswer::Stored,
@@ -86,13 +86,13 @@ impl Channel {
 
     pub(super) fn check_position_request(&self, ctx: &Context, now: Instant) -> Result<(), ChannelError> {
         match &self.position_request {
-            Some(asked) if now - asked.since >= ctx.settings().queue_timeout => Err(ChannelError::QueueTimeout),
+            Some(pending) if now - pending.since >= ctx.settings().queue_timeout => Err(ChannelError::QueueTimeout),
             _ => Ok(()),
         }
     }
 
     pub(super) fn withdraw_position_request(&mut self, ctx: &mut Context) {
-        if let Some(Asked { queue, request, .. }) = self.position_request.take().map(|asked| *asked) {
+        if let Some(PendingPosition { queue, request, .. }) = self.position_request.take().map(|pending| *pending) {
             ctx.batch.push(queue, Local::Withdraw { connection: ctx.info.id, channel: self.number, request });
         }
     }

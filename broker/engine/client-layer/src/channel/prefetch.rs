@@ -42,7 +42,7 @@ impl Channel {
 
     /// Whether the channel's limit, its credit and its sink allow another delivery.
     #[inline]
-    pub(super) fn has_room(&self, sink: &impl Sink) -> bool {
+    pub(super) fn can_deliver(&self, sink: &impl Sink) -> bool {
         (self.channel_prefetch == 0 || self.prefetched() < self.channel_prefetch as usize)
             && self.credit.as_ref().is_none_or(|credit| credit.remaining > 0)
             && sink.is_ready()
@@ -50,7 +50,7 @@ impl Channel {
 
     /// Uses free capacity for parked deliveries first, and then for larger shares.
     pub(super) fn release_parked(&mut self, ctx: &mut Context, sink: &mut impl Sink) {
-        while self.has_room(sink)
+        while self.can_deliver(sink)
             && let Some(parked) = self.parked.pop_front()
         {
             self.deliver(ctx, sink, parked);

@@ -3,46 +3,30 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_amqp::ShortStr;
 use warren_broker::direct::Address;
 use warren_broker::mqtt::Audience;
-use warren_broker::operations::{Destinations, OperationError, Publishing};
+use warren_broker::operations::{Destinations, OperationError, PublishSource};
 use warren_broker::routing::copies;
 use warren_broker::{alarm, staging};
+use warren_convert::Incoming;
 use warren_convert::amqp091::schedule;
+use warren_convert::stored::StoredPublish;
 use warren_message::Message;
 use warren_replication::types::{QueueId, SessionKind};
 
-use super::{Channel, Pending, Sink};
+use super::{Channel, Pending, Publish, Sink};
 use crate::context::Context;
 use crate::error::ChannelError;
 
 /// The bytes that each publish costs its connection's budget in addition to its own size.
 const OVERHEAD: usize = 128;
-/// Encoded 0-9-1 properties without any field.
-pub(super) const NO_PROPERTIES: &[u8] = &[0, 0];
-
-/// A message that a client publishes.
-#[derive(Clone, Debug, Default)]
-pub struct Publish {
-    /// The exchange; empty for the default exchange.
-    pub exchange: ShortStr,
-    /// The routing key.
-    pub routing_key: ShortStr,
-    /// The encoded properties.
-    pub properties: Bytes,
-    /// The body.
-    pub body: Bytes,
-    /// Whether the message is returned to the client if it reaches no queue.
-    pub mandatory: bool,
-}
 
 /// An authorized message and its destinations.
 #[derive(Debug)]
 pub(super) struct Routed {
     pub(super) queues: Arc<[QueueId]>,
     /// The direct MQTT subscribers.
-    pub(super) audience: Audience,
+    audience: Audience,
     /// The requesters, if the message is a direct reply.
     replies: Vec<Address>,
     pub(super) message: Message,
@@ -57,7 +41,7 @@ impl Routed {
 
     /// Whether the message has any destination.
     #[inline]
-    pub(super) fn is_routed(&self) -> bool {
+    fn is_routed(&self) -> bool {
         !(self.queues.is_empty() && self.audience.is_empty() && self.replies.is_empty())
     }
 }
@@ -102,16 +86,29 @@ impl Channel {
             || alarm::frees_memory(&catalog, &ctx.access.vhost, address, properties)
     }
 
-    /// Routes a message and sends it to its queues, or adds it to the transaction. There is no reply.
+    /// Routes a message and sends it to its queues, or adds it to the transaction. Returns whether the message has any
+    /// destination. There is no reply.
     ///
     /// # Errors
     /// The message is invalid or too large, the exchange does not exist, or the user may not publish to it.
-    pub fn publish(&mut self, ctx: &mut Context, sink: &mut impl Sink, publish: Publish) -> Result<(), ChannelError> {
-        let routed = match self.session.kind {
-            SessionKind::SiteLink => self.route_stored(ctx, publish)?,
-            _ => self.route(ctx, publish, None)?,
+    pub fn publish(
+        &mut self,
+        ctx: &mut Context,
+        sink: &mut impl Sink,
+        message: impl Incoming,
+    ) -> Result<bool, ChannelError> {
+        let is_repeat = message.is_repeat();
+        let mut routed = if self.session.kind == SessionKind::SiteLink {
+            let stored = StoredPublish::of(message, &mut self.scratch).ok_or(OperationError::Unreadable)?;
+            self.route(ctx, stored)?
+        } else {
+            self.route(ctx, message)?
         };
-        self.submit(ctx, sink, routed)
+        let is_routed = routed.is_routed();
+        if is_repeat {
+            routed.audience = Audience::default();
+        }
+        self.submit(ctx, sink, routed).map(|()| is_routed)
     }
 
     /// Like [`Self::publish`], but sends no message before all are authorized and routed.
@@ -122,19 +119,14 @@ impl Channel {
         batch: &mut Batch<'_>,
     ) -> Result<(), ChannelError> {
         while let Some((publish, rest)) = batch.rest.split_first() {
-            batch.routed.push(self.route(ctx, publish.clone(), None)?);
+            batch.routed.push(self.route(ctx, publish.clone())?);
             (batch.rest, self.authorization_waits) = (rest, 0);
         }
         batch.routed.drain(..).try_for_each(|routed| self.submit(ctx, sink, routed))
     }
 
     #[inline]
-    pub(super) fn submit(
-        &mut self,
-        ctx: &mut Context,
-        sink: &mut impl Sink,
-        routed: Routed,
-    ) -> Result<(), ChannelError> {
+    fn submit(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) -> Result<(), ChannelError> {
         match &mut self.transaction {
             None => self.send(ctx, sink, routed),
             Some(transaction) => transaction.publishes.add(ctx, routed)?,
@@ -142,25 +134,19 @@ impl Channel {
         Ok(())
     }
 
-    /// Authorizes and routes a message. `topic` is set for an MQTT message.
+    /// Authorizes and routes a message.
     #[inline]
-    pub(super) fn route(
-        &mut self,
-        ctx: &mut Context,
-        publish: Publish,
-        topic: Option<&str>,
-    ) -> Result<Routed, OperationError> {
-        let Publish { exchange, routing_key, properties, body, mandatory } = publish;
-        OperationError::check_size("message", body.len() as u64, ctx.settings().max_message_size)?;
-        let publishing = Publishing {
-            exchange: &exchange,
-            routing_key: &routing_key,
-            topic,
-            properties,
+    pub(super) fn route(&mut self, ctx: &mut Context, mut message: impl Incoming) -> Result<Routed, OperationError> {
+        if let Some(user) = message.raw_user_id() {
+            ctx.operate(|operations| operations.access.check_user_id(operations.catalog, user))?;
+        }
+        OperationError::check_size("message", message.size() as u64, ctx.settings().max_message_size)?;
+        let source = PublishSource {
+            access: &ctx.access,
             reply_to: self.requester.as_ref().map(|requester| requester.address),
-            from_site: self.session.kind == SessionKind::SiteLink,
+            is_site_link: self.session.kind == SessionKind::SiteLink,
         };
-        let destinations = self.publisher.route(&mut ctx.routes, &*ctx.clients.broker, &ctx.access, publishing);
+        let destinations = self.router.route(&mut ctx.routes, &*ctx.clients.broker, source, &mut message);
         // An undecided publish is counted when it is repeated.
         if destinations.is_ok() || !ctx.access.is_undecided() {
             let (is_first, is_confirmed) = (self.counters.published == 0, self.confirms.is_enabled());
@@ -170,9 +156,8 @@ impl Channel {
                 counters.to_confirm += u64::from(is_confirmed);
             });
         }
-        let Destinations { queues, audience, replies, properties } = destinations?;
-        let message = Message::bare(exchange.into_bytes(), routing_key.into_bytes(), properties, body);
-        Ok(Routed { queues, audience, replies, message, mandatory })
+        let (Destinations { queues, audience, replies }, mandatory) = (destinations?, message.is_mandatory());
+        Ok(Routed { queues, audience, replies, message: message.into_message(&mut self.scratch), mandatory })
     }
 
     /// Sends a message to its destinations. A mandatory message without any is returned to the client.
@@ -194,7 +179,7 @@ impl Channel {
         if ctx.is_traced() {
             ctx.trace_publish(self.number, &message, &queues);
         }
-        let reply = || Message { properties: copies::shown_unqueued(&message.properties), ..message.clone() };
+        let reply = || Message { properties: copies::visible_unqueued(&message.properties), ..message.clone() };
         ctx.replies.extend(replies.into_iter().map(|address| (address, reply())));
         ctx.outbox.push(audience, &message);
         ctx.account.charge(1, message.weight());
@@ -219,7 +204,7 @@ impl Channel {
 
     fn return_unroutable(&mut self, ctx: &mut Context, sink: &mut impl Sink, mut message: Message) {
         self.count(ctx, |counters| counters.returned += 1);
-        self.prepare(&mut message, None);
+        sink.prepare(&mut message, None, &mut self.scratch);
         sink.return_unroutable(message);
     }
 

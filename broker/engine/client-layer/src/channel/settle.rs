@@ -2,18 +2,19 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use warren_broker::operations::not_for_streams;
+use warren_message::Annotation;
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
 
 use super::barrier::Barrier;
 use super::stream_consumers::StreamConsumers;
-use super::unacked::Held;
+use super::unacked::UnackedDelivery;
 use super::{Channel, Pending, Sink};
 use crate::context::Context;
 use crate::error::ChannelError;
 
-/// What a client does with a delivery.
+/// The outcome with which a client settles a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposition {
     /// The message is removed from its queue.
@@ -33,21 +34,21 @@ pub(super) fn dispose(
     ctx: &mut Context,
     streams: &mut StreamConsumers,
     channel: u16,
-    held: Held,
+    delivery: UnackedDelivery,
     disposition: Disposition,
 ) {
-    if streams.is_stream(held.queue) {
-        if let Some(consumer) = held.consumer.filter(|consumer| streams.acknowledge(*consumer)) {
-            ctx.batch.credit(held.queue, ctx.consumer_key(channel, consumer));
+    if streams.is_stream(delivery.queue) {
+        if let Some(consumer) = delivery.consumer.filter(|consumer| streams.acknowledge(*consumer)) {
+            ctx.batch.credit(delivery.queue, ctx.consumer_key(channel, consumer));
         }
         return;
     }
     match disposition {
-        _ if held.is_requeued => {}
-        Disposition::Ack => ctx.batch.settle(held.queue, held.offset, SettleReason::Acked),
-        Disposition::Reject => ctx.batch.settle(held.queue, held.offset, SettleReason::Rejected),
-        Disposition::Requeue => ctx.batch.give_back(held.queue, held.offset),
-        Disposition::Release => ctx.batch.release(held.queue, held.offset),
+        _ if delivery.is_requeued => {}
+        Disposition::Ack => ctx.batch.settle(delivery.queue, delivery.offset, SettleReason::Acked),
+        Disposition::Reject => ctx.batch.settle(delivery.queue, delivery.offset, SettleReason::Rejected),
+        Disposition::Requeue => ctx.batch.give_back(delivery.queue, delivery.offset),
+        Disposition::Release => ctx.batch.release(delivery.queue, delivery.offset),
     }
 }
 
@@ -67,13 +68,22 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         if let Some(transaction) = &mut self.transaction {
             // The deliveries count against the prefetch limit until the commit.
-            return self.unacked.take(tag, multiple, |tag, held| transaction.settle(tag, held, disposition));
+            return self.unacked.take(tag, multiple, |tag, delivery| transaction.settle(tag, delivery, disposition));
         }
         let before = self.unacked.len();
-        self.unacked.take(tag, multiple, |_, held| dispose(ctx, &mut self.streams, self.number, held, disposition))?;
+        self.unacked
+            .take(tag, multiple, |_, delivery| dispose(ctx, &mut self.streams, self.number, delivery, disposition))?;
         self.count_settled(ctx, disposition, (before - self.unacked.len()) as u64);
         self.release_parked(ctx, sink);
         Ok(())
+    }
+
+    /// Adds annotations to a delivery that the client is about to requeue or reject. They are ignored for a stream. There
+    /// is no reply.
+    pub fn annotate(&mut self, ctx: &mut Context, tag: u64, annotations: Vec<Annotation>) {
+        if let Some(delivery) = self.unacked.get(tag).filter(|delivery| !delivery.is_requeued) {
+            ctx.batch.push(delivery.queue, Local::Annotate(delivery.offset, annotations));
+        }
     }
 
     #[inline]
@@ -91,7 +101,7 @@ impl Channel {
         sink: &mut impl Sink,
         disposition: Disposition,
     ) -> Result<(), ChannelError> {
-        let queues: FxHashSet<QueueId> = self.unacked.iter().map(|(_, held)| held.queue).collect();
+        let queues: FxHashSet<QueueId> = self.unacked.iter().map(|(_, delivery)| delivery.queue).collect();
         self.settle(ctx, sink, 0, true, disposition)?;
         self.pending = Some(Pending::Settle(Barrier::of(ctx, self.number, queues)));
         self.poll_barrier(ctx, sink)
@@ -103,14 +113,14 @@ impl Channel {
     /// # Errors
     /// The client holds messages of a stream.
     pub fn recover(&mut self, ctx: &mut Context, sink: &mut impl Sink) -> Result<(), ChannelError> {
-        if let Some(name) = self.unacked.iter().find_map(|(_, held)| self.streams.names.get(&held.queue)) {
+        if let Some(name) = self.unacked.iter().find_map(|(_, delivery)| self.streams.names.get(&delivery.queue)) {
             return Err(not_for_streams("basic.recover", ctx.access.queue(name)).into());
         }
         let requeued = self.unacked.len() as u64;
         self.count(ctx, |counters| counters.requeued += requeued);
         let mut by_queue: FxHashMap<QueueId, Vec<Offset>> = FxHashMap::default();
-        self.unacked.take_all(|_, held| {
-            by_queue.entry(held.queue).or_default().extend((!held.is_requeued).then_some(held.offset));
+        self.unacked.take_all(|_, delivery| {
+            by_queue.entry(delivery.queue).or_default().extend((!delivery.is_requeued).then_some(delivery.offset));
         });
         let queues: Vec<QueueId> = by_queue.keys().copied().collect();
         for (queue, offsets) in by_queue.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {

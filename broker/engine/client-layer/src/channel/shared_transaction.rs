@@ -1,16 +1,16 @@
-//! Transactions that span the channels of a connection, as AMQP 1.0 has them.
+//! Transactions that span the channels of a connection.
 //!
 //! A commit has two phases, so that a failure can duplicate a message but never lose one: the dispositions are sent only
 //! after all queues have confirmed the publishes.
 
 use rustc_hash::FxHashSet;
+use warren_convert::Incoming;
 use warren_replication::types::QueueId;
 
 use super::barrier::Barrier;
-use super::publish::Routed;
 use super::settle::{Disposition, dispose};
 use super::transaction::Publishes;
-use super::unacked::Held;
+use super::unacked::UnackedDelivery;
 use super::{Channel, Pending, Sink};
 use crate::context::Context;
 use crate::error::ChannelError;
@@ -21,14 +21,10 @@ use crate::error::ChannelError;
 pub struct SharedTransaction {
     publishes: Publishes,
     /// The settled deliveries, with the numbers of their channels.
-    dispositions: Vec<(u16, Held, Disposition)>,
+    dispositions: Vec<(u16, UnackedDelivery, Disposition)>,
 }
 
 impl SharedTransaction {
-    pub(super) fn publish(&mut self, ctx: &Context, routed: Routed) -> Result<(), ChannelError> {
-        self.publishes.add(ctx, routed)
-    }
-
     /// Drops the dispositions of a channel that is closing, which requeues their messages. Returns whether it had any.
     pub fn forget_channel(&mut self, number: u16) -> bool {
         let before = self.dispositions.len();
@@ -38,12 +34,28 @@ impl SharedTransaction {
 
     /// Discards the publishes and requeues the settled deliveries, without waiting for their queues.
     pub fn abort(self, ctx: &mut Context) {
-        let held = self.dispositions.into_iter().map(|(_, held, _)| held).filter(|held| !held.is_requeued);
-        held.for_each(|held| ctx.batch.give_back(held.queue, held.offset));
+        let delivery =
+            self.dispositions.into_iter().map(|(_, delivery, _)| delivery).filter(|delivery| !delivery.is_requeued);
+        delivery.for_each(|delivery| ctx.batch.give_back(delivery.queue, delivery.offset));
     }
 }
 
 impl Channel {
+    /// Like [`Channel::publish`], but the message waits for the transaction and is not confirmed. Returns false instead of
+    /// returning an unroutable mandatory message.
+    ///
+    /// # Errors
+    /// As [`Channel::publish`], or the transaction is too large.
+    pub fn publish_in(
+        &mut self,
+        ctx: &mut Context,
+        transaction: &mut SharedTransaction,
+        message: impl Incoming,
+    ) -> Result<bool, ChannelError> {
+        let routed = self.route(ctx, message)?;
+        if routed.is_returned() { Ok(false) } else { transaction.publishes.add(ctx, routed).map(|()| true) }
+    }
+
     /// Like [`Channel::settle`], but the disposition waits for the transaction. A stream keeps its messages whatever the
     /// outcome is, so its deliveries are settled immediately.
     ///
@@ -57,9 +69,9 @@ impl Channel {
         tag: u64,
         disposition: Disposition,
     ) -> Result<(), ChannelError> {
-        self.unacked.take(tag, false, |_, held| match self.streams.is_stream(held.queue) {
-            true => dispose(ctx, &mut self.streams, self.number, held, disposition),
-            false => transaction.dispositions.push((self.number, held, disposition)),
+        self.unacked.take(tag, false, |_, delivery| match self.streams.is_stream(delivery.queue) {
+            true => dispose(ctx, &mut self.streams, self.number, delivery, disposition),
+            false => transaction.dispositions.push((self.number, delivery, disposition)),
         })?;
         self.release_parked(ctx, sink);
         Ok(())
@@ -91,10 +103,11 @@ impl Channel {
         transaction: SharedTransaction,
         is_committed: bool,
     ) -> Result<(), ChannelError> {
-        let queues: FxHashSet<QueueId> = transaction.dispositions.iter().map(|(_, held, _)| held.queue).collect();
-        for (channel, held, disposition) in transaction.dispositions {
+        let queues: FxHashSet<QueueId> =
+            transaction.dispositions.iter().map(|(_, delivery, _)| delivery.queue).collect();
+        for (channel, delivery, disposition) in transaction.dispositions {
             let disposition = if is_committed { disposition } else { Disposition::Requeue };
-            dispose(ctx, &mut self.streams, channel, held, disposition);
+            dispose(ctx, &mut self.streams, channel, delivery, disposition);
             self.count_settled(ctx, disposition, 1);
         }
         self.pending = Some(Pending::Settle(Barrier::of(ctx, self.number, queues)));

@@ -1,6 +1,8 @@
 //! The output of a channel.
 
-use warren_amqp::ShortStr;
+use bytes::BytesMut;
+use warren_broker::delivery;
+use warren_fields::ShortStr;
 use warren_message::Message;
 use warren_replication::types::{Offset, QueueId};
 
@@ -12,6 +14,19 @@ use crate::confirms::Confirm;
 pub trait Sink {
     /// Completes the channel's current operation.
     fn reply(&mut self, reply: Reply<'_>);
+
+    /// Converts a stored message to the form that the protocol encodes. `count` is the number of earlier deliveries, if the
+    /// queue reports it. The default is AMQP 0-9-1, without the broker's hidden headers.
+    #[inline]
+    fn prepare(&self, message: &mut Message, count: Option<u32>, scratch: &mut BytesMut) {
+        delivery::prepare(message, count, scratch);
+    }
+
+    /// Adds the offset to a prepared message of a stream. The default is the header `x-stream-offset`.
+    #[inline]
+    fn add_stream_offset(&self, message: &mut Message, offset: u64, scratch: &mut BytesMut) {
+        delivery::add_stream_offset(message, offset, scratch);
+    }
 
     /// Delivers a message to a consumer.
     fn deliver(&mut self, delivery: Delivery<'_>);
@@ -77,7 +92,7 @@ pub struct Delivery<'a> {
     pub stream_offset: Option<u64>,
     /// Where the message is stored; `None` for a direct reply.
     pub place: Option<Place>,
-    /// The message as clients see it.
+    /// The message, as [`Sink::prepare`] has converted it.
     pub message: Message,
 }
 
@@ -99,7 +114,7 @@ pub struct Fetched {
     pub tag: u64,
     /// Whether the message may have been delivered before.
     pub redelivered: bool,
-    /// The message as clients see it.
+    /// The message, as [`Sink::prepare`] has converted it.
     pub message: Message,
     /// The number of ready messages that remain in the queue.
     pub remaining: u64,

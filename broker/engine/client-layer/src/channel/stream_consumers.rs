@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::time::UNIX_EPOCH;
 
 use rustc_hash::FxHashMap;
-use warren_amqp::with_long_header;
 use warren_broker::heavy;
 use warren_convert::amqp091::{mark, notify};
 use warren_convert::{batch, select};
@@ -18,8 +17,6 @@ use super::deliver::Arrival;
 use super::{Channel, Sink};
 use crate::context::Context;
 
-/// The header with a message's offset in its stream.
-const STREAM_OFFSET: &str = "x-stream-offset";
 /// The approximate bytes of batches that a consumer may have unacknowledged. The delivery window cannot limit them,
 /// because it counts their compressed size.
 const MAX_UNPACKED: usize = 64 << 20;
@@ -144,7 +141,7 @@ impl Channel {
             self.deliver_stored(ctx, sink, consumer);
         } else if let Some(queue) = self.consumers.get(&consumer).map(|browser| browser.queue) {
             for (offset, mut message) in messages {
-                self.prepare(&mut message, None);
+                sink.prepare(&mut message, None, &mut self.scratch);
                 self.on_arrival(
                     ctx,
                     sink,
@@ -172,10 +169,10 @@ impl Channel {
         }
     }
 
-    /// Delivers as many messages as the consumer has room for, each with its offset.
+    /// Delivers as many messages as the consumer's limits allow, each with its offset.
     fn deliver_stored(&mut self, ctx: &mut Context, sink: &mut impl Sink, consumer: u64) {
         let Some(queue) = self.consumers.get(&consumer).map(|consumer| consumer.queue) else { return };
-        while self.has_room(sink)
+        while self.can_deliver(sink)
             && let Some(next) = self.streams.consumers.get_mut(&consumer).and_then(|reader| {
                 reader.next(|offset, error| ctx.broker().incidents().skipped(queue, offset, "a consumer", error))
             })
@@ -188,17 +185,11 @@ impl Channel {
             };
             // Kafka and stream clients append without a check of their headers, which a link would publish with its rights.
             let is_unchecked = ctx.access.is_link() && !mark::is_set(&message.properties);
-            self.prepare(&mut message, None);
+            sink.prepare(&mut message, None, &mut self.scratch);
             if is_unchecked {
                 notify::remove(&mut message.properties);
             }
-            let value = i64::try_from(offset.0).unwrap_or(i64::MAX);
-            // This cannot fail, because malformed properties are rejected when a message is published.
-            if !self.delivers_amqp10
-                && let Ok(properties) = with_long_header(&message.properties, STREAM_OFFSET, value, &mut self.scratch)
-            {
-                message.properties = properties;
-            }
+            sink.add_stream_offset(&mut message, offset.0, &mut self.scratch);
             let arrival = Arrival {
                 consumer,
                 queue,

@@ -64,8 +64,8 @@ impl Channel {
     fn check_deliveries(&mut self, ctx: &mut Context, now: Instant) -> Result<(), ChannelError> {
         // The oldest tag that is held by each consumer, and by the gets from each queue.
         let mut oldest: FxHashMap<(QueueId, Option<u64>), Option<u64>> = FxHashMap::default();
-        for (tag, held) in self.unacked.iter() {
-            oldest.entry((held.queue, held.consumer)).or_insert(Some(tag));
+        for (tag, delivery) in self.unacked.iter() {
+            oldest.entry((delivery.queue, delivery.consumer)).or_insert(Some(tag));
         }
         for (number, consumer) in self.consumers.iter().filter(|(_, consumer)| !consumer.no_ack) {
             oldest.entry((consumer.queue, Some(*number))).or_insert(None);

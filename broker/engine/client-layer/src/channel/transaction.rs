@@ -10,7 +10,7 @@ use warren_replication::types::QueueId;
 use super::barrier::Barrier;
 use super::publish::Routed;
 use super::settle::{Disposition, dispose};
-use super::unacked::Held;
+use super::unacked::UnackedDelivery;
 use super::{Channel, Pending, Reply, Sink};
 use crate::context::{Context, Retained};
 use crate::error::ChannelError;
@@ -48,15 +48,15 @@ impl Publishes {
 pub(super) struct Transaction {
     pub(super) publishes: Publishes,
     /// The settled deliveries with their tags, in the client's order.
-    dispositions: Vec<(u64, Held, Disposition)>,
+    dispositions: Vec<(u64, UnackedDelivery, Disposition)>,
     /// How many of them were delivered to consumers and not by a get.
     of_consumers: usize,
 }
 
 impl Transaction {
-    pub(super) fn settle(&mut self, tag: u64, held: Held, disposition: Disposition) {
-        self.of_consumers += usize::from(held.consumer.is_some());
-        self.dispositions.push((tag, held, disposition));
+    pub(super) fn settle(&mut self, tag: u64, delivery: UnackedDelivery, disposition: Disposition) {
+        self.of_consumers += usize::from(delivery.consumer.is_some());
+        self.dispositions.push((tag, delivery, disposition));
     }
 
     /// The numbers of publishes and dispositions.
@@ -76,7 +76,7 @@ pub(super) struct Commit {
     /// The publishes that have yet to be sent.
     publishes: VecDeque<Routed>,
     /// The dispositions to send after the last publish; `None` once they are sent.
-    dispositions: Option<Vec<(u64, Held, Disposition)>>,
+    dispositions: Option<Vec<(u64, UnackedDelivery, Disposition)>>,
     /// Whether a queue has rejected a publish.
     pub(super) is_rejected: bool,
     pub(super) barrier: Barrier,
@@ -110,7 +110,7 @@ impl Channel {
         ctx: &mut Context,
         sink: &mut impl Sink,
         publishes: Publishes,
-        dispositions: Vec<(u64, Held, Disposition)>,
+        dispositions: Vec<(u64, UnackedDelivery, Disposition)>,
     ) -> Result<(), ChannelError> {
         let commit = Commit { publishes: publishes.all.into(), dispositions: Some(dispositions), ..Commit::default() };
         self.continue_commit(ctx, sink, Box::new(commit))
@@ -135,9 +135,9 @@ impl Channel {
         let has_settled = dispositions.is_some();
         if let Some(dispositions) = dispositions {
             let requeued = dispositions.iter().filter(|(_, _, disposition)| *disposition == Disposition::Requeue);
-            let queues: FxHashSet<QueueId> = requeued.map(|(_, held, _)| held.queue).collect();
-            for (_, held, disposition) in dispositions {
-                dispose(ctx, &mut self.streams, self.number, held, disposition);
+            let queues: FxHashSet<QueueId> = requeued.map(|(_, delivery, _)| delivery.queue).collect();
+            for (_, delivery, disposition) in dispositions {
+                dispose(ctx, &mut self.streams, self.number, delivery, disposition);
             }
             commit.barrier = Barrier::of(ctx, self.number, queues);
         }
@@ -161,7 +161,7 @@ impl Channel {
     /// The channel is not transactional.
     pub fn roll_back(&mut self) -> Result<(), ChannelError> {
         let transaction = self.take_transaction()?;
-        self.unacked.restore(transaction.dispositions.into_iter().map(|(tag, held, _)| (tag, held)));
+        self.unacked.restore(transaction.dispositions.into_iter().map(|(tag, delivery, _)| (tag, delivery)));
         Ok(())
     }
 

@@ -10,9 +10,9 @@ use crate::error::ChannelError;
 /// The capacity that a channel keeps after a burst, in messages.
 const MAX_SPARE: usize = 16_384;
 
-/// A message that the client holds.
+/// A delivery that the client has not settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct UnackedDelivery {
     /// Its queue.
     pub(super) queue: QueueId,
     /// Its offset in the queue.
@@ -29,11 +29,11 @@ pub(super) struct Unacked {
     last_tag: u64,
     /// Ascending tags. `None` marks a message that was settled before an earlier one. Such entries
     /// are removed when they are the majority.
-    entries: VecDeque<(u64, Option<Held>)>,
+    entries: VecDeque<(u64, Option<UnackedDelivery>)>,
     counts: Counts,
 }
 
-/// The numbers of held messages.
+/// The numbers of unsettled deliveries.
 #[derive(Debug, Default)]
 struct Counts {
     all: usize,
@@ -45,9 +45,9 @@ struct Counts {
 
 impl Counts {
     #[inline]
-    fn add(&mut self, held: Held) {
+    fn add(&mut self, delivery: UnackedDelivery) {
         self.all += 1;
-        let Some(consumer) = held.consumer else { return };
+        let Some(consumer) = delivery.consumer else { return };
         self.of_consumers += 1;
         if let Some(counts) = &mut self.by_consumer {
             *counts.entry(consumer).or_default() += 1;
@@ -55,9 +55,9 @@ impl Counts {
     }
 
     #[inline]
-    fn remove(&mut self, held: Held) {
+    fn remove(&mut self, delivery: UnackedDelivery) {
         self.all -= 1;
-        let Some(consumer) = held.consumer else { return };
+        let Some(consumer) = delivery.consumer else { return };
         self.of_consumers -= 1;
         if let Some(counts) = &mut self.by_consumer
             && let Some(count) = counts.get_mut(&consumer)
@@ -80,10 +80,10 @@ impl Unacked {
 
     /// Assigns a tag to a delivery that the client holds from now on.
     #[inline]
-    pub(super) fn hold(&mut self, held: Held) -> u64 {
+    pub(super) fn insert(&mut self, delivery: UnackedDelivery) -> u64 {
         let tag = self.next_tag();
-        self.entries.push_back((tag, Some(held)));
-        self.counts.add(held);
+        self.entries.push_back((tag, Some(delivery)));
+        self.counts.add(delivery);
         tag
     }
 
@@ -108,7 +108,7 @@ impl Unacked {
     /// Starts or stops the counting for [`Unacked::of_consumer`].
     pub(super) fn count_by_consumer(&mut self, is_on: bool) {
         let mut counts = Counts { by_consumer: is_on.then(FxHashMap::default), ..Counts::default() };
-        self.iter().for_each(|(_, held)| counts.add(*held));
+        self.iter().for_each(|(_, delivery)| counts.add(*delivery));
         self.counts = counts;
     }
 
@@ -127,7 +127,7 @@ impl Unacked {
         &mut self,
         tag: u64,
         multiple: bool,
-        mut each: impl FnMut(u64, Held),
+        mut each: impl FnMut(u64, UnackedDelivery),
     ) -> Result<(), ChannelError> {
         if multiple && tag == 0 {
             self.take_all(each);
@@ -141,59 +141,59 @@ impl Unacked {
             return Err(ChannelError::UnknownDeliveryTag(tag));
         }
         if multiple {
-            for (tag, held) in self.entries.drain(..=index).filter_map(|(tag, held)| Some((tag, held?))) {
-                self.counts.remove(held);
-                each(tag, held);
+            for (tag, delivery) in self.entries.drain(..=index).filter_map(|(tag, delivery)| Some((tag, delivery?))) {
+                self.counts.remove(delivery);
+                each(tag, delivery);
             }
-        } else if let Some(held) = self.entries[index].1.take() {
-            self.counts.remove(held);
-            each(tag, held);
+        } else if let Some(delivery) = self.entries[index].1.take() {
+            self.counts.remove(delivery);
+            each(tag, delivery);
         }
-        self.sweep();
+        self.compact();
         Ok(())
     }
 
     /// The message with this tag, if the client holds it.
-    pub(super) fn get(&self, tag: u64) -> Option<Held> {
+    pub(super) fn get(&self, tag: u64) -> Option<UnackedDelivery> {
         self.entries[self.entries.binary_search_by_key(&tag, |&(tag, _)| tag).ok()?].1
     }
 
     /// All messages that the client holds, in ascending order of their tags.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &Held)> {
-        self.entries.iter().filter_map(|(tag, held)| Some((*tag, held.as_ref()?)))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &UnackedDelivery)> {
+        self.entries.iter().filter_map(|(tag, delivery)| Some((*tag, delivery.as_ref()?)))
     }
 
     /// Removes all messages.
-    pub(super) fn take_all(&mut self, mut each: impl FnMut(u64, Held)) {
-        for (tag, held) in self.entries.drain(..).filter_map(|(tag, held)| Some((tag, held?))) {
-            self.counts.remove(held);
-            each(tag, held);
+    pub(super) fn take_all(&mut self, mut each: impl FnMut(u64, UnackedDelivery)) {
+        for (tag, delivery) in self.entries.drain(..).filter_map(|(tag, delivery)| Some((tag, delivery?))) {
+            self.counts.remove(delivery);
+            each(tag, delivery);
         }
     }
 
     /// Marks the messages of a cancelled consumer, which have returned to their queue.
     pub(super) fn mark_requeued(&mut self, consumer: u64) {
-        let held = self.entries.iter_mut().filter_map(|(_, held)| held.as_mut());
-        held.filter(|held| held.consumer == Some(consumer)).for_each(|held| held.is_requeued = true);
+        let all = self.entries.iter_mut().filter_map(|(_, delivery)| delivery.as_mut());
+        all.filter(|it| it.consumer == Some(consumer)).for_each(|it| it.is_requeued = true);
     }
 
     /// Restores removed messages under their tags, for a rollback.
-    pub(super) fn restore(&mut self, taken: impl IntoIterator<Item = (u64, Held)>) {
-        self.entries.retain(|(_, held)| held.is_some());
-        for (tag, held) in taken {
-            self.entries.push_back((tag, Some(held)));
-            self.counts.add(held);
+    pub(super) fn restore(&mut self, taken: impl IntoIterator<Item = (u64, UnackedDelivery)>) {
+        self.entries.retain(|(_, delivery)| delivery.is_some());
+        for (tag, delivery) in taken {
+            self.entries.push_back((tag, Some(delivery)));
+            self.counts.add(delivery);
         }
         self.entries.make_contiguous().sort_unstable_by_key(|&(tag, _)| tag);
     }
 
     /// Removes the entries of settled messages: at the front immediately, others when they are the majority.
-    fn sweep(&mut self) {
-        while self.entries.front().is_some_and(|(_, held)| held.is_none()) {
+    fn compact(&mut self) {
+        while self.entries.front().is_some_and(|(_, delivery)| delivery.is_none()) {
             self.entries.pop_front();
         }
         if self.entries.len() > 64 && self.counts.all < self.entries.len() / 2 {
-            self.entries.retain(|(_, held)| held.is_some());
+            self.entries.retain(|(_, delivery)| delivery.is_some());
         }
         if self.entries.capacity() > MAX_SPARE + 4 * self.entries.len() {
             self.entries.shrink_to(2 * self.entries.len());
@@ -210,8 +210,8 @@ mod tests {
 
     use super::*;
 
-    fn held(offset: u64) -> Held {
-        Held {
+    fn delivery(offset: u64) -> UnackedDelivery {
+        UnackedDelivery {
             queue: QueueId(1),
             offset: Offset(offset),
             consumer: offset.is_multiple_of(2).then_some(1),
@@ -221,14 +221,14 @@ mod tests {
 
     fn take(unacked: &mut Unacked, tag: u64, multiple: bool) -> Result<Vec<u64>, ChannelError> {
         let mut out = Vec::new();
-        unacked.take(tag, multiple, |_, held| out.push(held.offset.0)).map(|()| out)
+        unacked.take(tag, multiple, |_, delivery| out.push(delivery.offset.0)).map(|()| out)
     }
 
     #[test]
     fn multiple_takes_everything_up_to_the_tag_in_order() {
         let mut unacked = Unacked::default();
         for offset in 10..15 {
-            unacked.hold(held(offset));
+            unacked.insert(delivery(offset));
         }
         assert_eq!(take(&mut unacked, 2, false), Ok(vec![11]));
         assert_eq!(take(&mut unacked, 4, true), Ok(vec![10, 12, 13]));
@@ -242,7 +242,7 @@ mod tests {
     fn a_tag_that_needs_no_ack_cannot_be_acknowledged() {
         let mut unacked = Unacked::default();
         assert_eq!(unacked.next_tag(), 1);
-        assert_eq!(unacked.hold(held(1)), 2);
+        assert_eq!(unacked.insert(delivery(1)), 2);
         assert_eq!(take(&mut unacked, 1, false), Err(ChannelError::UnknownDeliveryTag(1)));
         assert_eq!(unacked.len(), 1);
     }
@@ -251,12 +251,12 @@ mod tests {
     fn requeued_messages_can_still_be_settled() {
         let mut unacked = Unacked::default();
         for offset in 10..14 {
-            unacked.hold(held(offset));
+            unacked.insert(delivery(offset));
         }
         unacked.mark_requeued(1);
         assert_eq!((unacked.len(), unacked.of_consumers()), (4, 2));
         let mut is_requeued = Vec::new();
-        unacked.take(4, true, |tag, held| is_requeued.push((tag, held.is_requeued))).unwrap();
+        unacked.take(4, true, |tag, delivery| is_requeued.push((tag, delivery.is_requeued))).unwrap();
         assert_eq!(is_requeued, [(1, true), (2, false), (3, true), (4, false)]);
     }
 
@@ -264,11 +264,11 @@ mod tests {
     fn restored_messages_keep_their_tags() {
         let mut unacked = Unacked::default();
         for offset in 10..15 {
-            unacked.hold(held(offset));
+            unacked.insert(delivery(offset));
         }
         let mut taken = Vec::new();
-        unacked.take(4, false, |tag, held| taken.push((tag, held))).unwrap();
-        unacked.take(2, true, |tag, held| taken.push((tag, held))).unwrap();
+        unacked.take(4, false, |tag, delivery| taken.push((tag, delivery))).unwrap();
+        unacked.take(2, true, |tag, delivery| taken.push((tag, delivery))).unwrap();
         assert_eq!((unacked.len(), unacked.of_consumers()), (2, 2));
         unacked.restore(taken);
         assert_eq!((unacked.len(), unacked.of_consumers()), (5, 3));
@@ -279,14 +279,14 @@ mod tests {
         /// Compares with a map: each tag is taken once, unknown ones change nothing, and settled
         /// entries do not pile up behind a message that is held forever.
         #[test]
-        fn agrees_with_a_plain_map(steps in proptest::collection::vec((0u8..4, 0u64..300), 0..400)) {
+        fn matches_a_reference_model(steps in proptest::collection::vec((0u8..4, 0u64..300), 0..400)) {
             let mut unacked = Unacked::default();
             let mut model: BTreeMap<u64, u64> = BTreeMap::new();
             for (offset, (kind, tag)) in steps.into_iter().enumerate() {
                 let offset = offset as u64;
                 match kind {
                     0 | 1 => {
-                        let tag = unacked.hold(held(offset));
+                        let tag = unacked.insert(delivery(offset));
                         model.insert(tag, offset);
                     }
                     _ => {

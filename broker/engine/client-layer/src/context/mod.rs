@@ -20,7 +20,7 @@ use warren_broker::counters::{Counters, SharedCounters};
 use warren_broker::direct::{Address, Inbox};
 use warren_broker::history;
 use warren_broker::mqtt::{Outbox, Pause};
-use warren_broker::operations::{Access, OperationError, Operations, Routes};
+use warren_broker::operations::{Access, OperationError, Operations, RouteCache};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_catalog::{Command, Outcome, Owner};
 use warren_message::Message;
@@ -68,7 +68,7 @@ pub struct Context {
     /// budget, and answers by one per request. Demand reports have no such limit, so the connection must keep receiving
     /// even while its socket is blocked. It is created for the first request to a queue.
     pub(crate) queue_events: Option<mpsc::UnboundedReceiver<QueueEvents>>,
-    pub(crate) routes: Routes,
+    pub(crate) routes: RouteCache,
     /// The direct replies that this connection has published since the last flush.
     pub(crate) replies: Vec<(Address, Message)>,
     /// The direct replies for this connection's requesters. Created for the first requester.
@@ -135,7 +135,7 @@ impl Context {
             protocol_counters: clients.registry.counters_of(info.protocol),
             batch: Batch::default(),
             queue_events: None,
-            routes: Routes::new(broker.routing(), broker.exchange_stats()),
+            routes: RouteCache::new(broker.routing(), broker.exchange_stats()),
             replies: Vec::new(),
             inbox: None,
             outbox: Outbox::default(),

@@ -2,6 +2,7 @@
 
 mod channel;
 mod connection;
+mod formats;
 mod mqtt;
 mod request;
 mod streams;
@@ -125,7 +126,7 @@ impl Client {
     fn publish(&mut self, publish: Publish) -> Result<(), ChannelError> {
         self.connection.on_read(0);
         self.connection.mark_publisher();
-        self.channel.publish(&mut self.connection.context, &mut self.outputs, publish)
+        self.channel.publish(&mut self.connection.context, &mut self.outputs, publish).map(drop)
     }
 
     fn end_turn(&mut self) {

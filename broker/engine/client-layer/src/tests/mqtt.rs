@@ -3,10 +3,9 @@
 use warren_broker::mqtt::{Subscriber, Subscription};
 use warren_broker::ports::Broker;
 use warren_catalog::{Arguments, Bind, DestinationName, TopicPermissions};
-use warren_convert::mqtt::Publication;
+use warren_convert::mqtt::{MqttPublish, Publication};
 
 use super::*;
-use crate::channel::MqttPublish;
 
 const TOPIC: ShortStr = ShortStr::from_static("amq.topic");
 
@@ -37,9 +36,10 @@ impl Node {
 impl Client {
     fn publish_mqtt(&mut self, topic: &str) -> Result<bool, ChannelError> {
         let publication = Publication { topic, ..Publication::default() };
-        let publish = MqttPublish { exchange: &TOPIC, publication, sender: Default::default(), is_repeat: false };
+        let exchange = TOPIC;
+        let publish = MqttPublish::new(&exchange, publication, Default::default(), false);
         self.connection.on_read(0);
-        self.channel.publish_mqtt(&mut self.connection.context, &mut self.outputs, publish)
+        self.channel.publish(&mut self.connection.context, &mut self.outputs, publish)
     }
 }
 

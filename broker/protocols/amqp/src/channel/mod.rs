@@ -176,10 +176,7 @@ impl Call<'_> {
         if immediate {
             return Err(Fault::not_implemented("immediate=true"));
         }
-        Ok(self.inner.publish(
-            self.ctx,
-            &mut self.sink,
-            Publish { exchange, routing_key, properties, body, mandatory },
-        )?)
+        self.inner.publish(self.ctx, &mut self.sink, Publish { exchange, routing_key, properties, body, mandatory })?;
+        Ok(())
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tracing::info;
-use warren_amqp::FieldTable;
 use warren_amqp10::transport::{Close, Open};
 use warren_amqp10::{AMQP_HEADER, Body, Fields, MIN_MAX_FRAME_SIZE, SASL_HEADER, Value, condition, sasl};
 use warren_broker::auth::{Credentials, Proof};
@@ -14,6 +13,7 @@ use warren_client_layer::handshake::{self, Handshake, Login, OpenError};
 use warren_client_layer::node_name;
 use warren_client_layer::report::Tuning;
 use warren_client_layer::sasl::{SaslError, credentials, mechanisms};
+use warren_fields::FieldTable;
 
 use super::Wire;
 use crate::fault::Fault;

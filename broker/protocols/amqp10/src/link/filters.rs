@@ -1,9 +1,9 @@
 //! Maps the filters of a source to consumer arguments.
 
 use bytes::Bytes;
-use warren_amqp::Value as Field;
 use warren_amqp10::{Fields, Value, condition};
 use warren_convert::select;
+use warren_fields::Value as Field;
 use warren_selector::{Dialect, Section, Selector, property_filter};
 
 use crate::fault::Fault;

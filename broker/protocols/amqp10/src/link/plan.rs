@@ -1,11 +1,11 @@
 //! Maps the source or target of an attach to the link's role and to the steps that prepare it.
 
-use warren_amqp::{FieldTable, ShortStr, Value as Field};
 use warren_amqp10::messaging::{DeliveryState, Source, Target, TargetOrCoordinator};
 use warren_amqp10::transport::{self, Attach, sender_settle_mode};
 use warren_amqp10::{Symbols, Value, condition};
 use warren_broker::direct;
 use warren_client_layer::channel::{Declare, unique_name};
+use warren_fields::{FieldTable, ShortStr, Value as Field};
 
 use super::consumer::{Consumer, Kind};
 use super::coordinator::{self, Coordinator};
@@ -122,7 +122,6 @@ impl Link {
 
     /// Changes `source` to what the node provides.
     fn plan_consumer(&mut self, turn: &Turn<'_>, attach: &Attach, source: &mut Source) -> Result<Role, Fault> {
-        self.channel.deliver_amqp10();
         (source.default_outcome, source.outcomes) = (Some(DeliveryState::Released), Symbols::from_iter(OUTCOMES));
         if source.dynamic && source.capabilities.contains(VOLATILE_QUEUE) {
             source.filter.0.clear();

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use warren_amqp::ShortStr;
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::section::property;
 use warren_amqp10::transaction::TransactionalState;
@@ -11,6 +10,8 @@ use warren_amqp10::transport::{Error, Transfer};
 use warren_amqp10::{FrameWriter, Sections, Value, condition};
 use warren_catalog::Resource;
 use warren_client_layer::channel::{Channel, Confirm};
+use warren_convert::amqp10::Amqp10Publish;
+use warren_fields::ShortStr;
 
 use super::window::{Amount, Window};
 use super::{Encoder, Inbound, Received, Turn, decided};
@@ -212,7 +213,6 @@ impl PublishingLink {
         sections.validate()?;
         let kind = if self.address.is_some() { self.kind } else { jms::Kind::of_message(&sections) };
         let route = self.exchange_and_key(&sections, kind)?;
-        channel.publish_to_topics_as(kind.filter(|kind| kind.is_topic()).map(|_| turn.shared.container_id.clone()));
         if let (None, Some((_, Some(jms::Kind::Queue), Address::Queue { name, is_declared: true }))) =
             (&self.address, &self.last_to)
             && turn.ctx.broker().catalog().queue_named(&turn.ctx.info().vhost, name.as_str()).is_err()
@@ -220,9 +220,11 @@ impl PublishingLink {
             channel.declare_queue(turn.ctx, jms::declaration(turn.ctx, name.to_string(), true))?;
             return Ok(Routed::Undecided);
         }
+        let topic_client = kind.filter(|kind| kind.is_topic()).map(|_| turn.shared.container_id.clone());
+        let message = Amqp10Publish::new(route, &received.payload, &sections, topic_client);
         if let Some(id) = transactions::id_of(received.state.as_ref()) {
             let work = &mut turn.shared.transactions.get(id)?.work;
-            let result = channel.publish_amqp10_in(turn.ctx, work, route, &received.payload, &sections);
+            let result = channel.publish_in(turn.ctx, work, message);
             return match decided(channel, turn.ctx, result).transpose()? {
                 Some(true) => Ok(Routed::Enlisted(id.clone())),
                 Some(false) => Err(Fault::link(condition::NOT_FOUND, "the message has no route")),
@@ -231,9 +233,9 @@ impl PublishingLink {
         }
         let mut completed = None;
         let (ctx, mut sink) = Encoder::split(turn, &mut completed);
-        let result = channel.publish_amqp10(ctx, &mut sink, route, &received.payload, &sections);
+        let result = channel.publish(ctx, &mut sink, message);
         let routed = if sink.is_unroutable { Routed::Unroutable } else { Routed::Sent };
-        Ok(decided(channel, ctx, result).transpose()?.map_or(Routed::Undecided, |()| routed))
+        Ok(decided(channel, ctx, result).transpose()?.map_or(Routed::Undecided, |_| routed))
     }
 
     #[inline]

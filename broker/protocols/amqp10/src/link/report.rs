@@ -1,10 +1,10 @@
 //! Describes links to operators.
 
-use warren_amqp::FieldTable;
 use warren_amqp10::Value;
 use warren_amqp10::messaging::TargetOrCoordinator;
 use warren_amqp10::transport::{self, Attach, sender_settle_mode};
 use warren_client_layer::report::LinkReport;
+use warren_fields::FieldTable;
 
 use super::{Link, Role};
 

@@ -1,10 +1,12 @@
 //! Passes the output of a channel to its link's role.
 
-use warren_amqp::ShortStr;
+use bytes::BytesMut;
+use warren_broker::delivery;
 use warren_catalog::Bind;
 use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
 use warren_client_layer::context::Context;
-use warren_message::Message;
+use warren_fields::ShortStr;
+use warren_message::{Format, Message};
 
 use super::Turn;
 use super::consumer::{Consumer, deleted};
@@ -56,6 +58,18 @@ impl Sink for Encoder<'_> {
             Reply::Done | Reply::Consuming(_) | Reply::Fetched(_) => Completed::Done,
         });
     }
+
+    /// An AMQP 1.0 message stays as it is stored. The consumer encodes the count from the [`Delivery`].
+    #[inline]
+    fn prepare(&self, message: &mut Message, _: Option<u32>, scratch: &mut BytesMut) {
+        if message.envelope.format() != Format::AMQP_10 {
+            delivery::prepare(message, None, scratch);
+        }
+    }
+
+    /// The consumer encodes the offset from the [`Delivery`].
+    #[inline]
+    fn add_stream_offset(&self, _: &mut Message, _: u64, _: &mut BytesMut) {}
 
     #[inline]
     fn deliver(&mut self, delivery: Delivery<'_>) {

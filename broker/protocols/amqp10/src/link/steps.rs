@@ -1,11 +1,11 @@
 //! The operations that an attach or a detach consists of. They refer to the link's queue.
 
-use warren_amqp::{FieldTable, ShortStr};
 use warren_amqp10::condition;
 use warren_broker::direct;
 use warren_catalog::{Arguments, Bind, DestinationName, Verb};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Consume, Declare, Delete};
+use warren_fields::{FieldTable, ShortStr};
 
 use super::{Completed, Link, Phase, Role, Turn, decided};
 use crate::fault::Fault;

@@ -4,13 +4,13 @@
 //! The link's name up to the first `|` names a durable or shared subscription. That name belongs to the client's
 //! container ID unless the link has the capability `global`.
 
-use warren_amqp::{ShortStr, Value as Field};
 use warren_amqp10::messaging::Source;
 use warren_amqp10::transport::Attach;
 use warren_amqp10::{Fields, Symbols, Value as Amqp10, condition};
 use warren_broker::operations::SELECTOR;
 use warren_catalog::Value;
 use warren_client_layer::channel::Declare;
+use warren_fields::{ShortStr, Value as Field};
 
 use super::steps::Step;
 use super::{Link, Turn};

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use warren_amqp::{FieldTable, Value};
 use warren_broker::auth::{Credentials, LoginError, Proof};
 use warren_broker::scram;
 use warren_client_layer::connection::Connection;
@@ -12,6 +11,7 @@ use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
 use warren_client_layer::sasl::{self, SaslError};
 use warren_config::KafkaMechanism as Mechanism;
+use warren_fields::{FieldTable, Value};
 use warren_kafka::frame::{self, Header};
 use warren_kafka::messages::{api_versions, sasl_authenticate, sasl_handshake};
 use warren_kafka::{Api, ErrorCode};

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use warren_amqp::ShortStr;
 use warren_broker::mqtt::{Run, publication_of};
 use warren_client_layer::channel::{
     Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink,
 };
 use warren_client_layer::streams::Offset;
 use warren_convert::mqtt::Publication;
+use warren_fields::ShortStr;
 use warren_message::{Format, Message};
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version};
 
@@ -157,6 +157,10 @@ pub(super) struct Encoder<'a> {
 
 impl Sink for Encoder<'_> {
     fn reply(&mut self, _: Reply<'_>) {}
+
+    /// [`publication_of`] converts the message when it is sent.
+    #[inline]
+    fn prepare(&self, _: &mut Message, _: Option<u32>, _: &mut BytesMut) {}
 
     #[inline]
     fn deliver(&mut self, delivery: Delivery<'_>) {

@@ -378,7 +378,6 @@ fn open_channel(ctx: &mut Context, prefetch: u16) -> Result<Box<Channel>, Fault>
     let mut channel = Box::new(Channel::open(ctx, CHANNEL)?);
     channel.enable_confirms()?;
     channel.ignore_deleted_queues();
-    channel.deliver_unconverted();
     channel.set_consumer_prefetch(prefetch.into());
     Ok(channel)
 }

@@ -9,8 +9,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, MaybeDone};
 use tracing::warn;
-use warren_client_layer::channel::MqttPublish;
-use warren_convert::mqtt::{Expiry, Publication};
+use warren_convert::mqtt::{Expiry, MqttPublish, Publication};
 use warren_message::Sender;
 use warren_mqtt::{Ack, Packet, Publish, QoS, Reason, topic};
 use warren_mqtt_state::StateError;
@@ -197,14 +196,10 @@ impl Session {
         let origin = (answer.qos == QoS::ExactlyOnce).then(|| self.state.progress.origin(answer.id)).flatten();
         let Self { server, channel, connection, wire, state, .. } = self;
         let channel = super::opened(channel, &mut connection.context, state)?;
-        let publish = MqttPublish {
-            exchange: &server.exchange,
-            publication,
-            sender: Sender { origin, ..Sender::default() },
-            is_repeat,
-        };
+        let publish =
+            MqttPublish::new(&server.exchange, publication, Sender { origin, ..Sender::default() }, is_repeat);
         let result =
-            channel.publish_mqtt(&mut connection.context, &mut super::Encoder { out: &mut wire.out, state }, publish);
+            channel.publish(&mut connection.context, &mut super::Encoder { out: &mut wire.out, state }, publish);
         if self.must_repeat(result.is_err())? {
             return Ok(false);
         }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use tracing::{info, warn};
-use warren_amqp::ReplyCode;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Channel;
 use warren_client_layer::connection::{Connection, Event};
@@ -188,7 +187,7 @@ impl Session {
             Event::Report(request) => {
                 self.connection.send_report(request, std::iter::once(&self.main).chain(self.committer.as_deref()));
             }
-            Event::Close(reason) => return Err(Fault::of_code(ReplyCode::ConnectionForced, reason)),
+            Event::Close(reason) => return Err(Fault::of_code("CONNECTION_FORCED", reason)),
         }
         Ok(())
     }

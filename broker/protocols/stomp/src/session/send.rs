@@ -1,11 +1,11 @@
 //! Translates `SEND` frames.
 
 use rustc_hash::FxHashMap;
-use warren_amqp::ShortStr;
 use warren_broker::operations::OperationError;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Consume, Declare, Publish, unique_name};
 use warren_convert::stomp::{HeaderError, ToProperties};
+use warren_fields::ShortStr;
 use warren_stomp::{Destination, Frame, TEMP_QUEUE};
 
 use super::Session;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use warren_amqp::ShortStr;
 use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
+use warren_fields::ShortStr;
 use warren_message::Message;
 use warren_stomp::Output;
 

@@ -1,10 +1,10 @@
 //! The operations that frames are translated into.
 
-use warren_amqp::ShortStr;
 use warren_broker::operations::Consuming;
 use warren_catalog::{Arguments, Bind, Verb};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, Consume, Declare, Delete, Disposition, Publish};
+use warren_fields::ShortStr;
 
 use super::sink::Encoder;
 use super::{COMMIT_CHANNEL, Session};
@@ -118,7 +118,9 @@ impl Session {
                 }
             }
             Step::Delete(name) => main.delete_queue(ctx, sink, Delete { name, ..Delete::default() })?,
-            Step::Stage(publish) => committer.as_mut().map_or(Ok(()), |channel| channel.publish(ctx, sink, publish))?,
+            Step::Stage(publish) => {
+                committer.as_mut().map_or(Ok(()), |channel| channel.publish(ctx, sink, publish).map(drop))?
+            }
             Step::Commit => committer.as_mut().map_or(Ok(()), |channel| channel.commit(ctx, sink))?,
             Step::Receipt => receipt().into_iter().for_each(|id| sink.state.receipts.push(id)),
             Step::EarlierReceipt(id) => sink.state.receipts.push(&id),

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use warren_amqp::ReplyCode;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Disposition, Publish};
 use warren_stomp::{Command, Frame};
@@ -55,7 +54,7 @@ impl Transactions {
         }
         if self.open.len() == MAX_TRANSACTIONS {
             let detail = format_args!("a connection may have at most {MAX_TRANSACTIONS} open transactions");
-            return Err(Fault::of_code(ReplyCode::NotAllowed, detail));
+            return Err(Fault::of_code("NOT_ALLOWED", detail));
         }
         self.open.insert(name.into(), Transaction::default());
         Ok(())

@@ -1,4 +1,4 @@
-//! [`ShortStr`]: a string of at most 255 octets, shared with the buffer that it
+//! [`ShortStr`]: a string of at most 255 bytes, shared with the buffer that it
 //! was read from.
 
 use std::borrow::Borrow;
@@ -10,28 +10,28 @@ use thiserror::Error;
 
 use crate::wire::WireError;
 
-/// A short string: at most [`ShortStr::MAX`] octets. Cloning it only counts a reference.
+/// A short string: at most [`ShortStr::MAX`] bytes. Cloning it only increments a reference count.
 /// [`ShortStr::detached`] makes a copy, for strings that outlive their read buffer.
 ///
 /// It is UTF-8 where RabbitMQ requires that: in all methods except those with content, whose
-/// exchange and routing key may have any octets. So look up names and route by
+/// exchange and routing key may have any bytes. So look up names and route by
 /// [`ShortStr::as_bytes`], and use [`ShortStr::as_str`] to display them.
 #[derive(Clone, Default, Eq, PartialOrd, Ord)]
 pub struct ShortStr(Bytes);
 
-/// The error for a text of more than [`ShortStr::MAX`] octets.
+/// The error for a text of more than [`ShortStr::MAX`] bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{0} bytes exceed the short string limit of 255")]
 pub struct TooLong(pub usize);
 
 impl ShortStr {
-    /// The most octets that a short string has.
+    /// The maximum length in bytes.
     pub const MAX: usize = 255;
 
     /// The empty string.
     pub const EMPTY: ShortStr = ShortStr(Bytes::new());
 
-    /// Makes one from a literal. Use it in a `const`, where a text that is too long does not
+    /// Wraps a literal. Use it in a `const`, where a text that is too long does not
     /// compile.
     ///
     /// # Panics
@@ -41,34 +41,34 @@ impl ShortStr {
         ShortStr(Bytes::from_static(text.as_bytes()))
     }
 
-    /// From octets that were read. Their length octet allows 255 at most.
+    /// Wraps decoded bytes, which their length prefix limits to 255.
     #[inline]
-    pub(crate) fn from_octets(octets: Bytes) -> Self {
-        ShortStr(octets)
+    pub(crate) fn from_wire(bytes: Bytes) -> Self {
+        ShortStr(bytes)
     }
 
-    /// From octets that were read and have to be UTF-8. Their length octet allows 255 at most.
+    /// Like [`Self::from_wire`], but the bytes must be UTF-8.
     #[inline]
-    pub(crate) fn from_utf8(octets: Bytes) -> Result<Self, WireError> {
-        match std::str::from_utf8(&octets) {
-            Ok(_) => Ok(ShortStr(octets)),
+    pub(crate) fn from_utf8(bytes: Bytes) -> Result<Self, WireError> {
+        match std::str::from_utf8(&bytes) {
+            Ok(_) => Ok(ShortStr(bytes)),
             Err(_) => Err(WireError::Utf8),
         }
     }
 
-    /// The text, up to the first octet that is not UTF-8.
+    /// The text, up to the first byte that is not UTF-8.
     #[inline]
     pub fn as_str(&self) -> &str {
         self.0.utf8_chunks().next().map_or("", |chunk| chunk.valid())
     }
 
-    /// The octets, which hot paths hash and compare.
+    /// The bytes, which hot paths hash and compare.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The octets, shared with the read buffer.
+    /// The bytes, shared with the read buffer.
     #[inline]
     pub fn into_bytes(self) -> Bytes {
         self.0
@@ -79,7 +79,7 @@ impl ShortStr {
         ShortStr(Bytes::copy_from_slice(&self.0))
     }
 
-    /// Length in octets.
+    /// Length in bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -91,7 +91,7 @@ impl ShortStr {
         self.0.is_empty()
     }
 
-    /// The longest beginning of `text` that fits, as for reply texts.
+    /// The longest prefix of `text` that fits, as for reply texts.
     pub fn truncated(text: &str) -> Self {
         let mut end = text.len().min(Self::MAX);
         while !text.is_char_boundary(end) {
@@ -126,16 +126,16 @@ impl TryFrom<String> for ShortStr {
 impl TryFrom<Bytes> for ShortStr {
     type Error = WireError;
 
-    fn try_from(octets: Bytes) -> Result<Self, WireError> {
-        if octets.len() > Self::MAX {
+    fn try_from(bytes: Bytes) -> Result<Self, WireError> {
+        if bytes.len() > Self::MAX {
             return Err(WireError::Truncated);
         }
-        ShortStr::from_utf8(octets)
+        ShortStr::from_utf8(bytes)
     }
 }
 
 impl Hash for ShortStr {
-    // The same hash as that of `[u8]`, so that maps can be searched by octets.
+    // The same hash as that of `[u8]`, so that maps can be searched by bytes.
     #[inline]
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_bytes().hash(state);

@@ -1,4 +1,4 @@
-//! Reads and writes the elementary types of the protocol. Reading never copies (strings and
+//! Reads and writes integers, strings and tables. Reading never copies (strings and
 //! tables are slices of the input) and never panics.
 
 use std::ops::Range;
@@ -9,13 +9,13 @@ use thiserror::Error;
 use crate::short_str::ShortStr;
 use crate::table::FieldTable;
 
-/// What is wrong with a frame's payload.
+/// Why encoded fields cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WireError {
     /// A field reaches past the end of its frame, table or array.
     #[error("truncated field")]
     Truncated,
-    /// There are octets after the last field.
+    /// There are bytes after the last field.
     #[error("{0} octets behind the last field")]
     Trailing(usize),
     /// A short string of a method is not UTF-8.
@@ -40,23 +40,27 @@ pub struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     /// Starts at the beginning of `source`.
+    #[inline]
     pub fn new(source: &'a Bytes) -> Self {
         Cursor { source, at: 0, end: source.len() }
     }
 
     /// Starts at the beginning of a part of `source`. Unlike slicing, this does not change a
     /// reference count.
-    pub(crate) fn within(source: &'a Bytes, part: Range<usize>) -> Self {
+    #[inline]
+    pub fn within(source: &'a Bytes, part: Range<usize>) -> Self {
         let end = part.end.min(source.len());
         Cursor { source, at: part.start.min(end), end }
     }
 
     /// The position in the source.
+    #[inline]
     pub fn position(&self) -> usize {
         self.at
     }
 
-    /// How many octets are left.
+    /// The number of unread bytes.
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.end - self.at
     }
@@ -64,15 +68,15 @@ impl<'a> Cursor<'a> {
     #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
         let rest = self.source.get(self.at..self.end).unwrap_or_default();
-        let octets = rest.first_chunk::<N>().ok_or(WireError::Truncated)?;
+        let bytes = rest.first_chunk::<N>().ok_or(WireError::Truncated)?;
         self.at += N;
-        Ok(*octets)
+        Ok(*bytes)
     }
 
-    /// Reads an octet.
+    /// Reads a byte.
     #[inline]
     pub fn u8(&mut self) -> Result<u8, WireError> {
-        self.array::<1>().map(|[octet]| octet)
+        self.array::<1>().map(|[byte]| byte)
     }
 
     /// Reads a short integer.
@@ -93,7 +97,7 @@ impl<'a> Cursor<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// Reads the next `count` octets, shared with the source.
+    /// Reads the next `count` bytes, shared with the source.
     #[inline]
     pub fn take(&mut self, count: usize) -> Result<Bytes, WireError> {
         if count > self.remaining() {
@@ -104,7 +108,7 @@ impl<'a> Cursor<'a> {
         Ok(if count == 0 { Bytes::new() } else { self.source.slice(begin..self.at) })
     }
 
-    /// Skips `count` octets.
+    /// Skips `count` bytes.
     #[inline]
     pub fn skip(&mut self, count: usize) -> Result<(), WireError> {
         if count > self.remaining() {
@@ -114,11 +118,11 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// Reads a short string of a method with content. It may have any octets, as with RabbitMQ.
+    /// Reads a short string of a method with content. It may have any bytes, as with RabbitMQ.
     #[inline]
     pub fn short_octets(&mut self) -> Result<ShortStr, WireError> {
         let length = self.u8()?;
-        self.take(usize::from(length)).map(ShortStr::from_octets)
+        self.take(usize::from(length)).map(ShortStr::from_wire)
     }
 
     /// Reads a short string of any other method, which must be UTF-8.
@@ -128,7 +132,7 @@ impl<'a> Cursor<'a> {
         ShortStr::from_utf8(self.take(usize::from(length))?)
     }
 
-    /// Reads a long string, which may have any octets.
+    /// Reads a long string, which may have any bytes.
     #[inline]
     pub fn long_str(&mut self) -> Result<Bytes, WireError> {
         let length = self.u32()?;
@@ -141,7 +145,7 @@ impl<'a> Cursor<'a> {
         FieldTable::from_bytes(self.long_str()?)
     }
 
-    /// Reads everything that is left.
+    /// Reads the remaining bytes.
     #[inline]
     pub fn rest(&mut self) -> Bytes {
         let begin = self.at;
@@ -149,7 +153,7 @@ impl<'a> Cursor<'a> {
         self.source.slice(begin..self.end)
     }
 
-    /// Fails if there are octets after the last field.
+    /// Fails if there are bytes after the last field.
     #[inline]
     pub fn finish(&self) -> Result<(), WireError> {
         match self.remaining() {
@@ -165,18 +169,18 @@ pub fn put_short_str(to: &mut BytesMut, text: &ShortStr) {
     put_short_bytes(to, text.as_bytes());
 }
 
-/// Writes up to 255 octets as a short string, and cuts off the rest.
+/// Writes up to 255 bytes as a short string, and truncates the rest.
 #[inline]
-pub(crate) fn put_short_bytes(to: &mut BytesMut, octets: &[u8]) {
-    let length = u8::try_from(octets.len()).unwrap_or(u8::MAX);
+pub fn put_short_bytes(to: &mut BytesMut, bytes: &[u8]) {
+    let length = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
     to.put_u8(length);
-    to.put_slice(octets.get(..usize::from(length)).unwrap_or_default());
+    to.put_slice(bytes.get(..usize::from(length)).unwrap_or_default());
 }
 
 /// Writes a long string, or a table or array that is in wire form.
 #[inline]
-pub fn put_long_str(to: &mut BytesMut, octets: &[u8]) {
-    let length = u32::try_from(octets.len()).unwrap_or(u32::MAX);
+pub fn put_long_str(to: &mut BytesMut, bytes: &[u8]) {
+    let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     to.put_u32(length);
-    to.put_slice(octets);
+    to.put_slice(bytes);
 }

@@ -4,7 +4,7 @@
 //!
 //! The type letters are RabbitMQ's, which differ from the specification's:
 //! `t` bool, `b` i8, `B` u8, `s` i16, `u` u16, `I` i32, `i` u32, `l` i64,
-//! `f` f32, `d` f64, `D` decimal, `S` long string, `x` octets, `A` array,
+//! `f` f32, `d` f64, `D` decimal, `S` long string, `x` byte array, `A` array,
 //! `T` timestamp, `F` table, `V` void. `L` is read as `l`.
 
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::wire::{self, Cursor, WireError};
 /// How deeply tables and arrays may be nested.
 pub const MAX_DEPTH: usize = 64;
 
-/// A checked field table in wire form, without its length. Two tables are equal if their octets
+/// A checked field table in wire form, without its length. Two tables are equal if their bytes
 /// are, so the order of fields counts.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct FieldTable(Bytes);
@@ -56,7 +56,7 @@ pub enum Value {
         /// All digits.
         value: u32,
     },
-    /// `S`: usually text, but any octets are allowed.
+    /// `S`: usually text, but any bytes are allowed.
     LongStr(Bytes),
     /// `x`
     Octets(Bytes),
@@ -79,7 +79,7 @@ impl Value {
     /// The text, if this is a long string in UTF-8.
     pub fn as_str(&self) -> Option<&str> {
         match self {
-            Value::LongStr(octets) => std::str::from_utf8(octets).ok(),
+            Value::LongStr(bytes) => std::str::from_utf8(bytes).ok(),
             _ => None,
         }
     }
@@ -143,8 +143,8 @@ impl Value {
             Value::F32(n) => (to.put_u8(b'f'), to.put_f32(*n)).1,
             Value::F64(n) => (to.put_u8(b'd'), to.put_f64(*n)).1,
             Value::Decimal { scale, value } => (to.put_slice(&[b'D', *scale]), to.put_u32(*value)).1,
-            Value::LongStr(octets) => (to.put_u8(b'S'), wire::put_long_str(to, octets)).1,
-            Value::Octets(octets) => (to.put_u8(b'x'), wire::put_long_str(to, octets)).1,
+            Value::LongStr(bytes) => (to.put_u8(b'S'), wire::put_long_str(to, bytes)).1,
+            Value::Octets(bytes) => (to.put_u8(b'x'), wire::put_long_str(to, bytes)).1,
             Value::Array(array) => (to.put_u8(b'A'), wire::put_long_str(to, &array.0)).1,
             Value::Timestamp(seconds) => (to.put_u8(b'T'), to.put_u64(*seconds)).1,
             Value::Table(table) => (to.put_u8(b'F'), wire::put_long_str(to, &table.0)).1,
@@ -190,7 +190,7 @@ impl From<FieldArray> for Value {
 }
 
 impl FieldTable {
-    /// From wire form without the length. Every field is checked.
+    /// Validates an encoded table, which has no length prefix.
     ///
     /// # Errors
     /// If the table is malformed.
@@ -231,8 +231,8 @@ impl FieldTable {
     pub fn names(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.0[..];
         std::iter::from_fn(move || {
-            let (&length, behind) = rest.split_first()?;
-            let (name, value) = behind.split_at_checked(usize::from(length))?;
+            let (&length, after) = rest.split_first()?;
+            let (name, value) = after.split_at_checked(usize::from(length))?;
             rest = check_value(value, 0).ok()?;
             Some(name)
         })
@@ -272,7 +272,7 @@ impl FromIterator<(ShortStr, Value)> for FieldTable {
 }
 
 impl FromIterator<(Bytes, Value)> for FieldTable {
-    /// Takes fields as [`FieldTable::iter`] returns them. Names are cut off after 255 octets.
+    /// Takes fields as [`FieldTable::iter`] returns them. Names are truncated to 255 bytes.
     fn from_iter<I: IntoIterator<Item = (Bytes, Value)>>(fields: I) -> Self {
         let mut to = BytesMut::new();
         for (name, value) in fields {
@@ -311,13 +311,13 @@ impl fmt::Debug for FieldArray {
     }
 }
 
-/// Where the first field of this name stands in a table in wire form, with name and value.
-pub(crate) fn find(wire: &[u8], name: &str) -> Option<std::ops::Range<usize>> {
+/// The position of the first field with this name in an encoded table, including its name and its value.
+pub fn find(wire: &[u8], name: &str) -> Option<std::ops::Range<usize>> {
     let mut rest = wire;
     loop {
         let begin = wire.len() - rest.len();
-        let (&length, behind) = rest.split_first()?;
-        let (key, value) = behind.split_at_checked(usize::from(length))?;
+        let (&length, after) = rest.split_first()?;
+        let (key, value) = after.split_at_checked(usize::from(length))?;
         rest = check_value(value, 0).ok()?;
         if key == name.as_bytes() {
             return Some(begin..wire.len() - rest.len());
@@ -328,15 +328,15 @@ pub(crate) fn find(wire: &[u8], name: &str) -> Option<std::ops::Range<usize>> {
 /// Checks the fields of a table that is nested this deep.
 fn check_table(wire: &[u8], depth: usize) -> Result<(), WireError> {
     let mut rest = wire;
-    while let Some((&length, behind)) = rest.split_first() {
-        rest = check_value(behind.get(usize::from(length)..).ok_or(WireError::Truncated)?, depth)?;
+    while let Some((&length, after)) = rest.split_first() {
+        rest = check_value(after.get(usize::from(length)..).ok_or(WireError::Truncated)?, depth)?;
     }
     Ok(())
 }
 
 /// Checks one value that is nested this deep, and returns what follows it.
 fn check_value(wire: &[u8], depth: usize) -> Result<&[u8], WireError> {
-    let (&letter, behind) = wire.split_first().ok_or(WireError::Truncated)?;
+    let (&letter, after) = wire.split_first().ok_or(WireError::Truncated)?;
     let width = match letter {
         b'V' => 0,
         b't' | b'b' | b'B' => 1,
@@ -345,9 +345,9 @@ fn check_value(wire: &[u8], depth: usize) -> Result<&[u8], WireError> {
         b'D' => 5,
         b'l' | b'L' | b'd' | b'T' => 8,
         b'S' | b'x' | b'A' | b'F' => {
-            let (length, behind) = behind.split_first_chunk::<4>().ok_or(WireError::Truncated)?;
+            let (length, after) = after.split_first_chunk::<4>().ok_or(WireError::Truncated)?;
             let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| WireError::Truncated)?;
-            let (inside, behind) = behind.split_at_checked(length).ok_or(WireError::Truncated)?;
+            let (inside, after) = after.split_at_checked(length).ok_or(WireError::Truncated)?;
             if depth >= MAX_DEPTH && matches!(letter, b'A' | b'F') {
                 return Err(WireError::TooDeep);
             }
@@ -361,9 +361,9 @@ fn check_value(wire: &[u8], depth: usize) -> Result<&[u8], WireError> {
                 }
                 _ => {}
             }
-            return Ok(behind);
+            return Ok(after);
         }
         _ => return Err(WireError::FieldType(letter)),
     };
-    behind.get(width..).ok_or(WireError::Truncated)
+    after.get(width..).ok_or(WireError::Truncated)
 }
