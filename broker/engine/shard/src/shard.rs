@@ -26,6 +26,7 @@ use crate::standby::Contents;
 use crate::status;
 use crate::step::{Effects, Input, Scheduled, ToChannel};
 use crate::timers::Timers;
+use crate::wakeup::Wakeup;
 
 pub use invariants::Violation;
 
@@ -200,12 +201,15 @@ impl Shard {
             if local.used.replace(now).is_none() {
                 self.awake.push_back((now, *queue));
             }
-            if !local.ticking && local.wants_ticks() {
-                local.ticking = true;
-                ticking.push_back(*queue);
-            }
-            if let Some(at) = local.due_at(clock).filter(|_| !local.ticking) {
-                self.timers.set(*queue, &mut local.timer, at);
+            if !local.ticking {
+                match local.wakeup(clock) {
+                    Wakeup::EveryTick => {
+                        local.ticking = true;
+                        ticking.push_back(*queue);
+                    }
+                    Wakeup::At(at) => self.timers.set(*queue, &mut local.timer, at),
+                    Wakeup::Never => {}
+                }
             }
             if let Some(due) = local.copy().and_then(|copy| copy.replica.due()) {
                 self.due = Some(self.due.unwrap_or(due).min(due));
@@ -395,7 +399,7 @@ impl Shard {
                 self.cluster.boots.insert(node, boot);
                 // The previous process is kept, as it may have led queues until a moment ago.
                 self.cluster.left.retain(|process, _| process.node != node || process.boot.0 + 1 >= boot.0);
-                self.for_each_led(effects, |local, turn| local.look_for_gone(Some((node, boot)), &turn.cluster));
+                self.for_each_led(effects, |local, turn| local.processes_ended(Some((node, boot)), &turn.cluster));
             }
             Input::Forgotten(node) => {
                 self.cluster.boots.remove(&node);

@@ -14,7 +14,7 @@ use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Index, Offset, Position, Process, QueueId, Session, SessionKind};
 
 use crate::dedup_keys;
-use crate::leader::Log;
+use crate::leading::Log;
 
 /// What is committed of a queue, as its leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,12 +7,12 @@ use warren_replication::replica::{MirrorState, MirrorStatus, Replica};
 use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster_view::ClusterView;
+use crate::leader::Blocker;
 use crate::local_queue::{LocalQueue, LocalReplica};
 use crate::settings::Settings;
 use crate::sleeper::Sleeper;
 use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 use crate::stream::Stream;
-use crate::takeover::Blocker;
 
 /// What a status says of a queue's replica and leader side, and does not change as time passes. A
 /// sleeping queue keeps it, since all queues are asked every few seconds.
@@ -37,8 +37,8 @@ impl Summary {
     fn of(local: &LocalQueue, settings: &Settings) -> Self {
         let (leader, replica) = (local.leader(), local.copy().map(|copy| &*copy.replica));
         let (counts, inherited) = match (local.stream(), leader) {
-            (Some(stream), _) => (stream_counts(stream, local.copy()), stream.inherited_totals),
-            (None, Some(leader)) => (leader.queue().map(Queue::counts), leader.inherited_totals),
+            (Some(stream), _) => (stream_counts(stream, local.copy()), stream.common.inherited_totals),
+            (None, Some(leader)) => (leader.queue().map(Queue::counts), leader.common().inherited_totals),
             (None, None) => (None, Totals::default()),
         };
         let live = replica.map_or(0, |replica| replica.queue_state().live().len());
@@ -47,7 +47,7 @@ impl Summary {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
             live_log: replica.map_or(0, live_log),
             tables: replica.and_then(|replica| replica.queue_state().notes()).map(tables).unwrap_or_default(),
-            deferred: leader.map_or(0, |leader| leader.transfers.deferred()),
+            deferred: leader.map_or(0, |leader| leader.deferred_count()),
             groups: leader.and_then(|leader| leader.queue()).map_or(0, Queue::group_count),
             totals: replica.map(Totals::of).unwrap_or_default(),
             inherited,
@@ -70,7 +70,7 @@ fn summarize(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Summary, Opt
     let summary = Summary::of(local, cluster.settings);
     let waits = match local.stream() {
         Some(stream) => stream.counts().is_none().then_some(Blocker::Log),
-        None => local.leader().and_then(|leader| leader.waits(cluster)),
+        None => local.leader().and_then(|leader| leader.blocker(cluster)),
     };
     let led = local.copy().filter(|_| local.is_leading());
     let mut mirrors = led.map(|copy| copy.replica.mirrors(cluster.now)).unwrap_or_default();

@@ -13,7 +13,7 @@ use warren_queue_messages::Bounds;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Clock, Index, Moment, Offset, Position};
 
-use crate::leader::Log;
+use crate::leading::Log;
 use crate::settings::Settings;
 use crate::stream::bounds;
 use pass::{Outcome, Pass, Progress};

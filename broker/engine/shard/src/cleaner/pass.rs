@@ -17,7 +17,7 @@ use warren_replication::types::{Index, Offset};
 
 use super::{Clean, is_fully_replicated};
 use crate::dedup_keys::hash;
-use crate::leader::Log;
+use crate::leading::Log;
 use crate::stream::bounds;
 
 /// The state of a pass after a read.

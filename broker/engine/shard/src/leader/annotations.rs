@@ -10,7 +10,7 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
 use warren_replication::types::{Index, Offset};
 
-use super::Log;
+use crate::leading::Log;
 
 /// The notes that may not be committed yet, oldest first. A released message is delivered again without a commit.
 #[derive(Debug, Default, Serialize, Deserialize)]

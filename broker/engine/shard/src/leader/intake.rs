@@ -236,7 +236,7 @@ fn arrival(rules: &Rules, (time, offset, message): (u64, u64, &Message), envelop
         offset,
         priority: if rules.two_priorities { u8::from(priority > 4) } else { priority.min(rules.max_priority) },
         due: wait.map(|wait| time.saturating_add(wait)),
-        weight: super::weight(message),
+        weight: crate::leading::weight(message),
         body: u32::try_from(message.body.len()).unwrap_or(u32::MAX),
     }
 }

@@ -16,6 +16,8 @@ use warren_queue_messages::{ConsumerKey, ToEntry};
 use warren_ranges::RangeSet;
 use warren_replication::types::{Index, Process, Session};
 
+use crate::leading::Outboxes;
+
 /// A process, its connection and its channel.
 type Channel = (Process, u64, u16);
 
@@ -73,7 +75,7 @@ pub(super) struct Queries {
 
 impl Queries {
     /// Whether anything here needs ticks to continue.
-    pub(super) fn wants_ticks(&self) -> bool {
+    pub(super) fn is_waiting(&self) -> bool {
         !self.gets.is_empty() || !self.pending.is_empty()
     }
 
@@ -197,9 +199,10 @@ impl Queries {
         }
     }
 
-    /// The answer to the first purge, once all of it is settled.
-    pub(super) fn purged(&mut self) -> Option<(Process, ToEntry)> {
-        let purge = self.purges.pop_front_if(|purge| purge.unsettled.is_empty())?;
-        Some((purge.from, ToEntry::Purged { request: purge.request, messages: purge.messages }))
+    /// Answers the purges whose messages are all settled, in order.
+    pub(super) fn answer_purges(&mut self, outboxes: &mut Outboxes) {
+        while let Some(Purge { from, request, messages, .. }) = self.purges.pop_front_if(|it| it.unsettled.is_empty()) {
+            outboxes.to(from).answers.push(ToEntry::Purged { request, messages });
+        }
     }
 }

@@ -9,9 +9,7 @@ use warren_message::Annotations;
 use warren_queue::Rules;
 use warren_ranges::PackedSet;
 use warren_replication::keys::{Key, PackedKey, pack};
-use warren_replication::step::Terms;
 
-use super::{Leader, Log};
 use crate::dedup_keys;
 
 /// The keys of the messages in the queue, at most `x-cache-size` of them.
@@ -41,18 +39,7 @@ impl QueuedKeys {
     }
 
     /// The messages with this key. All but one are usually leaving.
-    fn offsets(&self, key: Key) -> impl Iterator<Item = u64> {
+    pub(super) fn offsets(&self, key: Key) -> impl Iterator<Item = u64> {
         self.by_key.iter_from((pack(key), 0)).map_while(move |(found, offset)| (found == pack(key)).then_some(offset))
-    }
-}
-
-impl Leader {
-    /// Adds to `terms` which of the queue's own keys a queued message has.
-    pub(super) fn find_queued_keys(&self, terms: &mut Terms, log: &Log<'_>) {
-        let Some(queue) = self.queue.as_ref().filter(|_| self.rules.releases_keys) else { return };
-        // A dead letter releases its key before it is settled, because it may be routed back here first.
-        let is_queued = |offset: u64| !queue.is_leaving(offset) && !log.queue_state().refused().contains(offset);
-        let own = terms.keys.iter().filter_map(|keys| keys.first()).map(|(key, _)| *key);
-        terms.queued = Some(own.filter(|key| self.intake.keys.offsets(*key).any(is_queued)).collect());
     }
 }

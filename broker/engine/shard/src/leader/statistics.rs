@@ -72,7 +72,8 @@ impl Statistics {
             self.head = Some((offset.0, codec.envelope_of(message).timestamp));
         }
         if !queue.unweighed().is_empty() {
-            let sample: Vec<(u64, u32)> = messages.iter().map(|(at, message)| (at.0, super::weight(message))).collect();
+            let sample: Vec<(u64, u32)> =
+                messages.iter().map(|(at, message)| (at.0, crate::leading::weight(message))).collect();
             let mean = mean_beyond(&sample, entries.iter().map(|entry| entry.len() as u64).sum(), queue, replica);
             queue.weigh(&sample, u32::try_from(mean).unwrap_or(u32::MAX));
         }

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use warren_queue::Kind;
 use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::step::{Action, Conflict, Proposal};
 use warren_replication::types::{Damage, Index, Process};
 
-use super::leading::Leading;
 use super::{LocalQueue, Reader, Turn, needs_lease};
 use crate::leader::Leader;
+use crate::leading::{Common, Leading};
 use crate::sleeper::Sleeper;
-use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, ReadRequest, Totals, Transfers};
+use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, ReadRequest, Totals};
 use crate::stream::Stream;
 
 /// A list of actions with more room than this is not kept for reuse.
@@ -65,17 +66,17 @@ impl LocalQueue {
                     let proposal = Proposal::NumberByTime { offsets: self.rules.is_link_buffer };
                     copy.replica.propose(turn.cluster.clock(), proposal, turn.actions);
                 }
-                let inherited = copy.replica.last().index;
-                let epoch = self.assignment.as_ref().map(|assignment| assignment.epoch).unwrap_or_default();
-                let totals = Totals::of(&copy.replica);
-                let stream = Stream::new(epoch, inherited, &self.rules, totals);
-                self.leading = stream.map(|stream| Leading::Stream(Box::new(stream))).or_else(|| {
-                    let (rules, next) = (Arc::clone(&self.rules), copy.replica.next_offset().0);
-                    let assignment = self.assignment.as_ref()?;
-                    let mut leader = Leader::new(assignment, rules, &turn.cluster, inherited, next, totals);
-                    leader.assigned(assignment, self.generation);
-                    Some(Leading::Queue(Sleeper::new(leader)))
-                });
+                if let Some(assignment) = &self.assignment {
+                    let (replica, rules) = (&*copy.replica, &self.rules);
+                    let common = Common::new(assignment.epoch, Totals::of(replica));
+                    self.leading = Some(if let Kind::Stream { max_age } = rules.kind {
+                        Leading::Stream(Box::new(Stream::new(common, replica.last().index, rules, max_age)))
+                    } else {
+                        let mut leader = Leader::new(common, assignment, rules, replica, &turn.cluster);
+                        leader.assigned(assignment, self.generation);
+                        Leading::Queue(Sleeper::new(leader))
+                    });
+                }
                 self.attach(turn);
             }
             Action::Stepped => {
@@ -92,12 +93,14 @@ impl LocalQueue {
             }
             Action::Repeated { session, confirmed, refused } => {
                 if let Some(leading) = &mut self.leading {
-                    leading.repeated(session, confirmed, refused);
+                    let outbox = leading.common_mut().outboxes.to(session.process);
+                    outbox.confirm(session, confirmed);
+                    outbox.refuse(session, refused);
                 }
             }
             Action::Again { session, from } => {
                 if let Some(leading) = &mut self.leading {
-                    leading.again(session, from);
+                    leading.common_mut().outboxes.to(session.process).again(session, from);
                 }
             }
             Action::Damaged(damage) => {
@@ -124,7 +127,7 @@ impl LocalQueue {
     /// Sends the leader's messages to entry nodes. Those for this node are handled immediately.
     pub(super) fn send_to_entry_nodes(&mut self, turn: &mut Turn<'_>) {
         let Some(leading) = &mut self.leading else { return };
-        let (epoch, released) = (leading.epoch(), leading.is_released());
+        let (epoch, released) = (leading.common().epoch, leading.is_released());
         let me = turn.cluster.me;
         let mut here = Vec::new();
         let mut kept = Vec::new();
@@ -143,7 +146,7 @@ impl LocalQueue {
                 messages.push((to.node, queue, QueueMessage::ToEntry(epoch, message)));
             }
         };
-        let leased = leading.flush(&turn.cluster, send);
+        let leased = leading.common_mut().outboxes.flush(|process| turn.cluster.linked(process), send);
         turn.effects.leased |= leased && !released;
         for (to, message) in kept {
             self.hold_back(to, message);
@@ -158,17 +161,8 @@ impl LocalQueue {
     /// Passes messages that move to an exchange on to the mover.
     pub(super) fn send_transfers(&mut self, turn: &mut Turn<'_>) {
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
-        let may_move = leader.may_move(turn.cluster.me, copy.replica.queue_state());
-        let mut moving = if may_move { leader.transfers.take() } else { Vec::new() };
-        for transfer in &mut moving {
-            let (state, codec) = (copy.replica.queue_state(), turn.cluster.settings.codec);
-            leader.annotations.apply(transfer.offset, &mut transfer.message, state, codec);
-        }
-        let (epoch, unblocked) = (leader.epoch, leader.transfers.take_unblocked());
-        turn.effects.transfers.extend(unblocked.into_iter().map(|target| (self.queue, Transfers::Unblocked(target))));
-        if !moving.is_empty() {
-            turn.effects.transfers.push((self.queue, Transfers::Move(epoch, moving)));
-        }
+        let transfers = leader.take_transfers(turn.cluster.me, copy.replica.queue_state(), turn.cluster.settings.codec);
+        turn.effects.transfers.extend(transfers.into_iter().map(|transfers| (self.queue, transfers)));
     }
 }
 

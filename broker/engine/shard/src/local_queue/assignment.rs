@@ -7,10 +7,9 @@ use warren_replication::replica::Replica;
 use warren_replication::step::Event;
 use warren_replication::types::NodeId;
 
-use super::leading::Leading;
 use super::{LocalQueue, Turn};
 use crate::handover::{Handover, HandoverRequest};
-use crate::leader::Log;
+use crate::leading::{Leading, Log};
 use crate::step::{CatalogRequest, QueueInfo, Transfers};
 
 impl LocalQueue {
@@ -88,7 +87,7 @@ impl LocalQueue {
         }
         let released = self.handover.as_ref().is_some_and(Handover::released);
         if let Some(leader) = self.leader_mut() {
-            leader.released = released;
+            leader.set_released(released);
         }
     }
 
@@ -99,7 +98,7 @@ impl LocalQueue {
             return;
         };
         let free = match &self.leading {
-            Some(Leading::Queue(leader)) => leader.is_alone(&turn.cluster),
+            Some(Leading::Queue(leader)) => leader.is_alone(turn.cluster.now),
             _ => true,
         };
         let request = match handover.step(turn.cluster.now, free, &copy.replica, turn.cluster.settings) {
@@ -108,7 +107,7 @@ impl LocalQueue {
             None => return,
         };
         if let Some(Leading::Queue(leader)) = &mut self.leading {
-            leader.released = handover.released();
+            leader.set_released(handover.released());
         }
         turn.effects.requests.push((self.queue, request));
     }

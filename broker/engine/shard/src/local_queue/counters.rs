@@ -3,8 +3,8 @@
 
 use warren_replication::step::Proposal;
 
-use super::leading::Leading;
 use super::{LocalQueue, Turn};
+use crate::leading::Leading;
 use crate::step::Totals;
 
 /// The microseconds after which changed counters get an entry of their own.
@@ -16,7 +16,7 @@ impl LocalQueue {
     /// Call it before the turn's entry is sealed.
     pub(super) fn note_counters(&mut self, turn: &mut Turn<'_>) {
         let (Some(leading), Some(copy)) = (&self.leading, &mut self.copy) else { return };
-        let totals = leading.totals();
+        let totals = &leading.common().totals;
         copy.replica.count(totals.to_log());
         let Some(noted) = copy.replica.counters().map(|(_, noted)| noted.engine) else { return };
         // In a stream that is only read, these entries would count against its retention.

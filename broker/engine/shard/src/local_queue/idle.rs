@@ -2,8 +2,8 @@
 
 use warren_replication::types::{Moment, NodeId, Process};
 
-use super::leading::Leading;
 use super::{LocalQueue, Turn};
+use crate::leading::Leading;
 use crate::sleeper::Sleeper;
 
 /// When a queue has to hear that a node is lost. Waking all of them would delay those that fail over.

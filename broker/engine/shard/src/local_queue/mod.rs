@@ -9,7 +9,6 @@ mod assignment;
 mod counters;
 mod damage;
 mod idle;
-mod leading;
 mod reads;
 mod retention;
 
@@ -30,14 +29,15 @@ use crate::cleaner::Cleaner;
 use crate::client::{ClientRequest, QueueClient};
 use crate::cluster_view::ClusterView;
 use crate::handover::Handover;
-use crate::leader::{Leader, Log};
+use crate::leader::Leader;
+use crate::leading::{Disconnect, Leading, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Summary;
 use crate::step::{AlarmKind, Deferral, Discard, Effects, Local, ToChannel};
 use crate::stream::Stream;
+use crate::wakeup::Wakeup;
 pub(crate) use idle::Notify;
-use leading::Leading;
 pub(crate) use reads::{Reader, Reads};
 
 /// The node's copy of the queue.
@@ -168,17 +168,17 @@ impl LocalQueue {
     /// Takes a message back that would have needed a lease.
     pub(crate) fn hold_back(&mut self, to: NodeId, message: ToEntry) {
         if let Some(leading) = &mut self.leading {
-            leading.hold_back(to, message);
+            leading.common_mut().held_back.push((to, message));
         }
     }
 
     /// Some processes have ended, or a node has registered a new one.
-    pub(crate) fn look_for_gone(&mut self, registered: Option<(NodeId, Boot)>, cluster: &ClusterView<'_>) {
+    pub(crate) fn processes_ended(&mut self, registered: Option<(NodeId, Boot)>, cluster: &ClusterView<'_>) {
         if let Some(leading) = &mut self.leading {
             if let Some((node, boot)) = registered {
                 leading.registered(node, boot);
             }
-            leading.look_for_gone(cluster);
+            leading.disconnected(Disconnect::Gone(cluster));
         }
     }
 
@@ -223,20 +223,19 @@ impl LocalQueue {
         self.assignment.as_ref()
     }
 
-    /// The next time at which something is due here, if it is known.
-    pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
-        let cleaning = self.copy.as_ref().and_then(|copy| copy.cleaner.as_ref()?.due_at());
-        let Some(leading) = &self.leading else { return cleaning.into_iter().chain(self.retained_until).min() };
-        leading.due_at(clock).into_iter().chain(self.counters_due).chain(cleaning).min()
-    }
-
-    /// Whether it needs ticks.
-    pub(crate) fn wants_ticks(&self) -> bool {
-        self.copy.as_ref().is_some_and(|copy| !copy.replica.is_quiet())
-            || self.leading.as_ref().is_some_and(Leading::wants_ticks)
+    pub(crate) fn wakeup(&self, clock: Clock) -> Wakeup {
+        if self.copy.as_ref().is_some_and(|copy| !copy.replica.is_quiet())
             || self.client.as_ref().is_some_and(|client| client.is_waiting() || client.has_just_answered())
             || !self.parked.is_empty()
             || self.handover.is_some()
+        {
+            return Wakeup::EveryTick;
+        }
+        let wakeup = match &self.leading {
+            Some(leading) => leading.wakeup(clock).or_at(self.counters_due),
+            None => Wakeup::Never.or_at(self.retained_until),
+        };
+        wakeup.or_at(self.copy.as_ref().and_then(|copy| copy.cleaner.as_ref()?.due_at()))
     }
 
     /// From here on no delivery of an older epoch, or of a link that has broken, reaches a client
@@ -277,7 +276,7 @@ impl LocalQueue {
     }
 
     fn leads(&self, epoch: Epoch) -> bool {
-        self.leading.as_ref().is_some_and(|leading| leading.epoch() == epoch)
+        self.leading.as_ref().is_some_and(|leading| leading.common().epoch == epoch)
     }
 
     fn send_to_leader(&mut self, message: ToLeader, turn: &mut Turn<'_>) {
@@ -407,8 +406,8 @@ impl LocalQueue {
             self.detach();
         }
         if let Some(leading) = &mut self.leading {
-            leading.link_down(node);
-            leading.look_for_gone(&turn.cluster);
+            leading.disconnected(Disconnect::Link(node));
+            leading.disconnected(Disconnect::Gone(&turn.cluster));
         }
         self.step(Event::LinkDown(node), turn);
     }
@@ -426,7 +425,7 @@ impl LocalQueue {
     /// Messages have arrived in other queues; they leave this one once that is in the log.
     pub(crate) fn transferred(&mut self, epoch: Epoch, offsets: Vec<Offset>, turn: &mut Turn<'_>) {
         if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
-            && leader.epoch == epoch
+            && leader.common().epoch == epoch
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
             leader.transferred(offsets, &mut log);
@@ -436,7 +435,7 @@ impl LocalQueue {
     /// The mover could not complete these transfers.
     pub(crate) fn deferred(&mut self, epoch: Epoch, deferrals: Vec<Deferral>, turn: &mut Turn<'_>) {
         if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
-            && leader.epoch == epoch
+            && leader.common().epoch == epoch
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
             leader.deferred(deferrals, &mut log);
@@ -446,7 +445,7 @@ impl LocalQueue {
     /// Counts messages that the mover has dropped.
     pub(crate) fn discarded(&mut self, why: Discard, messages: u64) {
         if let Some(leader) = self.leader_mut() {
-            leader.totals.discard(why, messages);
+            leader.common_mut().totals.discard(why, messages);
         }
     }
 
@@ -493,8 +492,8 @@ impl LocalQueue {
             if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
                 copy.replica.seal(turn.cluster.clock(), turn.actions);
                 if let Leading::Queue(leader) = leading {
-                    leader.sealed(copy.replica.last_awaited());
-                    turn.effects.traces.extend(leader.traces.take().map(|trace| (self.queue, trace)));
+                    let traces = leader.sealed(copy.replica.last_awaited());
+                    turn.effects.traces.extend(traces.map(|trace| (self.queue, trace)));
                 }
             }
             self.counters_sealed();
@@ -535,8 +534,8 @@ impl LocalQueue {
             }
         };
         if let Some(leading) = self.leading.as_mut().filter(|leading| !leading.is_released()) {
-            let epoch = leading.epoch();
-            leading.release(|to, message| send(epoch, to, message));
+            let epoch = leading.common().epoch;
+            leading.send_held_back(|to, message| send(epoch, to, message));
         }
         for (epoch, message) in here {
             if self.attached == Some((epoch, me)) {

@@ -7,10 +7,9 @@ use warren_replication::replica::Replica;
 use warren_replication::step::Event;
 use warren_replication::types::{Index, NodeId, Offset, QueueId};
 
-use super::leading::Leading;
 use super::{LocalQueue, LocalReplica, Turn};
 use crate::cleaner::CleanerSlot;
-use crate::leader::Log;
+use crate::leading::{Leading, Log};
 use crate::seek::ReadTarget;
 use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
 

@@ -64,7 +64,7 @@ impl Shard {
         let is_affected = |local: &mut LocalQueue| local.is_leading() && local.notify == Notify::Now;
         self.for_each_queue(effects, is_affected, |local, turn| {
             if shrinks {
-                local.look_for_gone(None, &turn.cluster);
+                local.processes_ended(None, &turn.cluster);
             }
         });
     }

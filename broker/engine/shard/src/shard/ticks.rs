@@ -7,6 +7,7 @@ use warren_replication::types::Moment;
 use super::Shard;
 use crate::local_queue::LocalQueue;
 use crate::step::Effects;
+use crate::wakeup::Wakeup;
 
 /// At most this many queues get a tick in one turn, so that ticks never delay the other queues for
 /// long.
@@ -20,7 +21,7 @@ impl Shard {
         for _ in 0..self.ticking.len().min(MAX_TICKS_PER_TURN) {
             let Some(queue) = self.ticking.pop_front() else { break };
             let Some(local) = self.queues.get_mut(&queue) else { continue };
-            local.ticking = local.wants_ticks();
+            local.ticking = local.wakeup(self.cluster.view().clock()) == Wakeup::EveryTick;
             if local.ticking {
                 self.ticking.push_back(queue);
             } else {

@@ -8,7 +8,7 @@ use warren_replication::types::{Moment, Offset, Process};
 
 use super::searches::{Searcher, Searches, Target};
 use super::{bounds, filter};
-use crate::outbox::Outboxes;
+use crate::leading::Outboxes;
 use crate::pages::Pages;
 use crate::settings::Settings;
 

@@ -16,7 +16,7 @@ use warren_replication::types::{Moment, Session};
 use super::searches::{Searcher, Target};
 use super::{Stream, filter, first};
 use crate::dedup_keys::hash;
-use crate::leader::Log;
+use crate::leading::Log;
 use crate::settings::Settings;
 
 /// How long the keys are kept after the last late publish, in microseconds.

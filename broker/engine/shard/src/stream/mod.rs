@@ -17,7 +17,7 @@ mod searches;
 mod serving;
 mod subscribers;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -32,19 +32,16 @@ use warren_replication::producers::MAX_NAMED_PRODUCERS;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Committed, Proposal, Terms};
-use warren_replication::types::{Clock, Confirm, Epoch, Index, Moment, NodeId, Offset, Process, Session, SessionKind};
+use warren_replication::types::{Clock, Index, Moment, Offset, Process, SessionKind};
 use warren_selector::Selector;
 
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
-use crate::drains::Drains;
-use crate::exemption::Limits;
-use crate::leader::{Departed, Log, Senders, with_senders};
-use crate::named::NamedRequests;
-use crate::outbox::Outboxes;
+use crate::leading::{Common, Disconnect, Log, with_senders};
 use crate::pages::Pages;
 use crate::settings::Settings;
-use crate::step::{Discard, Totals};
+use crate::step::Discard;
+use crate::wakeup::Wakeup;
 use crate::{dedup_keys, standby};
 use fetches::Fetches;
 use late::{Late, Publish, is_late};
@@ -56,12 +53,11 @@ const RETENTION_INTERVAL: u64 = 1_000_000;
 
 #[derive(Debug)]
 pub(crate) struct Stream {
-    pub(crate) epoch: Epoch,
+    pub(crate) common: Common,
     /// The log's last index when this epoch began, including the epoch's own first entry.
     inherited: Index,
     rules: Arc<Rules>,
     retention: Retention,
-    limits: Limits,
     late: Option<Box<Late>>,
     /// Exists once the inherited log is committed.
     readers: Option<Readers<ConsumerKey>>,
@@ -70,30 +66,16 @@ pub(crate) struct Stream {
     searches: Searches,
     fetches: Fetches,
     subscribers: Subscribers,
-    outboxes: Outboxes,
-    /// Messages that were withdrawn because the lease had run out. They are sent when the node has
-    /// a lease again.
-    held_back: Vec<(NodeId, ToEntry)>,
-    /// Messages that wait until the inherited log is committed. Their number is bounded, as each
-    /// entry node sends each consumer and open request only once.
-    waiting: VecDeque<(Process, ToLeader)>,
     /// Counts of a history that wait until the earlier publishes, which end at this offset, are committed.
     /// A new binding would otherwise miss a message that was routed just before it.
     pending_counts: Vec<(Process, u64, Offset)>,
-    departed: Departed,
-    senders: Senders,
-    named: NamedRequests,
     /// The number of named producers at the last turn.
     named_producers: usize,
-    drains: Drains,
     /// When retention was last checked, and whether the log has grown since.
     retention_checked_at: Option<Moment>,
     grown: bool,
     /// The removal of all messages below this offset has been proposed.
     kept_from: u64,
-    /// The counters that the replication core does not keep itself.
-    pub(crate) totals: Totals,
-    pub(crate) inherited_totals: Totals,
 }
 
 /// The offset of the oldest message.
@@ -109,15 +91,11 @@ pub(crate) fn bounds(state: &QueueState) -> Bounds {
 }
 
 impl Stream {
-    /// `None` if these are not the rules of a stream.
-    pub(crate) fn new(epoch: Epoch, inherited: Index, rules: &Arc<Rules>, totals: Totals) -> Option<Self> {
-        let Kind::Stream { max_age } = rules.kind else { return None };
-        Some(Self {
-            epoch,
+    pub(crate) fn new(common: Common, inherited: Index, rules: &Arc<Rules>, max_age: Option<u64>) -> Self {
+        Self {
             inherited,
             rules: Arc::clone(rules),
             retention: Retention { max_bytes: rules.max_bytes, max_age },
-            limits: Limits::default(),
             late: None,
             named_producers: 0,
             readers: None,
@@ -125,21 +103,13 @@ impl Stream {
             pages: Pages::default(),
             searches: Searches::default(),
             fetches: Fetches::default(),
-            subscribers: Subscribers::new(epoch),
-            outboxes: Outboxes::default(),
-            held_back: Vec::new(),
-            waiting: VecDeque::new(),
+            subscribers: Subscribers::new(common.epoch),
             pending_counts: Vec::new(),
-            departed: Departed::default(),
-            senders: Senders::default(),
-            named: NamedRequests::default(),
-            drains: Drains::default(),
             retention_checked_at: None,
             grown: true,
             kept_from: 0,
-            totals,
-            inherited_totals: totals,
-        })
+            common,
+        }
     }
 
     /// The rules may have changed.
@@ -161,42 +131,21 @@ impl Stream {
         self.retention.is_bounded() || self.rules.history_length.is_some()
     }
 
-    /// When to check retention or end a fetch next, if that is needed.
-    pub(crate) fn due_at(&self, clock: Clock) -> Option<Moment> {
+    pub(crate) fn wakeup(&self, clock: Clock) -> Wakeup {
         let needs_check = self.retention.max_age.is_some() || (self.grown && self.is_bounded());
-        let next = self.retention_checked_at.map_or(clock.now, |at| at.plus_micros(RETENTION_INTERVAL));
-        let retention = (self.readers.is_some() && needs_check && !self.rules.standby).then_some(next);
-        retention.into_iter().chain(self.fetches.due_at()).min()
+        let next_check = self.retention_checked_at.map_or(clock.now, |at| at.plus_micros(RETENTION_INTERVAL));
+        Wakeup::ticks_if(self.readers.is_none() || self.subscribers.is_waiting() || self.late.is_some())
+            .or_at((needs_check && !self.rules.standby).then_some(next_check))
+            .or_at(self.fetches.due_at())
     }
 
-    /// Whether anything here needs ticks to continue.
-    pub(crate) fn wants_ticks(&self) -> bool {
-        self.readers.is_none()
-            || !self.waiting.is_empty()
-            || !self.held_back.is_empty()
-            || self.subscribers.is_waiting()
-            || self.late.is_some()
-    }
-
-    /// A link to a node broke. Over the next one, the node sends again where its readers are, and
-    /// all open requests.
-    pub(crate) fn link_down(&mut self, node: NodeId) {
-        self.waiting.retain(|(from, _)| from.node != node);
-        self.pending_counts.retain(|(from, ..)| from.node != node);
-        self.named.forget(node);
-        self.held_back.retain(|(to, _)| *to != node);
-        self.detach(|process| process.node == node);
-    }
-
-    /// Detaches the readers of processes that have gone.
-    pub(crate) fn look_for_gone(&mut self, cluster: &ClusterView<'_>) {
-        self.waiting.retain(|(from, _)| !cluster.is_gone(*from));
-        self.detach(|process| cluster.is_gone(process));
-    }
-
-    /// A later boot of a node is registered.
-    pub(crate) fn registered(&mut self) {
-        self.departed.registered();
+    pub(crate) fn disconnected(&mut self, disconnect: Disconnect<'_>) {
+        if let Disconnect::Link(node) = disconnect {
+            // Readers hold no messages, so even a claim is obsolete.
+            self.common.waiting.retain(|(from, _)| from.node != node);
+            self.pending_counts.retain(|(from, ..)| from.node != node);
+        }
+        self.detach(|process| disconnect.affects(process));
     }
 
     fn detach(&mut self, is_affected: impl Fn(Process) -> bool) {
@@ -230,20 +179,16 @@ impl Stream {
                 if let Some(late) = &mut self.late {
                     messages.iter().for_each(|(_, message)| late.add(message, settings));
                 }
-                let senders = self.senders.take(&mut messages, log);
+                let senders = self.common.senders.take(&mut messages, log);
                 let terms = with_senders(self.terms(&messages), senders);
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms });
             }
-            ToLeader::EndSession { session } => {
-                if log.queue_state().sessions().get(&session).is_some() {
-                    log.propose(Proposal::EndSession(session));
-                }
-            }
-            ToLeader::Named { request, named } => {
-                self.named.request((from, request, *named), &self.rules, log, &mut self.outboxes);
-            }
+            ToLeader::EndSession { session } => log.end_session(session),
+            ToLeader::Named { request, named } => self.common.named_request((from, request, *named), &self.rules, log),
             // Handled in order: a late claim would undo what came after it.
-            message if self.readers.is_none() || !self.waiting.is_empty() => self.waiting.push_back((from, message)),
+            message if self.readers.is_none() || !self.common.waiting.is_empty() => {
+                self.common.waiting.push_back((from, message))
+            }
             message => self.take(from, message, log),
         }
     }
@@ -260,10 +205,10 @@ impl Stream {
     /// Proposes the messages of a restore, except for those at the `unwanted` positions.
     fn restore(&mut self, publish: Publish, unwanted: BTreeSet<usize>, log: &mut Log<'_>) {
         let Publish { session, floor, prev, mut messages } = publish;
-        let senders = self.senders.take(&mut messages, log);
+        let senders = self.common.senders.take(&mut messages, log);
         let terms = Terms { senders, unwanted, copies_stream: true, ..*self.terms(&messages).unwrap_or_default() };
         log.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(Box::new(terms)) });
-        self.limits.exempt(log.replica.next_offset(), &self.rules, log);
+        self.common.limits.exempt(log.replica.next_offset(), &self.rules, log);
     }
 
     fn take(&mut self, from: Process, message: ToLeader, log: &Log<'_>) {
@@ -280,7 +225,7 @@ impl Stream {
             }
             ToLeader::Flow { consumer, received, flow } => {
                 readers.grant(&consumer, received, flow.credit);
-                self.drains.update(consumer, &flow);
+                self.common.drains.update(consumer, &flow);
             }
             ToLeader::Claim { consumers, .. } => {
                 self.detach(|process| process == from);
@@ -292,7 +237,7 @@ impl Stream {
             ToLeader::Consume { spec } => {
                 self.attach(&spec, replica);
                 let message = ToEntry::Consuming { consumer: spec.key, outcome: ConsumeOutcome::Attached };
-                self.outboxes.to(from).consuming.push(message);
+                self.common.outboxes.to(from).consuming.push(message);
             }
             ToLeader::Cancel { consumer } => {
                 readers.detach(&consumer);
@@ -306,23 +251,23 @@ impl Stream {
             ToLeader::Count { request } => {
                 let (ready, consumers) =
                     (replica.queue_state().live().len(), (readers.len() + self.subscribers.len()) as u32);
-                self.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers });
+                self.common.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers });
             }
             // Streams ignore the conditions `if-unused` and `if-empty`.
             ToLeader::Close { request, .. } => {
                 let messages = replica.queue_state().live().len();
                 let Some(at) = replica.assignment().map(|now| (now.epoch, now.version)) else { return };
                 let closing = Closing::Closed { at, messages };
-                self.outboxes.to(from).answers.push(ToEntry::Closed { request, closing });
+                self.common.outboxes.to(from).answers.push(ToEntry::Closed { request, closing });
             }
             // Channels refuse the client requests that lead to these messages.
-            ToLeader::Get { key } => self.outboxes.to(from).answers.push(ToEntry::Empty { key, ready: 0 }),
+            ToLeader::Get { key } => self.common.outboxes.to(from).answers.push(ToEntry::Empty { key, ready: 0 }),
             ToLeader::Purge { request } => {
-                self.outboxes.to(from).answers.push(ToEntry::Purged { request, messages: 0 });
+                self.common.outboxes.to(from).answers.push(ToEntry::Purged { request, messages: 0 });
             }
-            ToLeader::Settle { offsets, .. } => self.outboxes.to(from).settled.extend(offsets),
+            ToLeader::Settle { offsets, .. } => self.common.outboxes.to(from).settled.extend(offsets),
             ToLeader::Return { offsets, .. } => {
-                self.outboxes.to(from).returned.extend(offsets.into_iter().map(|(offset, _)| offset));
+                self.common.outboxes.to(from).returned.extend(offsets.into_iter().map(|(offset, _)| offset));
             }
             // A channel-wide prefetch that is set later is enforced by the channel alone.
             ToLeader::Share { .. } | ToLeader::Release { .. } | ToLeader::Annotate { .. } => {}
@@ -354,7 +299,7 @@ impl Stream {
         readers.attach(spec.key, next, spec.prefetch, unacked);
         if let Some(flow) = &spec.flow {
             readers.grant(&spec.key, 0, flow.credit);
-            self.drains.update(spec.key, flow);
+            self.common.drains.update(spec.key, flow);
         }
         match (from, next) {
             (ReadFrom::Time(time), _) => {
@@ -364,7 +309,7 @@ impl Stream {
             (ReadFrom::Offset(_), _) | (_, None) => {}
             // Tells the entry node the position, so that the next leader can continue from there even
             // if this node fails before there is anything to read.
-            (_, Some(next)) => self.outboxes.to(spec.key.process).read(spec.key, next, Vec::new()),
+            (_, Some(next)) => _ = self.common.outboxes.to(spec.key.process).read(spec.key, next, Vec::new()),
         }
     }
 
@@ -376,18 +321,11 @@ impl Stream {
         budget: &mut Budget,
         settings: &Settings,
     ) {
-        let Committed { index, weights, entry, confirmed, refused, .. } = committed;
-        for (session, ranges) in refused {
-            self.outboxes.to(session.process).refuse(session, ranges);
-        }
-        for (session, confirms) in confirmed {
-            self.outboxes.to(session.process).confirm(session, confirms);
-        }
-        self.named.committed(queue_state, &mut self.outboxes);
+        let Committed { index, weights, entry, .. } = committed;
         self.grown |= !weights.is_empty();
         let Some(readers) = &mut self.readers else {
             if index >= self.inherited {
-                self.limits.inherit(queue_state);
+                self.common.limits.inherit(queue_state);
                 self.readers = Some(Readers::new(settings.window, bounds(queue_state).stable.0));
             }
             return;
@@ -398,45 +336,32 @@ impl Stream {
         readers.extend(bounds(queue_state).stable.0);
     }
 
-    /// Publishes that had been received before (§4.8).
-    pub(crate) fn repeated(&mut self, session: Session, confirmed: Vec<Confirm>, refused: Vec<(u64, u64)>) {
-        let outbox = self.outboxes.to(session.process);
-        outbox.confirm(session, confirmed);
-        outbox.refuse(session, refused);
-    }
-
-    /// An earlier publish of the session is missing; the node sends again from there (§4.8).
-    pub(crate) fn again(&mut self, session: Session, from: u64) {
-        self.outboxes.to(session.process).again(session, from);
-    }
-
     /// Does everything that is possible now.
     pub(crate) fn pump(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &ClusterView<'_>) {
-        self.departed.end_sessions(log, cluster);
-        self.senders.end_silent(log, cluster.settings);
+        self.common.expire_sessions(log, cluster);
         if self.readers.is_none() {
             return;
         }
-        for (from, message) in std::mem::take(&mut self.waiting) {
+        for (from, message) in std::mem::take(&mut self.common.waiting) {
             self.take(from, message, log);
         }
         let (end, ready) = (log.queue_state().next_offset(), log.queue_state().live().len());
         for (from, request, _) in self.pending_counts.extract_if(.., |(.., awaited)| *awaited <= end) {
-            self.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers: 0 });
+            self.common.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers: 0 });
         }
         if self.rules.standby {
-            self.limits.exempt_all(&self.rules, log);
+            self.common.limits.exempt_all(&self.rules, log);
         } else {
             self.resume_late(log, cluster.settings);
             self.retain(log, cluster);
         }
         for (consumer, standing) in self.subscribers.elect(cluster.now, cluster.live, cluster.settings.reattach_grace) {
-            self.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
+            self.common.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
         }
         self.serve_readers(log.replica, cluster);
         self.serve_fetches(log.replica, budget, cluster);
-        if let Some(readers) = self.readers.as_mut().filter(|_| !self.drains.is_empty()) {
-            self.drains.report(&mut self.outboxes, |reader| readers.drain(reader));
+        if let Some(readers) = &mut self.readers {
+            self.common.drains.report(&mut self.common.outboxes, |reader| readers.drain(reader));
         }
         if self.readers.as_ref().is_none_or(Readers::is_empty) {
             // Fetches have been served from their pages, so many streams need not exceed the cache by one page each.
@@ -471,7 +396,7 @@ impl Stream {
             return;
         }
         let size = || (0, log.replica.parts(Offset(from)).next().map_or(0, |(_, bytes, _)| bytes));
-        let (_, max_bytes) = self.limits.current(&self.rules, log.queue_state(), end.0, size);
+        let (_, max_bytes) = self.common.limits.current(&self.rules, log.queue_state(), end.0, size);
         let retention = Retention { max_bytes, ..self.retention };
         let parts = log.replica.parts(Offset(from)).take_while(|(first, ..)| *first < end);
         let spans = parts.map(|(first, bytes, time)| Span { first: first.0, bytes, time });
@@ -480,7 +405,7 @@ impl Stream {
         if from < keep {
             self.kept_from = keep;
             let (live, why) = (log.queue_state().live(), if too_large { Discard::MaxLength } else { Discard::Expired });
-            self.totals.discard(why, live.len_below(keep) - live.len_below(from));
+            self.common.totals.discard(why, live.len_below(keep) - live.len_below(from));
             let reason = if too_large { SettleReason::Dropped } else { SettleReason::Expired };
             log.propose(Proposal::SettleRanges { ranges: std::iter::once(from..keep).collect(), reason });
         }
@@ -494,22 +419,6 @@ impl Stream {
         (named < before && !self.rules.standby).then(|| {
             format!("the stream has more than {MAX_NAMED_PRODUCERS} named publishers, and has forgotten the idlest sixteenth")
         })
-    }
-
-    /// Keeps a message that must not be sent without a lease.
-    pub(crate) fn hold_back(&mut self, to: NodeId, message: ToEntry) {
-        self.held_back.push((to, message));
-    }
-
-    /// Sends what was held back, now that there is a lease.
-    pub(crate) fn release(&mut self, mut send: impl FnMut(NodeId, ToEntry)) {
-        self.held_back.drain(..).for_each(|(to, message)| send(to, message));
-    }
-
-    /// Sends what was gathered for connected entry nodes; the others will ask again. True if any of
-    /// it needs the lease.
-    pub(crate) fn flush(&mut self, cluster: &ClusterView<'_>, send: impl FnMut(Process, ToEntry)) -> bool {
-        self.outboxes.flush(|process| cluster.linked(process), send)
     }
 
     /// The epoch is over for this process, so its pages are dropped.

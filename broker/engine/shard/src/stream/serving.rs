@@ -1,7 +1,6 @@
 //! Passes a stream's messages to its consumers and fetches, and reads the pages that they need.
 
 use bytes::Bytes;
-use warren_message::Message;
 use warren_replication::replica::Replica;
 use warren_replication::types::Index;
 
@@ -11,6 +10,7 @@ use super::{Stream, filter, first};
 use crate::allowance::Allowance;
 use crate::bodies::Budget;
 use crate::cluster_view::ClusterView;
+use crate::leading::weight;
 use crate::settings::Settings;
 
 impl Stream {
@@ -46,7 +46,7 @@ impl Stream {
                     && selector.is_none_or(|selector| allowance.selects(selector, &stored.message, cluster))
                 {
                     bytes += stored.message.weight() as u64;
-                    self.totals.delivered += stored.message.span();
+                    self.common.totals.delivered += stored.message.span();
                     messages.push((stored.offset, stored.message.clone()));
                 }
             }
@@ -56,7 +56,7 @@ impl Stream {
                 let by = Searcher::Reader(turn.key);
                 self.searches.start(by, Target::Offset(next), settings.read_bytes, &self.pages, replica);
             }
-            self.outboxes.to(turn.key.process).read(turn.key, next, messages);
+            self.common.outboxes.to(turn.key.process).read(turn.key, next, messages);
         }
     }
 
@@ -64,7 +64,7 @@ impl Stream {
         let (pages, searches, settings) = (&mut self.pages, &mut self.searches, cluster.settings);
         let mut source =
             Source { replica, pages, searches, settings, may_read_ahead: budget.used < settings.shard_cache / 2 };
-        self.totals.delivered += self.fetches.serve(cluster.now, &mut source, &mut self.outboxes);
+        self.common.totals.delivered += self.fetches.serve(cluster.now, &mut source, &mut self.common.outboxes);
     }
 
     /// Asks for the parts of the log that readers wait for. `ask` gets the first entry and the
@@ -94,7 +94,7 @@ impl Stream {
             (Searcher::Reader(key), Target::Offset(_)) => readers.fetched(&key, offset),
             (Searcher::Reader(key), _) => {
                 readers.found(&key, offset);
-                self.outboxes.to(key.process).read(key, offset, Vec::new());
+                self.common.outboxes.to(key.process).read(key, offset, Vec::new());
             }
             (Searcher::Fetch(key), _) => self.fetches.found(key, offset),
             (Searcher::ReadAhead, _) => {}
@@ -104,8 +104,4 @@ impl Stream {
             self.pages.insert(page, budget, settings);
         }
     }
-}
-
-fn weight(message: &Message) -> u32 {
-    u32::try_from(message.weight()).unwrap_or(u32::MAX)
 }

@@ -1,0 +1,39 @@
+//! Frees expired deduplication keys. Only records with keys remove them, so a queue whose publishers have stopped or
+//! are blocked by the memory alarm would otherwise keep them.
+
+use serde::{Deserialize, Serialize};
+use warren_queue::Rules;
+use warren_replication::queue_state::QueueState;
+use warren_replication::step::Proposal;
+use warren_replication::types::Index;
+
+use crate::dedup_keys;
+use crate::leading::Log;
+
+/// So many keys are not worth an entry.
+const MIN_CLEANUP: usize = 1_024;
+/// How long a key may outlast its time, in milliseconds. Publishes usually remove it before that.
+const GRACE: u64 = 1_000;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct KeyExpiry {
+    /// When to propose the next record, in milliseconds since 1970.
+    pub(super) due: Option<u64>,
+    /// The entry of the last one.
+    proposed: Index,
+}
+
+impl KeyExpiry {
+    /// Proposes a record without keys if that is due. `wall` is the wall clock.
+    pub(super) fn run(&mut self, rules: &Rules, wall: u64, log: &mut Log<'_>) {
+        self.due = self.due_in(log.queue_state());
+        if self.due.take_if(|due| *due <= wall).is_some() {
+            self.proposed = log.propose(Proposal::Keys { keys: Vec::new(), most: dedup_keys::max_keys(rules) });
+        }
+    }
+
+    fn due_in(&self, state: &QueueState) -> Option<u64> {
+        let is_worthwhile = state.keys().len() > MIN_CLEANUP && state.applied().index >= self.proposed;
+        state.keys().first_expiry().filter(|_| is_worthwhile).map(|expiry| expiry.saturating_add(GRACE))
+    }
+}

@@ -1,0 +1,114 @@
+//! Entry nodes' processes that have gone, and the consumers, deliveries and sessions that they
+//! leave behind (§4.8, §6.8).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use warren_queue::{Queue, Reason};
+use warren_queue_messages::ConsumerKey;
+use warren_replication::mutation::{self, Mutation};
+use warren_replication::types::{Moment, Offset, Process};
+
+use super::Retirement;
+use super::notes::propose_return;
+use crate::cluster_view::ClusterView;
+use crate::leader::Shared;
+use crate::leading::Log;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Absence {
+    since: Moment,
+    /// Whether it had consumers of this queue.
+    consumed: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Departed {
+    /// Missing processes, until they claim again or have been away for long enough.
+    absent: BTreeMap<Process, Absence>,
+}
+
+impl Departed {
+    /// Whether no process is missing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.absent.is_empty()
+    }
+
+    /// Whether the messages of a missing process are about to be returned.
+    pub(crate) fn is_returning(&self, cluster: &ClusterView<'_>) -> bool {
+        self.absent.keys().any(|process| cluster.is_gone(*process))
+    }
+
+    /// Detaches the consumers of missing processes. The messages that they hold stay held.
+    pub(super) fn detach(&mut self, queue: &mut Queue<ConsumerKey>, cluster: &ClusterView<'_>) {
+        let absent = &mut self.absent;
+        let mut miss = |process, consumed| {
+            let absence = absent.entry(process).or_insert(Absence { since: cluster.now, consumed });
+            absence.consumed |= consumed;
+        };
+        for key in queue.consumers() {
+            if cluster.is_gone(key.process) {
+                // `detach` is false for links of other sites, which do not count as consumers.
+                let consumed = queue.detach(&key);
+                miss(key.process, consumed);
+            }
+        }
+        for (offset, _) in queue.held_by(|key| cluster.is_gone(key.process)) {
+            if let Some(holder) = queue.holder(offset) {
+                miss(holder.key.process, false);
+            }
+        }
+    }
+
+    /// The process is back and has sent its claim.
+    pub(crate) fn claimed(&mut self, process: Process) {
+        self.absent.remove(&process);
+    }
+}
+
+impl Retirement {
+    /// Returns the messages of missing processes to the queue. A process may still pass deliveries
+    /// on to its clients while its lease runs, so this waits until the lease is over or the process
+    /// has certainly ended.
+    ///
+    /// Returns whether any of these processes had consumers.
+    pub(crate) fn return_orphans(&mut self, shared: &mut Shared, log: &mut Log<'_>, cluster: &ClusterView<'_>) -> bool {
+        if self.departed.is_empty() {
+            return false;
+        }
+        let wait = cluster.settings.lease_wait();
+        let mut left = BTreeSet::new();
+        let mut consumed = false;
+        self.departed.absent.retain(|process, absence| {
+            if !cluster.is_gone(*process) {
+                // The process has come back, and its claim will say what it holds.
+                absence.since = cluster.now;
+                return true;
+            }
+            let waits = !cluster.is_over(*process)
+                && cluster.now.micros_since(absence.since) < wait
+                && !mutation::on(Mutation::GiveBackAtOnce);
+            if !waits {
+                consumed |= absence.consumed;
+                left.insert(*process);
+            }
+            waits
+        });
+        let Shared { queue, rules, .. } = shared;
+        let (mut offsets, mut dead) = (Vec::new(), Vec::new());
+        for (offset, count) in queue.held_by(|key| left.contains(&key.process)) {
+            if rules.delivery_limit.is_some_and(|limit| count >= limit) && !queue.is_reserved(offset) {
+                if queue.retire(offset) {
+                    dead.push(offset);
+                }
+            } else if queue.start_return(offset) {
+                offsets.push((Offset(offset), count + 1));
+            }
+        }
+        if !offsets.is_empty() {
+            propose_return(offsets, false, queue, rules, log);
+        }
+        self.discard(dead, Reason::DeliveryLimit, shared, log);
+        consumed
+    }
+}

@@ -1,0 +1,166 @@
+//! What a new leader waits for before it serves consumers: the commit of its inherited log (§6.4),
+//! the fencing of the processes that may get messages of earlier leaders (§6.7), and the claims of the live
+//! entry nodes (§6.8).
+
+use std::collections::BTreeSet;
+
+use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize};
+use warren_replication::mutation::{self, Mutation};
+use warren_replication::recipients::Recipients;
+use warren_replication::types::{Assignment, Boot, Index, Moment, NodeId, Process};
+
+use crate::cluster_view::ClusterView;
+
+/// A queue that had no leader for longer than this many microseconds has had an outage.
+const OUTAGE: u64 = 30_000_000;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Fence {
+    predecessor: Option<Process>,
+    /// Leases from before this takeover have ended by this moment.
+    wait_until: Moment,
+    grace_until: Moment,
+    /// The queue had no leader before, so no client holds messages.
+    first_epoch: bool,
+    /// This process saw the predecessor alive a moment ago, so there was no outage in between.
+    pub(crate) is_continuous: bool,
+    /// The last index of the inherited log, including the epoch's own first entry.
+    pub(crate) inherited: Index,
+    /// The next offset at the end of the inherited log.
+    next_offset: u64,
+    /// No earlier leader can deliver a message at or above this offset.
+    pub(crate) floor: u64,
+    claimed: BTreeSet<Process>,
+    /// The inherited recipients that have neither claimed nor ended; `None` if the log does not list them.
+    silent: Option<Vec<Process>>,
+    /// See [`Recipients::is_unordered`].
+    is_unordered: bool,
+}
+
+impl Fence {
+    pub(crate) fn new(assignment: &Assignment, cluster: &ClusterView<'_>, inherited: Index, next_offset: u64) -> Self {
+        let ClusterView { me, now, settings, .. } = *cluster;
+        let was_seen = |p: Process| {
+            cluster.live.contains(&p) || cluster.left.get(&p).is_some_and(|at| now.micros_since(*at) < OUTAGE)
+        };
+        // An earlier process of this node has ended, as otherwise this one could not run, and this
+        // process checks its own lease anyway. A boot above this one stands for several processes,
+        // whose leases have to be waited for.
+        let ended = |p: &Process| p.node == me.node && p.boot <= me.boot;
+        let predecessor = assignment.predecessor.filter(|p| !ended(p) && !assignment.predecessor_released);
+        Self {
+            predecessor,
+            wait_until: now.plus_micros(settings.lease_wait()),
+            grace_until: now.plus_micros(settings.reattach_grace),
+            first_epoch: assignment.predecessor.is_none(),
+            is_continuous: assignment.predecessor.is_some_and(was_seen),
+            inherited,
+            next_offset,
+            floor: next_offset,
+            claimed: BTreeSet::new(),
+            silent: None,
+            is_unordered: false,
+        }
+    }
+
+    /// The inherited log is committed. It has this watermark, and a note of these recipients.
+    pub(crate) fn inherit(&mut self, watermark: u64, recipients: Option<&Recipients>, cluster: &ClusterView<'_>) {
+        self.floor = watermark.min(self.next_offset);
+        self.is_unordered = recipients.is_some_and(|recipients| recipients.is_unordered);
+        let is_silent =
+            |process: &Process| !cluster.is_over(*process) && !mutation::on(Mutation::IgnoreSilentRecipients);
+        self.silent = recipients.map(|recipients| recipients.processes.iter().copied().filter(is_silent).collect());
+    }
+
+    /// The catalog has changed the assignment within this epoch.
+    pub(crate) fn assigned(&mut self, assignment: &Assignment) {
+        if assignment.predecessor_released {
+            self.predecessor = None;
+        }
+    }
+
+    /// A later boot of a node ends the wait for its earlier processes (§6.7).
+    pub(crate) fn registered(&mut self, node: NodeId, boot: Boot) {
+        let has_ended = |process: &Process| process.node == node && process.boot < boot;
+        self.predecessor.take_if(|process| has_ended(process));
+        self.silent.iter_mut().for_each(|silent| silent.retain(|process| !has_ended(process)));
+    }
+
+    pub(crate) fn claimed(&mut self, process: Process) {
+        self.claimed.insert(process);
+        self.silent.iter_mut().for_each(|silent| silent.retain(|other| *other != process));
+    }
+
+    /// The queue is open, so it no longer matters who has claimed.
+    pub(crate) fn forget_claims(&mut self) {
+        self.claimed.clear();
+    }
+
+    /// Whether the predecessor has certainly stopped delivering.
+    pub(crate) fn predecessor_over(&self, now: Moment) -> bool {
+        self.predecessor.is_none() || now >= self.wait_until
+    }
+
+    /// Whether no delivery of an earlier leader can reach a client any more.
+    pub(crate) fn is_fenced(&self, now: Moment) -> bool {
+        self.has_all_recipients() || self.predecessor_over(now)
+    }
+
+    fn has_all_recipients(&self) -> bool {
+        self.silent.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    fn has_live_claims(&self, live: &BTreeSet<Process>) -> bool {
+        !live.is_empty() && live.iter().all(|process| self.claimed.contains(process))
+    }
+
+    /// Whether messages from the floor on may overtake those that a silent recipient may hold.
+    pub(crate) fn allows_early_deliveries(&self, live: &BTreeSet<Process>) -> bool {
+        self.is_unordered && self.has_live_claims(live)
+    }
+
+    /// Whether all nodes whose clients may hold messages have claimed, or had enough time for it. A
+    /// node that is not live may be suspended and pass deliveries on when it wakes up, so its
+    /// messages are not given to others while its lease may still run (§6.7).
+    pub(crate) fn grace_over(&self, now: Moment, live: &BTreeSet<Process>, boots: &FxHashMap<NodeId, Boot>) -> bool {
+        let claims = |(node, boot): (&NodeId, &Boot)| {
+            self.claimed.iter().any(|process| process.node == *node && process.boot == *boot)
+        };
+        let others_have = || now >= self.wait_until || self.has_all_recipients() || boots.iter().all(claims);
+        self.first_epoch || now >= self.grace_until || (self.has_live_claims(live) && others_have())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_replication::types::Incarnation;
+
+    use super::*;
+
+    fn over_at_once(predecessor: Process) -> bool {
+        let me = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(3) };
+        let assignment = Assignment { predecessor: Some(predecessor), ..Assignment::default() };
+        let cluster = ClusterView {
+            is_disk_low: false,
+            now: Moment(0),
+            wall: 0,
+            me,
+            lease: Moment(0),
+            live: &BTreeSet::new(),
+            left: &Default::default(),
+            boots: &FxHashMap::default(),
+            links: &FxHashMap::default(),
+            lost: &BTreeSet::new(),
+            settings: &crate::Settings::new(warren_convert::CODEC),
+        };
+        Fence::new(&assignment, &cluster, Index(0), 0).predecessor_over(Moment(0))
+    }
+
+    #[test]
+    fn only_an_earlier_boot_of_this_node_needs_no_lease_wait() {
+        let of = |node, boot| Process { node: NodeId(node), incarnation: Incarnation(1), boot: Boot(boot) };
+        assert!(over_at_once(of(1, 2)) && over_at_once(of(1, 3)));
+        assert!(!over_at_once(of(2, 1)) && !over_at_once(of(1, u64::MAX)));
+    }
+}
