@@ -4,6 +4,7 @@
 mod backlog;
 mod consumers;
 mod copies;
+mod deliveries;
 mod groups;
 mod messages;
 mod publishes;
@@ -26,7 +27,7 @@ use warren_replication::types::{
 };
 use warren_shard::step::{
     CatalogRequest, Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueInfo, QueueStatus, ReadRequest,
-    ToChannel, Transfers,
+    ToChannel, TraceEvent, Transfers,
 };
 use warren_shard::{Settings, Shard};
 
@@ -61,6 +62,7 @@ struct Node {
     obstacle: Option<(&'static str, Obstacle)>,
     status: Option<QueueStatus>,
     requests: Vec<CatalogRequest>,
+    traces: Vec<TraceEvent>,
 }
 
 impl Node {
@@ -98,6 +100,7 @@ impl Node {
             obstacle: None,
             status: None,
             requests: Vec::new(),
+            traces: Vec::new(),
         };
         let lease = Input::Lease(node.now.plus_micros(3_600_000_000));
         node.turn([lease, Input::Registered(ME.node, ME.boot), Input::Live([ME].into())]);
@@ -156,6 +159,7 @@ impl Node {
                 self.log.extend(entries);
             }
         }
+        self.traces.extend(effects.traces.into_iter().map(|(_, trace)| trace.event));
         self.log_reads += effects.reads.len();
         self.turns += 1;
         self.reads.append(&mut effects.reads);
