@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_selector::Selector;
 
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 
 /// The cost of examining a message, apart from its selector.
 const MESSAGE_STEPS: usize = 64;
@@ -39,7 +39,7 @@ impl Allowance {
     }
 
     /// Evaluates a selector, and charges for it.
-    pub(crate) fn selects(&mut self, selector: &Selector, message: &Message, cluster: &ClusterView<'_>) -> bool {
+    pub(crate) fn selects(&mut self, selector: &Selector, message: &Message, cluster: &Cluster) -> bool {
         let mut steps = MESSAGE_STEPS;
         let is_match = cluster.settings.codec.matches(selector, message, cluster.wall, &mut steps);
         self.left = self.left.saturating_sub(steps);

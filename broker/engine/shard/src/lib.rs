@@ -11,7 +11,7 @@ mod allowance;
 mod bodies;
 mod cleaner;
 mod client;
-mod cluster_view;
+mod cluster;
 mod dedup_keys;
 mod handover;
 mod leader;

@@ -18,7 +18,7 @@ use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId}
 
 use crate::bodies::Budget;
 use crate::client::{ClientRequest, QueueClient};
-use crate::cluster_view::Cluster;
+use crate::cluster::Cluster;
 use crate::local_queue::{LocalQueue, Reads, Turn, needs_lease};
 use crate::partitioned::Partitioned;
 use crate::settings::Settings;
@@ -191,7 +191,7 @@ impl Shard {
             let Some(local) = self.queues.get_mut(queue) else { continue };
             local.touched = false;
             let mut turn = Turn {
-                cluster: self.cluster.view(),
+                cluster: &self.cluster,
                 effects: &mut *effects,
                 budget: &mut self.budget,
                 reads: &mut self.reads,
@@ -340,25 +340,16 @@ impl Shard {
             Input::PersistedExcept(ticket, late) => self.persisted(ticket, &late, |shard| &mut shard.to_disk, effects),
             Input::TakenExcept(ticket, late) => self.persisted(ticket, &late, |shard| &mut shard.to_store, effects),
             Input::Transferred(queue, epoch, offsets) => {
-                // The queue may have been deleted meanwhile.
-                if self.queues.contains_key(&queue) {
-                    self.with(queue, effects, |local, turn| local.transferred(epoch, offsets, turn));
-                }
+                self.with_existing(queue, effects, |local, turn| local.transferred(epoch, offsets, turn))
             }
             Input::Deferred(queue, epoch, deferrals) => {
-                if self.queues.contains_key(&queue) {
-                    self.with(queue, effects, |local, turn| local.deferred(epoch, deferrals, turn));
-                }
+                self.with_existing(queue, effects, |local, turn| local.deferred(epoch, deferrals, turn))
             }
             Input::Discarded(queue, why, messages) => {
-                if self.queues.contains_key(&queue) {
-                    self.with(queue, effects, |local, _| local.discarded(why, messages));
-                }
+                self.with_existing(queue, effects, |local, _| local.discarded(why, messages))
             }
             Input::Follow(queue, update) => {
-                if self.queues.contains_key(&queue) {
-                    self.with(queue, effects, |local, turn| local.follow(*update, turn));
-                }
+                self.with_existing(queue, effects, |local, turn| local.follow(*update, turn))
             }
             Input::Read { request, entries } => {
                 effects.reads.extend(self.reads.next_background(request));
@@ -369,15 +360,9 @@ impl Shard {
                 }
             }
             Input::EntryDamaged(queue, position) => {
-                if self.queues.contains_key(&queue) {
-                    self.with(queue, effects, |local, turn| local.entry_damaged(position, turn));
-                }
+                self.with_existing(queue, effects, |local, turn| local.entry_damaged(position, turn))
             }
-            Input::CheckpointDamaged(queue) => {
-                if self.queues.contains_key(&queue) {
-                    self.with(queue, effects, LocalQueue::checkpoint_damaged);
-                }
-            }
+            Input::CheckpointDamaged(queue) => self.with_existing(queue, effects, LocalQueue::checkpoint_damaged),
             Input::Queue(info) => {
                 self.highest = self.highest.max(Some(info.queue.base()));
                 // From here on the queue exists, also for the requests that its new partitions get.
@@ -399,7 +384,7 @@ impl Shard {
                 self.cluster.boots.insert(node, boot);
                 // The previous process is kept, as it may have led queues until a moment ago.
                 self.cluster.left.retain(|process, _| process.node != node || process.boot.0 + 1 >= boot.0);
-                self.for_each_led(effects, |local, turn| local.processes_ended(Some((node, boot)), &turn.cluster));
+                self.for_each_led(effects, |local, turn| local.processes_ended(Some((node, boot)), turn.cluster));
             }
             Input::Forgotten(node) => {
                 self.cluster.boots.remove(&node);
@@ -419,7 +404,7 @@ impl Shard {
             Input::Status { request, queues } => {
                 let statuses = queues.into_iter().filter_map(|queue| {
                     let local = self.queues.get_mut(&queue)?;
-                    status::of(queue, local, &self.cluster.view())
+                    status::of(queue, local, &self.cluster)
                 });
                 effects.statuses.push((request, statuses.collect()));
             }
@@ -488,6 +473,18 @@ impl Shard {
         });
     }
 
+    /// Like [`Self::with`], for an input that may arrive after its queue was deleted.
+    fn with_existing(
+        &mut self,
+        queue: QueueId,
+        effects: &mut Effects,
+        action: impl FnOnce(&mut LocalQueue, &mut Turn<'_>),
+    ) {
+        if self.queues.contains_key(&queue) {
+            self.with(queue, effects, action);
+        }
+    }
+
     /// Runs an action that concerns this queue.
     fn with_turn(
         &mut self,
@@ -497,7 +494,7 @@ impl Shard {
     ) {
         let replied = effects.replies.len();
         let mut turn = Turn {
-            cluster: self.cluster.view(),
+            cluster: &self.cluster,
             effects,
             budget: &mut self.budget,
             reads: &mut self.reads,

@@ -6,7 +6,7 @@ use warren_replication::notes::Notes;
 use warren_replication::replica::{MirrorState, MirrorStatus, Replica};
 use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leader::Blocker;
 use crate::local_queue::{LocalQueue, LocalReplica};
 use crate::settings::Settings;
@@ -62,12 +62,12 @@ impl Summary {
 }
 
 /// The figures of a queue, what its deliveries wait for, and the mirrors that trail or are not in sync.
-fn summarize(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Summary, Option<Blocker>, Vec<MirrorStatus>) {
+fn summarize(local: &mut LocalQueue, cluster: &Cluster) -> (Summary, Option<Blocker>, Vec<MirrorStatus>) {
     // Only the lease can end without a turn for the queue.
     if let Some(summary) = local.summary.as_deref().filter(|_| cluster.leased()) {
         return (summary.clone(), None, Vec::new());
     }
-    let summary = Summary::of(local, cluster.settings);
+    let summary = Summary::of(local, &cluster.settings);
     let waits = match local.stream() {
         Some(stream) => stream.counts().is_none().then_some(Blocker::Log),
         None => local.leader().and_then(|leader| leader.blocker(cluster)),
@@ -82,25 +82,10 @@ fn summarize(local: &mut LocalQueue, cluster: &ClusterView<'_>) -> (Summary, Opt
 }
 
 /// The status of a queue; `None` if the applied catalog has not shown it yet.
-pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'_>) -> Option<QueueStatus> {
+pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> Option<QueueStatus> {
     let (summary, waits, mirrors) = summarize(local, cluster);
     local.sleep_if_unchanged();
-    let Summary {
-        counts,
-        live_log,
-        tables,
-        deferred,
-        groups,
-        totals,
-        inherited,
-        sole_consumer,
-        head_timestamp,
-        sites,
-        log,
-        checkpoint,
-        damage,
-    } = summary;
-    let Counts { ready, unacked, bytes, consumers, wanting } = counts;
+    let Counts { ready, unacked, bytes, consumers, wanting } = summary.counts;
     // Every partition has all consumers. Their prefetch may be in use at any, so room here says nothing.
     let wanting = if local.is_partition() { consumers > 0 && ready == 0 } else { wanting };
     let consumers = if queue.partition() == 0 { consumers } else { 0 };
@@ -157,7 +142,8 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
             MirrorState::Comparing => ("comparing", "it has reconnected, and its log is being compared".to_owned()),
             MirrorState::Installing => ("syncing", "it is receiving a full copy".to_owned()),
             MirrorState::CatchingUp => {
-                let text = format!("catching up, {} ms behind, entry {durable} of {}", mirror.behind / 1000, log.0);
+                let text =
+                    format!("catching up, {} ms behind, entry {durable} of {}", mirror.behind / 1000, summary.log.0);
                 ("syncing", text)
             }
             MirrorState::Current => ("syncing", "almost in sync".to_owned()),
@@ -171,23 +157,23 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &ClusterView<'
         ready,
         unacked,
         bytes,
-        stored: bytes.max(live_log),
-        tables,
-        deferred,
-        groups,
+        stored: bytes.max(summary.live_log),
+        tables: summary.tables,
+        deferred: summary.deferred,
+        groups: summary.groups,
         consumers,
         wanting,
-        sole_consumer,
-        head_timestamp,
-        sites,
-        log,
-        checkpoint,
-        damage: damage.filter(|_| !is_retained),
+        sole_consumer: summary.sole_consumer,
+        head_timestamp: summary.head_timestamp,
+        sites: summary.sites,
+        log: summary.log,
+        checkpoint: summary.checkpoint,
+        damage: summary.damage.filter(|_| !is_retained),
         is_retained,
         lagging,
         lags,
-        totals,
-        inherited,
+        totals: summary.totals,
+        inherited: summary.inherited,
     })
 }
 

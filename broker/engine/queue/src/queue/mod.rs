@@ -286,12 +286,6 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.front().is_some()
     }
 
-    /// The ready message with the lowest offset, deliverable or not.
-    #[must_use]
-    pub fn first_ready(&self) -> Option<u64> {
-        self.ready.all().first()
-    }
-
     /// The lowest ready message that is not below `offset`.
     #[must_use]
     pub fn first_ready_from(&self, offset: u64) -> Option<u64> {

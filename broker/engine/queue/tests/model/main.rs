@@ -387,7 +387,7 @@ proptest! {
             let deepest = queue.top_groups(1).deepest.first().map_or(0, |group| group.messages);
             prop_assert_eq!(Some(deepest), depths.into_iter().max());
             prop_assert!(queue.head().is_none_or(|head| queue.upcoming(2)[0] == head), "the prediction starts elsewhere");
-            prop_assert_eq!(queue.first_ready(), model.ready().map(|(o, _)| o).min());
+            prop_assert_eq!(queue.first_ready_from(0), model.ready().map(|(o, _)| o).min());
             if model.rules.max_bytes.is_some() {
                 prop_assert_eq!(queue.body_bytes(), model.bodies());
             }

@@ -12,7 +12,7 @@ use warren_replication::types::{Assignment, Offset};
 
 use super::{Leader, Shared, Stage};
 use crate::bodies::{Budget, Destination};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::Log;
 use crate::local_queue::Reader;
 use crate::seek::ReadTarget;
@@ -26,11 +26,11 @@ impl Leader {
         committed: Committed,
         state: &QueueState,
         budget: &mut Budget,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
     ) {
         let Self { shared, takeover, admission, dispatch, retirement, lifecycle } = self;
         let Committed { index, first_offset: Offset(first), weights, entry, .. } = committed;
-        let settings = cluster.settings;
+        let settings = &cluster.settings;
         admission.committed(state.next_offset());
         shared.queries.committed(index);
         if shared.stage == Stage::Inheriting {
@@ -126,9 +126,9 @@ impl Leader {
         reader: Reader,
         replica: &Replica,
         budget: &mut Budget,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
     ) -> Option<(ReadTarget, usize)> {
-        let (is_delay_queue, settings) = (self.shared.is_delay_queue(), cluster.settings);
+        let (is_delay_queue, settings) = (self.shared.is_delay_queue(), &cluster.settings);
         let Shared { queue, rules, stage, intake, bodies, statistics, .. } = &mut self.shared;
         match reader {
             _ if *stage == Stage::Inheriting => None,

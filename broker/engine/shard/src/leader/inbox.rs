@@ -6,12 +6,12 @@ use warren_replication::types::Process;
 use super::admission::{self, Admission};
 use super::queries::Query;
 use super::{Blocker, Leader};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::Log;
 
 impl Leader {
     /// Handles a message that an entry node has sent to this epoch's leader.
-    pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    pub(crate) fn message(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &Cluster) {
         let shared = &mut self.shared;
         match message {
             ToLeader::Publish { .. } | ToLeader::Block(_) | ToLeader::EndSession { .. } => {
@@ -39,17 +39,17 @@ impl Leader {
     pub(super) fn admit(
         &mut self,
         log: &mut Log<'_>,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
         step: impl FnOnce(&mut Admission, &mut admission::Context<'_, '_>),
     ) {
         let Self { shared, takeover, admission, retirement, lifecycle, .. } = self;
         step(
             admission,
-            &mut admission::Context { shared, takeover, retirement, lifecycle, log, settings: cluster.settings },
+            &mut admission::Context { shared, takeover, retirement, lifecycle, log, settings: &cluster.settings },
         );
     }
 
-    fn may_handle(&self, message: &ToLeader, cluster: &ClusterView<'_>) -> bool {
+    fn may_handle(&self, message: &ToLeader, cluster: &Cluster) -> bool {
         match (message, self.blocker(cluster)) {
             // A share or credit must not overtake its consumer.
             (ToLeader::Consume { .. } | ToLeader::Share { .. } | ToLeader::Flow { .. }, None) => {
@@ -68,7 +68,7 @@ impl Leader {
     }
 
     /// Handles the waiting requests that are allowed now.
-    pub(super) fn process_waiting(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    pub(super) fn process_waiting(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
         for _ in 0..self.shared.common.waiting.len() {
             let Some((from, message)) = self.shared.common.waiting.pop_front() else { return };
             if self.may_handle(&message, cluster) {
@@ -82,7 +82,7 @@ impl Leader {
         }
     }
 
-    fn handle(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    fn handle(&mut self, from: Process, message: ToLeader, log: &mut Log<'_>, cluster: &Cluster) {
         let Self { shared, takeover, dispatch, retirement, lifecycle, .. } = self;
         let is_use = matches!(message, ToLeader::Get { .. })
             || matches!(message, ToLeader::Count { request } if request & ONLY_WAITS == 0);

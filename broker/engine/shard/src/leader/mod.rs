@@ -42,7 +42,7 @@ use warren_replication::replica::Replica;
 use warren_replication::types::{Assignment, Boot, Clock, Moment, NodeId, Process};
 
 use crate::bodies::Budget;
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::{Common, Disconnect};
 use crate::step::{SiteStatus, SoleConsumer};
 use crate::wakeup::Wakeup;
@@ -84,13 +84,13 @@ impl Leader {
         assignment: &Arc<Assignment>,
         rules: &Arc<Rules>,
         replica: &Replica,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
     ) -> Self {
         Self {
             shared: Shared::new(common, assignment, rules),
             takeover: Takeover::new(assignment, replica, cluster),
             admission: Admission::default(),
-            dispatch: Dispatch::new(cluster.settings),
+            dispatch: Dispatch::new(&cluster.settings),
             retirement: Retirement::default(),
             lifecycle: Lifecycle::default(),
         }
@@ -137,7 +137,7 @@ impl Leader {
     }
 
     /// The reason why consumers are not served now, if any.
-    pub(crate) fn blocker(&self, cluster: &ClusterView<'_>) -> Option<Blocker> {
+    pub(crate) fn blocker(&self, cluster: &Cluster) -> Option<Blocker> {
         self.takeover.blocker(&self.shared, cluster)
     }
 

@@ -23,7 +23,7 @@ use warren_replication::types::{Index, NodeId, Process};
 
 use super::{Leader, Shared, Stage, dispatch};
 use crate::bodies::Budget;
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::Log;
 use crate::step::{CatalogRequest, Trace, Transfers};
 
@@ -34,7 +34,7 @@ impl Leader {
         &mut self,
         log: &mut Log<'_>,
         budget: &mut Budget,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
         auto_delete: bool,
     ) -> Option<CatalogRequest> {
         self.lifecycle.set_auto_delete(auto_delete);
@@ -47,7 +47,7 @@ impl Leader {
         self.hand_off(log, budget, cluster)
     }
 
-    fn resume(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    fn resume(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
         // Without its session, a held publish that is already in the log would be accepted again.
         if !self.admission.is_holding() || mutation::on(Mutation::EndHeldSessions) {
             self.shared.common.expire_sessions(log, cluster);
@@ -57,7 +57,7 @@ impl Leader {
         self.process_waiting(log, cluster);
     }
 
-    fn take_over(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &ClusterView<'_>) -> ControlFlow<()> {
+    fn take_over(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &Cluster) -> ControlFlow<()> {
         if self.shared.stage == Stage::Inheriting {
             return Break(());
         }
@@ -91,7 +91,7 @@ impl Leader {
         Continue(())
     }
 
-    fn enforce_and_reply(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &ClusterView<'_>) {
+    fn enforce_and_reply(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &Cluster) {
         self.retirement.after_dispatch(&mut self.shared, log);
         // The queue's length is final for this turn, so the publishes that waited for the takeover can be judged.
         self.admit(log, cluster, |admission, cx| admission.resume_held(cx));
@@ -100,17 +100,12 @@ impl Leader {
         self.dispatch.reply(&mut dispatch::Context { shared: &mut self.shared, log, budget, cluster });
     }
 
-    fn hand_off(
-        &mut self,
-        log: &mut Log<'_>,
-        budget: &mut Budget,
-        cluster: &ClusterView<'_>,
-    ) -> Option<CatalogRequest> {
+    fn hand_off(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &Cluster) -> Option<CatalogRequest> {
         // Due messages have been retired by now, so no schedule command finds one of them.
         self.admit(log, cluster, |admission, cx| admission.apply_commands(cx));
         let Self { shared, admission, dispatch, retirement, lifecycle, .. } = self;
-        retirement.transfers.retry(cluster.now, cluster.settings);
-        retirement.transfers.fill(shared, budget, log, cluster.settings);
+        retirement.transfers.retry(cluster.now, &cluster.settings);
+        retirement.transfers.fill(shared, budget, log, &cluster.settings);
         if !retirement.transfers.is_idle() {
             dispatch.recipients.add_mover(cluster.me, &shared.rules, log);
         }

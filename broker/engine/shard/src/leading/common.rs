@@ -13,7 +13,7 @@ use super::drains::Drains;
 use super::exemption::Limits;
 use super::named::NamedRequests;
 use super::{Log, Outboxes, Senders};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::step::Totals;
 use crate::wakeup::Wakeup;
 
@@ -22,8 +22,8 @@ use crate::wakeup::Wakeup;
 pub(crate) enum Disconnect<'a> {
     /// The link to this node broke. Over the next link, the node claims again and repeats its open requests (§6.8).
     Link(NodeId),
-    /// Some processes may be [gone](ClusterView::is_gone), together with their clients.
-    Gone(&'a ClusterView<'a>),
+    /// Some processes may be [gone](Cluster::is_gone), together with their clients.
+    Gone(&'a Cluster),
 }
 
 impl Disconnect<'_> {
@@ -93,7 +93,7 @@ impl Common {
     }
 
     /// Ends the sessions of processes that have exited or are long gone, and those of silent publishers (§4.8).
-    pub(crate) fn expire_sessions(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    pub(crate) fn expire_sessions(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
         let (now, linger) = (cluster.now, cluster.settings.session_linger);
         if self.sessions_checked_at.is_none_or(|at| now.micros_since(at) >= linger / 16) {
             self.sessions_checked_at = Some(now);
@@ -107,6 +107,6 @@ impl Common {
                 log.propose(Proposal::EndSession(session));
             }
         }
-        self.senders.end_silent(log, cluster.settings);
+        self.senders.end_silent(log, &cluster.settings);
     }
 }

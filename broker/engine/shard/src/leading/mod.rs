@@ -16,7 +16,7 @@ use warren_replication::step::Committed;
 use warren_replication::types::{Boot, Clock, NodeId, Process, SessionKind};
 
 use crate::bodies::Budget;
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leader::Leader;
 use crate::sleeper::Sleeper;
 use crate::stream::Stream;
@@ -84,13 +84,7 @@ impl Leading {
     }
 
     /// Handles a message that an entry node has sent to this epoch's leader.
-    pub(crate) fn message(
-        &mut self,
-        from: Process,
-        mut message: ToLeader,
-        log: &mut Log<'_>,
-        cluster: &ClusterView<'_>,
-    ) {
+    pub(crate) fn message(&mut self, from: Process, mut message: ToLeader, log: &mut Log<'_>, cluster: &Cluster) {
         if matches!(message, ToLeader::Block(_)) && !matches!(self, Self::Queue(leader) if leader.accepts_blocks()) {
             message = message.unpacked();
         }
@@ -100,7 +94,7 @@ impl Leading {
         }
         match self {
             Self::Queue(leader) => leader.message(from, message, log, cluster),
-            Self::Stream(stream) => stream.message(from, message, log, cluster.settings),
+            Self::Stream(stream) => stream.message(from, message, log, &cluster.settings),
         }
     }
 
@@ -110,12 +104,12 @@ impl Leading {
         mut committed: Committed,
         state: &QueueState,
         budget: &mut Budget,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
     ) {
         self.common_mut().committed(&mut committed, state);
         match self {
             Self::Queue(leader) => leader.committed(committed, state, budget, cluster),
-            Self::Stream(stream) => stream.committed(committed, state, budget, cluster.settings),
+            Self::Stream(stream) => stream.committed(committed, state, budget, &cluster.settings),
         }
     }
 

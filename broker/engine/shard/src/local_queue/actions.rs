@@ -72,7 +72,7 @@ impl LocalQueue {
                     self.leading = Some(if let Kind::Stream { max_age } = rules.kind {
                         Leading::Stream(Box::new(Stream::new(common, replica.last().index, rules, max_age)))
                     } else {
-                        let mut leader = Leader::new(common, assignment, rules, replica, &turn.cluster);
+                        let mut leader = Leader::new(common, assignment, rules, replica, turn.cluster);
                         leader.assigned(assignment, self.generation);
                         Leading::Queue(Sleeper::new(leader))
                     });
@@ -88,7 +88,7 @@ impl LocalQueue {
             }
             Action::Committed(committed) => {
                 if let Some(leading) = &mut self.leading {
-                    leading.committed(committed, copy.replica.queue_state(), turn.budget, &turn.cluster);
+                    leading.committed(committed, copy.replica.queue_state(), turn.budget, turn.cluster);
                 }
             }
             Action::Repeated { session, confirmed, refused } => {

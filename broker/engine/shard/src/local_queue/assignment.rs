@@ -38,7 +38,7 @@ impl LocalQueue {
             }
         }
         if let Some(client) = self.client.as_mut().filter(|_| has_grown) {
-            client.resend_publishes(turn.cluster.settings);
+            client.resend_publishes(&turn.cluster.settings);
         }
         for (epoch, _) in witnesses.into_iter().filter(|(_, members)| members.contains(&member)) {
             if let Some(next) = self.copy.as_ref().and_then(|copy| copy.replica.end_before(epoch)) {
@@ -101,7 +101,7 @@ impl LocalQueue {
             Some(Leading::Queue(leader)) => leader.is_alone(turn.cluster.now),
             _ => true,
         };
-        let request = match handover.step(turn.cluster.now, free, &copy.replica, turn.cluster.settings) {
+        let request = match handover.step(turn.cluster.now, free, &copy.replica, &turn.cluster.settings) {
             Some(HandoverRequest::Election(to)) => CatalogRequest::HandOver { from: Arc::clone(assignment), to },
             Some(HandoverRequest::KeepLeading) => CatalogRequest::KeepLeading(Arc::clone(assignment)),
             None => return,

@@ -7,8 +7,9 @@ use crate::leading::Leading;
 use crate::sleeper::Sleeper;
 
 /// When a queue has to hear that a node is lost. Waking all of them would delay those that fail over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Notify {
+    #[default]
     Now,
     /// When it wakes. It does not lead, or no other node lacks an entry or has a client of it. Holds the
     /// node whose link has broken meanwhile.

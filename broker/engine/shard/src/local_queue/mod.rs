@@ -27,7 +27,7 @@ use warren_replication::types::{
 use crate::bodies::Budget;
 use crate::cleaner::Cleaner;
 use crate::client::{ClientRequest, QueueClient};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::handover::Handover;
 use crate::leader::Leader;
 use crate::leading::{Disconnect, Leading, Log};
@@ -56,7 +56,7 @@ pub(crate) struct LocalReplica {
 
 /// What a queue can use during a turn.
 pub(crate) struct Turn<'a> {
-    pub(crate) cluster: ClusterView<'a>,
+    pub(crate) cluster: &'a Cluster,
     pub(crate) effects: &'a mut Effects,
     pub(crate) budget: &'a mut Budget,
     pub(crate) reads: &'a mut Reads,
@@ -64,7 +64,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) actions: &'a mut Vec<Action>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LocalQueue {
     queue: QueueId,
     assignment: Option<Arc<Assignment>>,
@@ -110,32 +110,7 @@ pub(crate) struct LocalQueue {
 
 impl LocalQueue {
     pub(crate) fn new(queue: QueueId) -> Self {
-        Self {
-            queue,
-            assignment: None,
-            generation: 0,
-            auto_delete: false,
-            rules: Arc::default(),
-            copy: None,
-            lives: 0,
-            retained_until: None,
-            damage: None,
-            leading: None,
-            handover: None,
-            counters_due: None,
-            client: None,
-            attached: None,
-            parked: VecDeque::new(),
-            early: VecDeque::new(),
-            early_bytes: 0,
-            touched: false,
-            ticking: false,
-            timer: None,
-            gathering: false,
-            used: None,
-            summary: None,
-            notify: Notify::Now,
-        }
+        Self { queue, ..Self::default() }
     }
 
     pub(crate) fn recovered(&mut self, replica: Replica) {
@@ -173,7 +148,7 @@ impl LocalQueue {
     }
 
     /// Some processes have ended, or a node has registered a new one.
-    pub(crate) fn processes_ended(&mut self, registered: Option<(NodeId, Boot)>, cluster: &ClusterView<'_>) {
+    pub(crate) fn processes_ended(&mut self, registered: Option<(NodeId, Boot)>, cluster: &Cluster) {
         if let Some(leading) = &mut self.leading {
             if let Some((node, boot)) = registered {
                 leading.registered(node, boot);
@@ -269,7 +244,7 @@ impl LocalQueue {
         self.attached = Some(current);
         let node = turn.cluster.me.node;
         match &mut self.client {
-            Some(client) => client.attach(node, turn.cluster.now, turn.cluster.settings),
+            Some(client) => client.attach(node, turn.cluster.now, &turn.cluster.settings),
             // The leader waits for an empty claim, too.
             None => self.send_to_leader(ToLeader::Claim { node, consumers: Vec::new(), held: Vec::new() }, turn),
         }
@@ -293,7 +268,7 @@ impl LocalQueue {
         let Some(copy) = &mut self.copy else { return };
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
         if let Some(leading) = &mut self.leading {
-            leading.message(from, message, &mut log, &turn.cluster);
+            leading.message(from, message, &mut log, turn.cluster);
         }
     }
 
@@ -304,7 +279,7 @@ impl LocalQueue {
             let mut client = Sleeper::new(QueueClient::default());
             if attached {
                 // The leader already has the empty claim.
-                client.attached(turn.cluster.now, turn.cluster.settings);
+                client.attached(turn.cluster.now, &turn.cluster.settings);
             }
             client
         })
@@ -374,7 +349,7 @@ impl LocalQueue {
         }
         if let Some(client) = &mut self.client {
             let queue = (self.queue, self.rules.counted);
-            client.message(turn.cluster.now, queue, message, turn.cluster.settings, &mut turn.effects.replies);
+            client.message(turn.cluster.now, queue, message, &turn.cluster.settings, &mut turn.effects.replies);
         }
     }
 
@@ -407,7 +382,7 @@ impl LocalQueue {
         }
         if let Some(leading) = &mut self.leading {
             leading.disconnected(Disconnect::Link(node));
-            leading.disconnected(Disconnect::Gone(&turn.cluster));
+            leading.disconnected(Disconnect::Gone(turn.cluster));
         }
         self.step(Event::LinkDown(node), turn);
     }
@@ -418,7 +393,7 @@ impl LocalQueue {
         self.step(Event::Tick, turn);
         if let Some(client) = &mut self.client {
             client.time_out_reports(turn.cluster.now, &mut turn.effects.replies);
-            client.tick(turn.cluster.now, turn.cluster.settings);
+            client.tick(turn.cluster.now, &turn.cluster.settings);
         }
     }
 
@@ -470,7 +445,7 @@ impl LocalQueue {
             if let Some(client) = &mut self.client {
                 client.flush(self.queue, &mut turn.effects.replies);
                 // The next message of a group waits for the acknowledgement, which must not be delayed.
-                for message in client.take_out(is_remote && self.rules.groups.is_none(), turn.cluster.settings) {
+                for message in client.take_out(is_remote && self.rules.groups.is_none(), &turn.cluster.settings) {
                     self.send_to_leader(message, turn);
                 }
             }
@@ -478,11 +453,11 @@ impl LocalQueue {
                 let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
                 match leading {
                     Leading::Queue(leader) => {
-                        let request = leader.pump(&mut log, turn.budget, &turn.cluster, self.auto_delete);
+                        let request = leader.pump(&mut log, turn.budget, turn.cluster, self.auto_delete);
                         turn.effects.requests.extend(request.map(|request| (self.queue, request)));
                     }
                     Leading::Stream(stream) => {
-                        stream.pump(&mut log, turn.budget, &turn.cluster);
+                        stream.pump(&mut log, turn.budget, turn.cluster);
                         let notice = stream.eviction_notice(log.replica);
                         turn.effects.alarms.extend(notice.map(|text| (self.queue, AlarmKind::Evicted, text)));
                     }
@@ -510,7 +485,7 @@ impl LocalQueue {
         self.hand_over(turn);
         self.clean(turn);
         if let Some(client) = &mut self.client {
-            client.trim(turn.cluster.settings);
+            client.trim(&turn.cluster.settings);
         }
         if self.client.as_ref().is_some_and(|client| client.is_idle()) {
             self.client = None;

@@ -132,7 +132,7 @@ impl LocalQueue {
             Reader::Cleaner => {
                 if let Some(LocalReplica { replica, cleaner: Some(cleaner), life, .. }) = self.copy.as_deref_mut() {
                     let mut log = Log { clock: turn.cluster.clock(), replica, actions: turn.actions };
-                    if let Some(work) = cleaner.on_read(request, &entries, &mut log, turn.cluster.settings) {
+                    if let Some(work) = cleaner.on_read(request, &entries, &mut log, &turn.cluster.settings) {
                         let request =
                             turn.reads.start((self.queue, *life, log.replica), Reader::Cleaner, first, 0).request;
                         cleaner.asked(request);
@@ -143,12 +143,12 @@ impl LocalQueue {
             }
             Reader::Intake | Reader::Bodies | Reader::Scan | Reader::Statistics => {
                 if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) {
-                    leader.read((reader, request), &entries, &copy.replica, turn.budget, turn.cluster.settings);
+                    leader.read((reader, request), &entries, &copy.replica, turn.budget, &turn.cluster.settings);
                 }
             }
             Reader::Readers => {
                 if let (Some(Leading::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
-                    stream.on_read(request, &entries, &copy.replica, turn.budget, turn.cluster.settings);
+                    stream.on_read(request, &entries, &copy.replica, turn.budget, &turn.cluster.settings);
                 }
             }
         }
@@ -161,7 +161,7 @@ impl LocalQueue {
             copy.cleaner = None;
             return;
         };
-        let (cleaner, settings) = (copy.cleaner.get_or_insert_default(), turn.cluster.settings);
+        let (cleaner, settings) = (copy.cleaner.get_or_insert_default(), &turn.cluster.settings);
         if let (true, Some(Leading::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
             stream.compacted(turn.budget);
         }
@@ -188,7 +188,7 @@ impl LocalQueue {
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let of = (self.queue, copy.life, &*copy.replica);
         for reader in [Reader::Intake, Reader::Bodies, Reader::Scan, Reader::Statistics] {
-            let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, &turn.cluster) else {
+            let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, turn.cluster) else {
                 continue;
             };
             let first = match wanted {

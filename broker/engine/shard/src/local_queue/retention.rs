@@ -40,7 +40,7 @@ impl LocalQueue {
     /// Deletes a retained replica whose time is over, or whose space is needed. The lease shows that the catalog's state
     /// is current, and that state must show that the queue does not need this replica.
     pub(crate) fn release_retained(&mut self, turn: &mut Turn<'_>) {
-        let cluster = &turn.cluster;
+        let cluster = turn.cluster;
         if !self.retained_until.is_some_and(|until| until <= cluster.now || cluster.is_disk_low) {
             return;
         }

@@ -33,10 +33,7 @@ impl Shard {
             self.greeting.remove(&node);
         }
         for queue in next {
-            // It may have been deleted meanwhile.
-            if self.queues.contains_key(&queue) {
-                self.with(queue, effects, |local, turn| local.link_up(process, turn));
-            }
+            self.with_existing(queue, effects, |local, turn| local.link_up(process, turn));
         }
     }
 
@@ -64,7 +61,7 @@ impl Shard {
         let is_affected = |local: &mut LocalQueue| local.is_leading() && local.notify == Notify::Now;
         self.for_each_queue(effects, is_affected, |local, turn| {
             if shrinks {
-                local.processes_ended(None, &turn.cluster);
+                local.processes_ended(None, turn.cluster);
             }
         });
     }

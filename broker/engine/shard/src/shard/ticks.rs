@@ -21,7 +21,7 @@ impl Shard {
         for _ in 0..self.ticking.len().min(MAX_TICKS_PER_TURN) {
             let Some(queue) = self.ticking.pop_front() else { break };
             let Some(local) = self.queues.get_mut(&queue) else { continue };
-            local.ticking = local.wakeup(self.cluster.view().clock()) == Wakeup::EveryTick;
+            local.ticking = local.wakeup(self.cluster.clock()) == Wakeup::EveryTick;
             if local.ticking {
                 self.ticking.push_back(queue);
             } else {

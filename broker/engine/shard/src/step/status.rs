@@ -105,48 +105,23 @@ pub struct Totals {
 
 impl Totals {
     /// The counters that the replication core does not keep itself. Their order is part of storage format 3.
-    pub(crate) fn to_log(self) -> EngineCounters {
-        let [expired, max_length, delivery_limit, rejected, unroutable, cycle, _duplicate] = self.discarded;
-        let Self { delivered, acked, delivered_no_ack, got, got_nothing, redelivered, .. } = self;
-        [
-            delivered,
-            acked,
-            delivered_no_ack,
-            redelivered,
-            got,
-            got_nothing,
-            rejected,
-            expired,
-            max_length,
-            delivery_limit,
-            unroutable,
-            cycle,
-            0,
-            0,
-            0,
-            0,
-        ]
+    fn logged(&mut self) -> impl Iterator<Item = &mut u64> {
+        let Self { delivered, acked, delivered_no_ack, redelivered, got, got_nothing, discarded, .. } = self;
+        let [expired, max_length, delivery_limit, rejected, unroutable, cycle, _duplicate] = discarded;
+        let discards = [rejected, expired, max_length, delivery_limit, unroutable, cycle];
+        [delivered, acked, delivered_no_ack, redelivered, got, got_nothing].into_iter().chain(discards)
     }
 
-    /// The inverse of [`Self::to_log`].
+    pub(crate) fn to_log(mut self) -> EngineCounters {
+        let mut counters = EngineCounters::default();
+        counters.iter_mut().zip(self.logged()).for_each(|(counter, total)| *counter = *total);
+        counters
+    }
+
     pub(crate) fn from_log(counters: &EngineCounters) -> Self {
-        let [
-            delivered,
-            acked,
-            delivered_no_ack,
-            redelivered,
-            got,
-            got_nothing,
-            rejected,
-            expired,
-            max_length,
-            delivery_limit,
-            unroutable,
-            cycle,
-            ..,
-        ] = *counters;
-        let discarded = [expired, max_length, delivery_limit, rejected, unroutable, cycle, 0];
-        Self { published: 0, delivered, settled: 0, delivered_no_ack, got, got_nothing, redelivered, acked, discarded }
+        let mut totals = Self::default();
+        totals.logged().zip(counters).for_each(|(total, counter)| *total = *counter);
+        totals
     }
 
     /// All counters of a queue that this replica leads.

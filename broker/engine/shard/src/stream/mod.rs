@@ -36,7 +36,7 @@ use warren_replication::types::{Clock, Index, Moment, Offset, Process, SessionKi
 use warren_selector::Selector;
 
 use crate::bodies::Budget;
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::{Common, Disconnect, Log, with_senders};
 use crate::pages::Pages;
 use crate::settings::Settings;
@@ -337,7 +337,7 @@ impl Stream {
     }
 
     /// Does everything that is possible now.
-    pub(crate) fn pump(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &ClusterView<'_>) {
+    pub(crate) fn pump(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &Cluster) {
         self.common.expire_sessions(log, cluster);
         if self.readers.is_none() {
             return;
@@ -352,10 +352,11 @@ impl Stream {
         if self.rules.standby {
             self.common.limits.exempt_all(&self.rules, log);
         } else {
-            self.resume_late(log, cluster.settings);
+            self.resume_late(log, &cluster.settings);
             self.retain(log, cluster);
         }
-        for (consumer, standing) in self.subscribers.elect(cluster.now, cluster.live, cluster.settings.reattach_grace) {
+        for (consumer, standing) in self.subscribers.elect(cluster.now, &cluster.live, cluster.settings.reattach_grace)
+        {
             self.common.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
         }
         self.serve_readers(log.replica, cluster);
@@ -366,14 +367,14 @@ impl Stream {
         if self.readers.as_ref().is_none_or(Readers::is_empty) {
             // Fetches have been served from their pages, so many streams need not exceed the cache by one page each.
             match self.fetches.is_active() {
-                true => self.pages.trim(budget, cluster.settings),
+                true => self.pages.trim(budget, &cluster.settings),
                 false => self.pages.clear(budget),
             }
         }
     }
 
     /// Removes the oldest parts of the log that are too old or exceed the size limit, as one range.
-    fn retain(&mut self, log: &mut Log<'_>, cluster: &ClusterView<'_>) {
+    fn retain(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
         let is_recently_checked =
             self.retention_checked_at.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_INTERVAL);
         let has_max_age = self.retention.max_age.is_some();

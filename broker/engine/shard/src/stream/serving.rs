@@ -9,14 +9,14 @@ use super::searches::{Searcher, Target};
 use super::{Stream, filter, first};
 use crate::allowance::Allowance;
 use crate::bodies::Budget;
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::weight;
 use crate::settings::Settings;
 
 impl Stream {
     /// Gives consumers messages that are in memory. The others wait until theirs are read from the log.
-    pub(super) fn serve_readers(&mut self, replica: &Replica, cluster: &ClusterView<'_>) {
-        let settings = cluster.settings;
+    pub(super) fn serve_readers(&mut self, replica: &Replica, cluster: &Cluster) {
+        let settings = &cluster.settings;
         let (Some(readers), state) = (&mut self.readers, replica.queue_state()) else { return };
         let mut allowance = Allowance::new(settings.scan_steps);
         while let Some(turn) = readers.turn() {
@@ -60,8 +60,8 @@ impl Stream {
         }
     }
 
-    pub(super) fn serve_fetches(&mut self, replica: &Replica, budget: &Budget, cluster: &ClusterView<'_>) {
-        let (pages, searches, settings) = (&mut self.pages, &mut self.searches, cluster.settings);
+    pub(super) fn serve_fetches(&mut self, replica: &Replica, budget: &Budget, cluster: &Cluster) {
+        let (pages, searches, settings) = (&mut self.pages, &mut self.searches, &cluster.settings);
         let mut source =
             Source { replica, pages, searches, settings, may_read_ahead: budget.used < settings.shard_cache / 2 };
         self.common.totals.delivered += self.fetches.serve(cluster.now, &mut source, &mut self.common.outboxes);

@@ -1,22 +1,16 @@
 //! The client side of a queue that another node leads.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use warren_message::Message;
 use warren_queue_messages::{
     ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, QueueMessage, ToEntry, ToLeader,
 };
 use warren_replication::message::SettleReason;
-use warren_replication::types::{
-    Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
-};
+use warren_replication::types::{Clock, Epoch, Moment, Offset, QueueId, Session};
 use warren_shard::step::{Effects, Input, Local, QueueInfo, ToChannel};
 use warren_shard::{Settings, Shard};
 
-const QUEUE: QueueId = QueueId(1);
-const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-const LEADER: Process = Process { node: NodeId(2), incarnation: Incarnation(2), boot: Boot(1) };
+use crate::{ME, PEER as LEADER, QUEUE, queue_info};
 
 fn key(number: u64) -> ConsumerKey {
     ConsumerKey { process: ME, connection: number, channel: 1, number }
@@ -57,24 +51,7 @@ fn both(shard: &mut Shard, inputs: impl IntoIterator<Item = Input>) -> (Vec<ToLe
 
 /// The catalog entry of a queue that another node leads, in its nth epoch.
 fn elected(nth: u64) -> Input {
-    let assignment = Arc::new(Assignment {
-        epoch: Epoch(nth),
-        version: Version(nth),
-        leader: Some(LEADER),
-        replicas: vec![LEADER.node],
-        isr: [LEADER.member()].into(),
-        min_in_sync: 1,
-        ..Assignment::default()
-    });
-    Input::Queue(QueueInfo {
-        queue: QUEUE,
-        assignment,
-        handover: None,
-        witnesses: Default::default(),
-        generation: 0,
-        auto_delete: false,
-        rules: Arc::default(),
-    })
+    Input::Queue(queue_info(LEADER, nth, nth, &Default::default()))
 }
 
 fn consume(number: u64, cancel_on_failover: bool, no_ack: bool) -> Input {

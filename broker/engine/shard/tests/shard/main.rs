@@ -9,6 +9,32 @@ mod rules;
 mod scheduled;
 mod streams;
 
+use std::sync::Arc;
+
+use warren_queue::Rules;
+use warren_replication::types::{Assignment, Boot, Epoch, Incarnation, NodeId, Process, QueueId, Version};
+use warren_shard::step::QueueInfo;
+
+const QUEUE: QueueId = QueueId(1);
+const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
+const PEER: Process = Process { node: NodeId(2), incarnation: Incarnation(2), boot: Boot(1) };
+
+/// The catalog entry of a queue whose only replica has led it in every epoch.
+fn queue_info(leader: Process, epoch: u64, version: u64, rules: &Rules) -> QueueInfo {
+    let assignment = Arc::new(Assignment {
+        epoch: Epoch(epoch),
+        version: Version(version),
+        leader: Some(leader),
+        replicas: vec![leader.node],
+        isr: [leader.member()].into(),
+        min_in_sync: 1,
+        predecessor: (epoch > 1).then_some(leader),
+        ..Assignment::default()
+    });
+    let (witnesses, rules) = (Default::default(), Arc::new(rules.clone()));
+    QueueInfo { queue: QUEUE, assignment, handover: None, witnesses, generation: 0, auto_delete: false, rules }
+}
+
 fn settings() -> warren_shard::Settings {
     warren_shard::Settings::new(&codec::TestCodec)
 }

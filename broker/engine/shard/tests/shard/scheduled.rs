@@ -2,7 +2,6 @@
 //! room, which publishes cancel and move.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -11,14 +10,12 @@ use warren_message::Message;
 use warren_queue::{DeadLetter, Kind, Reason, Retry, Rules};
 use warren_queue_messages::{ConsumerKey, QueueMessage, ToLeader};
 use warren_replication::step::Write;
-use warren_replication::types::{
-    Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
-};
-use warren_shard::step::{Effects, Input, Local, QueueInfo, ReadRequest, ToChannel, Transfers};
+use warren_replication::types::{Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, Session};
+use warren_shard::step::{Effects, Input, Local, ReadRequest, ToChannel, Transfers};
 use warren_shard::{Settings, Shard};
 
-const QUEUE: QueueId = QueueId(1);
-const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
+use crate::{ME, QUEUE, queue_info};
+
 const SESSION: Session = Session::new(ME, 1, 1, 0);
 
 /// A node that leads the queue, with a disk that syncs immediately and a mover that answers immediately.
@@ -68,25 +65,7 @@ impl Node {
     /// The catalog elects this node again: a new leader, which knows only the log.
     fn elect(&mut self) {
         self.epoch += 1;
-        let assignment = Arc::new(Assignment {
-            epoch: Epoch(self.epoch),
-            version: Version(self.epoch),
-            leader: Some(ME),
-            replicas: vec![ME.node],
-            isr: [ME.member()].into(),
-            min_in_sync: 1,
-            predecessor: (self.epoch > 1).then_some(ME),
-            ..Assignment::default()
-        });
-        self.turn([Input::Queue(QueueInfo {
-            queue: QUEUE,
-            assignment,
-            handover: None,
-            witnesses: Default::default(),
-            generation: 0,
-            auto_delete: false,
-            rules: Arc::new(self.rules.clone()),
-        })]);
+        self.turn([Input::Queue(queue_info(ME, self.epoch, self.epoch, &self.rules))]);
         self.run_until_idle();
     }
 

@@ -13,16 +13,13 @@ use warren_queue::{KeyCompaction, Kind, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Fetched, ReadFrom, Reading, Start};
 use warren_replication::record;
 use warren_replication::step::Write;
-use warren_replication::types::{
-    Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, SessionKind,
-    Version,
-};
+use warren_replication::types::{Clock, Moment, Offset, Session, SessionKind};
 use warren_selector::{Dialect, Selector};
-use warren_shard::step::{Effects, Input, Local, QueueInfo, QueueStatus, ReadRequest, ToChannel};
+use warren_shard::step::{Effects, Input, Local, QueueStatus, ReadRequest, ToChannel};
 use warren_shard::{Settings, Shard};
 
-const QUEUE: QueueId = QueueId(1);
-const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
+use crate::{ME, QUEUE, queue_info};
+
 const SECOND: u64 = 1_000_000;
 
 fn key(number: u64) -> ConsumerKey {
@@ -68,25 +65,7 @@ impl Node {
     }
 
     fn elected(&self, epoch: u64) -> Input {
-        let assignment = Arc::new(Assignment {
-            epoch: Epoch(epoch),
-            version: Version(epoch),
-            leader: Some(ME),
-            replicas: vec![ME.node],
-            isr: [ME.member()].into(),
-            min_in_sync: 1,
-            predecessor: (epoch > 1).then_some(ME),
-            ..Assignment::default()
-        });
-        Input::Queue(QueueInfo {
-            queue: QUEUE,
-            assignment,
-            handover: None,
-            witnesses: BTreeMap::new(),
-            generation: 0,
-            auto_delete: false,
-            rules: Arc::clone(&self.rules),
-        })
+        Input::Queue(queue_info(ME, epoch, epoch, &self.rules))
     }
 
     /// Runs turns until nothing more happens. Readers write and acknowledge immediately.
@@ -162,7 +141,6 @@ impl Node {
     fn consume(&mut self, number: u64, from: ReadFrom, prefetch: u32) {
         let spec = ConsumerSpec {
             prefetch,
-
             reading: Some(Reading { from, unacked: 0, filter: None, subscriber: None }),
             ..ConsumerSpec::new(key(number))
         };
@@ -324,7 +302,6 @@ fn a_consumer_that_attaches_during_a_takeover_is_served() {
     }
     let spec = ConsumerSpec {
         prefetch: 10,
-
         reading: Some(Reading { from: ReadFrom::First, unacked: 0, filter: None, subscriber: None }),
         ..ConsumerSpec::new(key(1))
     };

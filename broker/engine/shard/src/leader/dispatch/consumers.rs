@@ -8,19 +8,13 @@ use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Moment, NodeId, Process};
 
 use super::{Dispatch, standings};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leader::Shared;
 use crate::leading::Log;
 
 impl Dispatch {
     /// Attaches a new consumer or browser, and replies with the outcome.
-    pub(crate) fn consume(
-        &mut self,
-        from: Process,
-        spec: &ConsumerSpec,
-        shared: &mut Shared,
-        cluster: &ClusterView<'_>,
-    ) {
+    pub(crate) fn consume(&mut self, from: Process, spec: &ConsumerSpec, shared: &mut Shared, cluster: &Cluster) {
         let is_browser = spec.reading.is_some();
         let is_attached = is_browser || self.attach(spec, shared).is_ok();
         let outcome = if is_attached { ConsumeOutcome::Attached } else { ConsumeOutcome::ExclusiveUse };
@@ -48,7 +42,7 @@ impl Dispatch {
         held: &[ClaimedMessage],
         shared: &mut Shared,
         log: &Log<'_>,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
     ) -> bool {
         let (browsers, consumers): (Vec<_>, Vec<_>) = consumers.into_iter().partition(|spec| spec.reading.is_some());
         let mut has_left = false;

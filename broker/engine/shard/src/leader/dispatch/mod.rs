@@ -29,7 +29,7 @@ use warren_replication::types::{Clock, Offset};
 
 use super::{Part, Retirement, Shared};
 use crate::bodies::Budget;
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::{Disconnect, Log};
 use crate::settings::Settings;
 use crate::wakeup::Wakeup;
@@ -46,7 +46,7 @@ pub(super) struct Context<'a, 'log> {
     pub(super) shared: &'a mut Shared,
     pub(super) log: &'a mut Log<'log>,
     pub(super) budget: &'a mut Budget,
-    pub(super) cluster: &'a ClusterView<'a>,
+    pub(super) cluster: &'a Cluster,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

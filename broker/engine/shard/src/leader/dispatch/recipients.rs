@@ -13,7 +13,7 @@ use warren_replication::step::Proposal;
 use warren_replication::types::{Moment, Process};
 
 use super::{Context, Sites};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leader::Shared;
 use crate::leading::Log;
 
@@ -83,7 +83,7 @@ impl Recipients {
         self.review_soon(now);
     }
 
-    pub(super) fn review_if_gone(&mut self, cluster: &ClusterView<'_>) {
+    pub(super) fn review_if_gone(&mut self, cluster: &Cluster) {
         if self.recorder.current().processes.iter().any(|process| cluster.is_gone(*process)) {
             self.promise_order(cluster.now);
         }
@@ -111,7 +111,7 @@ impl Recipients {
     }
 
     /// Reduces the recipients to the processes that consume, get, hold or move messages.
-    fn review(&mut self, is_moving: bool, sites: &Sites, shared: &Shared, cluster: &ClusterView<'_>) {
+    fn review(&mut self, is_moving: bool, sites: &Sites, shared: &Shared, cluster: &Cluster) {
         let Shared { queue, rules, queries, .. } = shared;
         let is_single = rules.single_active && sites.is_empty();
         let keys = if is_single { queue.sole_consumer().into_iter().collect() } else { queue.consumers() };

@@ -10,7 +10,7 @@ use warren_selector::Selector;
 
 use crate::allowance::Allowance;
 use crate::bodies::{Bodies, Budget};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::pages::{Page, Pages};
 use crate::seek::{ReadTarget, Seek};
 use crate::settings::Settings;
@@ -46,7 +46,7 @@ impl Scan {
         offset: u64,
         selector: Option<&Selector>,
         bodies: &Bodies,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
     ) -> Found {
         if self.allowance.is_spent() {
             self.postponed.get_or_insert(offset);

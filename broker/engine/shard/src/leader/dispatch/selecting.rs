@@ -16,7 +16,7 @@ use crate::leading::weight;
 impl Dispatch {
     /// Serves all consumers, by priority and then round-robin among those that a message matches, and then the browsers.
     pub(super) fn deliver_selectively(&mut self, cx: &mut Context<'_, '_>) {
-        self.scan.get_or_insert_default().begin_turn(cx.cluster.settings);
+        self.scan.get_or_insert_default().begin_turn(&cx.cluster.settings);
         let selections = cx.shared.queue.selections().map(Some).chain([None]);
         let mut contenders: BinaryHeap<Reverse<Contender>> =
             selections.filter_map(|selection| cx.shared.queue.contender(selection)).map(Reverse).collect();

@@ -11,7 +11,7 @@ use warren_replication::types::{Moment, Offset, Process};
 
 use super::Retirement;
 use super::notes::propose_return;
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leader::Shared;
 use crate::leading::Log;
 
@@ -35,12 +35,12 @@ impl Departed {
     }
 
     /// Whether the messages of a missing process are about to be returned.
-    pub(crate) fn is_returning(&self, cluster: &ClusterView<'_>) -> bool {
+    pub(crate) fn is_returning(&self, cluster: &Cluster) -> bool {
         self.absent.keys().any(|process| cluster.is_gone(*process))
     }
 
     /// Detaches the consumers of missing processes. The messages that they hold stay held.
-    pub(super) fn detach(&mut self, queue: &mut Queue<ConsumerKey>, cluster: &ClusterView<'_>) {
+    pub(super) fn detach(&mut self, queue: &mut Queue<ConsumerKey>, cluster: &Cluster) {
         let absent = &mut self.absent;
         let mut miss = |process, consumed| {
             let absence = absent.entry(process).or_insert(Absence { since: cluster.now, consumed });
@@ -72,7 +72,7 @@ impl Retirement {
     /// has certainly ended.
     ///
     /// Returns whether any of these processes had consumers.
-    pub(crate) fn return_orphans(&mut self, shared: &mut Shared, log: &mut Log<'_>, cluster: &ClusterView<'_>) -> bool {
+    pub(crate) fn return_orphans(&mut self, shared: &mut Shared, log: &mut Log<'_>, cluster: &Cluster) -> bool {
         if self.departed.is_empty() {
             return false;
         }

@@ -10,7 +10,7 @@ use warren_replication::mutation::{self, Mutation};
 use warren_replication::recipients::Recipients;
 use warren_replication::types::{Assignment, Boot, Index, Moment, NodeId, Process};
 
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 
 /// A queue that had no leader for longer than this many microseconds has had an outage.
 const OUTAGE: u64 = 30_000_000;
@@ -39,8 +39,8 @@ pub(crate) struct Fence {
 }
 
 impl Fence {
-    pub(crate) fn new(assignment: &Assignment, cluster: &ClusterView<'_>, inherited: Index, next_offset: u64) -> Self {
-        let ClusterView { me, now, settings, .. } = *cluster;
+    pub(crate) fn new(assignment: &Assignment, cluster: &Cluster, inherited: Index, next_offset: u64) -> Self {
+        let Cluster { me, now, ref settings, .. } = *cluster;
         let was_seen = |p: Process| {
             cluster.live.contains(&p) || cluster.left.get(&p).is_some_and(|at| now.micros_since(*at) < OUTAGE)
         };
@@ -65,7 +65,7 @@ impl Fence {
     }
 
     /// The inherited log is committed. It has this watermark, and a note of these recipients.
-    pub(crate) fn inherit(&mut self, watermark: u64, recipients: Option<&Recipients>, cluster: &ClusterView<'_>) {
+    pub(crate) fn inherit(&mut self, watermark: u64, recipients: Option<&Recipients>, cluster: &Cluster) {
         self.floor = watermark.min(self.next_offset);
         self.is_unordered = recipients.is_some_and(|recipients| recipients.is_unordered);
         let is_silent =
@@ -141,19 +141,7 @@ mod tests {
     fn over_at_once(predecessor: Process) -> bool {
         let me = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(3) };
         let assignment = Assignment { predecessor: Some(predecessor), ..Assignment::default() };
-        let cluster = ClusterView {
-            is_disk_low: false,
-            now: Moment(0),
-            wall: 0,
-            me,
-            lease: Moment(0),
-            live: &BTreeSet::new(),
-            left: &Default::default(),
-            boots: &FxHashMap::default(),
-            links: &FxHashMap::default(),
-            lost: &BTreeSet::new(),
-            settings: &crate::Settings::new(warren_convert::CODEC),
-        };
+        let cluster = Cluster::new(me, crate::Settings::new(warren_convert::CODEC));
         Fence::new(&assignment, &cluster, Index(0), 0).predecessor_over(Moment(0))
     }
 

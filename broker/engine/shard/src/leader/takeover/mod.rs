@@ -25,7 +25,7 @@ use warren_replication::replica::Replica;
 use warren_replication::types::{Assignment, Clock, NodeId};
 
 use super::{Part, Shared, Stage};
-use crate::cluster_view::ClusterView;
+use crate::cluster::Cluster;
 use crate::leading::{Disconnect, Log};
 use crate::wakeup::Wakeup;
 use fence::Fence;
@@ -79,7 +79,7 @@ impl Part for Takeover {
 }
 
 impl Takeover {
-    pub(super) fn new(assignment: &Assignment, replica: &Replica, cluster: &ClusterView<'_>) -> Self {
+    pub(super) fn new(assignment: &Assignment, replica: &Replica, cluster: &Cluster) -> Self {
         let mut fence = Fence::new(assignment, cluster, replica.last().index, replica.next_offset().0);
         cluster.boots.iter().for_each(|(node, boot)| fence.registered(*node, *boot));
         Self { fence, is_released: false, stale_claims: BTreeSet::new(), unapplied: Unapplied::default(), restored: 0 }
@@ -91,7 +91,7 @@ impl Takeover {
         shared: &mut Shared,
         state: &QueueState,
         recipients: Option<&Recipients>,
-        cluster: &ClusterView<'_>,
+        cluster: &Cluster,
     ) {
         self.fence.inherit(state.watermark().0, recipients, cluster);
         let known = shared.intake.inherit(state);
@@ -105,8 +105,8 @@ impl Takeover {
     }
 
     /// Opens the queue if all nodes have claimed or are too late. Returns whether it was opened by this call.
-    pub(super) fn open_if_claimed(&self, shared: &mut Shared, cluster: &ClusterView<'_>) -> bool {
-        let opens = !shared.queue.is_open() && self.fence.grace_over(cluster.now, cluster.live, cluster.boots);
+    pub(super) fn open_if_claimed(&self, shared: &mut Shared, cluster: &Cluster) -> bool {
+        let opens = !shared.queue.is_open() && self.fence.grace_over(cluster.now, &cluster.live, &cluster.boots);
         if opens {
             shared.queue.open();
         }
@@ -122,7 +122,7 @@ impl Takeover {
         is_first
     }
 
-    pub(super) fn blocker(&self, shared: &Shared, cluster: &ClusterView<'_>) -> Option<Blocker> {
+    pub(super) fn blocker(&self, shared: &Shared, cluster: &Cluster) -> Option<Blocker> {
         if shared.stage == Stage::Inheriting || shared.intake.is_inheriting() {
             Some(Blocker::Log)
         } else if !self.fence.is_fenced(cluster.now) {
@@ -137,8 +137,8 @@ impl Takeover {
     }
 
     /// Whether consumers get the messages that no earlier leader can deliver, although a recipient has not claimed.
-    pub(super) fn delivers_early(&self, shared: &Shared, cluster: &ClusterView<'_>) -> bool {
-        self.fence.allows_early_deliveries(cluster.live)
+    pub(super) fn delivers_early(&self, shared: &Shared, cluster: &Cluster) -> bool {
+        self.fence.allows_early_deliveries(&cluster.live)
             && shared.stage != Stage::Inheriting
             && !shared.queue.is_open()
             && !shared.intake.is_inheriting()

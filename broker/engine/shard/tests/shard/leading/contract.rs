@@ -68,20 +68,9 @@ impl Client {
 
     fn consume(&mut self, from: u64, credit: Option<u32>) -> Vec<ToChannel> {
         let reading = Reading { from: ReadFrom::Offset(Offset(from)), unacked: 0, filter: None, subscriber: None };
-        let spec = ConsumerSpec {
-            key: key(1),
-            tag: Bytes::new(),
-            prefetch: 0,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
-            reading: (self.rules.kind != Kind::Queue).then_some(reading),
-            site: None,
-            standing: Default::default(),
-            share: None,
-            flow: credit.map(|credit| Flow { credit, ..Flow::default() }),
-            selector: None,
-        };
+        let reading = (self.rules.kind != Kind::Queue).then_some(reading);
+        let flow = credit.map(|credit| Flow { credit, ..Flow::default() });
+        let spec = ConsumerSpec { reading, flow, ..ConsumerSpec::new(key(1)) };
         self.request(Local::Consume { spec, cancel_on_failover: false })
     }
 

@@ -399,20 +399,8 @@ const LINK: u64 = 9;
 impl Node {
     /// Attaches a link of a site with this prefetch.
     fn link(&mut self, number: u64, site: &'static str, prefetch: u32) -> Vec<ToChannel> {
-        let spec = ConsumerSpec {
-            key: ConsumerKey { connection: LINK, ..key(number) },
-            tag: Bytes::new(),
-            prefetch,
-            no_ack: false,
-            exclusive: false,
-            priority: 0,
-            reading: None,
-            site: Some(Bytes::from_static(site.as_bytes())),
-            standing: Default::default(),
-            share: None,
-            flow: None,
-            selector: None,
-        };
+        let key = ConsumerKey { connection: LINK, ..key(number) };
+        let spec = ConsumerSpec { prefetch, site: Some(site.into()), ..ConsumerSpec::new(key) };
         self.request([Local::Consume { spec, cancel_on_failover: false }])
     }
 

@@ -1,20 +1,15 @@
 //! The only node of a cluster, and its clients.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use warren_message::Message;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
 use warren_replication::step::Write;
-use warren_replication::types::{
-    Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
-};
+use warren_replication::types::{Clock, Epoch, Moment, Offset, Session};
 use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, QueueStatus, ReadRequest, ToChannel};
 use warren_shard::{Settings, Shard};
 
-pub(super) const QUEUE: QueueId = QueueId(1);
-pub(super) const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-pub(super) const PEER: Process = Process { node: NodeId(2), incarnation: Incarnation(2), boot: Boot(1) };
+pub(super) use crate::{ME, PEER, QUEUE};
+
 pub(super) const CHANNEL: (u64, u16) = (1, 1);
 
 pub(super) fn key(number: u64) -> ConsumerKey {
@@ -156,7 +151,7 @@ impl Node {
 
     pub(super) fn peer_claims(&mut self, epoch: u64) {
         let key = ConsumerKey { process: PEER, ..key(1) };
-        let spec = ConsumerSpec { ..ConsumerSpec::new(key) };
+        let spec = ConsumerSpec::new(key);
         let claim = ToLeader::Claim { node: PEER.node, consumers: vec![spec], held: Vec::new() };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(epoch), claim))];
         self.turn([Input::Peer { from: PEER, messages }]);
@@ -182,25 +177,7 @@ pub(super) fn elected(epoch: u64) -> Input {
 }
 
 pub(super) fn entry(epoch: u64, version: u64) -> Input {
-    let assignment = Arc::new(Assignment {
-        epoch: Epoch(epoch),
-        version: Version(version),
-        leader: Some(ME),
-        replicas: vec![ME.node],
-        isr: [ME.member()].into(),
-        min_in_sync: 1,
-        predecessor: (epoch > 1).then_some(ME),
-        ..Assignment::default()
-    });
-    Input::Queue(QueueInfo {
-        queue: QUEUE,
-        assignment,
-        handover: None,
-        witnesses: Default::default(),
-        generation: 0,
-        auto_delete: true,
-        rules: Arc::default(),
-    })
+    Input::Queue(QueueInfo { auto_delete: true, ..crate::queue_info(ME, epoch, version, &Default::default()) })
 }
 
 /// What a get has found, if it found a message.

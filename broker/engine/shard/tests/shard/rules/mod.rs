@@ -10,8 +10,6 @@ mod messages;
 mod publishes;
 mod selectors;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 use warren_convert::amqp091::mark;
@@ -22,17 +20,14 @@ use warren_replication::message::SettleReason;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::step::Write;
-use warren_replication::types::{
-    Assignment, Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, QueueId, Session, Version,
-};
+use warren_replication::types::{Clock, Epoch, Moment, Offset, QueueId, Session};
 use warren_shard::step::{
-    CatalogRequest, Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueInfo, QueueStatus, ReadRequest,
-    ToChannel, TraceEvent, Transfers,
+    CatalogRequest, Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueStatus, ReadRequest, ToChannel,
+    TraceEvent, Transfers,
 };
 use warren_shard::{Settings, Shard};
 
-const QUEUE: QueueId = QueueId(1);
-const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
+use crate::{ME, QUEUE, queue_info};
 
 /// A node that leads a queue with some rules, and a disk that always syncs immediately.
 struct Node {
@@ -128,26 +123,7 @@ impl Node {
     /// Applies the catalog's entry, without waiting for the disk.
     fn assign(&mut self) {
         self.version += 1;
-        let assignment = Arc::new(Assignment {
-            epoch: Epoch(self.epoch),
-            version: Version(self.version),
-            leader: Some(ME),
-            replicas: vec![ME.node],
-            isr: [ME.member()].into(),
-            min_in_sync: 1,
-            predecessor: (self.epoch > 1).then_some(ME),
-            ..Assignment::default()
-        });
-        let rules = Arc::new(self.rules.clone());
-        self.turn([Input::Queue(QueueInfo {
-            queue: QUEUE,
-            assignment,
-            handover: None,
-            witnesses: Default::default(),
-            generation: 0,
-            auto_delete: false,
-            rules,
-        })]);
+        self.turn([Input::Queue(queue_info(ME, self.epoch, self.version, &self.rules))]);
     }
 
     fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) {
@@ -216,7 +192,7 @@ impl Node {
 
     fn consume_with(&mut self, change: impl FnOnce(&mut ConsumerSpec)) -> ConsumerKey {
         let key = self.key();
-        let mut spec = ConsumerSpec { ..ConsumerSpec::new(key) };
+        let mut spec = ConsumerSpec::new(key);
         change(&mut spec);
         self.request(Local::Consume { spec, cancel_on_failover: false });
         key

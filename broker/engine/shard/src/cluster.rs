@@ -9,18 +9,23 @@ use warren_replication::types::{Boot, Clock, Moment, NodeId, Process};
 
 use crate::settings::Settings;
 
-/// A shard's knowledge of its cluster. The fields are described in [`ClusterView`].
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) now: Moment,
+    /// The wall clock, in milliseconds since 1970.
     pub(crate) wall: u64,
     pub(crate) me: Process,
     pub(crate) lease: Moment,
     pub(crate) live: BTreeSet<Process>,
+    /// When processes that are no longer live were last seen live.
     pub(crate) left: BTreeMap<Process, Moment>,
+    /// The latest boot of each node that the catalog has registered.
     pub(crate) boots: FxHashMap<NodeId, Boot>,
+    /// The connected process of each node.
     pub(crate) links: FxHashMap<NodeId, Process>,
+    /// Sites that an operator has given up.
     pub(crate) lost: BTreeSet<Bytes>,
+    /// See [`crate::step::Input::DiskLow`].
     pub(crate) is_disk_low: bool,
     pub(crate) settings: Settings,
 }
@@ -42,46 +47,6 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn view(&self) -> ClusterView<'_> {
-        let Self {
-            now,
-            wall,
-            me,
-            lease,
-            ref live,
-            ref left,
-            ref boots,
-            ref links,
-            ref lost,
-            is_disk_low,
-            ref settings,
-        } = *self;
-        ClusterView { now, wall, me, lease, live, left, boots, links, lost, is_disk_low, settings }
-    }
-}
-
-/// The cluster as one turn sees it.
-pub(crate) struct ClusterView<'a> {
-    pub(crate) now: Moment,
-    /// The wall clock, in milliseconds since 1970.
-    pub(crate) wall: u64,
-    pub(crate) me: Process,
-    pub(crate) lease: Moment,
-    pub(crate) live: &'a BTreeSet<Process>,
-    /// When processes that are no longer live were last seen live.
-    pub(crate) left: &'a BTreeMap<Process, Moment>,
-    /// The latest boot of each node that the catalog has registered.
-    pub(crate) boots: &'a FxHashMap<NodeId, Boot>,
-    /// The connected process of each node.
-    pub(crate) links: &'a FxHashMap<NodeId, Process>,
-    /// Sites that an operator has given up.
-    pub(crate) lost: &'a BTreeSet<Bytes>,
-    /// See [`crate::step::Input::DiskLow`].
-    pub(crate) is_disk_low: bool,
-    pub(crate) settings: &'a Settings,
-}
-
-impl ClusterView<'_> {
     /// The current time.
     pub(crate) fn clock(&self) -> Clock {
         Clock { now: self.now, wall: self.wall }
