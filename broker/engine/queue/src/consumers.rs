@@ -1,5 +1,5 @@
-//! Keeps track of who holds messages and who waits for them. Consumers that have room are served by
-//! priority and then round robin. Links of other sites stand in a separate line for each site.
+//! Tracks the holders of messages and the consumers that wait for them. Consumers with room are served by priority and
+//! then round-robin. The links of each other site have a separate wait list.
 
 mod flow;
 mod rotation;
@@ -23,21 +23,21 @@ pub const ONLY_RESERVED: i32 = i32::MIN;
 /// A consumer's options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// How many unacknowledged messages it may hold; 0 means any number.
+    /// The maximum number of unacknowledged messages; 0 means no limit.
     pub prefetch: u32,
-    /// It acknowledges nothing, so `prefetch` does not apply.
+    /// The consumer does not acknowledge, so `prefetch` does not apply.
     pub no_ack: bool,
-    /// It wants to be the queue's only consumer.
+    /// The consumer requests exclusive use of the queue.
     pub exclusive: bool,
     /// Consumers with a higher priority are served first.
     pub priority: i32,
-    /// Set if it is a link of this site. Then it gets only messages reserved for the site
-    /// ([`crate::Queue::reserve`]) and does not count as a consumer.
+    /// Set for a link of another site. A link gets only the messages that are [reserved](crate::Queue::reserve) for its
+    /// site, and does not count as a consumer.
     pub site: Option<u32>,
 }
 
-/// The delivery window: how much may be on its way to one consumer and not yet written to its
-/// socket. It bounds memory where prefetch does not.
+/// The delivery window: the limit on deliveries to one consumer that are not yet written to its socket. It bounds
+/// memory where the prefetch does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
     /// The number of messages.
@@ -52,17 +52,17 @@ impl Default for Window {
     }
 }
 
-/// Another consumer has the queue exclusively, or this one asked for that while there were others.
+/// Another consumer has exclusive use of the queue, or exclusive use was requested while there are other consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the queue is in exclusive use, or in use and wanted exclusively")]
 pub struct ExclusiveUse;
 
-/// Something that holds messages: a consumer, a cancelled consumer, or a get.
+/// A holder of messages: a consumer, a cancelled consumer, or a get.
 #[derive(Debug, Serialize, Deserialize)]
 struct Holder<K> {
     key: K,
-    /// The messages that count towards prefetch: all that it holds, except those whose settle is on
-    /// its way. A returned message stops counting at the moment when it is ready again.
+    /// The held messages that count towards the prefetch: all except those with a proposed settle. A returned message
+    /// counts until it is ready again.
     held: u32,
     /// The number of entries in the queue's hold map that refer to this slot.
     hold_count: u32,
@@ -76,9 +76,9 @@ struct Consumer {
     /// Sizes of the deliveries not yet written to the socket, oldest first.
     unwritten: VecDeque<u32>,
     unwritten_bytes: u64,
-    /// Its node is out of reach, so it gets nothing until the node claims again.
+    /// The consumer's node is unreachable, so it gets nothing until the node claims again.
     suspended: bool,
-    /// Its ticket in the line of those that have room, if it has room.
+    /// Its ticket in its wait list, if it has room.
     ticket: Option<u64>,
     /// Its position in the order of attaching.
     order: u64,
@@ -87,12 +87,12 @@ struct Consumer {
     /// Its part of a channel-wide prefetch.
     share: Option<u32>,
     credit: Credit,
-    /// When it last joined the end of its line. Unlike the ticket, this carries over to the next leader.
+    /// When it last joined its wait list. Unlike the ticket, this carries over to the next leader.
     turn: u64,
 }
 
 impl Consumer {
-    /// How many unacknowledged messages it may hold.
+    /// The maximum number of unacknowledged messages.
     fn limit(&self) -> u32 {
         let Options { no_ack, prefetch, .. } = self.options;
         let prefetch = if no_ack || prefetch == 0 { u32::MAX } else { prefetch };
@@ -138,7 +138,7 @@ pub(crate) struct Consumers<K> {
     exclusive: Option<u32>,
     /// Requests for exclusive use are ignored ([`Rules::shared`]).
     shared: bool,
-    /// Single active consumer: only one is served, and the next one only when that has left.
+    /// Single active consumer: only one is served, until it detaches.
     single: bool,
     /// See [`Rules::preempts`].
     preempts: bool,
@@ -201,7 +201,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         keys.into_iter().map(|(_, key)| key).collect()
     }
 
-    /// For each slot, how many messages count towards its prefetch, and how many it holds in all.
+    /// For each slot, the number of messages that count towards its prefetch, and the number of all its holds.
     pub(crate) fn slots(&self) -> impl Iterator<Item = (u32, u32)> {
         self.slots.iter().map(|holder| holder.as_ref().map_or((0, 0), |holder| (holder.held, holder.hold_count)))
     }
@@ -304,8 +304,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         Ok(())
     }
 
-    /// Detaches a consumer. The messages that it holds stay held. False if it was not attached, or
-    /// is a link of another site.
+    /// Detaches a consumer, which keeps its messages. Returns false if it was not attached, or is a link of another
+    /// site.
     pub(crate) fn detach(&mut self, key: &K) -> bool {
         let Some(&slot) = self.by_key.get(key) else { return false };
         self.leave_rotation(slot);
@@ -322,8 +322,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         if self.active == Some(slot) {
             self.active = None;
         }
-        // An empty priority level is only removed here, so that it is not created anew at each
-        // delivery.
+        // Empty priority levels are removed only here, so that they are not recreated at each delivery.
         self.rotation.retain(|_, level| !level.is_empty());
         self.free_if_unused(slot);
         site.is_none()
@@ -417,7 +416,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         Some((consumer.order, consumer.activated))
     }
 
-    /// Gives a consumer the position in the order of attaching, and the activation, that it had before.
+    /// Restores a consumer's position in the order of attaching, and its activation.
     pub(crate) fn restore_standing(&mut self, key: &K, (order, activated): (u64, u64)) {
         let Some(&slot) = self.by_key.get(key) else { return };
         let Some(consumer) = self.get_mut(slot).and_then(|holder| holder.consumer.as_mut()) else { return };
@@ -428,8 +427,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         }
     }
 
-    /// The same at the beginning of an epoch. The consumer that was active before comes first: the
-    /// one that holds messages of the queue, or else the one that was activated last.
+    /// Chooses the active consumer at the start of an epoch. The previously active one comes first: the one that holds
+    /// messages, or else the one that was activated last.
     pub(crate) fn choose_active(&mut self) {
         if !self.single || self.active.is_some() {
             return;
@@ -477,7 +476,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.enter_rotation(slot);
     }
 
-    /// The slot holds one message more.
+    /// Adds a message to those that the slot holds.
     pub(crate) fn holds(&mut self, slot: u32) {
         if let Some(holder) = self.get_mut(slot) {
             holder.held += 1;
@@ -496,7 +495,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.enter_rotation(slot);
     }
 
-    /// The queue's hold map has one entry less for this slot.
+    /// An entry for this slot was removed from the queue's hold map.
     pub(crate) fn hold_ended(&mut self, slot: u32) {
         if let Some(holder) = self.get_mut(slot) {
             holder.hold_count = holder.hold_count.saturating_sub(1);
@@ -516,7 +515,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     }
 }
 
-/// Whether a consumer is still in its line with that ticket.
+/// Whether a consumer is still in its wait list with that ticket.
 fn is_listed<K>(slots: &[Option<Holder<K>>], (slot, ticket): (u32, u64)) -> bool {
     let consumer = slots.get(slot as usize).and_then(Option::as_ref).and_then(|holder| holder.consumer.as_ref());
     consumer.is_some_and(|consumer| consumer.ticket == Some(ticket))

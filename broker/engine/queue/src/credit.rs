@@ -27,7 +27,7 @@ impl Credit {
         self.left = self.left.map(|left| left.saturating_add(1));
     }
 
-    /// Gives up the rest.
+    /// Drops the remaining credit.
     pub(crate) fn drain(&mut self) {
         self.left = Some(0);
     }

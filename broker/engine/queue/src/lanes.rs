@@ -128,9 +128,8 @@ impl Lanes {
         }
     }
 
-    /// Whether the next delivery of a quorum queue goes to the oldest message. The turn follows from the number
-    /// of messages that are no longer ready. Unlike a counter of deliveries, that number is the same on the next
-    /// leader.
+    /// Whether the next delivery of a quorum queue goes to the oldest message. The turn follows from the number of
+    /// messages that are no longer ready. Unlike a counter of deliveries, that number is the same on the next leader.
     #[inline]
     pub(crate) fn is_turn_of_oldest(&self) -> bool {
         self.is_fair && self.taken() % 3 == 2

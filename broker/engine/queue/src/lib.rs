@@ -1,13 +1,11 @@
-//! An AMQP queue on the node that leads it: which messages are ready, who holds which, and in what
-//! order consumers are served.
+//! A queue on the node that leads it: the ready messages, their holders, and the order in which consumers are served.
 //!
-//! Pure: no clock, disk or network. A message is represented by its offset, a number that grows in
-//! the order of publishing. Its body, the log and the network are up to the caller. Any small
-//! `Copy` type can be the key of a consumer.
+//! The crate is pure: it uses no clock, disk or network. A message is represented by its offset, which grows in publish
+//! order. The caller manages bodies, the log and the network. Any small `Copy` type can be the key of a consumer.
 //!
-//! Memory: ready messages are kept as ranges, so a million consecutive ones cost as much as one. A
-//! held message costs one small map entry, a consumer one struct and at most [`Window::messages`]
-//! numbers. With message groups, each message that has a group costs 24 bytes, and each group about 80.
+//! Ready messages are kept as ranges, so a million consecutive ones take as much memory as one. A held message takes
+//! one small map entry, and a consumer one struct and at most [`Window::messages`] numbers. With message groups, each
+//! message that has a group takes 24 bytes, and each group about 80.
 
 mod consumers;
 mod credit;

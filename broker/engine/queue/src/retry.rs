@@ -1,4 +1,4 @@
-//! How long a message rests after a client has returned it (`x-delayed-retry-…`).
+//! The delay of a message that a client has returned (`x-delayed-retry-…`).
 
 use serde::{Deserialize, Serialize};
 
@@ -9,8 +9,7 @@ pub struct Retry {
     pub min: u64,
     /// `x-delayed-retry-max`: the longest pause, in milliseconds.
     pub max: Option<u64>,
-    /// `x-delayed-retry-multiplier`: what each pause is multiplied by to get the next one. `None`:
-    /// each is longer than the one before by `min`.
+    /// `x-delayed-retry-multiplier`: the factor between consecutive pauses. Without it, each pause grows by `min`.
     pub multiplier: Option<u64>,
 }
 

@@ -1,5 +1,4 @@
-//! The rules of a queue: its `x-…` arguments and the keys of its policy, compiled once whenever the
-//! catalog changes.
+//! The rules of a queue: its `x-…` arguments and the keys of its policy, compiled once whenever the catalog changes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,26 +15,23 @@ pub struct Rules {
     pub kind: Kind,
     /// `x-message-ttl`: milliseconds that a message may wait in the queue.
     pub message_ttl: Option<u64>,
-    /// `x-expires`: the queue is deleted after this many milliseconds without consumers, gets and
-    /// declares.
+    /// `x-expires`: the queue is deleted after this many milliseconds without consumers, gets and declares.
     pub expires: Option<u64>,
-    /// `x-max-length`: the most ready messages.
+    /// `x-max-length`: the maximum number of ready messages.
     pub max_length: Option<u64>,
-    /// `x-max-length-bytes`: the most bytes in the bodies of ready messages. For a stream, of its
-    /// log.
+    /// `x-max-length-bytes`: the limit on the body bytes of ready messages, or on the size of a stream's log.
     pub max_bytes: Option<u64>,
     /// The number of messages that a stream retains, if it is the history of an exchange.
     pub history_length: Option<u64>,
     /// Set if a stream keeps only the newest record of each key (`x-cleanup-policy`).
     pub compaction: Option<KeyCompaction>,
-    /// What happens when a length limit is exceeded.
+    /// The action when a length limit is exceeded.
     pub overflow: Overflow,
-    /// Where messages go that are rejected, expired, over a length limit, or delivered too often.
+    /// The destination of messages that are rejected, expired, over a length limit, or delivered too often.
     pub dead_letter: Option<DeadLetter>,
     /// `x-max-priority`: 0 = no priorities.
     pub max_priority: u8,
-    /// The priorities of a quorum queue: normal (0) and high (1). High messages get two of three
-    /// deliveries.
+    /// The priorities of a quorum queue: normal (0) and high (1). High messages get two of three deliveries.
     pub two_priorities: bool,
     /// `x-message-groups`, with the part of a message that names its group. A message is delivered only when
     /// all earlier messages of its group have left the queue.
@@ -50,27 +46,23 @@ pub struct Rules {
     pub single_active: bool,
     /// A consumer with a higher priority replaces the single active consumer, as in a quorum queue.
     pub preempts: bool,
-    /// Requests for exclusive use are ignored, as in a quorum queue: the consumer is attached like
-    /// any other.
+    /// Requests for exclusive use are ignored, as in a quorum queue: the consumer is attached like any other.
     pub shared: bool,
     /// `x-delivery-limit`: a message that was returned more often is dead-lettered or dropped.
     pub delivery_limit: Option<u32>,
     /// A message that was returned more often than this goes to the back of the queue, so that it
     /// cannot block the others. Set for quorum queues without a delivery limit.
     pub max_returns_in_place: Option<u32>,
-    /// `x-delayed-retry-…`: messages that a client returns rest before they are delivered again.
+    /// `x-delayed-retry-…`: messages that a client returns are delayed before their next delivery.
     pub retry: Option<Retry>,
-    /// Consumers are told how often a message was delivered before (`x-delivery-count`). Set for
-    /// quorum queues and for queues with a delivery limit.
+    /// Deliveries carry the number of earlier ones (`x-delivery-count`). Set for quorum queues and for queues with a
+    /// delivery limit.
     pub counted: bool,
-    /// `x-message-deduplication`: a message is not taken if the value of its
-    /// `x-deduplication-header` is that of an earlier one.
+    /// `x-message-deduplication`: a message is dropped if its `x-deduplication-header` equals that of an earlier one.
     pub deduplicate: Option<Deduplicate>,
-    /// The keys of `deduplicate` hold only while their message is in the queue. Set if the queue has no
-    /// `x-cache-ttl`.
+    /// The keys of `deduplicate` hold only while their message is in the queue. Set if the queue has no `x-cache-ttl`.
     pub releases_keys: bool,
-    /// For a delay queue: publishes with the header `x-scheduled` change messages that wait there.
-    /// All nodes have to know how.
+    /// For a delay queue: all nodes support schedule commands, which are publishes with the header `x-scheduled`.
     pub reschedules: bool,
     /// All nodes can read storage format 3: envelopes, and the notes in which a leader records decisions for
     /// its successor.
@@ -79,13 +71,12 @@ pub struct Rules {
     pub is_link_buffer: bool,
     /// All nodes can read storage format 4.
     pub format_4: bool,
-    /// The queue belongs to a standby site. It refuses publishes, and nothing expires, moves on or is
+    /// The queue belongs to a standby site. It refuses publishes, and no message expires or is transferred or
     /// delivered.
     pub standby: bool,
-    /// The way of each message is traced.
+    /// The events of each message are traced.
     pub traced: bool,
-    /// The same as `deduplicate` for messages that come through a deduplicating exchange. Empty
-    /// for most queues.
+    /// The same as `deduplicate` for messages that come through a deduplicating exchange. Empty for most queues.
     pub once: Vec<Once>,
 }
 
@@ -97,19 +88,18 @@ impl Rules {
     }
 }
 
-/// Deduplication of messages that are published to one exchange and come through a deduplicating
-/// one.
+/// Deduplication of messages that are published to one exchange and come through a deduplicating one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Once {
     /// The exchange to which they are published.
     pub exchange: Bytes,
     /// The deduplicating exchange. Each such exchange remembers values separately.
     pub by: Bytes,
-    /// For how long and for how many messages it remembers values.
+    /// The limits of that exchange's cache.
     pub known: Deduplicate,
 }
 
-/// For how long a value is remembered, and how many values.
+/// The limits of a deduplication cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deduplicate {
     /// `x-cache-ttl`, in milliseconds.
@@ -133,11 +123,10 @@ pub enum Kind {
     /// Each message goes to one consumer, and leaves the queue when that settles it.
     #[default]
     Queue,
-    /// The delay queue of a delayed-message exchange. It has no consumers; each message moves on
-    /// to its exchange when its `x-delay` is over.
+    /// The delay queue of a delayed-message exchange. It has no consumers; each message is published to its exchange
+    /// when its `x-delay` has passed.
     Delayed,
-    /// `x-queue-type: stream`: an append-only log that many consumers read, each from its own
-    /// offset.
+    /// `x-queue-type: stream`: an append-only log that many consumers read, each from its own offset.
     Stream {
         /// `x-max-age`: how long messages are kept, in milliseconds.
         max_age: Option<u64>,
@@ -152,7 +141,7 @@ pub enum Overflow {
     DropHead,
     /// New messages are refused, and their publishers get a nack.
     RejectPublish,
-    /// The same, and the refused messages are dead-lettered.
+    /// Like `RejectPublish`, and the refused messages are dead-lettered.
     RejectPublishDeadLetter,
 }
 
@@ -167,7 +156,7 @@ pub struct DeadLetter {
     pub at_least_once: bool,
 }
 
-/// Why a message moves on from its queue to an exchange, or why its publisher hears of it.
+/// The reason why a message is transferred to an exchange, or why its publisher is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Reason {
     /// Rejected or nacked without requeue.
@@ -178,13 +167,13 @@ pub enum Reason {
     MaxLength,
     /// Returned more often than the delivery limit allows.
     DeliveryLimit,
-    /// Not dead: its delay is over.
+    /// Its delay has passed. It is not a dead letter.
     Due,
     /// A consumer acknowledged it.
     Acknowledged,
     /// `queue.purge`.
     Purged,
-    /// It is still in the queue after the time that its publisher gave, and stays there.
+    /// It is still queued after its `x-check-after`, and stays in the queue.
     Waiting,
 }
 

@@ -1,8 +1,8 @@
 //! The positions of selectors in the deliverable messages.
 //!
-//! A *selection* is the sequence of deliverable messages that its selector has not rejected. It consists of a cursor per
-//! lane, and of the messages that became deliverable behind a cursor. A message is therefore examined once per selector
-//! each time that it becomes deliverable, and a selection's size does not depend on the length of the queue.
+//! A *selection* is the sequence of deliverable messages that its selector has not rejected. It consists of a cursor
+//! per lane, and of the messages that became deliverable behind a cursor. A message is therefore examined once per
+//! selector each time that it becomes deliverable, and a selection's size does not depend on the length of the queue.
 
 use std::collections::{BTreeMap, VecDeque};
 

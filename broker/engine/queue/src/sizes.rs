@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use warren_ranges::RangeSet;
 
-/// The most offsets that the window spans.
+/// The maximum number of offsets that the window spans.
 const MAX_SPAN: u64 = 1 << 16;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -117,7 +117,7 @@ impl Sizes {
         self.others.add(remaining, remaining.saturating_mul(mean.into()));
     }
 
-    /// Gives back the room of a burst that is over.
+    /// Frees the spare capacity that a burst has left.
     pub(crate) fn shrink(&mut self) {
         self.window.shrink_to(self.window.len() * 2);
     }

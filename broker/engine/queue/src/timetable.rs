@@ -1,12 +1,12 @@
-//! When messages are due, to expire or to move on. The table is compact, as millions of messages
-//! may wait: consecutive messages with the same time are one run of 16 bytes.
+//! The times at which messages expire or are transferred. Millions of messages may wait, so consecutive messages with
+//! the same time form one run of 16 bytes.
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use warren_ranges::{Element, PackedSet};
 
-/// The most messages that one call takes from a table, so that other queues of the shard get their turn.
+/// The maximum number of due messages per call, so that the shard's other queues get their turn.
 pub const MAX_DUE: usize = 16_384;
 /// Up to this many runs of messages that have left are kept.
 const SWEEP_THRESHOLD: usize = 1_024;
@@ -108,8 +108,8 @@ impl Timetable {
         self.runs.len() > SWEEP_THRESHOLD
     }
 
-    /// Takes a step towards removing the runs whose messages have all left. To be called whenever one leaves, with the
-    /// number of those that remain.
+    /// Incrementally removes the runs whose messages have all left. Call it whenever a message leaves, with the number
+    /// of those that remain.
     #[inline]
     pub(crate) fn sweep(&mut self, remaining: u64, is_live: impl Fn(u64) -> bool) {
         if !self.is_large() || self.runs.len() as u64 <= remaining * 2 {

@@ -1,5 +1,4 @@
-//! A line of consumers that each can leave from any position, at a cost that does not depend on the
-//! line's length.
+//! A FIFO list from which a consumer can leave at any position in amortized constant time.
 
 use std::collections::VecDeque;
 
@@ -11,7 +10,7 @@ type Place = (u32, u64);
 /// Slots in the order in which they entered.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct WaitList {
-    /// Some of these have left the line, but never the first.
+    /// Entries other than the first may belong to consumers that have left.
     places: VecDeque<Place>,
     left: usize,
 }
@@ -29,7 +28,7 @@ impl WaitList {
         self.places.push_back((slot, ticket));
     }
 
-    /// The consumer with this ticket leaves. `stands` says whether another place is still taken.
+    /// Removes the consumer with this ticket. `is_listed` determines whether another entry is still valid.
     pub(crate) fn leave(&mut self, ticket: u64, is_listed: impl Fn(Place) -> bool) {
         self.left += 1;
         let gone = |place: Place| place.1 == ticket || !is_listed(place);
@@ -42,7 +41,7 @@ impl WaitList {
         }
     }
 
-    /// The slots that are still in the line.
+    /// The slots that are still in the list.
     pub(crate) fn listed(&self, is_listed: impl Fn(Place) -> bool) -> impl Iterator<Item = u32> {
         self.places.iter().filter(move |place| is_listed(**place)).map(|(slot, _)| *slot)
     }
@@ -55,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    /// Compares the line with one that is searched from the start.
+    /// Compares the list with an ordered map.
     #[test]
     fn the_first_entry_is_always_listed() {
         let mut random = 7_u64;

@@ -156,7 +156,7 @@ proptest! {
                         model.starved = starved && next < end;
                         prop_assert!(model.unacked <= model.prefetch.max(4) && model.unwritten.len() <= WINDOW.messages);
                     }
-                    // No reader is left waiting that could have gone on.
+                    // No reader that could continue is left waiting.
                     for (key, model) in &model {
                         let done = model.next.is_none_or(|next| next >= end) || !model.has_room() || model.starved;
                         prop_assert!(done, "reader {key} waits for nothing: {model:?}, end {end}");

@@ -22,8 +22,8 @@ impl Allowance {
         Self { left: steps, reserved: 0 }
     }
 
-    /// Begins a run of messages for one selector or reader. It may use half of the remaining steps, so that an expensive
-    /// selector does not starve the others.
+    /// Begins a run of messages for one selector or reader. It may use half of the remaining steps, so that an
+    /// expensive selector does not starve the others.
     pub(crate) fn begin_run(&mut self) {
         self.reserved = self.left / 2;
     }

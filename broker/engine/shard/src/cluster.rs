@@ -1,5 +1,4 @@
-//! What a queue needs to know about its cluster: the time, the lease, and which processes are live,
-//! connected, or have ended.
+//! A shard's view of its cluster: the time, the lease, and the processes that are live, connected or have exited.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +22,7 @@ pub(crate) struct Cluster {
     pub(crate) boots: FxHashMap<NodeId, Boot>,
     /// The connected process of each node.
     pub(crate) links: FxHashMap<NodeId, Process>,
-    /// Sites that an operator has given up.
+    /// Sites that an operator has declared lost.
     pub(crate) lost: BTreeSet<Bytes>,
     /// See [`crate::step::Input::DiskLow`].
     pub(crate) is_disk_low: bool,
@@ -62,13 +61,13 @@ impl Cluster {
         process == self.me || self.links.get(&process.node) == Some(&process)
     }
 
-    /// Whether this process has certainly ended, as a later boot of its node is registered.
+    /// Whether this process has certainly exited, because a later boot of its node is registered.
     pub(crate) fn is_over(&self, process: Process) -> bool {
         self.boots.get(&process.node).is_some_and(|boot| *boot > process.boot)
     }
 
-    /// Whether this process's clients count as gone, because it has ended, or is neither live nor
-    /// connected. If that was a mistake, it claims again (§6.8).
+    /// Whether this process's clients count as gone, because it has exited, or is neither live nor connected. If it is
+    /// still running, it claims again (§6.8).
     pub(crate) fn is_gone(&self, process: Process) -> bool {
         self.is_over(process) || (!self.live.contains(&process) && !self.linked(process))
     }

@@ -1,7 +1,6 @@
-//! The keys for deduplication (§4.8): hashes of a message's deduplication value. There is one key for
-//! the queue itself if it deduplicates, and one for
-//! each deduplicating exchange through which the message came. Keys are stored in the log, so the
-//! way to compute them must never change.
+//! The keys for deduplication (§4.8): hashes of a message's deduplication value. There is one key for the queue itself
+//! if it deduplicates, and one for each deduplicating exchange that the message has passed. Keys are stored in the log,
+//! so their computation must never change.
 
 use warren_message::{Annotations, Message};
 use warren_queue::{Deduplicate, Rules};
@@ -13,7 +12,7 @@ pub(crate) fn is_enabled(rules: &Rules) -> bool {
     rules.deduplicate.is_some() || !rules.once.is_empty()
 }
 
-/// Adds the messages' keys to the terms on which they are taken.
+/// Adds the keys of sealed messages to their terms.
 pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Terms) {
     let annotations = |message: &Message| message.envelope.decode().unwrap_or_default().annotations;
     terms.keys = messages.iter().map(|(_, message)| keys(rules, &message.exchange, &annotations(message))).collect();
@@ -33,8 +32,7 @@ pub(crate) fn queue_key(rules: &Rules, annotations: &Annotations) -> Option<Key>
     rules.deduplicate.and(annotations.deduplication_value.as_ref()).map(|value| hash(value.iter()))
 }
 
-/// A message's keys, and for how many milliseconds each keeps out others with the same key. The
-/// queue's own key comes first.
+/// A message's keys, each with its lifetime in milliseconds. The queue's own key comes first.
 fn keys(rules: &Rules, exchange: &[u8], annotations: &Annotations) -> Vec<(Key, u64)> {
     let Some(value) = &annotations.deduplication_value else { return Vec::new() };
     // A key that leaves with its message needs no time, but a leader of an earlier release relies on it.

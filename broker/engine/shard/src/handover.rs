@@ -1,7 +1,13 @@
-//! The leader's side of a planned handover (§6.5). The leader serves on while the successor catches
-//! up. Then it stops delivering, which is all that its lease was for, and asks for the election. It
-//! accepts publishes to the end: what is not committed by then is committed by the successor, or is
-//! sent again by the entry nodes and recognized by its session (§4.8).
+//! The leader's side of a planned handover (§6.5):
+//!
+//! 1. The controller or `warren queues rebalance` records the queue's next leader in the catalog.
+//! 2. The leader keeps serving until that mirror has the whole log. It then stops delivering, which is all that it
+//!    needs its lease for, and requests the election. On timeout it asks to remain the leader.
+//! 3. The catalog elects the successor and releases the old leader's lease in the same step. The other nodes claim
+//!    their messages as in a failover.
+//!
+//! The leader accepts publishes throughout. The successor commits the uncommitted ones, or the entry nodes resend them
+//! and their sessions remove duplicates (§4.8).
 
 use warren_replication::replica::Replica;
 use warren_replication::types::{Index, Moment, NodeId};
@@ -20,16 +26,16 @@ pub(crate) struct Handover {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The successor is catching up, and the leader serves on.
+    /// The successor is catching up, and the leader keeps serving.
     Draining,
     /// Deliveries have stopped. The election was last requested at this moment.
     Released(Moment),
-    /// It took too long. The request to continue as the leader was last made at `asked`. Whether
-    /// deliveries have stopped (`released`) stays as it was until the catalog has applied that.
+    /// The handover has timed out. The request to remain the leader was last made at `asked`. Deliveries stay stopped
+    /// if they were (`released`), until the catalog has applied that request.
     GivenUp { asked: Moment, released: bool },
 }
 
-/// What to ask of the catalog.
+/// A request to the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandoverRequest {
     Election(NodeId),
@@ -45,8 +51,7 @@ impl Handover {
         self.to
     }
 
-    /// Whether nothing may be delivered, as the catalog may have recorded already that the lease is
-    /// given up.
+    /// Whether nothing may be delivered, as the catalog may have recorded already that the lease is given up.
     pub(crate) fn released(&self) -> bool {
         matches!(self.stage, Stage::Released(_) | Stage::GivenUp { released: true, .. })
     }
@@ -60,8 +65,8 @@ impl Handover {
         }
     }
 
-    /// Takes the next step, if one is possible. `free` says that no earlier leader's lease can
-    /// still run, so that this leader's lease is the only one to give up.
+    /// Takes the next step, if possible. `free` means that no earlier leader's lease can still be valid, so that this
+    /// leader's lease is the only one to release.
     pub(crate) fn step(
         &mut self,
         now: Moment,

@@ -1,11 +1,29 @@
-//! A shard: some of a node's queues, stepped one turn at a time.
+//! A shard runs some of a node's queues, one turn at a time.
 //!
-//! Pure: [`Shard::turn`] takes everything in the mailbox and returns what to write, send, answer
-//! and request. For each queue it joins three parts: the *replica* (the node's copy of the log),
-//! the *leader side* while this process leads the queue (`warren_queue` over what is committed;
-//! streams have their own), and the *client side* for the clients connected to this node. Client
-//! side and leader exchange the same messages whether they are in one process or connected by a
-//! link (§4.8, §6.8 of docs/REPLICATION.md).
+//! The crate is pure: [`Shard::turn`] takes the contents of the mailbox, and returns the writes, messages, replies and
+//! requests that follow. Each queue has up to three parts: the *replica*, which is the node's copy of the log; the
+//! *leader side*, while this process leads the queue; and the *client side*, for the clients of this node. The client
+//! side and the leader exchange the same messages whether they are in one process or connected by a link. Section
+//! numbers (§) refer to docs/REPLICATION.md.
+//!
+//! # The path of a message
+//!
+//! 1. The client side keeps a publish until it is answered, chains it to the previous one, and passes it to the leader:
+//!    within the turn if the leader is local, and otherwise in the turn's message to the leader's node. It travels
+//!    there as a *block*, already encoded as in the log.
+//! 2. The leader drops duplicates by session and sequence number (§4.8), and encodes the turn's publishes,
+//!    acknowledgements and returns as one log entry. The same bytes go to the store and to every mirror (§4.1).
+//! 3. The store and the mirrors report the entry as durable, as inputs to later turns. It is committed when the slowest
+//!    in-sync replica has it (§4.3). The leader then confirms the publish, and adds the message to its queue.
+//! 4. The leader delivers the message to the client side of a consumer's node, which holds it until its settle is
+//!    committed.
+//!
+//! # Bare messages
+//!
+//! Storage formats 1 and 2 and their releases have messages without an envelope. Publishes are sealed with an envelope
+//! where they enter: on the entry node once all nodes can read envelopes, and otherwise when they reach the leader or a
+//! standby site. Only code that reads the log, and the client side's unanswered publishes, can therefore meet a bare
+//! message. It uses `envelope_of` and `group_name` of [`Settings::codec`], which accept both forms.
 
 mod allowance;
 mod bodies;

@@ -1,6 +1,5 @@
-//! Parts of a log in memory, decoded once and shared by all readers or selectors: the newest entries as
-//! they commit, and older parts read for readers that are behind. The least recently used pages are
-//! dropped first.
+//! Parts of a log in memory, decoded once and shared by all readers or selectors: the newest entries as they commit,
+//! and older parts read for readers that are behind. The least recently used pages are dropped first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -121,7 +120,7 @@ impl Pages {
         self.evict(start, budget, settings);
     }
 
-    /// Drops the least recently used pages while there is too much, but never the one just added.
+    /// Evicts the least recently used pages while a limit is exceeded, but never the one just added.
     fn evict(&mut self, newest: u64, budget: &mut Budget, settings: &Settings) {
         while (self.bytes > settings.queue_cache && self.pages.len() > MIN_PAGES) || budget.used > settings.shard_cache
         {

@@ -1,7 +1,7 @@
-//! Schedule commands as a delay queue's log has them.
+//! The stored form of schedule commands.
 //!
-//! A leader stores a command in place of the publish that carried it, together with the offsets of the messages
-//! that it applies to. A later leader therefore does the same, whatever has arrived under that ID since.
+//! A leader stores a command in place of the publish that carried it, together with the offsets of the messages that it
+//! applies to. A later leader therefore gets the same result, even if other messages with that ID have arrived since.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const MARK: &[u8] = &[0xff];
 /// A command in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredCommand {
-    /// What happens to the messages.
+    /// The action on the messages.
     pub command: ScheduleCommand,
     /// Their offsets.
     pub targets: Vec<u64>,
@@ -48,7 +48,7 @@ pub struct DueTimes {
 }
 
 impl DueTimes {
-    /// Takes in the next message of the log; `time` is that of its entry.
+    /// Processes the next message of the log; `time` is that of its entry.
     pub fn learn(&mut self, time: u64, message: &Message) {
         let Some(StoredCommand { command, targets }) = StoredCommand::read(message) else { return };
         let due = match command {

@@ -1,4 +1,4 @@
-//! Finds one message in a queue's log by reading on until its entry is reached.
+//! Finds one message in a queue's log by reading sequentially until its entry is reached.
 
 use serde::{Deserialize, Serialize};
 use warren_replication::types::Index;
@@ -14,13 +14,13 @@ pub(crate) enum ReadTarget {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Seek {
-    /// The number of the read under way, and the offset that it looks for.
+    /// The number of the pending read, and the offset that it looks for.
     reading: Option<(u64, u64)>,
     next: Option<(Index, u64)>,
 }
 
 impl Seek {
-    /// Whether a read is under way.
+    /// Whether a read is pending.
     pub(crate) fn is_reading(&self) -> bool {
         self.reading.is_some()
     }
@@ -36,8 +36,7 @@ impl Seek {
         self.reading = Some((request, want));
     }
 
-    /// The answer to a read has arrived. Returns the offset that it looked for, unless it is an
-    /// outdated read.
+    /// The answer to a read has arrived. Returns the offset that it looked for, unless it is an outdated read.
     pub(crate) fn answered(&mut self, request: u64) -> Option<u64> {
         self.reading.take_if(|(asked, _)| *asked == request).map(|(_, want)| want)
     }

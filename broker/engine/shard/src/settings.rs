@@ -16,13 +16,13 @@ pub struct Settings {
     pub cleaner_keys: usize,
     /// A pass begins when this many bytes were appended since the last one, and at least as many as that one left.
     pub cleaner_bytes: u64,
-    /// The least time between passes if fewer bytes were appended.
+    /// The minimum time between passes if fewer bytes were appended.
     pub cleaner_delay: u64,
     /// The settings of each replica.
     pub replica: warren_replication::settings::Settings,
-    /// The delivery window: what may be on its way to one consumer and not yet written.
+    /// The delivery window: the limit on unwritten deliveries to one consumer.
     pub window: Window,
-    /// L of §6.7: how long a node's lease runs.
+    /// The duration of a node's lease (L in §6.7).
     pub lease: u64,
     /// How long a planned handover may wait for the successor (§6.5).
     pub drain_timeout: u64,
@@ -45,14 +45,13 @@ pub struct Settings {
     pub watermark_ahead: u64,
     /// Bytes of message bodies that one queue keeps in memory, ready to deliver.
     pub queue_cache: usize,
-    /// The same for all queues of the shard together. Beyond it, each queue keeps only as much as
-    /// one read returns.
+    /// The limit for all queues of the shard together. Beyond it, each queue keeps only as much as one read returns.
     pub shard_cache: usize,
     /// The size of one read of the log for deliveries, in bytes.
     pub read_bytes: usize,
-    /// How many messages of a queue may be on their way to an exchange.
+    /// The maximum number of transfers in flight per queue.
     pub transfer_messages: usize,
-    /// The same in bytes. The message that exceeds it still goes.
+    /// The same limit in bytes. The message that exceeds it is still sent.
     pub transfer_bytes: usize,
     /// The size of the read from which a new leader learns the sizes of inherited messages, in bytes.
     pub sample_bytes: usize,
@@ -65,7 +64,7 @@ pub struct Settings {
     pub resend_bytes: usize,
     /// How long a replica that has moved to another node stays on disk (§6.6).
     pub moved_retention: u64,
-    /// A queue falls asleep when nothing has happened to it for this long, at the latest for twice as long.
+    /// A queue goes to sleep when it has been idle for between once and twice this time.
     pub sleep_after: u64,
 }
 

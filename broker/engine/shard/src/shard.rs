@@ -1,5 +1,5 @@
-//! A shard passes each input to its queue, puts all writes of a turn under one ticket, and handles
-//! what concerns many queues: links, membership, the lease.
+//! A shard passes each input to its queue, puts all writes of a turn under one ticket, and handles the inputs that
+//! concern many queues: links, membership and the lease.
 
 mod invariants;
 mod links;
@@ -49,7 +49,7 @@ pub struct Shard {
     /// The highest base ID that the applied catalog has shown. A lower one that is not here belongs
     /// to a deleted queue (§5.6).
     highest: Option<QueueId>,
-    /// By node: queues that have not been told yet that its link is up.
+    /// By node: the queues that have not been notified that its link is up.
     greeting: FxHashMap<NodeId, BTreeSet<QueueId>>,
     /// Tickets whose queues wait for the disk.
     to_disk: VecDeque<Ticket>,
@@ -66,8 +66,7 @@ pub struct Shard {
     awake: VecDeque<(Moment, QueueId)>,
     /// Queues that need a turn at a known time.
     timers: Timers,
-    /// Queues whose next log entry is still gathering, and when the first of them has to be
-    /// written.
+    /// Queues whose next log entry is still gathering, and when the first of them has to be written.
     gathering: Vec<QueueId>,
     due: Option<Moment>,
     actions: Vec<Action>,
@@ -122,8 +121,8 @@ impl Shard {
         Some(self.queues.get(&queue)?.leader()?.queue()?.top_groups(limit))
     }
 
-    /// The first messages in a delay queue that are due after this time and offset, in the order in
-    /// which they are due; at most so many. `None` unless this process leads it and knows them all.
+    /// Up to `limit` messages of a delay queue that are due after this time and offset, in the order in which they are
+    /// due. `None` unless this process leads the queue and has examined all its messages.
     #[must_use]
     pub fn scheduled(&self, delay_queue: QueueId, after: (u64, u64), limit: usize) -> Option<Vec<Scheduled>> {
         let local = self.queues.get(&delay_queue)?;
@@ -132,8 +131,8 @@ impl Shard {
         Some(found.into_iter().map(place).collect())
     }
 
-    /// The places in this queue of another cluster, or in a backup of one, whose messages were brought
-    /// to a queue here, as ascending ranges. They count from 1. `None` unless this process leads it.
+    /// The positions in `from`, a queue of another cluster or of a backup, whose messages have been copied to `queue`.
+    /// The ranges are ascending and count from 1. `None` unless this process leads the queue.
     #[must_use]
     pub fn brought(&self, queue: QueueId, from: &RemoteQueue) -> Option<Vec<Range<u64>>> {
         let local = self.queues.get(&queue).filter(|local| local.is_leading())?;
@@ -141,8 +140,8 @@ impl Shard {
         Some(taken.map(|taken| taken.taken().collect()).unwrap_or_default())
     }
 
-    /// What is committed of a queue, and where its messages from this offset on are. `None` unless this
-    /// process leads it and has a lease.
+    /// The committed contents of a queue, and the location of its messages from this offset on. `None` unless this
+    /// process leads the queue and has a lease.
     #[must_use]
     pub fn contents(&self, now: Moment, queue: QueueId, from: u64) -> Option<Contents> {
         let local = self.queues.get(&queue).filter(|local| local.is_leading() && now < self.cluster.lease)?;
@@ -166,7 +165,7 @@ impl Shard {
         self.queues.get(&queue)?.stored_log()
     }
 
-    /// Runs one turn over all inputs and adds what follows to `effects`, which should be empty. Complete them with
+    /// Runs one turn over all inputs and adds the results to `effects`, which should be empty. Complete them with
     /// [`Shard::merge_partitions`].
     pub fn turn(&mut self, clock: Clock, inputs: impl IntoIterator<Item = Input>, effects: &mut Effects) {
         let now = clock.now;
@@ -241,8 +240,7 @@ impl Shard {
         }
     }
 
-    /// The nodes that some queues have not spoken to since their link came up. Send
-    /// [`Input::Greet`] while that link has room.
+    /// The nodes whose new link some queues have not started to use. Send [`Input::Greet`] while that link has room.
     pub fn greeting(&self) -> impl Iterator<Item = NodeId> {
         self.greeting.keys().copied()
     }
@@ -258,9 +256,9 @@ impl Shard {
         self.has_partition_requests().then_some(self.cluster.now).or(self.due)
     }
 
-    /// Called when the lease has run out before the effects of a turn were sent (§6.7). Removes
-    /// everything from them that needs a lease. It is sent once the node has a lease again and
-    /// still leads; deliveries to clients of this node go back to their queue.
+    /// Removes everything that needs a lease from the effects of a turn, because the lease expired before they were
+    /// sent (§6.7). Messages for peers are sent once the node has a lease again and still leads. Deliveries to this
+    /// node's clients return to their queue.
     pub fn lease_lost(&mut self, now: Moment, effects: &mut Effects) {
         self.cluster.lease = now.min(self.cluster.lease);
         for (to, queue, message) in std::mem::take(&mut effects.messages) {
@@ -380,7 +378,7 @@ impl Shard {
             }
             Input::Live(live) => self.live(live, effects),
             Input::Registered(node, boot) => {
-                // The catalog's last word counts: with a new disk a node's boots begin again at 1.
+                // The latest registration counts, because a node's boots restart at 1 with a new disk.
                 self.cluster.boots.insert(node, boot);
                 // The previous process is kept, as it may have led queues until a moment ago.
                 self.cluster.left.retain(|process, _| process.node != node || process.boot.0 + 1 >= boot.0);
@@ -456,7 +454,7 @@ impl Shard {
         });
     }
 
-    /// Lets one queue act within this turn.
+    /// Runs an action on one queue within this turn.
     fn with(&mut self, queue: QueueId, effects: &mut Effects, action: impl FnOnce(&mut LocalQueue, &mut Turn<'_>)) {
         self.with_turn(queue, effects, |queues, turn| {
             let (queues, touched) = queues;
@@ -468,7 +466,7 @@ impl Shard {
             }
             local.wake(turn);
             action(local, turn);
-            // The next queue must not find any of it.
+            // The list of actions is shared, so it must be empty for the next queue.
             local.run_actions(turn);
         });
     }
@@ -504,7 +502,7 @@ impl Shard {
         self.set_aside(queue, &mut effects.replies, replied);
     }
 
-    /// Lets every chosen queue act, in the order of their ids.
+    /// Runs an action on the chosen queues, in the order of their IDs.
     fn for_each_queue(
         &mut self,
         effects: &mut Effects,
@@ -519,14 +517,13 @@ impl Shard {
         }
     }
 
-    /// Lets every queue act that is led here.
+    /// Runs an action on every queue that is led here.
     fn for_each_led(&mut self, effects: &mut Effects, action: impl FnMut(&mut LocalQueue, &mut Turn<'_>)) {
         self.for_each_queue(effects, |local| local.is_leading(), action);
     }
 }
 
-/// Adds a queue to the list of this turn, or of the next one if none is running. False if it is on
-/// it already.
+/// Adds a queue to the list of this turn, or of the next one if none is running. False if it is on it already.
 fn touch(local: &mut LocalQueue, queue: QueueId, touched: &mut Vec<QueueId>) -> bool {
     let new = !std::mem::replace(&mut local.touched, true);
     if new {

@@ -26,8 +26,8 @@ struct Member {
     awaits_report: bool,
     held: u32,
     has_backlog: bool,
-    /// Its queue ignores shares: it is a stream, or its leader runs an older release. The channel
-    /// parks what it has no room for.
+    /// Its queue ignores shares, because it is a stream or its leader runs an older release. The channel parks the
+    /// excess deliveries.
     is_unmetered: bool,
     /// The number of its last delivery, among those of the channel.
     served: u64,
@@ -75,9 +75,8 @@ fn split(mut pool: u32, members: &mut [&mut Member]) -> u32 {
     pool
 }
 
-/// Gives the unused part of `pool` to the members that were served least recently, and no share to the
-/// others. An even split would starve a member if the pool is too small, or if another keeps messages
-/// unacknowledged for long.
+/// Gives the unused part of `pool` to the members that were served least recently, and no share to the others. An even
+/// split would starve a member if the pool is too small, or if another keeps messages unacknowledged for long.
 fn take_turns(pool: u32, members: &mut [&mut Member]) {
     let mut spare = members.iter().fold(pool, |spare, member| spare.saturating_sub(member.held));
     members.sort_by_key(|member| member.served);

@@ -1,8 +1,8 @@
-//! State that is packed while nobody uses it. The parts of an idle queue are mostly empty maps and
-//! small numbers: kilobytes as structs, a few hundred bytes when serialized.
+//! State that is serialized while it is unused. The parts of an idle queue are mostly empty maps and small numbers:
+//! kilobytes as structs, and a few hundred bytes when serialized.
 //!
-//! Every field is packed, so a part wakes as it fell asleep, and no rule has to know about sleep. The
-//! bytes never leave the process, so their format has no version.
+//! Every field is serialized, so a part wakes unchanged, and no rule has to know about sleep. The bytes never leave the
+//! process, so their format has no version.
 
 use std::cell::OnceCell;
 use std::ops::{Deref, DerefMut};
@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What does not fit into this many bytes stays awake. That bounds the time to pack and to wake.
+/// Larger values stay awake, which bounds the time to pack and to wake.
 const MAX_PACKED_BYTES: usize = 4 << 10;
 
 /// A boxed value that can be put to sleep, and wakes when it is used.
@@ -35,8 +35,7 @@ impl<T: Serialize + DeserializeOwned> Sleeper<T> {
         self.sleep_if_unchanged();
     }
 
-    /// Stays awake, but without the spare room of its maps and lists, which a clone lacks. A value that
-    /// is too large to sleep is left alone.
+    /// Frees the spare capacity of the value's maps and lists by cloning it, unless it is too large to sleep.
     pub(crate) fn shrink(&mut self)
     where
         T: Clone,

@@ -1,6 +1,5 @@
-//! Queues of a standby site. Each is a copy of a queue of the active site, and has its messages at the
-//! same offsets. So two sets of offsets say all that the copy lacks, and the active site keeps nothing
-//! for its standby.
+//! Queues of a standby site. Each is a copy of a queue of the active site, and has its messages at the same offsets.
+//! Two sets of offsets therefore describe all that the copy lacks, and the active site keeps nothing for its standby.
 
 use warren_message::{Codec, History, Message, Origin, RemoteQueue, Sender};
 use warren_queue::{Kind, Rules};
@@ -16,7 +15,7 @@ use warren_replication::types::{Index, Offset, Position, Process, QueueId, Sessi
 use crate::dedup_keys;
 use crate::leading::Log;
 
-/// What is committed of a queue, as its leader knows it.
+/// The committed contents of a queue on its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
     /// The last committed entry.
@@ -84,7 +83,7 @@ impl Snapshot {
     }
 }
 
-/// What has happened to a queue of the active site. Applying it twice, or late, does no harm.
+/// The changes of a queue at the active site. Applying them twice, or late, is harmless.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
     /// The queue there.
@@ -96,12 +95,13 @@ pub struct Update {
     pub settled: RangeSet,
     /// A stream's state, if it differs from the copy's and `messages` are all that the copy lacks up to that moment.
     pub state: Option<StreamState>,
-    /// The states of the messages and the deduplication keys, if `messages` are all that the copy lacks up to that moment.
+    /// The states of the messages and the deduplication keys, if `messages` are all that the copy lacks up to that
+    /// moment.
     pub saved: Option<SavedState>,
 }
 
 impl Update {
-    /// Proposes what the copy lacks of it.
+    /// Proposes the changes that the copy lacks.
     pub(crate) fn propose(self, me: Process, rules: &Rules, codec: &dyn Codec, log: &mut Log<'_>) {
         let Self { source, messages, settled, state, saved } = self;
         log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), reason: SettleReason::Dropped });
@@ -121,7 +121,7 @@ impl Update {
             if dedup_keys::is_enabled(rules) {
                 dedup_keys::terms(rules, &messages, &mut terms);
             }
-            // By the origins, a site that comes back after a takeover hands over only what the copy never had.
+            // The origins let a site that returns after a takeover hand over only the messages that the copy never had.
             let sender = |&(offset, time, _): &(Offset, Option<u64>, Message)| Sender {
                 origin: Some(Origin { queue: source, sequence: offset.0 + 1, floor }),
                 producer: None,

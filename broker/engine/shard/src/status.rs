@@ -14,8 +14,8 @@ use crate::sleeper::Sleeper;
 use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 use crate::stream::Stream;
 
-/// What a status says of a queue's replica and leader side, and does not change as time passes. A
-/// sleeping queue keeps it, since all queues are asked every few seconds.
+/// The part of a status that changes only in a turn. A sleeping queue caches it, because all queues are polled every
+/// few seconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Summary {
     counts: Counts,
@@ -61,7 +61,7 @@ impl Summary {
     }
 }
 
-/// The figures of a queue, what its deliveries wait for, and the mirrors that trail or are not in sync.
+/// A queue's summary, the blocker of its deliveries, and the mirrors that trail or are not in sync.
 fn summarize(local: &mut LocalQueue, cluster: &Cluster) -> (Summary, Option<Blocker>, Vec<MirrorStatus>) {
     // Only the lease can end without a turn for the queue.
     if let Some(summary) = local.summary.as_deref().filter(|_| cluster.leased()) {
@@ -86,7 +86,8 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
     let (summary, waits, mirrors) = summarize(local, cluster);
     local.sleep_if_unchanged();
     let Counts { ready, unacked, bytes, consumers, wanting } = summary.counts;
-    // Every partition has all consumers. Their prefetch may be in use at any, so room here says nothing.
+    // Every partition has all consumers. Their prefetch may be in use at any partition, so room at this one is
+    // meaningless.
     let wanting = if local.is_partition() { consumers > 0 && ready == 0 } else { wanting };
     let consumers = if queue.partition() == 0 { consumers } else { 0 };
     let assignment = local.assignment()?;
@@ -177,8 +178,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
     })
 }
 
-/// A warning that the queue would stop if its leader failed, as no mirror is within `max-lag`
-/// (§4.2).
+/// A warning that the queue would stop if its leader failed, as no mirror is within `max-lag` (§4.2).
 fn backup_warning(assignment: &Assignment) -> Option<String> {
     assignment
         .lacks_backup()

@@ -1,4 +1,4 @@
-//! What goes into a shard and what comes out of one turn of it.
+//! The inputs of a shard, and the effects of its turns.
 
 mod alarm;
 mod channel;
@@ -29,7 +29,7 @@ pub use status::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables
 pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers};
 pub use warren_queue::{GroupSummary, TopGroups};
 
-/// A queue's entry in the applied catalog, as far as a shard cares.
+/// The part of a queue's entry in the applied catalog that a shard needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueInfo {
     /// Which queue.
@@ -82,15 +82,13 @@ pub enum Input {
     Transferred(QueueId, Epoch, Vec<Offset>),
     /// These [`Transfer`]s cannot be completed now. The leader of this epoch retries them later.
     Deferred(QueueId, Epoch, Vec<Deferral>),
-    /// The mover has dropped this many of the queue's messages. They are also reported as
-    /// [`Input::Transferred`].
+    /// The mover has dropped this many of the queue's messages. They are also reported as [`Input::Transferred`].
     Discarded(QueueId, Discard, u64),
     /// Answer to a [`ReadRequest`].
     Read {
         /// [`ReadRequest::request`].
         request: u64,
-        /// Consecutive entries from the requested index on; fewer than requested, or none, if the
-        /// log ends.
+        /// Consecutive entries from the requested index on; fewer than requested, or none, if the log ends.
         entries: Vec<Bytes>,
     },
     /// A reader outside the shard has found this entry damaged in the store (§5.4).
@@ -108,10 +106,9 @@ pub enum Input {
     Registered(NodeId, Boot),
     /// A node has left the cluster permanently, so nothing waits for it.
     Forgotten(NodeId),
-    /// An operator has given these sites up. Messages reserved for them are available to everybody
-    /// again (§4.9).
+    /// An operator has declared these sites lost. Messages reserved for them become ready again (§4.9).
     LostSites(BTreeSet<Bytes>),
-    /// The node's lease runs until this moment (§6.7). `Moment(0)` means that it was given up.
+    /// The node's lease is valid until this moment (§6.7). `Moment(0)` means that it was released.
     Lease(Moment),
     /// Whether this node's disk is too full to retain replicas that have moved away (§6.6).
     DiskLow(bool),
@@ -128,11 +125,10 @@ pub enum Input {
     Tick,
 }
 
-/// What a shard requests of the catalog.
+/// A request of a shard to the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CatalogRequest {
-    /// Changes the in-sync set or the trailing set (§4.3). Repeated until a higher (epoch, version)
-    /// is applied.
+    /// Changes the in-sync set or the trailing set (§4.3). Repeated until a higher (epoch, version) is applied.
     Isr {
         /// Takes effect only if this is still the queue's assignment.
         from: Arc<Assignment>,
@@ -141,15 +137,14 @@ pub enum CatalogRequest {
         /// The new trailing set (§4.2).
         trailing: BTreeSet<Member>,
     },
-    /// Offers this node's copy as the next leader's log, although messages may be missing from it
-    /// (§6.3).
+    /// Offers this node's copy as the next leader's log, although messages may be missing from it (§6.3).
     Offer {
         /// The assignment, which names no leader.
         to: Arc<Assignment>,
         /// The end of the log here.
         end: LogEnd,
     },
-    /// Reports how far the copy here went before a takeover after which messages may be missing.
+    /// Reports the end of this node's log before a takeover after which messages may be missing.
     Witness {
         /// The epoch that began with the takeover.
         epoch: Epoch,
@@ -171,11 +166,10 @@ pub enum CatalogRequest {
         /// The planned successor.
         to: NodeId,
     },
-    /// Gives the planned handover up, as the successor takes too long: this leader continues (§6.5).
+    /// Cancels the planned handover, because the successor takes too long. This leader continues (§6.5).
     KeepLeading(Arc<Assignment>),
-    /// Deletes the queue, provided that its assignment in the catalog is still this one. It is an
-    /// auto-delete queue without its last consumer, or was unused for longer than `x-expires`
-    /// allows.
+    /// Deletes the queue, provided that its assignment in the catalog is still this one. It is an auto-delete queue
+    /// without its last consumer, or was unused for longer than `x-expires` allows.
     DeleteUnused(Arc<Assignment>),
     /// Raises the number of partitions to this count. Repeated until the catalog shows it (§6.11).
     AddPartitions(u16),
@@ -219,14 +213,14 @@ pub struct Scheduled {
     pub entry: Index,
 }
 
-/// Something that happened to messages of a queue whose policy traces them.
+/// An event of messages in a queue whose policy traces them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
     /// The messages' offsets; empty if they have none yet.
     pub offsets: Range<u64>,
     /// The `message-id`, if this is about a single message and it is known here.
     pub id: Option<Bytes>,
-    /// What happened.
+    /// The event.
     pub event: TraceEvent,
 }
 
@@ -258,8 +252,7 @@ pub enum TraceEvent {
 pub struct Effects {
     /// Writes for the store, in order. `None` deletes everything stored for the queue.
     pub writes: Vec<(QueueId, Option<Write>)>,
-    /// The ticket by which `Input::Taken` and `Input::Persisted` refer to `writes`, if there are
-    /// any.
+    /// The ticket by which `Input::Taken` and `Input::Persisted` refer to `writes`, if there are any.
     pub ticket: u64,
     /// Whether some of these writes wait for `Input::Taken`.
     pub to_store: bool,
@@ -282,11 +275,10 @@ pub struct Effects {
     pub jobs: Vec<Job>,
     /// Answers to status queries.
     pub statuses: Vec<(u64, Vec<QueueStatus>)>,
-    /// Whether `messages` or `replies` contain anything that needs a lease (§6.7). Then check the
-    /// lease again before sending; if it has run out, call `Shard::lease_lost` to take those
-    /// messages out.
+    /// Whether `messages` or `replies` contain anything that needs a lease (§6.7). If so, check the lease again before
+    /// sending, and call `Shard::lease_lost` if it has expired.
     pub leased: bool,
-    /// What happened to messages of traced queues.
+    /// The events of messages in traced queues.
     pub traces: Vec<(QueueId, Trace)>,
     /// Findings that an operator has to know about, each with its description.
     pub alarms: Vec<(QueueId, AlarmKind, String)>,

@@ -5,14 +5,12 @@ use std::collections::BTreeSet;
 
 use warren_replication::types::{Moment, QueueId};
 
-/// The queues with an alarm, the earliest first. A queue has at most one alarm, and remembers its
-/// time itself.
+/// The queues with a timer, the earliest first. A queue has at most one timer, and stores its time itself.
 #[derive(Debug, Default)]
 pub(crate) struct Timers(BTreeSet<(Moment, QueueId)>);
 
 impl Timers {
-    /// Sets a queue's alarm, unless it has an earlier one. Then the queue sets it again when that
-    /// has gone off.
+    /// Sets a queue's timer, unless it has an earlier one. The queue then sets it again when that one has fired.
     pub(crate) fn set(&mut self, queue: QueueId, timer: &mut Option<Moment>, at: Moment) {
         if timer.is_none_or(|set| at < set) {
             self.cancel(queue, timer.replace(at));
@@ -20,14 +18,14 @@ impl Timers {
         }
     }
 
-    /// Removes the alarm of a deleted queue.
+    /// Cancels a queue's timer.
     pub(crate) fn cancel(&mut self, queue: QueueId, timer: Option<Moment>) {
         if let Some(at) = timer {
             self.0.remove(&(at, queue));
         }
     }
 
-    /// Removes and returns the queues whose alarm is due, at most `most` of them.
+    /// Removes and returns up to `limit` queues whose timer is due.
     pub(crate) fn due(&mut self, now: Moment, limit: usize) -> Vec<QueueId> {
         let due = |timers: &mut BTreeSet<(Moment, QueueId)>| {
             timers.first().is_some_and(|(at, _)| *at <= now).then(|| timers.pop_first()).flatten()

@@ -42,7 +42,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.next_turn
     }
 
-    /// The consumers that wait for a message, with their turns and slots, first in line first.
+    /// The turns and slots of the consumers that wait for a message, in the order of service.
     pub(crate) fn turns(&self) -> Vec<(u64, u32)> {
         let waiting = self.slots.iter().zip(0..).filter_map(|(holder, slot)| {
             let consumer = holder.as_ref()?.consumer.as_ref()?;
@@ -57,7 +57,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.consumer(key).map(|consumer| consumer.turn)
     }
 
-    /// Gives consumers the turns that they had before, and sorts the lines accordingly.
+    /// Restores the turns of consumers, and sorts the wait lists accordingly.
     pub(crate) fn restore_turns(&mut self, turns: &[(K, u64)]) {
         for (key, turn) in turns {
             self.change(key, |consumer| consumer.turn = *turn);

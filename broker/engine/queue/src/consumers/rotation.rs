@@ -1,4 +1,4 @@
-//! The lines in which consumers that have room wait for messages.
+//! The wait lists of the consumers that have room.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::{Consumers, is_listed};
 use crate::selections::SelectionId;
 use crate::wait_list::WaitList;
 
-/// A line for each consumer priority.
+/// A wait list for each consumer priority.
 pub(super) type Rotation = BTreeMap<Reverse<i32>, WaitList>;
 
 /// The consumers that have the same selector.
@@ -66,7 +66,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.selective.contains_key(&id)
     }
 
-    /// A consumer that is in no line gives up its selection.
+    /// Releases the selection of a consumer that is in no wait list.
     pub(super) fn leave_selection(&mut self, selection: Option<SelectionId>) {
         let Some((id, selective)) = selection.and_then(|id| Some((id, self.selective.get_mut(&id)?))) else { return };
         selective.attached -= 1;

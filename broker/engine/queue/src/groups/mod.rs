@@ -1,8 +1,8 @@
-//! The groups of a queue's messages. Every message with a group is a *member* from its arrival until its
-//! settle is committed, and a group exists only while it has members.
+//! The groups of a queue's messages. Every message with a group is a *member* from its arrival until its settle is
+//! committed, and a group exists only while it has members.
 //!
-//! All members are in one list in publish order, where each links to the next member of its group. Adding and
-//! removing a member therefore allocates nothing, and never scans a group. A member takes 24 bytes, and a group about 72.
+//! All members are in one list in publish order, where each links to the next member of its group. Adding and removing
+//! a member therefore allocates nothing, and never scans a group. A member takes 24 bytes, and a group about 72.
 
 mod name;
 mod table;
@@ -189,7 +189,7 @@ impl Groups {
         }
     }
 
-    /// Frees the spare capacity of a burst that is over.
+    /// Frees the spare capacity that a burst has left.
     pub(crate) fn shrink(&mut self) {
         self.members.shrink();
         self.by_hash.shrink();
@@ -218,8 +218,8 @@ impl Groups {
         found.inspect(|hash| self.last_match.set(*hash)).is_some()
     }
 
-    /// The groups among which to look for the deepest and the oldest, at a bounded cost. Of too many groups,
-    /// these are the ones of the oldest messages and of an even sample of all messages.
+    /// A bounded set of candidates for the deepest and the oldest groups. If there are too many groups, it has those of
+    /// the oldest messages and of an even sample of all messages.
     pub(crate) fn candidates(&self) -> Vec<Group> {
         if self.len() <= MAX_SAMPLE {
             return self.by_hash.iter().collect();

@@ -1,9 +1,9 @@
-//! The name of a group, as far as it is stored with the group. That covers short names, such as UUIDs.
+//! The prefix of a group's name that is stored inline. It covers short names, such as UUIDs.
 
 use serde::{Deserialize, Serialize};
 use warren_ranges::Element;
 
-/// The most bytes of a [`Prefix`].
+/// The maximum length of a [`Prefix`].
 pub(super) const PREFIX_BYTES: usize = 38;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

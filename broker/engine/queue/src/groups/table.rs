@@ -1,4 +1,5 @@
-//! The groups by their hashes. They lie in a dense list, because the spare places of a hash map would double their size.
+//! The groups by their hashes. They are stored in a dense list, because the empty buckets of a hash map would double
+//! their size.
 
 use hashbrown::HashTable;
 use serde::{Deserialize, Serialize, Serializer};

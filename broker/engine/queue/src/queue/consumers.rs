@@ -7,18 +7,17 @@ use crate::consumers::{ExclusiveUse, Options};
 use crate::credit::Credit;
 
 impl<K: Copy + Eq + Hash> Queue<K> {
-    /// Attaches a consumer behind the others. If it is attached already, it is renewed: its
-    /// delivery window is empty again, and it is no longer suspended.
+    /// Attaches a consumer behind the others. If it is attached already, it is renewed: its delivery window is empty
+    /// again, and it is no longer suspended.
     ///
     /// # Errors
-    /// [`ExclusiveUse`] if another consumer has the queue exclusively, or if this one wants that
-    /// and there are others.
+    /// [`ExclusiveUse`] if another consumer has the queue exclusively, or if this one wants that and there are others.
     pub fn attach(&mut self, key: K, options: Options) -> Result<(), ExclusiveUse> {
         self.attach_with(key, options, None)
     }
 
-    /// Detaches a consumer. The messages that it holds stay held. False if it was not attached, or
-    /// is a link of another site.
+    /// Detaches a consumer, which keeps its messages. Returns false if it was not attached, or is a link of another
+    /// site.
     pub fn detach(&mut self, key: &K) -> bool {
         let (selection, was) = (self.consumers.selection(key), self.consumers.detach(key));
         self.release_if_unused(selection);

@@ -1,6 +1,5 @@
-//! Messages that nobody gets before a certain time: those that a client has returned while the
-//! queue delays retries, those with a delivery time, and in a delay queue those whose time was changed. After that time each is
-//! ready again, in its place.
+//! Messages that are invisible until a certain time: those in a retry delay, those with a delivery time, and the
+//! rescheduled ones of a delay queue. Each then becomes ready at its original position.
 
 use std::hash::Hash;
 
@@ -15,7 +14,7 @@ pub(super) struct Delayed {
     /// With the lanes to which they return.
     messages: Lanes,
     times: Timetable,
-    /// The queue is a delay queue: the times here stand for the messages' own due times.
+    /// In a delay queue, the times here replace the messages' own due times.
     pub(super) is_delay_queue: bool,
 }
 
@@ -28,12 +27,12 @@ impl Delayed {
         !self.messages.is_empty() && self.messages.contains(offset)
     }
 
-    /// The message has come due by its own time. True if it leaves the queue by that.
+    /// The message's own due time has passed. Returns whether that removes it.
     pub(super) fn expire(&mut self, offset: u64) -> bool {
         !self.is_delay_queue && self.remove(offset)
     }
 
-    /// The message leaves the queue. True if it rested.
+    /// Removes a message. Returns whether it was delayed.
     pub(super) fn remove(&mut self, offset: u64) -> bool {
         !self.messages.is_empty() && self.take(offset).is_some()
     }
@@ -47,11 +46,11 @@ impl Delayed {
 }
 
 impl<K: Copy + Eq + Hash> Queue<K> {
-    /// Takes a ready message out of sight until this time, in milliseconds by the wall clock; `None`:
-    /// until it is told again. A message that rests already gets the new time. False if it does
-    /// neither, and nothing changes.
+    /// Hides a ready message until this time, in milliseconds since 1970, or until the next call if it is `None`. A
+    /// delayed message gets the new time. Returns false, and changes nothing, if the message is neither ready nor
+    /// delayed.
     ///
-    /// [`Queue::end_delays`] may return a message at any time that it was given.
+    /// [`Queue::end_delays`] may return a message at any of the times that were set for it.
     pub fn delay(&mut self, offset: u64, until: Option<u64>) -> bool {
         if let Some(lane) = self.ready.remove(offset) {
             self.delayed.messages.up_to(lane);
@@ -65,33 +64,32 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         true
     }
 
-    /// Makes up to [`crate::MAX_DUE`] messages ready whose rest is over at this time, and returns them.
+    /// Makes up to [`crate::MAX_DUE`] messages ready whose delay has ended, and returns them.
     pub fn end_delays(&mut self, now: u64) -> Vec<u64> {
         let mut ended = self.delayed.times.take(now);
         ended.retain(|offset| self.delayed.take(*offset).map(|lane| self.ready.insert(*offset, lane)).is_some());
         ended
     }
 
-    /// When [`Queue::end_delays`] has something to do next. The message may have left the queue already.
+    /// When the next delay ends. Its message may have left the queue already.
     #[must_use]
     pub fn next_delay_end(&self) -> Option<u64> {
         self.delayed.times.next()
     }
 
-    /// Whether this message rests.
+    /// Whether this message is delayed.
     #[must_use]
     pub fn is_delayed(&self, offset: u64) -> bool {
         self.delayed.contains(offset)
     }
 
-    /// Whether any message rests.
+    /// Whether any message is delayed.
     #[must_use]
     pub fn has_delayed(&self) -> bool {
         self.delayed.len() > 0
     }
 
-    /// The first ready messages with a due time after this one, by due time and offset: at most so
-    /// many.
+    /// Up to `limit` due times and offsets of ready messages that follow `after`, ascending.
     #[must_use]
     pub fn due_after(&self, after: (u64, u64), limit: usize) -> Vec<(u64, u64)> {
         let is_listed = |place: &(u64, u64)| *place > after && self.ready.contains(place.1);

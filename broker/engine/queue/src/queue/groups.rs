@@ -25,7 +25,7 @@ pub struct GroupSummary {
     pub state: &'static str,
 }
 
-/// The groups that an operator looks at first.
+/// The groups that most likely need an operator's attention.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopGroups {
     /// The number of groups that have messages in the queue.

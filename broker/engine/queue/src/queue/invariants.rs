@@ -10,11 +10,10 @@ use super::{Queue, Stage};
 pub struct Violation(&'static str);
 
 impl<K: Copy + Eq + Hash> Queue<K> {
-    /// Checks the queue's state against itself, message by message. Tests and simulators do
-    /// so after every step.
+    /// Checks the consistency of the queue's state, message by message. Tests and simulators call it after every step.
     ///
     /// # Errors
-    /// The first rule that does not hold.
+    /// The first invariant that does not hold.
     pub fn check_invariants(&self) -> Result<(), Violation> {
         let held = |offset: &u64| {
             !self.ready.contains(*offset) && !self.leaving.contains(*offset) && !self.delayed.contains(*offset)
@@ -23,20 +22,19 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         let returning = self.holds.values().filter(|hold| hold.stage == Stage::Returning).count() as u64;
         let live = self.leaving.iter().all(|range| self.first_ready_from(range.start).is_none_or(|at| at >= range.end));
         let rules = [
-            (self.holds.keys().all(held), "who has a message has it alone"),
+            (self.holds.keys().all(held), "a held message is in no other state"),
             (self.ready.is_consistent(), "only the first message of a group is unblocked"),
-            (live, "what leaves is not ready"),
-            (leaving == self.leaving_holds, "what leaves its holder is counted"),
-            (returning == self.returning_holds, "returns under way are counted"),
-            (self.are_hold_counts_consistent(), "who has messages knows how many"),
-            (self.consumers.keys().len() as u64 == self.consumers.all_attached(), "who is attached is counted"),
+            (live, "a leaving message is not ready"),
+            (leaving == self.leaving_holds, "leaving holds are counted"),
+            (returning == self.returning_holds, "returning holds are counted"),
+            (self.are_hold_counts_consistent(), "the counters of holders match their holds"),
+            (self.consumers.keys().len() as u64 == self.consumers.all_attached(), "attached consumers are counted"),
         ];
         let broken = rules.into_iter().find(|(holds, _)| !holds);
         broken.map_or(Ok(()), |(_, rule)| Err(Violation(rule)))
     }
 
-    /// Whether each consumer's numbers of messages, held in all and counted towards prefetch, are
-    /// right.
+    /// Whether both counters of each holder agree with the holds.
     fn are_hold_counts_consistent(&self) -> bool {
         let mut slots = vec![(0, 0); self.consumers.slots().count()];
         for hold in self.holds.values() {

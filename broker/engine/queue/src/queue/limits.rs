@@ -1,5 +1,4 @@
-//! Applies the queue's rules to single messages: priorities, expiry, length limits and dead
-//! letters.
+//! Priorities, expiry, length limits and the retirement of single messages.
 
 use std::hash::Hash;
 
@@ -7,8 +6,7 @@ use super::{Arrival, Queue, Stage};
 use crate::MAX_DUE;
 
 impl<K: Copy + Eq + Hash> Queue<K> {
-    /// Adds a committed message. If it is in the queue already, only its priority, due time and
-    /// body size are noted.
+    /// Adds a committed message. If it is in the queue already, only its priority, due time and body size are updated.
     pub fn arrived(&mut self, arrival: Arrival) {
         let Arrival { offset, priority, due, weight, body } = arrival;
         self.ready.weigh(offset, body);
@@ -23,7 +21,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.next = self.next.max(offset + 1);
     }
 
-    /// Takes a step towards forgetting the due times of messages that have left the queue.
+    /// Incrementally removes the due times of messages that have left the queue.
     #[inline]
     pub(super) fn sweep_due_times(&mut self) {
         if !self.timetable.is_large() {
@@ -39,7 +37,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.timetable.sweep(ready.all().len() + holds.len() as u64 + reserved.idle() + delayed.len(), is_live);
     }
 
-    /// Forgets when messages are due, as that is about to be learned anew.
+    /// Clears all due times, before the messages are examined again.
     pub fn clear_due_times(&mut self) {
         self.timetable.clear();
         self.is_behind = false;
@@ -53,9 +51,9 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         if self.overdue.is_empty() { self.timetable.next() } else { Some(0) }
     }
 
-    /// Makes the ready messages that are due leave, and returns them in order of their due times. A
-    /// held message leaves when it is returned. Messages from `fresh` on wait for the next call, as
-    /// waiting consumers have to be offered them first.
+    /// Retires the ready messages that are due, and returns them in order of their due times. A held message is retired
+    /// when it is returned. Messages from `fresh` on are left for the next call, because waiting consumers must be
+    /// offered them first.
     ///
     /// It examines at most [`MAX_DUE`] messages. See [`Queue::is_behind`].
     pub fn take_due(&mut self, now: u64, fresh: u64) -> Vec<u64> {
@@ -83,8 +81,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.is_behind && self.timetable.next().is_some()
     }
 
-    /// Makes messages leave from the head of the queue until it is within these limits on the number of ready messages
-    /// and on the bytes of their bodies.
+    /// Retires messages from the head of the queue until it is within these limits on the number of ready messages and
+    /// on the bytes of their bodies.
     pub fn take_excess(&mut self, max_length: Option<u64>, max_bytes: Option<u64>) -> Vec<u64> {
         let mut excess = Vec::new();
         while max_length.is_some_and(|max| self.ready.all().len() > max)
@@ -122,8 +120,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.ready.all().mean_body_size()
     }
 
-    /// Makes this message leave, and ends its hold if there is one. False if it is leaving already,
-    /// or is not in the queue.
+    /// Makes a message unavailable until it is settled, and ends its hold, if any. Returns false if it is leaving
+    /// already, or is not in the queue.
     pub fn retire(&mut self, offset: u64) -> bool {
         if let Some(hold) = self.holds.get(&offset) {
             if hold.stage == Stage::Settling {

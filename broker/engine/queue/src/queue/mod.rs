@@ -1,12 +1,8 @@
-//! The queue itself: which messages are ready, held or leaving, and whether it is open after a
-//! takeover. `demands` applies the queue's rules to messages, `reserved` handles messages reserved
-//! for other sites, `resting` those held until a later time, and `notices` tracks the messages that
-//! publishers have requested notices for. `groups` has the operations for message groups, and `upcoming`
-//! predicts the next deliveries.
+//! The states of a queue's messages, and whether the queue is open after a takeover.
 //!
-//! A message is in exactly one place: *ready* (nobody has it), *held* (a consumer or a get has it),
-//! or *leaving* (its settle or return is on its way into the log). It is leaving until that record
-//! is committed, so nothing has to be undone when a commit takes long.
+//! A message is *ready*, *held* by a consumer or a get, *delayed*, *reserved* for another site, or *leaving*. It is
+//! leaving from the proposal of its settle or return until that record is committed, so a slow commit never requires a
+//! rollback.
 
 mod consumers;
 mod delayed;
@@ -60,31 +56,31 @@ pub enum Leave {
     Unknown,
 }
 
-/// How much is in a queue.
+/// The message and consumer counts of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// Ready messages.
     pub ready: u64,
-    /// Messages that are delivered and, as far as the leader knows, not acknowledged; that are
-    /// reserved for another site; or that rest until they are delivered again.
+    /// Messages that are delivered and, as far as the leader knows, not acknowledged. Reserved and delayed messages
+    /// count too.
     pub unacked: u64,
     /// Consumers, not counting links of other sites.
     pub consumers: u32,
     /// Bytes of all messages. In a long queue this can be an estimate.
     pub bytes: u64,
-    /// Whether no message can be delivered and a consumer has room. Consumers with a negative priority,
-    /// such as federation's links, do not count, as they take only what others leave.
+    /// Whether no message can be delivered and a consumer has room. Consumers with a negative priority, such as
+    /// federation's links, do not count, because they take only the surplus.
     pub wanting: bool,
 }
 
-/// Who has a message.
+/// The holder of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder<K> {
     /// The consumer or get.
     pub key: K,
     /// The message's delivery count when it was delivered.
     pub count: u32,
-    /// Whether its settle or return is on its way into the log.
+    /// Whether its settle or return is proposed.
     pub leaving: bool,
 }
 
@@ -92,7 +88,7 @@ pub struct Holder<K> {
 enum Stage {
     Held,
     Returning,
-    /// Also if a return is on its way into the log before the settle.
+    /// Also if a return was proposed before the settle.
     Settling,
 }
 
@@ -109,14 +105,14 @@ struct Hold {
     overdue: bool,
 }
 
-/// A committed message, with what the queue's rules need to know about it.
+/// A committed message, with the metadata that the queue's rules need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
     /// The message.
     pub offset: u64,
-    /// Its priority. Anything above the queue's highest counts as that.
+    /// Its priority, which is capped at the queue's highest.
     pub priority: u8,
-    /// When it is due, if ever: milliseconds by the wall clock.
+    /// When it is due, if ever, in milliseconds since 1970.
     pub due: Option<u64>,
     /// Its size in bytes.
     pub weight: u32,
@@ -124,31 +120,30 @@ pub struct Arrival {
     pub body: u32,
 }
 
-/// A queue on its leader, for the time of one epoch.
+/// A queue on its leader, for one epoch.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(deserialize = "K: Deserialize<'de> + Eq + Hash"))]
 pub struct Queue<K> {
     ready: Ready,
-    /// Messages that nobody can get any more: their settle is on its way into the log, or follows
-    /// once they have been moved to an exchange.
+    /// Retired messages. Their settle is proposed, or follows their transfer to an exchange.
     leaving: RangeSet,
     holds: FxHashMap<u64, Hold>,
     /// Messages reserved for other sites.
     reserved: Reserved,
-    /// Messages that nobody gets for a while.
+    /// Messages that are temporarily invisible.
     delayed: Delayed,
-    /// The number of holds whose settle or return is on its way into the log.
+    /// The number of holds whose settle or return is proposed.
     leaving_holds: u64,
-    /// The number of those that return.
+    /// The number of holds whose return is proposed.
     returning_holds: u64,
     /// The offset after the highest one ever published.
     next: u64,
-    /// Messages below this offset may have been delivered by an earlier leader (§6.8), or before they
-    /// came back from a backup.
+    /// Messages below this offset may have been delivered by an earlier leader (§6.8), or before they were restored
+    /// from a backup.
     inherited: u64,
     /// Only messages below this offset may be delivered (§3, `Watermark`).
     watermark: u64,
-    /// When messages are due, wherever they are.
+    /// The due times of messages in any state.
     timetable: Timetable,
     is_behind: bool,
     notifications: Notifications,
@@ -193,7 +188,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
     }
 
-    /// Gives back the room of a burst that is over.
+    /// Frees the spare capacity that a burst has left.
     pub fn shrink(&mut self) {
         if self.holds.is_empty() {
             self.holds.shrink_to(3);
@@ -202,8 +197,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.ready.shrink();
     }
 
-    /// Opens the queue, as all claims have arrived or are too late. Messages that nobody claimed
-    /// may be delivered to anybody.
+    /// Opens the queue, because all claims have arrived or are too late. Unclaimed messages may then go to any
+    /// consumer.
     pub fn open(&mut self) {
         self.open = true;
         self.ready.floor = None;
@@ -238,7 +233,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.open
     }
 
-    /// Consumers may have had any message below this offset, although this leader has not delivered it.
+    /// Marks all messages below this offset as possibly delivered, although this leader has not delivered them.
     pub fn may_have_delivered(&mut self, below: u64) {
         self.inherited = self.inherited.max(below);
     }
@@ -254,8 +249,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.watermark
     }
 
-    /// Adds committed messages, which are consecutive from `first`. Those that are known already
-    /// are skipped.
+    /// Adds committed messages, which are consecutive from `first`. Those that are known already are skipped.
     pub fn published(&mut self, first: u64, weights: &[u32]) {
         let end = first + weights.len() as u64;
         let start = first.max(self.next);
@@ -268,7 +262,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.next = end;
     }
 
-    /// The messages that the queue began with and that do not count towards its bytes yet.
+    /// The inherited messages that do not count towards the queue's bytes yet.
     #[must_use]
     pub fn unweighed(&self) -> &RangeSet {
         self.sizes.unweighed()
@@ -336,8 +330,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         Some(Delivered { key, offset, redelivered: self.redelivered(offset, count), no_ack: false })
     }
 
-    /// An entry node claims that `key` holds this message, delivered with this count. True if the
-    /// message was free, `key` may have it, and the count is the committed one (§6.8).
+    /// Handles an entry node's claim that `key` holds this message with this delivery count. It succeeds if the message
+    /// is not held, `key` may have it, and the count is the committed one (§6.8).
     pub fn claim(&mut self, offset: u64, key: K, count: u32, committed: u32) -> bool {
         if count != committed {
             return false;
@@ -380,14 +374,14 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.next
     }
 
-    /// The messages held by the holders that `whose` selects, without those that are leaving:
-    /// offset and delivery count, by ascending offset.
-    pub fn held_by(&self, whose: impl Fn(&K) -> bool) -> Vec<(u64, u32)> {
+    /// The offsets and delivery counts of the messages whose holders `is_selected` accepts, ascending. Leaving messages
+    /// are omitted.
+    pub fn held_by(&self, is_selected: impl Fn(&K) -> bool) -> Vec<(u64, u32)> {
         let mut held: Vec<(u64, u32)> = self
             .holds
             .iter()
             .filter(|(_, hold)| {
-                hold.stage == Stage::Held && self.consumers.key(hold.slot).is_some_and(|key| whose(&key))
+                hold.stage == Stage::Held && self.consumers.key(hold.slot).is_some_and(|key| is_selected(&key))
             })
             .map(|(offset, hold)| (*offset, hold.count))
             .collect();
@@ -395,7 +389,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         held
     }
 
-    /// Starts to settle this message, whoever holds it.
+    /// Starts to settle this message, regardless of its holder.
     pub fn settle(&mut self, offset: u64) -> Leave {
         if let Some(hold) = self.holds.get_mut(&offset) {
             match std::mem::replace(&mut hold.stage, Stage::Settling) {
@@ -418,7 +412,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
     }
 
-    /// Starts to return this message to the queue. False if it is not held, or is leaving already.
+    /// Starts to return this message to the queue. Returns false if it is not held, or is leaving already.
     pub fn start_return(&mut self, offset: u64) -> bool {
         let Some(hold) = self.holds.get_mut(&offset) else { return false };
         if hold.stage != Stage::Held {
@@ -430,13 +424,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         true
     }
 
-    /// Whether the return of any message is on its way into the log.
+    /// Whether any return is proposed and not committed.
     #[must_use]
     pub fn is_any_returning(&self) -> bool {
         self.returning_holds > 0
     }
 
-    /// Makes all ready messages leave. Returns their ranges, ascending.
+    /// Retires all ready messages. Returns their ranges, ascending.
     pub fn purge(&mut self) -> Vec<std::ops::Range<u64>> {
         let ranges = self.ready.take_all();
         for range in &ranges {
@@ -476,8 +470,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// in the log. Returns its holder.
     pub fn returned(&mut self, offset: u64) -> Option<K> {
         match self.holds.get(&offset)?.stage {
-            // The return was not asked for in this epoch, so the message stays with its present
-            // holder.
+            // The return was not requested in this epoch, so the message stays with its current holder.
             Stage::Held => None,
             Stage::Returning => self.make_available(offset),
             Stage::Settling => {
@@ -489,8 +482,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
     }
 
-    /// Whether this message is in the queue: ready, held, leaving, resting, or reserved for another
-    /// site.
+    /// Whether this message is in the queue, in any state.
     #[must_use]
     pub fn contains(&self, offset: u64) -> bool {
         self.ready.contains(offset)
@@ -500,16 +492,16 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             || self.delayed.contains(offset)
     }
 
-    /// Whether this message is on its way out of the queue: acknowledged, purged or dead.
+    /// Whether this message is acknowledged, purged or dead, and not yet settled.
     #[must_use]
     pub fn is_leaving(&self, offset: u64) -> bool {
         self.leaving.contains(offset) || self.holds.get(&offset).is_some_and(|hold| hold.stage == Stage::Settling)
     }
 
-    /// How much is in the queue.
+    /// The message and consumer counts of the queue.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        // In a delay queue all messages wait alike.
+        // In a delay queue, rescheduled messages count as ready like the others.
         let (waiting, delayed) =
             if self.delayed.is_delay_queue { (self.delayed.len(), 0) } else { (0, self.delayed.len()) };
         Counts {
@@ -538,7 +530,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.end_hold(hold)
     }
 
-    /// Ends a hold, for whatever reason. Returns the holder.
+    /// Updates the counters for a hold that has ended. Returns the holder.
     fn end_hold(&mut self, hold: Hold) -> Option<K> {
         let key = self.consumers.key(hold.slot);
         if hold.stage != Stage::Held {

@@ -1,5 +1,5 @@
-//! Messages whose publishers want to hear when they leave the queue, and perhaps also when they are
-//! still here after some time.
+//! *Watched* messages: their publishers are notified when they leave the queue, and optionally if they are still queued
+//! after some time.
 
 use std::hash::Hash;
 
@@ -10,9 +10,9 @@ use warren_ranges::RangeSet;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Notifications {
-    /// These messages.
+    /// The watched messages.
     wanted: RangeSet,
-    /// When to see whether they are still here.
+    /// When to check whether they are still queued.
     checks: Timetable,
 }
 
@@ -26,11 +26,10 @@ impl Notifications {
 }
 
 impl<K: Copy + Eq + Hash> Queue<K> {
-    /// The publisher of this message wants to hear when it leaves the queue, and also if it is
-    /// still here at the time `check`.
+    /// Watches a message. Its publisher is also notified if it is still queued at the time `check`.
     pub fn watch(&mut self, offset: u64, check: Option<u64>) {
         let Notifications { wanted, checks } = &mut self.notifications;
-        // Changed rules may have every message examined again, but it is reported only once.
+        // A change of rules may examine every message again, but each is reported only once.
         if wanted.insert_one(offset)
             && let Some(check) = check
         {
@@ -38,19 +37,19 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
     }
 
-    /// Whether there are any such messages.
+    /// Whether any message is watched.
     #[must_use]
     pub fn has_watched(&self) -> bool {
         !self.notifications.wanted.is_empty()
     }
 
-    /// Whether a publisher wants to hear of this message.
+    /// Whether the message's publisher has requested a notification.
     #[must_use]
     pub fn is_watched(&self, offset: u64) -> bool {
         self.notifications.wanted.contains(offset)
     }
 
-    /// Removes from `offsets` the messages of which publishers want to hear, and returns them.
+    /// Removes the watched messages from `offsets`, and returns them.
     pub fn take_watched(&self, offsets: &mut RangeSet) -> RangeSet {
         let mut watched = RangeSet::default();
         for range in self.notifications.wanted.iter() {

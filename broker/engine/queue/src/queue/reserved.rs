@@ -1,5 +1,5 @@
-//! Messages reserved for another site (§4.9 of docs/REPLICATION.md). Only that site's links get
-//! them. To everybody else they look like delivered, unacknowledged messages.
+//! Messages reserved for another site (§4.9 of docs/REPLICATION.md). Only that site's links get them. Otherwise they
+//! count as delivered and unacknowledged.
 
 use std::hash::Hash;
 
@@ -9,19 +9,19 @@ use serde::{Deserialize, Serialize};
 use super::{Delivered, Hold, Queue, Stage};
 use warren_ranges::RangeSet;
 
-/// Where a reserved message is.
+/// The state of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Place {
-    /// The record that reserves it is on its way into the log.
+    /// The record that reserves the message is proposed.
     Reserving,
     /// It is reserved, and no link has it.
     Waiting,
     /// A link has it, and the queue has a hold for it.
     Held {
-        /// Whether no link was given it before.
+        /// Whether no link has received the message before.
         first: bool,
     },
-    /// The record that ends the reservation is on its way into the log.
+    /// The record that ends the reservation is proposed.
     Leaving,
 }
 
@@ -39,7 +39,7 @@ struct Reservation {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Site {
     waiting: RangeSet,
-    /// Those of them that were reserved in this epoch and never given to a link.
+    /// The waiting messages that were reserved in this epoch and never sent to a link.
     unsent: RangeSet,
     /// The numbers of reservations whose beginning or end is not committed yet.
     reserving: u64,
@@ -70,8 +70,7 @@ impl Reserved {
         &mut self.sites[at]
     }
 
-    /// Ends a reservation, as the message leaves the queue or is ready again. Returns its ticket,
-    /// if it had one.
+    /// Removes and returns a message's reservation, because the message leaves the queue or is ready again.
     fn end(&mut self, offset: u64) -> Option<Reservation> {
         let reservation = self.reservations.remove(&offset)?;
         let site = self.site(reservation.site);
@@ -92,8 +91,7 @@ impl Reserved {
         self.end(offset).is_some()
     }
 
-    /// A link no longer has the message, so it waits for the next link of its site. False if it is
-    /// not reserved.
+    /// A link no longer has the message, so it waits for the next link of its site. False if it is not reserved.
     pub(super) fn make_available(&mut self, offset: u64, overdue: bool) -> bool {
         let Some(reservation) = self.reservations.get_mut(&offset) else { return false };
         reservation.place = Place::Waiting;
@@ -149,8 +147,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.room_of(site).saturating_sub(pending)
     }
 
-    /// Reserves the next message for this site. It belongs to the site once that is committed
-    /// ([`Queue::reserved`]).
+    /// Reserves the next message for this site. It belongs to the site once that is committed ([`Queue::reserved`]).
     pub fn reserve(&mut self, site: u32) -> Option<u64> {
         self.deliverable()?;
         let (offset, lane) = self.ready.pop()?;
@@ -180,8 +177,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.reserved.reservations.insert(offset, Reservation { site, place: Place::Waiting, lane, overdue: false });
     }
 
-    /// Whether the link that has this message is the only one that was ever given it, and only
-    /// once. Then that link can say for certain that the message was not used.
+    /// Whether the message was sent only once, to the link that holds it. Only that link can know that the message is
+    /// unused.
     #[must_use]
     pub fn is_first_sent(&self, offset: u64) -> bool {
         self.reserved
@@ -229,8 +226,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         Some(Delivered { key, offset, redelivered: self.redelivered(offset, count), no_ack: false })
     }
 
-    /// Takes the messages that were reserved for sites whose links have all gone before any of them
-    /// got the message. The caller ends these reservations by a record.
+    /// Takes the unsent messages of the sites that no longer have a link. The caller proposes the end of these
+    /// reservations.
     pub fn take_unsent(&mut self) -> Vec<u64> {
         let mut unsent = Vec::new();
         for (site, number) in self.reserved.sites.iter_mut().zip(0..) {
@@ -242,8 +239,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         unsent
     }
 
-    /// Takes all messages that wait for a link of this site. The caller ends these reservations by
-    /// a record. `None` if the site has a link here.
+    /// Takes all messages that wait for a link of this site. The caller proposes the end of these reservations. `None`
+    /// if the site has a link here.
     pub fn take_reserved(&mut self, site: u32) -> Option<Vec<u64>> {
         if self.consumers.is_linked(site) {
             return None;

@@ -1,11 +1,8 @@
-//! A stream on the node that leads it: a log with many readers. Nobody holds a message. Each reader
-//! has a position in the log and room for a number of messages. Only the log's size and age decide
-//! what is kept.
+//! A stream on the node that leads it: a log with many readers, which hold no messages. Each reader has a position in
+//! the log and room for a number of messages. Retention depends only on the log's size and age.
 //!
-//! Memory: a reader is one struct and at most [`Window::messages`] numbers, however long the log
+//! A reader takes one struct and at most [`Window::messages`](crate::Window::messages) numbers, however long the log
 //! is.
-//!
-//! [`Window::messages`]: crate::Window::messages
 
 mod readers;
 mod retention;

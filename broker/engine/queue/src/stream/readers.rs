@@ -1,6 +1,5 @@
-//! The readers of a stream: their positions, how much room each has, and whose turn it is. In each
-//! turn, one reader gets a run of messages. Readers that wait for room or for new messages cost
-//! nothing.
+//! The readers of a stream: their positions, how much room each has, and whose turn it is. In each turn, one reader
+//! gets a run of messages. Readers that wait for room or for new messages cost nothing.
 
 use std::collections::VecDeque;
 use std::hash::Hash;
@@ -11,20 +10,20 @@ use serde::{Deserialize, Serialize};
 use crate::consumers::Window;
 use crate::credit::Credit;
 
-/// What a reader may get next.
+/// The limits of a reader's next run of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Turn<K> {
     /// Whose turn it is.
     pub key: K,
     /// The offset of its next message.
     pub next: u64,
-    /// The most messages that it may get; never 0.
+    /// The maximum number of messages; never 0.
     pub messages: usize,
-    /// The most bytes that it may get. The message that exceeds them is still sent.
+    /// The maximum number of bytes. The message that exceeds it is still sent.
     pub bytes: u64,
 }
 
-/// What a reader waits for.
+/// The event that a reader waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Awaits {
     /// Its turn.
@@ -43,7 +42,7 @@ enum Awaits {
 struct Reader {
     /// The offset of its next message.
     next: u64,
-    /// How many unacknowledged messages it may have; 0 means any number.
+    /// The maximum number of unacknowledged messages; 0 means no limit.
     prefetch: u32,
     unacked: u32,
     credit: Credit,
@@ -78,7 +77,7 @@ pub struct Readers<K> {
     order: Vec<K>,
     /// Readers that wait for a turn. Some may have left meanwhile, or wait for something else.
     turns: VecDeque<K>,
-    /// Readers that wait for new messages, with the same reservation.
+    /// Readers that wait for new messages. These entries may be outdated too.
     at_end: Vec<K>,
     /// The offset after the last message that may be read.
     end: u64,
@@ -134,8 +133,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         self.readers.values().map(|reader| u64::from(reader.unacked)).sum()
     }
 
-    /// Whether a reader waits at the end of the log, so that it gets the next message as soon as
-    /// that is published.
+    /// Whether a reader waits at the end of the log, so that it gets the next message as soon as that is published.
     #[must_use]
     pub fn has_reader_at_end(&self) -> bool {
         !self.at_end.is_empty()
@@ -147,8 +145,8 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         self.end
     }
 
-    /// Attaches a reader, or attaches it again with nothing on its way to it. It starts at `next`,
-    /// or waits until [`Self::found`] gives its position.
+    /// Attaches a reader, or attaches it again with an empty window. It starts at `next`, or waits until
+    /// [`Self::found`] sets its position.
     pub fn attach(&mut self, key: K, next: Option<u64>, prefetch: u32, unacked: u32) {
         let reader = Reader {
             next: next.unwrap_or(0),
@@ -236,7 +234,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         }
     }
 
-    /// The next turn. The caller has to answer it by [`Self::sent`].
+    /// The next turn. The caller must complete it with [`Self::sent`].
     pub fn turn(&mut self) -> Option<Turn<K>> {
         while let Some(key) = self.turns.pop_front() {
             let Some(reader) = self.readers.get_mut(&key).filter(|reader| reader.awaits == Awaits::Turn) else {
@@ -289,7 +287,7 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         }
     }
 
-    /// Determines what a reader waits for, and puts it into that line.
+    /// Determines what a reader waits for, and adds it to the matching list.
     fn wait(&mut self, key: K) {
         let (window, end) = (self.window, self.end);
         let Some(reader) = self.readers.get_mut(&key) else { return };

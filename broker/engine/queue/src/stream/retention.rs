@@ -1,5 +1,4 @@
-//! Which messages a stream keeps. Its log is limited in size and age, but the newest part always
-//! stays.
+//! The retention of a stream. Its log is limited in size and age, but the newest part is always kept.
 
 /// The limits of a stream's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,12 +20,12 @@ pub struct Span {
     pub time: u64,
 }
 
-/// What a stream has to remove now.
+/// The part of a stream that must be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Excess {
     /// The first message to keep.
     pub keep_from: u64,
-    /// Whether anything goes only because the log is too large, and not because of its age.
+    /// Whether any span is removed only because of the size limit.
     pub too_large: bool,
 }
 
@@ -37,12 +36,11 @@ impl Retention {
         self.max_bytes.is_some() || self.max_age.is_some()
     }
 
-    /// What has to be removed now, if anything.
+    /// The part to remove at `now`, in milliseconds since 1970, if any.
     ///
-    /// `spans` are ascending and without gaps. Only whole spans are removed: those that exceed the
-    /// size limit, and those whose successor is also too old, so that nothing younger than the
-    /// limit goes. The last span always stays. Looks at no more spans than are removed, and one or
-    /// two after them.
+    /// `spans` are ascending and without gaps. Only whole spans are removed: those that exceed the size limit, and
+    /// those whose successor is also too old, so that no message younger than the limit is removed. The last span is
+    /// always kept. At most two spans beyond the removed ones are examined.
     pub fn excess(&self, now: u64, spans: impl IntoIterator<Item = Span>) -> Option<Excess> {
         let oldest = self.max_age.map(|age| now.saturating_sub(age));
         let mut spans = spans.into_iter();
@@ -54,7 +52,7 @@ impl Retention {
             if !too_large && !too_old {
                 break;
             }
-            // Later spans are younger: once one is not too old, only the size speaks.
+            // Later spans are younger, so once one is not too old, only the size matters.
             excess = Some(Excess { keep_from: next.first, too_large: !too_old });
             span = next;
         }
@@ -69,8 +67,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// §3: retention drops nothing that is younger than allowed, nothing that
-        /// fits, and never the last span; what is left fits, as far as spans go.
+        /// §3: retention keeps the last span, and all messages that are young enough and fit. The remaining spans fit.
         #[test]
         fn only_expired_or_excess_spans_are_removed(
             parts in prop::collection::vec((1u64..9, 1u64..100, 0u64..50), 1..40),

@@ -38,7 +38,7 @@ enum Step {
     /// Time passes. The last messages, as many as the second number says, count as fresh.
     Due(u8, Option<u8>),
     Excess,
-    /// The message rests for so long, or until it is told again.
+    /// Delays the message for this time, or indefinitely.
     Delay(u8, Option<u8>),
     Wake,
     Retire(u8),
@@ -47,9 +47,9 @@ enum Step {
     /// The record of it is committed.
     Reserved(u8),
     DeliverTo(u32),
-    /// Takes back what was reserved for sites without a link and never sent.
+    /// Reclaims the unsent messages of sites without a link.
     TakeUnsent,
-    /// Takes back everything that waits for a link of this site.
+    /// Reclaims all messages that wait for a link of this site.
     GiveUp(u32),
     /// The record of it is committed.
     Reclaimed(u8),
@@ -364,8 +364,7 @@ proptest! {
                     let expected = (!linked).then(|| model.take_back(|_, m| m.site == Some(site)));
                     prop_assert_eq!(queue.take_reserved(site), expected);
                 }
-                // Such a record is written only for a message that was taken back, or that the
-                // first link that got it returns.
+                // Such a record is written only for a reclaimed message, or for one that its first link returns.
                 Step::Reclaimed(o) => {
                     let o = u64::from(o);
                     let given_back = matches!(model.messages.get(&o).map(|m| m.place), Some(Place::Returning(_)));
@@ -413,8 +412,7 @@ proptest! {
     }
 }
 
-/// §4.9: a message may come due while it is reserved for a site, and be claimed by a link after
-/// that.
+/// §4.9: a message may come due while it is reserved for a site, and be claimed by a link after that.
 #[test]
 fn a_claimed_message_that_expired_at_a_site_is_retired_on_return() {
     let mut queue: Queue<u8> = Queue::new(WINDOW, [], 0, 0);

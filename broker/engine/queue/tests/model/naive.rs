@@ -35,7 +35,7 @@ pub(super) enum Place {
 }
 
 impl Place {
-    /// Whether the message rests, or is reserved for a site and no link has it.
+    /// Whether the message is delayed, or is reserved for a site and no link has it.
     pub(super) fn is_idle(self) -> bool {
         matches!(self, Self::Coming | Self::Waiting | Self::Reclaiming | Self::Delayed)
     }
@@ -57,8 +57,7 @@ pub(super) struct ModelMessage {
     /// It came due while it was held or reserved.
     pub(super) overdue: bool,
     pub(super) body: u32,
-    /// The site for which it is reserved, and whether it was reserved in this epoch and never given
-    /// to a link.
+    /// The site for which it is reserved, and whether it was reserved in this epoch and never given to a link.
     pub(super) site: Option<u32>,
     pub(super) unsent: bool,
     /// Its holder is the first link that got it.
@@ -86,7 +85,7 @@ pub(super) struct Model {
     pub(super) active: Option<u8>,
     /// Messages that were returned after they had come due.
     pub(super) overdue: Vec<u64>,
-    /// Every time that a message was given for the end of its rest.
+    /// All times that were set as the end of its delay.
     pub(super) wakes: BTreeSet<(u64, u64)>,
     pub(super) next: u64,
     /// The queue knows the groups of the messages below this offset.
@@ -99,8 +98,7 @@ pub(super) struct Model {
 }
 
 impl Model {
-    /// The messages that count towards its prefetch. A returned message counts until the return is
-    /// committed.
+    /// The messages that count towards its prefetch. A returned message counts until the return is committed.
     pub(super) fn held(&self, key: u8) -> u32 {
         let counts = |place: Place| [Place::Held(key), Place::Returning(key)].contains(&place);
         self.messages.values().filter(|m| counts(m.place)).count() as u32
@@ -153,8 +151,7 @@ impl Model {
         self.succeed_active();
     }
 
-    /// Otherwise, and later, the active consumer is the first one of the highest priority, until it
-    /// leaves.
+    /// Otherwise, and later, the active consumer is the first one of the highest priority, until it leaves.
     pub(super) fn succeed_active(&mut self) {
         if self.open && self.rules.single_active && self.active.is_none() {
             self.active = self.local().min_by_key(|c| Reverse(c.options.priority)).map(|c| c.key);
@@ -231,8 +228,7 @@ impl Model {
         (m.place, m.first, m.unsent) = (Place::Held(key), m.unsent, false);
     }
 
-    /// A link can hold only messages reserved for its own site. The site of a detached link is not
-    /// known.
+    /// A link can hold only messages reserved for its own site. The site of a detached link is not known.
     pub(super) fn may_claim(&self, m: &ModelMessage, key: u8) -> bool {
         let site = self.consumers.iter().find(|c| c.key == key).and_then(|c| c.options.site);
         match m.site {
@@ -273,7 +269,7 @@ impl Model {
         (m.place, m.site) = (Place::Coming, Some(site));
     }
 
-    /// Begins to take back the messages that wait for a site.
+    /// Starts to reclaim the messages that wait for a site.
     pub(super) fn take_back(&mut self, whose: impl Fn(&Self, &ModelMessage) -> bool) -> Vec<u64> {
         let back = self.messages.iter().filter(|(_, m)| m.place == Place::Waiting && whose(self, m));
         let back: Vec<u64> = back.map(|(offset, _)| *offset).collect();

@@ -1,4 +1,5 @@
-//! The messages in a queue's cache, by offset. Its size counts every byte that they keep allocated.
+//! The messages in a queue's cache, by offset. A whole entry is kept only if most of its messages leave together, and
+//! the others are copied. The cache's size therefore counts every byte that it keeps allocated.
 
 use std::collections::VecDeque;
 
@@ -151,8 +152,8 @@ impl Cache {
         }
     }
 
-    /// Adds messages of an entry, ascending, that are not in the cache. They are copied unless they are `consumed_together`
-    /// and make up at least half of the entry.
+    /// Adds messages of an entry, ascending, that are not in the cache. They are copied unless they are
+    /// `consumed_together` and make up at least half of the entry.
     pub(super) fn insert(&mut self, entry: &Bytes, slots: Vec<Slot>, consumed_together: bool) {
         let (Some(first), Some(last)) = (slots.first(), slots.last()) else { return };
         let index = self.entry_of(first.offset);

@@ -1,8 +1,9 @@
 //! A bounded cache of the message bodies that leave the queue next, in whatever order that is.
 //!
-//! While the queue is short, the cache is filled from entries as they commit. Otherwise the leader predicts the next
-//! messages, and those that the cache lacks form a *plan*. A plan is read in log order, so it reads each entry at most
-//! once. Plans start small, so that the first delivery is quick, and grow while their messages are consumed.
+//! While the queue is short, the cache is filled from entries as they commit, so no read is needed. Otherwise the
+//! leader predicts the next messages, and those that the cache lacks form a *plan*. A plan is read in log order, so it
+//! reads each entry at most once. Plans start small, so that the first delivery is quick, and grow while their messages
+//! are consumed.
 
 mod cache;
 
@@ -55,10 +56,10 @@ pub(crate) struct Bodies {
     plan: VecDeque<u64>,
     /// Whether the last prediction was far from log order.
     is_scattered: bool,
-    /// For each taker, the message that it waits for, and whether it has asked for any since the last plan.
+    /// For each destination, the message that it waits for, and whether it has requested any since the last plan.
     destinations: [(Option<u64>, bool); 3],
-    /// The first offset of the last entry that was cached behind a backlog, and the bytes of such entries since a taker
-    /// has asked for one of the newest messages.
+    /// The first offset of the last entry that was cached behind a backlog, and the bytes of such entries since one of
+    /// the newest messages was requested.
     unclaimed: (u64, usize),
     /// The number of messages that were taken since the last plan.
     taken: usize,
@@ -109,7 +110,8 @@ impl Bodies {
         budget.used += self.cache.bytes();
     }
 
-    /// Takes in a committed entry with so many messages before the queue knows them, if they are likely to leave soon.
+    /// Caches the messages of a committed entry if they are likely to leave soon. Call it before they are added to the
+    /// queue.
     pub(crate) fn committed(
         &mut self,
         (entry, messages): (&Bytes, usize),
@@ -143,8 +145,8 @@ impl Bodies {
         scattered.min(settings.shard_cache / 2).max(settings.queue_cache).min(free.max(settings.read_bytes))
     }
 
-    /// The part of the log to read next, if any, and how many bytes. `predict` returns up to so many messages that a
-    /// taker needs next, in its order.
+    /// The part of the log to read next, if any, and its size in bytes. `predict` returns up to the given number of
+    /// messages that a destination needs next, in its order.
     pub(crate) fn wanted(
         &mut self,
         predict: impl Fn(Destination, usize) -> Vec<u64>,
@@ -245,7 +247,7 @@ impl Bodies {
         if !is_read {
             (self.plan, self.last_read) = (VecDeque::new(), None);
         }
-        // A taker that still lacks its message asks again.
+        // A destination that still lacks its message requests it again.
         for (missing, _) in &mut self.destinations {
             missing.take_if(|offset| self.plan.front().is_none_or(|first| *offset < *first));
         }
@@ -275,7 +277,7 @@ impl Bodies {
         }
     }
 
-    /// Frees the memory of a burst that is over.
+    /// Frees the spare capacity that a burst has left.
     pub(crate) fn shrink(&mut self) {
         self.cache.shrink();
         self.plan.shrink_to_fit();

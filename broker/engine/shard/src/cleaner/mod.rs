@@ -1,7 +1,7 @@
-//! Key compaction of a stream (§4.14). Each replica removes the records that a later record with the same key supersedes
-//! from its own log. This module decides when a pass runs; `pass.rs` carries it out.
+//! Key compaction of a stream (§4.14). Each replica removes the records that a later record with the same key
+//! supersedes from its own log. This module schedules the passes, and `pass` runs them.
 //!
-//! Nothing of the progress is stored. After a restart, the replica goes over its whole log once more.
+//! Progress is not stored. After a restart, the replica scans its whole log again.
 
 mod pass;
 
@@ -47,7 +47,7 @@ struct Clean {
 pub(crate) struct Cleaner {
     /// Only a job locks the pass for long, and the cleaner does not use it meanwhile.
     pass: Option<(Arc<Mutex<Pass>>, Arc<()>)>,
-    /// The number of the read or job under way.
+    /// The number of the pending read or job.
     reading: Option<u64>,
     is_examining: bool,
     clean: Clean,

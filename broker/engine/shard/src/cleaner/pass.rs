@@ -1,8 +1,8 @@
 //! One pass of key compaction. It collects the newest offset of each key in the entries after the clean part, and then
 //! rewrites the log from its beginning up to the last of these entries.
 //!
-//! Each read takes three steps. [`Pass::load`] copies the facts that it needs from the replica, [`Pass::examine`] unpacks
-//! the batches without the replica and so may run on another thread, and [`Pass::apply`] stores the result.
+//! Each read takes three steps. [`Pass::load`] copies the facts that it needs from the replica, [`Pass::examine`]
+//! unpacks the batches without the replica and so may run on another thread, and [`Pass::apply`] stores the result.
 
 use std::collections::BTreeSet;
 
@@ -217,7 +217,7 @@ impl Pass {
         let read = codec.visit_keys(message, &mut |nth, key, is_tombstone| {
             let offset = Offset(first.0 + u64::from(nth));
             let newest = key.and_then(|key| self.offsets.get(&hash(key.iter()))).copied();
-            // The stream's last record stays, so that a reader can tell that it has reached the end.
+            // The stream's last record is kept, so that a reader can detect the end.
             let is_last = offset.0 + 1 == self.read.end.0;
             let has_expired = is_tombstone && newest == Some(offset) && offset < self.expired && !is_last;
             self.read.removes_tombstones |= has_expired;

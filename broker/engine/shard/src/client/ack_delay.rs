@@ -1,16 +1,16 @@
-//! Whether acknowledgements can wait for the next message to the leader, or for the next tick. At low
-//! rates each would otherwise cost two messages between nodes. They wait only while every consumer has
-//! half of its prefetch and of its window left, so no delivery ever waits for them.
+//! Delays acknowledgements until the next message to the leader, or the next tick. At low rates each would otherwise
+//! cost two messages between nodes. They wait only while every consumer has half of its prefetch and of its window
+//! left, so no delivery ever waits for them.
 
 use serde::{Deserialize, Serialize};
 use warren_queue::Window;
 use warren_queue_messages::ToLeader;
 use warren_replication::message::SettleReason;
 
-/// With so many messages held, a message to the leader is worth its cost.
+/// Acknowledgements are not delayed while this many messages are held.
 const MAX_DELAYED: usize = 32;
 
-/// What is known of the deliveries since no message was held here.
+/// Bounds of the deliveries since this node last held no message.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct AckDelay {
     /// The smallest prefetch of their consumers; 0 if one went to no consumer.
@@ -22,7 +22,7 @@ pub(super) struct AckDelay {
 }
 
 impl AckDelay {
-    /// Notes a delivery while so many others are held. `prefetch` is `None` for a get, and 0 for no limit.
+    /// Records a delivery while `held` others are held. `prefetch` is `None` for a get, and 0 for no limit.
     pub(super) fn delivered(&mut self, held: usize, prefetch: Option<usize>, weight: usize) {
         let prefetch = prefetch.map_or(0, |limit| if limit == 0 { usize::MAX } else { limit });
         (self.prefetch, self.max_weight) = match held {
@@ -35,7 +35,7 @@ impl AckDelay {
         self.is_due = true;
     }
 
-    /// Whether these messages wait, while so many deliveries are held.
+    /// Whether these messages may wait while `held` deliveries are held.
     pub(super) fn defers(&mut self, out: &[ToLeader], held: usize, window: Window) -> bool {
         let may_wait = |message: &ToLeader| {
             matches!(message, ToLeader::Written { .. } | ToLeader::Settle { reason: SettleReason::Acked, .. })

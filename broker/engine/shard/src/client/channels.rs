@@ -1,5 +1,5 @@
-//! What each channel of this node has under way with a queue. So the cost of closing a channel
-//! depends only on what that channel has.
+//! An index of each channel's consumers, requests and deliveries, so that the cost of closing a channel depends only on
+//! that channel.
 
 use std::collections::BTreeSet;
 
@@ -16,13 +16,13 @@ pub(super) type ChannelKey = (u64, u16);
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Channels(FxHashMap<ChannelKey, Channel>);
 
-/// One channel's consumers, gets and questions, by their numbers, and messages.
+/// The numbers of one channel's consumers, gets and queries, and its deliveries.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Channel {
     pub(super) consumers: BTreeSet<u64>,
     pub(super) gets: BTreeSet<u64>,
     pub(super) queries: BTreeSet<u64>,
-    /// Offsets of the messages that it got and may still have.
+    /// The offsets of the delivered messages that it may still hold.
     delivered: Vec<u64>,
     /// At this length the list is cleaned up.
     full: usize,
@@ -33,8 +33,8 @@ impl Channels {
         self.0.entry(channel).or_default()
     }
 
-    /// Removes something that a channel had. A channel with nothing left is forgotten, as the queue
-    /// is not told when a channel closes that only asked questions.
+    /// Removes an item of a channel. An empty channel is dropped, because the queue is not notified when a channel
+    /// closes that has only sent queries.
     pub(super) fn end(&mut self, channel: ChannelKey, remove: impl FnOnce(&mut Channel)) {
         let Some(known) = self.0.get_mut(&channel) else { return };
         remove(known);
@@ -43,13 +43,12 @@ impl Channels {
         }
     }
 
-    /// The channel is closed. Returns what it had.
+    /// Removes and returns a closed channel.
     pub(super) fn close(&mut self, channel: ChannelKey) -> Channel {
         self.0.remove(&channel).unwrap_or_default()
     }
 
-    /// A message is on its way to a channel. `holds` says whether the channel still has a given
-    /// message.
+    /// Records a delivery to a channel. `holds` determines whether the channel still holds an earlier one.
     pub(super) fn record_delivery(&mut self, key: ConsumerKey, offset: u64, holds: impl Fn(u64) -> bool) {
         let channel = self.of((key.connection, key.channel));
         if channel.delivered.len() >= channel.full.max(MIN_CLEANUP) {

@@ -1,5 +1,5 @@
-//! The way of deliveries through an entry node: from the leader to a channel, and back as written,
-//! settled or returned.
+//! The path of deliveries through an entry node: from the leader to a channel, and back as written, settled or
+//! returned.
 
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, Delivery, ReadFrom, ToLeader};
@@ -11,7 +11,7 @@ use super::{QueueClient, Replies};
 use crate::step::ToChannel;
 
 impl QueueClient {
-    /// Tells the leader that so many deliveries to a consumer are no longer under way.
+    /// Reports to the leader that this many deliveries to a consumer are no longer in flight.
     pub(super) fn free_window(&mut self, number: u64, messages: u32) {
         let Some(consumer) = self.consumers.get_mut(&number) else { return };
         let before = u64::from(messages).min(consumer.unwritten_before);
@@ -37,8 +37,7 @@ impl QueueClient {
         }
     }
 
-    /// A stream's consumer acknowledged messages, so the leader may send it as many more. It never
-    /// holds any.
+    /// A stream's consumer acknowledged messages, so the leader may send it as many more. It never holds any.
     pub(super) fn acknowledged(&mut self, key: ConsumerKey, messages: u32) {
         let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
         let Some(reading) = &mut consumer.spec.reading else { return };
@@ -61,7 +60,7 @@ impl QueueClient {
         self.out.push(ToLeader::Settle { offsets, reason });
     }
 
-    /// Messages are returned, by their client or without its word.
+    /// Returns messages, on their client's request or on the broker's behalf.
     pub(super) fn returned(&mut self, offsets: Vec<Offset>, by_client: bool) {
         let offsets = self.without_outdated(offsets);
         self.requeue(offsets, by_client);
@@ -79,8 +78,8 @@ impl QueueClient {
         self.send(ToLeader::Release { offsets: released });
     }
 
-    /// If several clients here believe that they have the same message, only the last of them really returns it, as it
-    /// would otherwise be taken from its present holder.
+    /// If several local clients believe that they hold the same message, only the last return counts. An earlier one
+    /// would take the message from its current holder.
     fn without_outdated(&mut self, mut offsets: Vec<Offset>) -> Vec<Offset> {
         if !self.outdated.is_empty() {
             offsets.retain(|offset| {
@@ -114,7 +113,7 @@ impl QueueClient {
         }
     }
 
-    /// Notes that a channel gets this message, for a consumer with this prefetch or for a get.
+    /// Records a delivery to a consumer with this prefetch, or to a get.
     pub(super) fn record_delivery(&mut self, delivery: &Delivery, prefetch: Option<usize>) {
         self.ack_delay.delivered(self.held.len(), prefetch, delivery.message.weight());
         self.hold(delivery);
@@ -124,7 +123,7 @@ impl QueueClient {
         self.channels.record_delivery(key, delivery.offset.0, holds);
     }
 
-    /// Sends a delivery back whose consumer or get is gone.
+    /// Returns a delivery whose consumer or get no longer exists.
     pub(super) fn return_undeliverable(&mut self, delivery: Delivery) {
         self.undeliverable += 1;
         self.hold(&delivery);

@@ -1,7 +1,6 @@
-//! The client side of a queue: everything that clients of *this* node have under way with it,
-//! wherever the queue is led (§4.8, §6.8). It keeps each publish until it is answered, each
-//! delivery until its acknowledgement or return is committed, and each request until its answer. So
-//! it can repeat all of that to the next leader, or over the next link.
+//! The client side of a queue: the state of *this* node's clients, wherever the queue is led (§4.8, §6.8). It keeps
+//! each publish until it is answered, each delivery until its acknowledgement or return is committed, and each request
+//! until its answer. It can therefore repeat all of them to the next leader, or over the next link.
 
 mod ack_delay;
 mod channels;
@@ -69,19 +68,18 @@ pub(crate) struct QueueClient {
     attaching: FxHashSet<u64>,
     /// Consumers whose channel waits for [`ToChannel::Demand`], and until when.
     report_deadlines: BTreeMap<u64, Moment>,
-    /// What each channel has under way with this queue.
+    /// The same state, indexed by channel.
     channels: Channels,
     /// Consumers that have written something in this turn.
     wrote: Vec<u64>,
     held: HeldMessages,
-    /// Clients here that got a message before its present holder, and have not answered since. This
-    /// happens when this node was cut off and its claim came too late (§2.7). A return does not say
-    /// which delivery it is about.
+    /// Local clients that received a message before its current holder, and have not answered since. This happens when
+    /// this node was cut off and its claim came too late (§2.7). A return does not identify its delivery.
     outdated: FxHashMap<u64, Vec<ConsumerKey>>,
     gets: BTreeMap<u64, ConsumerKey>,
     queries: BTreeMap<u64, Query>,
     last_query: u64,
-    /// How many deliveries have gone back because their consumer was gone.
+    /// The number of deliveries that were returned because their consumer no longer existed.
     undeliverable: u64,
     /// Answers of this turn, in case the lease turns out to be lost.
     just_answered: Vec<(u64, Query)>,
@@ -99,7 +97,7 @@ pub(crate) struct QueueClient {
 }
 
 impl QueueClient {
-    /// Whether nothing is under way, so that it can be dropped.
+    /// Whether it has no state, so that it can be dropped.
     pub(crate) fn is_idle(&self) -> bool {
         self.publishers.is_empty()
             && self.consumers.is_empty()
@@ -112,7 +110,7 @@ impl QueueClient {
             && !self.has_just_answered()
     }
 
-    /// Whether it has answered something in this turn that may have to be taken back.
+    /// Whether this turn has a reply that may have to be withdrawn.
     pub(crate) fn has_just_answered(&self) -> bool {
         !(self.just_answered.is_empty() && self.just_empty.is_empty())
     }
@@ -128,7 +126,7 @@ impl QueueClient {
             || !self.out.is_empty()
     }
 
-    /// Begins a turn. The answers of the last one have left permanently.
+    /// Begins a turn. The replies of the last one can no longer be withdrawn.
     pub(crate) fn begin(&mut self) {
         self.just_answered.clear();
         self.just_empty.clear();
@@ -140,7 +138,7 @@ impl QueueClient {
         }
     }
 
-    /// No leader is connected, or its epoch is over: nothing said so far counts (§6.8).
+    /// The leader is disconnected, or its epoch has ended, so all messages sent to it are void (§6.8).
     pub(crate) fn detach(&mut self) {
         self.attached = false;
         self.out.clear();
@@ -151,8 +149,8 @@ impl QueueClient {
         }
     }
 
-    /// The queue gets another leader. Consumers that asked for it are cancelled. What they hold is
-    /// returned, except messages that are being written and need no acknowledgement.
+    /// Cancels the consumers that requested it for a failover. Their messages are returned, except those that are being
+    /// written and need no acknowledgement.
     pub(crate) fn failed_over(&mut self, replies: &mut Replies) {
         let cancelled = |consumer: &&mut Consumer| consumer.cancel_on_failover && consumer.attached;
         let mut consumers: Vec<&mut Consumer> = self.consumers.values_mut().filter(cancelled).collect();
@@ -174,7 +172,7 @@ impl QueueClient {
         self.consumers.retain(|_, consumer| !consumer.cancelled || !consumer.unsettled.is_empty());
     }
 
-    /// A leader is connected: sends it the claim, then everything unanswered.
+    /// Sends the claim to a newly connected leader, followed by all unanswered requests.
     pub(crate) fn attach(&mut self, node: NodeId, now: Moment, settings: &Settings) {
         self.detach();
         self.attached(now, settings);
@@ -245,8 +243,7 @@ impl QueueClient {
         self.publishers.resend_ended(&mut self.out);
     }
 
-    /// Handles a message of the leader that has our claim. `counted` says that clients want to see
-    /// delivery counts.
+    /// Handles a message of the leader that has this node's claim. If `counted` is set, deliveries carry their count.
     pub(crate) fn message(
         &mut self,
         now: Moment,
@@ -351,8 +348,7 @@ impl QueueClient {
         }
     }
 
-    /// Time has passed. Publishes that waited too long are refused (§4.5), and everything is
-    /// repeated to a leader that does not answer.
+    /// Refuses publishes that have timed out (§4.5), and repeats the others if the leader does not answer.
     pub(crate) fn tick(&mut self, now: Moment, settings: &Settings) {
         self.ack_delay.tick();
         self.publishers.tick(now, settings);
@@ -362,8 +358,8 @@ impl QueueClient {
         }
         let since = *self.waiting_since.get_or_insert(now).max(&mut self.last_activity);
         if self.attached && now.micros_since(since) >= self.resend_timeout {
-            // Only publishes are ever dropped on their way, and only they may be sent twice over
-            // one link: a second claim would take back what is under way to this node.
+            // Only publishes are ever dropped, and only they may be sent twice over one link: a second claim would
+            // revoke the deliveries in flight to this node.
             self.last_activity = now;
             self.resend_timeout = self.resend_timeout.saturating_mul(2).min(settings.resend_after * 16);
             self.publishers.resend_all(settings, &mut self.out);
@@ -377,7 +373,7 @@ impl QueueClient {
         }
     }
 
-    /// Ends the turn: passes on its confirms as ranges, and reports what was written.
+    /// Ends the turn: passes on its confirms as ranges, and reports the written deliveries.
     pub(crate) fn flush(&mut self, queue: QueueId, replies: &mut Replies) {
         let (attached, out) = (self.attached, &mut self.out);
         self.publishers.flush(queue, replies, |message| {
@@ -395,13 +391,13 @@ impl QueueClient {
         }
     }
 
-    /// Limits what is kept only for a new leader.
+    /// Bounds the state that is kept only for a new leader.
     pub(crate) fn trim(&mut self, settings: &Settings) {
         self.publishers.trim(settings);
     }
 
-    /// Takes back a reply that must not be sent, as the lease is lost: its message is returned, or
-    /// its question is asked again. False if the reply needs no lease or is not this queue's.
+    /// Withdraws a reply because the lease has expired: its message is returned, or its query is repeated. Returns
+    /// false if the reply needs no lease or is not this queue's.
     pub(crate) fn withdraw_reply(&mut self, reply: &ToChannel, is_remote: bool) -> bool {
         match reply {
             ToChannel::Deliver { consumer, offset, .. } => {
@@ -409,7 +405,7 @@ impl QueueClient {
                 if let Some(consumer) = self.consumers.get_mut(consumer) {
                     consumer.unsettled.retain(|unsettled| *unsettled != offset.0);
                 }
-                // No socket will take it, so its place in the leader's window would stay occupied forever.
+                // It is never written, so it would otherwise occupy the leader's window forever.
                 self.free_window(*consumer, 1);
                 // A release keeps the message's place and count. But a remote leader may have sent later messages
                 // already, and a message that they overtake must be marked as redelivered.
@@ -445,7 +441,7 @@ impl QueueClient {
         }
     }
 
-    /// The queue is deleted, so all waiting clients are told (§5.6).
+    /// Notifies all waiting clients that the queue is deleted (§5.6).
     pub(crate) fn deleted(mut self, queue: QueueId, replies: &mut Replies) {
         self.attached = false;
         self.publishers.refuse_all();

@@ -51,8 +51,7 @@ struct PublishingSession {
     /// Its channel is closed, so the session ends when nothing is pending.
     closed: bool,
     answers: Answers,
-    /// The last request of the leader to send again from a sequence number, and when it was
-    /// followed.
+    /// The sequence number from which the leader last requested a resend, and the time of that resend.
     again: Option<(u64, Moment)>,
 }
 
@@ -109,12 +108,12 @@ impl Publishers {
         self.sessions.is_empty()
     }
 
-    /// Whether a new leader would not have to be told of ended sessions.
+    /// Whether no ended session has to be reported to a new leader.
     pub(super) fn has_no_ended(&self) -> bool {
         self.ended.is_empty()
     }
 
-    /// Whether channels have to be told something at the end of the turn.
+    /// Whether there are answers for channels at the end of the turn.
     pub(super) fn has_answers(&self) -> bool {
         !self.answered.is_empty()
     }
@@ -178,7 +177,7 @@ impl Publishers {
         out: &mut Vec<ToLeader>,
     ) {
         let Some(publisher) = self.sessions.get_mut(&session) else { return };
-        // The leader asks this for every message behind the gap, so it is done only once.
+        // The leader requests this for every message after the gap, but one resend is enough.
         let is_recent = |at| now.micros_since(at) < settings.replica.resend;
         if publisher.again.is_some_and(|(same, at)| same == from && is_recent(at)) {
             return;
@@ -187,7 +186,7 @@ impl Publishers {
         publisher.resend(session, from, settings, out);
     }
 
-    /// Tells the leader again which sessions have ended.
+    /// Reports the ended sessions to the leader again.
     pub(super) fn resend_ended(&self, out: &mut Vec<ToLeader>) {
         out.extend(self.ended.iter().map(|session| ToLeader::EndSession { session: *session }));
     }
@@ -244,7 +243,7 @@ impl Publishers {
         sessions
     }
 
-    /// Time has passed, so publishes that waited too long are nacked (§4.5).
+    /// Nacks the publishes that have timed out (§4.5).
     pub(super) fn tick(&mut self, now: Moment, settings: &Settings) {
         for (session, publisher) in &mut self.sessions {
             let mut late = false;
@@ -263,8 +262,7 @@ impl Publishers {
         }
     }
 
-    /// Ends the turn: passes on its answers as ranges, and ends closed sessions without pending
-    /// publishes.
+    /// Ends the turn: passes on its answers as ranges, and ends closed sessions without pending publishes.
     pub(super) fn flush(&mut self, queue: QueueId, replies: &mut Replies, mut send: impl FnMut(ToLeader)) {
         let mut answered = std::mem::take(&mut self.answered);
         for session in answered.drain(..) {

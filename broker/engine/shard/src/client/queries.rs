@@ -14,7 +14,7 @@ pub(super) struct Query {
     pub(super) channel: u16,
     pub(super) request: u64,
     pub(super) kind: QueryKind,
-    /// The value of [`QueueClient::undeliverable`] when it was asked.
+    /// The value of [`QueueClient::undeliverable`] when the query was sent.
     undeliverable: u64,
 }
 
@@ -29,7 +29,7 @@ pub(super) enum QueryKind {
 }
 
 impl QueryKind {
-    /// The message that asks it, under a number of this node.
+    /// The message for the leader, with this node's number for the query.
     pub(super) fn message(&self, request: u64) -> ToLeader {
         match *self {
             Self::Purge => ToLeader::Purge { request },
@@ -64,7 +64,7 @@ impl QueueClient {
         number.into_iter().for_each(|number| self.drop_query(number));
     }
 
-    /// Forgets a question. The leader is notified if it would otherwise keep waiting for messages.
+    /// Drops a query. The leader is notified if it would otherwise keep waiting for messages.
     pub(super) fn drop_query(&mut self, number: u64) {
         if let Some(Query { kind: QueryKind::Fetch(_), .. }) = self.queries.remove(&number) {
             self.send(ToLeader::Fetch { request: number, fetch: None });
@@ -76,7 +76,7 @@ impl QueueClient {
         let Some(query) = self.queries.remove(&number) else { return };
         let Query { connection, channel, request, .. } = query;
         self.channels.end((connection, channel), |channel| _ = channel.queries.remove(&number));
-        // A delivery has been sent back since and may not have arrived yet, so the leader is asked again after it.
+        // A delivery was returned since and may not have arrived yet, so the barrier is repeated after it.
         if query.kind == QueryKind::Barrier && query.undeliverable != self.undeliverable {
             return self.ask(self.last_activity, (connection, channel, request), QueryKind::Barrier);
         }

@@ -95,7 +95,7 @@ impl QueueClient {
         }
     }
 
-    /// Notes who waits for the answer to a get.
+    /// Registers a get that waits for its answer.
     pub(super) fn wait_for(&mut self, get: ConsumerKey) {
         self.gets.insert(get.number, get);
         self.channels.of((get.connection, get.channel)).gets.insert(get.number);

@@ -1,6 +1,6 @@
-//! Passes shares of a channel-wide prefetch to the leader, and its reports back. If the leader is
-//! unreachable or too old to know shares, the channel is told that the queue has no backlog, so that
-//! its other consumers can use the share.
+//! Passes shares of a channel-wide prefetch to the leader, and its reports back. If the leader is unreachable or too
+//! old to support shares, the queue is reported to have no backlog, so that the channel's other consumers can use the
+//! share.
 
 use warren_queue_messages::{ConsumerKey, Share, ToLeader};
 use warren_replication::types::Moment;

@@ -1,10 +1,9 @@
-//! The message metadata that a queue's rules need: priority, due time, body size, group and
-//! deduplication key. It is read from each entry when that commits. For inherited messages, and for entries
-//! that are no longer in memory, it is learned by reading the log in order. Messages become ready in order, so
-//! those behind an unread one wait for it.
+//! The message metadata that a queue's rules need: priority, due time, body size, group and deduplication key. It is
+//! read from each entry when that commits. For inherited messages, and for entries that are no longer in memory, the
+//! log is read in order. Messages become ready in order, so an unread one blocks those after it.
 //!
-//! A queue without such rules, whose messages have neither a time to live, a high priority, a delivery time nor a
-//! request for notifications, costs only a look at one flag for each entry.
+//! A queue without such rules checks only one flag per entry, unless a message has a TTL, a high priority, a delivery
+//! time or a request for notifications.
 
 use std::sync::Arc;
 
@@ -45,8 +44,7 @@ fn needs_envelopes(rules: &Rules) -> bool {
         || rules.kind == Kind::Delayed
 }
 
-/// The rules that decide what is learned about each message. If these stay the same, no message has
-/// to be examined again.
+/// The rules that determine each message's metadata. While they stay the same, no message has to be examined again.
 fn metadata_rules(rules: &Rules) -> (Option<u64>, bool, Option<&GroupKey>) {
     (rules.message_ttl, rules.max_bytes.is_some(), rules.groups.as_ref())
 }
@@ -63,8 +61,7 @@ impl Intake {
         }
     }
 
-    /// The rules have changed. Existing messages are examined again if the new rules need to know
-    /// something else.
+    /// Applies changed rules. Existing messages are examined again if the new rules need other metadata.
     pub(super) fn adopt(
         &mut self,
         rules: Arc<Rules>,
@@ -76,7 +73,7 @@ impl Intake {
             && metadata_rules(&before) != metadata_rules(&self.rules)
         {
             queue.clear_due_times();
-            // Groups are assigned in order, so a read that is under way must not overtake older messages.
+            // Groups are assigned in order, so a pending read must not overtake older messages.
             self.seek = Seek::default();
             self.schedule_examination(queue_state);
         }
@@ -118,7 +115,7 @@ impl Intake {
         self.unexamined.contains(offset)
     }
 
-    /// Takes in the messages of a committed entry.
+    /// Adds the messages of a committed entry to the queue, or schedules their examination.
     pub(super) fn committed(
         &mut self,
         queue: &mut Queue<ConsumerKey>,
@@ -176,8 +173,7 @@ impl Intake {
         let mut last = None;
         for entry in entries {
             for_each_message(entry, |time, offset, message| {
-                // Entries that are not committed yet may still change, so their messages are
-                // skipped.
+                // Entries that are not committed yet may still change, so their messages are skipped.
                 if self.unexamined.remove_one(offset) {
                     self.examine(queue, codec, (time, offset, message));
                 }
@@ -189,7 +185,7 @@ impl Intake {
         self.seek.fell_short(last, end);
     }
 
-    /// Adds a message to the queue, with everything that its envelope says about its stay there.
+    /// Adds a message to the queue, with the metadata from its envelope.
     fn examine(&mut self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Message)) {
         let (rules, (time, offset, message)) = (&*self.rules, stored);
         let envelope = codec.envelope_of(message);

@@ -5,13 +5,13 @@
 //!    another node may hold, so the turn ends here. It also does at a standby site.
 //! 3. **Retire** refused and expired messages, which must not be delivered.
 //! 4. **Dispatch.**
-//! 5. **Enforce** the limits and **reply**. Both follow dispatch: a waiting consumer gets a message even if its TTL or the
-//!    length limit is 0, and a count or a barrier covers the deliveries and drops of this turn.
-//! 6. **Hand off** the results: transfers to the mover, notes to the log and requests to the catalog. The earlier phases
-//!    produce them.
+//! 5. **Enforce** the limits and **reply**. Both follow dispatch: a waiting consumer gets a message even if its TTL or
+//!    the length limit is 0, and a count or a barrier covers the deliveries and drops of this turn.
+//! 6. **Hand off** the results: transfers to the mover, notes to the log and requests to the catalog. The earlier
+//!    phases produce them.
 //!
-//! All proposals of the turn then form one log entry. If a phase ends the turn early, a commit or a [`super::Part::wakeup`]
-//! causes the next one.
+//! All proposals of the turn then form one log entry. If a phase ends the turn early, a commit or a
+//! [`super::Part::wakeup`] causes the next one.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 

@@ -1,13 +1,16 @@
-//! Requests of entry nodes that wait for an answer: gets, purges, counts and conditional deletes.
+//! Requests of entry nodes that wait for an answer: gets, purges, counts, barriers and conditional deletes.
 //!
-//! A client that returns or publishes a message and then asks must find the message in its place.
-//! So a question waits until the returns and publishes that its process sent before are committed.
-//! If other messages are ready, a get waits only for the publishes of its own channel and for the
-//! returns. Settled messages are gone immediately, so nothing waits for settles, except in a queue with
-//! message groups: there a settle counts as a return, because it unblocks the next message.
+//! A query must observe its client's earlier returns and publishes, so it waits until those of its process are
+//! committed. If other messages are ready, a get waits only for the returns and for the publishes of its own channel.
+//! Settled messages disappear immediately, so no query waits for settles. With message groups, however, a settle counts
+//! as a return, because it unblocks the next message.
 //!
-//! While the queue is closed, nothing is answered: the queue is about to be deleted, and then these
-//! requests fail.
+//! A *barrier* is a count that does not use the queue. An entry node sends one after it cancels a consumer or closes a
+//! channel, and replies to its client only after the answer. By then the requeues, the deliveries to the remaining
+//! consumers and the length limits have taken effect on all nodes. Publishes and deliveries never wait for a barrier.
+//!
+//! While the queue is being deleted, only requests to close it are answered. The others fail with the deletion, so an
+//! auto-delete queue is gone before its last consumer's cancel is confirmed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -38,7 +41,7 @@ pub(super) enum Query {
     },
 }
 
-/// A question that waits until entry `until` is committed.
+/// A query that waits until entry `until` is committed.
 #[derive(Debug, Serialize, Deserialize)]
 struct Pending {
     from: Process,
@@ -62,10 +65,9 @@ pub(super) struct Queries {
     returns: BTreeMap<Process, Index>,
     /// For each channel, the last uncommitted entry that holds publishes of it.
     publishes: BTreeMap<Channel, Index>,
-    /// The last entry that notes a use of the queue or a purge. An answer tells the client that those count.
+    /// The last entry that notes a use of the queue or a purge. An answer implies that both are durable.
     noted: Index,
-    /// Questions that are not due yet. Entry nodes send each of their open requests only once,
-    /// which bounds them.
+    /// Queries that are not due yet. Entry nodes send each open request only once, which bounds them.
     pending: VecDeque<Pending>,
     /// Gets that may be served.
     gets: VecDeque<ConsumerKey>,
@@ -74,12 +76,12 @@ pub(super) struct Queries {
 }
 
 impl Queries {
-    /// Whether anything here needs ticks to continue.
+    /// Whether any query is unanswered, apart from purges that wait for their commit.
     pub(super) fn is_waiting(&self) -> bool {
         !self.gets.is_empty() || !self.pending.is_empty()
     }
 
-    /// Gives back memory that only a busy queue needs.
+    /// Frees the memory that only a busy queue needs.
     pub(super) fn shrink(&mut self) {
         self.pending.shrink_to_fit();
         if self.publishes.is_empty() {
@@ -115,8 +117,7 @@ impl Queries {
         self.publishes.retain(|_, entry| *entry > index);
     }
 
-    /// Everything proposed so far is, or will be, in entries up to `last`. A proposal that was
-    /// expected in a later entry turned out to be in the log already.
+    /// All proposals so far are in entries up to `last`. A proposal that was expected in a later entry was a duplicate.
     pub(super) fn sealed(&mut self, last: Index) {
         let entries = self.returns.values_mut().chain(self.publishes.values_mut()).chain([&mut self.noted]);
         for entry in entries.chain(self.pending.iter_mut().map(|pending| &mut pending.until)) {
@@ -124,7 +125,7 @@ impl Queries {
         }
     }
 
-    /// Keeps a question until it is due. `is_empty` says that no message is ready.
+    /// Keeps a query until it is due. `is_empty` means that no message is ready.
     pub(super) fn push(&mut self, from: Process, query: Query, is_empty: bool) {
         let publishes = match query {
             Query::Get(key) if !is_empty => self.publishes.get(&(from, key.connection, key.channel)).copied(),
@@ -134,8 +135,7 @@ impl Queries {
         self.pending.push_back(Pending { from, query, until });
     }
 
-    /// Removes and returns the questions that are due, in order. If the queue is about to be
-    /// deleted (`goes`), only requests to close it are answered.
+    /// Removes and returns the queries that are due, in order. While the queue `is_deleting`, only closes are due.
     pub(super) fn due(&mut self, is_deleting: bool) -> Vec<(Process, Query)> {
         let mut due = Vec::new();
         self.pending.retain(|pending| {
@@ -148,7 +148,7 @@ impl Queries {
         due
     }
 
-    /// Drops the questions of these processes, which no longer wait for answers.
+    /// Drops the queries of these processes, which no longer wait for answers.
     pub(super) fn forget(&mut self, is_affected: impl Fn(Process) -> bool) {
         self.pending.retain(|pending| !is_affected(pending.from));
         self.gets.retain(|key| !is_affected(key.process));
@@ -185,12 +185,12 @@ impl Queries {
         self.purges.iter().any(|purge| purge.from == from && purge.request == request)
     }
 
-    /// Starts a purge of so many messages, which is answered when those in `rest` are settled.
+    /// Starts a purge of this many messages, which is answered when the `unsettled` ones are settled.
     pub(super) fn purge(&mut self, from: Process, request: u64, messages: u64, unsettled: RangeSet) {
         self.purges.push_back(Purge { from, request, messages, unsettled });
     }
 
-    /// A message that nobody held is settled.
+    /// A message without a holder is settled.
     pub(super) fn settled(&mut self, offset: u64) {
         for purge in &mut self.purges {
             if purge.unsettled.remove_one(offset) {

@@ -1,5 +1,4 @@
-//! Deduplication for queues whose keys hold only while their message is queued
-//! ([`Rules::releases_keys`]).
+//! Deduplication for queues whose keys hold only while their message is queued ([`Rules::releases_keys`]).
 //!
 //! The leader indexes the keys of the messages in the queue. The index is derived from the messages alone, so a new
 //! leader rebuilds it and holds publishes back until then. It takes about 55 bytes per key.

@@ -1,8 +1,7 @@
-//! What the leader of a delay queue knows about the messages that wait: their ids, to find them
-//! again, and the new times of those that were moved. Memory for each message with an id: a hash of
-//! it and the offset, 24 bytes.
+//! The index of a delay queue's messages: their IDs, and the new times of those that were moved. Each message with an
+//! ID takes 24 bytes, for a hash of the ID and the offset.
 //!
-//! Everything here is learned from the log, so a new leader comes to the same.
+//! The index is derived from the log alone, so every leader builds the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,33 +15,31 @@ use warren_ranges::{PackedSet, RangeSet};
 use crate::dedup_keys;
 use crate::schedule::StoredCommand;
 
-/// Ids of messages that have left are not looked for while there are fewer than this.
+/// The IDs of settled messages are not swept while there are fewer than this.
 const MIN_CLEANUP: usize = 1_024;
 
-/// A hash of 128 bits. With so many, two ids never share one, so that a message need not be read to
-/// be found.
+/// A 128-bit hash. Collisions are negligible, so a message is found without being read.
 type Id = (u64, u64);
 
 /// The new time of a message.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Moved {
-    /// The command in the log that moved it. It stays there for as long as the message.
+    /// The command that moved the message. It stays live for as long as the message.
     command: u64,
     due: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Schedule {
-    /// Ids with offsets, also of some messages that have left.
+    /// IDs with offsets, including those of some settled messages.
     ids: PackedSet<(Id, u64)>,
     swept_to: Option<(Id, u64)>,
     moved: BTreeMap<u64, Moved>,
     /// Commands in the log, with the number of messages that still need them.
     commands: FxHashMap<u64, usize>,
-    /// Messages that are about to be moved, with the latest command that does it. They are due no more
-    /// before that is committed.
+    /// Messages that are about to be moved, with the latest such command. They are not due before it is committed.
     moving: FxHashMap<u64, u64>,
-    /// What is still to be settled: messages that were cancelled, and commands that are done with.
+    /// The cancelled messages and finished commands that are still to be settled.
     finished: BTreeSet<u64>,
 }
 
@@ -52,8 +49,8 @@ fn id_of(id: &[u8]) -> Id {
 }
 
 impl Schedule {
-    /// Takes in a committed message of the log; `time` is that of its entry. True if it is a command,
-    /// which the queue itself must not know.
+    /// Indexes a committed message, or applies it if it is a command. `time` is that of its entry. Returns true for a
+    /// command, which must not be added to the queue.
     pub(super) fn take(
         &mut self,
         queue: &mut Queue<ConsumerKey>,
@@ -70,7 +67,7 @@ impl Schedule {
         false
     }
 
-    /// Does what a committed command says.
+    /// Applies a committed command.
     fn apply(&mut self, queue: &mut Queue<ConsumerKey>, time: u64, command: u64, taken: &StoredCommand) {
         for &target in &taken.targets {
             match taken.command {
@@ -99,7 +96,7 @@ impl Schedule {
         }
     }
 
-    /// A message needs its command no more.
+    /// A message no longer needs its command.
     fn release_command(&mut self, moved: Option<Moved>) {
         let Some(Moved { command, .. }) = moved else { return };
         let Some(needed) = self.commands.get_mut(&command) else { return };
@@ -127,20 +124,19 @@ impl Schedule {
         self.finished.remove(&offset);
     }
 
-    /// Takes what is to be settled now, ascending.
+    /// Takes the offsets that are to be settled, ascending.
     pub(super) fn take_finished(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.finished).into_iter().collect()
     }
 
-    /// The messages that wait under this id, ascending.
+    /// The waiting messages with this ID, ascending.
     pub(super) fn waiting(&self, queue: &Queue<ConsumerKey>, id: &[u8]) -> Vec<u64> {
         let id = id_of(id);
         let all = self.ids.iter_from((id, 0)).map_while(|(found, offset)| (found == id).then_some(offset));
         all.filter(|offset| queue.is_ready(*offset) || queue.is_delayed(*offset)).collect()
     }
 
-    /// These messages are going to be moved by a command that is on its way into the log. Until then
-    /// they stay.
+    /// Suspends these messages until the proposed command that moves them is committed.
     pub(super) fn moving(&mut self, queue: &mut Queue<ConsumerKey>, targets: &[u64], command: u64) {
         for &target in targets {
             queue.delay(target, None);
@@ -148,8 +144,8 @@ impl Schedule {
         }
     }
 
-    /// Of messages whose rest seems to be over, those that are due. A message that was moved more than
-    /// once may have got up too early, and rests again.
+    /// Selects the due messages among those whose delay has `ended`. A message that was moved more than once may have
+    /// reached an outdated time, and is delayed again.
     pub(super) fn due(&self, queue: &mut Queue<ConsumerKey>, ended: Vec<u64>, now: u64) -> Vec<u64> {
         let mut due = ended;
         due.retain(|offset| {
@@ -163,7 +159,7 @@ impl Schedule {
         due
     }
 
-    /// The first messages in this order that are due after this time and offset, at most so many.
+    /// Up to `limit` due times and offsets that follow `after`, ascending.
     pub(super) fn after(&self, queue: &Queue<ConsumerKey>, after: (u64, u64), limit: usize) -> Vec<(u64, u64)> {
         let mut found = queue.due_after(after, limit);
         let moved = self.moved.iter().map(|(offset, moved)| (moved.due, *offset));

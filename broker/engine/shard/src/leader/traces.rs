@@ -1,4 +1,4 @@
-//! Notes what happens to the messages of a queue whose policy traces them.
+//! Records the events of messages in a queue whose policy traces them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use warren_replication::types::{Assignment, Offset, Session};
 
 use crate::step::{Trace, TraceEvent};
 
-/// The notes of one turn.
+/// The traces of one turn.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Traces {
     is_on: bool,
@@ -19,13 +19,13 @@ pub(crate) struct Traces {
 }
 
 fn id(codec: &dyn Codec, message: &Message) -> Option<Bytes> {
-    // Copied, so that the note does not keep a whole log entry in memory.
+    // Copied, so that the trace does not keep a whole log entry in memory.
     let id = codec.envelope_of(message).id?;
     Some(Bytes::copy_from_slice(&id))
 }
 
 impl Traces {
-    /// Turns tracing on or off, as the queue's policy says.
+    /// Enables or disables tracing.
     pub(super) fn turn_on(&mut self, is_on: bool) {
         self.is_on = is_on;
     }
@@ -59,7 +59,7 @@ impl Traces {
         }
     }
 
-    /// The same happens to all of these.
+    /// Records one event for all these messages.
     pub(super) fn all(&mut self, offsets: impl IntoIterator<Item = Range<u64>>, event: &TraceEvent) {
         if self.is_on {
             let trace = |offsets| Trace { offsets, id: None, event: event.clone() };
@@ -67,7 +67,7 @@ impl Traces {
         }
     }
 
-    /// What was noted since the last time.
+    /// Takes the traces since the last call.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Trace> {
         self.notes.drain(..)
     }

@@ -63,7 +63,8 @@ impl Common {
         Wakeup::ticks_if(!self.waiting.is_empty() || !self.held_back.is_empty())
     }
 
-    /// Drops the open requests of the disconnected processes. An answer would be taken for that of the repeated request.
+    /// Drops the open requests of the disconnected processes. An answer would be taken for that of the repeated
+    /// request.
     pub(super) fn disconnected(&mut self, disconnect: Disconnect<'_>) {
         match disconnect {
             Disconnect::Link(node) => {

@@ -1,4 +1,4 @@
-//! Consumers that have asked a leader to use up their credit. Queues and streams share this.
+//! Consumers that have asked their leader to use up their credit.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ impl Drains {
         _ = if flow.drain { self.0.insert(consumer, flow.number) } else { self.0.remove(&consumer) };
     }
 
-    /// Reports the consumers for which `drain` says that no credit is left.
+    /// Reports the consumers for which `drain` returns that no credit is left.
     pub(crate) fn report(&mut self, outboxes: &mut Outboxes, mut drain: impl FnMut(&ConsumerKey) -> bool) {
         for (consumer, flow) in self.0.extract_if(.., |consumer, _| drain(consumer)) {
             // Answers follow the deliveries of this turn, as the report has to.

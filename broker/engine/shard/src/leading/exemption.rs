@@ -1,5 +1,5 @@
-//! Keeps length limits from removing the messages of a restore or a standby site. The original queue may have held more than
-//! its limits, because unacknowledged messages do not count, and a restore may add to a queue that is in use.
+//! Keeps length limits from removing the messages of a restore or a standby site. The original queue may have held more
+//! than its limits, because unacknowledged messages do not count, and a restore may add to a queue that is in use.
 //!
 //! While any copied message is live, each limit is raised to the size that the queue had when the last one arrived.
 

@@ -25,11 +25,11 @@ use crate::dedup_keys;
 use crate::leading::{Log, Outboxes};
 use crate::stream::bounds;
 
-/// The most positions that a queue stores. A user may create half of those that the other users leave.
+/// The maximum number of positions in a queue. A user may create half of those that the other users leave.
 const MAX_POSITIONS: usize = 131_072;
 /// The longest name of a position, in bytes.
 const MAX_NAME: usize = 512;
-/// The most metadata of one position, and of all positions of a queue, in bytes.
+/// The limits on the metadata of one position, and of all positions of a queue, in bytes.
 const MAX_METADATA: usize = 1 << 20;
 const MAX_TOTAL_METADATA: usize = 64 << 20;
 

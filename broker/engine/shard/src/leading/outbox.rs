@@ -20,8 +20,8 @@ impl Outboxes {
         &mut self.0[place].1
     }
 
-    /// Sends what was gathered for connected processes; the others will ask again. True if any of
-    /// it needs the lease.
+    /// Sends the messages for connected processes; the others will repeat their requests. Returns whether any message
+    /// needs the lease.
     pub(crate) fn flush(
         &mut self,
         is_linked: impl Fn(Process) -> bool,

@@ -1,5 +1,5 @@
-//! The identities under which a message may arrive again over another connection: an origin (§4.8) or a named
-//! producer (§4.10). This takes them out of the envelopes, and ends origins that can send nothing more.
+//! The identities under which a message may arrive again over another connection: an origin (§4.8) or a named producer
+//! (§4.10). This module removes them from the envelopes, and ends the origins that can no longer send.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::settings::Settings;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Senders {
-    /// When each publisher's session was last heard of. A new leader counts from its own beginning.
+    /// The last activity of each publisher's session. A new leader counts from the start of its epoch.
     last_seen: BTreeMap<RemoteQueue, Moment>,
     last_check: Option<Moment>,
 }
@@ -36,7 +36,7 @@ impl Senders {
             if queue.is_session() {
                 self.last_seen.insert(*queue, log.clock.now);
             } else if log.queue_state().sessions().origin(queue).is_none() {
-                // The queue there may have been deleted and made again under the same name.
+                // The remote queue may have been deleted and declared again under the same name.
                 let outdated: Vec<RemoteQueue> = log.queue_state().sessions().outdated(queue).copied().collect();
                 for queue in outdated {
                     log.propose(Proposal::EndOrigin(queue));
@@ -46,7 +46,7 @@ impl Senders {
         senders
     }
 
-    /// Ends publishers' sessions that have been silent for long, and the oldest if there are too many.
+    /// Ends the publishers' sessions that have timed out, and the oldest if there are too many.
     pub(crate) fn end_silent(&mut self, log: &mut Log<'_>, settings: &Settings) {
         let (now, linger, max) = (log.clock.now, settings.session_linger, settings.publisher_sessions);
         if self.last_check.is_none_or(|at| now.micros_since(at) >= linger / 16) {

@@ -1,4 +1,4 @@
-//! Carries out the replica's actions, and sends the messages for entry nodes and the mover.
+//! Runs the replica's actions, and sends the messages for entry nodes and the mover.
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use crate::sleeper::Sleeper;
 use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, ReadRequest, Totals};
 use crate::stream::Stream;
 
-/// A list of actions with more room than this is not kept for reuse.
+/// A list of actions with a larger capacity is not reused.
 const MAX_REUSED_ACTIONS: usize = 256;
 
 impl LocalQueue {
-    /// Carries out the replica's actions, and those that follow from them.
+    /// Runs the replica's actions, and those that follow from them.
     pub(crate) fn run_actions(&mut self, turn: &mut Turn<'_>) {
         while !turn.actions.is_empty() {
             let mut actions = std::mem::take(turn.actions);
@@ -138,7 +138,7 @@ impl LocalQueue {
                 *partitions = count;
             }
             if released && needs_lease(&message) {
-                // It is sent if this leader continues after all (§6.5).
+                // It is sent if the handover is cancelled (§6.5).
                 kept.push((to.node, message));
             } else if to == me {
                 here.push(message);
@@ -158,7 +158,7 @@ impl LocalQueue {
         }
     }
 
-    /// Passes messages that move to an exchange on to the mover.
+    /// Passes the leader's transfers to the mover.
     pub(super) fn send_transfers(&mut self, turn: &mut Turn<'_>) {
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let transfers = leader.take_transfers(turn.cluster.me, copy.replica.queue_state(), turn.cluster.settings.codec);

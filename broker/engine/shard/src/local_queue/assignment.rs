@@ -1,4 +1,4 @@
-//! How a queue follows its entry in the catalog: new epochs and rules, handovers, and the end of its copy.
+//! Applies a queue's entry in the catalog: new epochs and rules, handovers, and the removal of its replica.
 
 use std::sync::Arc;
 
@@ -57,8 +57,8 @@ impl LocalQueue {
             _ => {}
         }
         self.plan_handover(handover, turn);
-        // §6.6: only the applied catalog makes a node drop its copy. If a leader has taken this
-        // node in again since, it counts on this very copy, and the catalog's state is out of date.
+        // §6.6: only the applied catalog makes a node drop its replica. If a leader has added this node again since, it
+        // relies on this very replica, and the applied catalog is outdated.
         if !keeps && self.copy.as_ref().is_some_and(|copy| copy.replica.leader_version() <= assignment.version) {
             self.retain(turn);
         }
@@ -69,9 +69,8 @@ impl LocalQueue {
         }
     }
 
-    /// Follows the handover that the catalog has planned. When a plan ends within the epoch, its
-    /// version is above everything that this leader has asked for, so the leader may deliver again
-    /// (§6.5).
+    /// Follows the handover that the catalog has planned. When a plan ends within the epoch, its version is above that
+    /// of all this leader's requests, so the leader may deliver again (§6.5).
     fn plan_handover(&mut self, to: Option<NodeId>, turn: &mut Turn<'_>) {
         let leads = self.assignment.as_ref().is_some_and(|assignment| self.leads(assignment.epoch));
         if leads && to.is_some() {
@@ -91,8 +90,7 @@ impl LocalQueue {
         }
     }
 
-    /// Takes a handover one step further. Deliveries that this turn has gathered are sent before
-    /// the catalog is asked.
+    /// Advances a handover. The deliveries of this turn are sent before the request to the catalog.
     pub(super) fn hand_over(&mut self, turn: &mut Turn<'_>) {
         let (Some(handover), Some(copy), Some(assignment)) = (&mut self.handover, &self.copy, &self.assignment) else {
             return;

@@ -9,7 +9,7 @@ use crate::step::Totals;
 
 /// The microseconds after which changed counters get an entry of their own.
 const DELAY: u64 = 1_000_000;
-/// The same if only empty gets were counted, so that polling a queue causes few writes.
+/// The delay if only empty gets were counted, so that polling a queue causes few writes.
 const POLLING_DELAY: u64 = 30_000_000;
 
 impl LocalQueue {

@@ -1,4 +1,4 @@
-//! How an idle queue gives its memory back.
+//! Frees the memory of idle queues.
 
 use warren_replication::types::{Moment, NodeId, Process};
 
@@ -6,18 +6,18 @@ use super::{LocalQueue, Turn};
 use crate::leading::Leading;
 use crate::sleeper::Sleeper;
 
-/// When a queue has to hear that a node is lost. Waking all of them would delay those that fail over.
+/// When a queue is notified of a lost node. Waking all queues would delay those that fail over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Notify {
     #[default]
     Now,
-    /// When it wakes. It does not lead, or no other node lacks an entry or has a client of it. Holds the
-    /// node whose link has broken meanwhile.
+    /// When it wakes, because it does not lead, or no other node lacks an entry or has a client of it. Holds the node
+    /// whose link has broken meanwhile.
     Later(Option<NodeId>),
 }
 
 impl LocalQueue {
-    /// The queue has fallen quiet, and gives back the memory that it needed for its work.
+    /// Frees the spare capacity of a queue that has become idle.
     pub(crate) fn shrink(&mut self) {
         if let Some(copy) = &mut self.copy {
             copy.replica.shrink_to_fit();
@@ -27,7 +27,7 @@ impl LocalQueue {
         }
     }
 
-    /// The queue has stayed quiet. Its parts sleep until they are used.
+    /// Puts the parts of an idle queue to sleep until they are used.
     pub(crate) fn sleep(&mut self, me: Process, now: Moment) {
         let may_sleep_through = match (&self.leading, &self.copy) {
             (Some(Leading::Queue(leader)), Some(copy)) => {
@@ -40,7 +40,7 @@ impl LocalQueue {
         self.client.iter_mut().for_each(Sleeper::sleep);
         match &mut self.copy {
             Some(copy) if self.leading.is_some() => copy.replica.sleep(),
-            // A failover needs all mirrors of a node's queues at once, and would wait for them to wake.
+            // A failover needs the mirrors of all of a node's queues together, and would have to wait for them to wake.
             Some(copy) => copy.replica.shrink(),
             None => {}
         }
@@ -49,7 +49,7 @@ impl LocalQueue {
         }
     }
 
-    /// Keeps the news of a broken link for later, if it can wait. That of a second one cannot.
+    /// Postpones the notification of a broken link, and returns whether that is possible. Only one can be postponed.
     pub(crate) fn sleeps_through(&mut self, node: NodeId) -> bool {
         let waits = self.notify == Notify::Later(None);
         if waits {
@@ -58,7 +58,7 @@ impl LocalQueue {
         waits
     }
 
-    /// Hears what it has slept through. This comes before any other input.
+    /// Handles the postponed notification, before any other input.
     pub(crate) fn wake(&mut self, turn: &mut Turn<'_>) {
         if let Notify::Later(Some(node)) = std::mem::replace(&mut self.notify, Notify::Now) {
             self.link_down(node, turn);
@@ -76,7 +76,7 @@ impl LocalQueue {
         }
     }
 
-    /// Whether all parts sleep that can.
+    /// Whether all parts that can sleep do so.
     pub(crate) fn is_asleep(&self) -> bool {
         self.used.is_none()
             && self.client.iter().all(Sleeper::is_asleep)

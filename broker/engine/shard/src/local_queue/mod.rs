@@ -1,8 +1,6 @@
-//! One queue on one node: the replica, if the node has a copy; the leader side, if it leads the
-//! queue; and the client side for clients that are connected here. `actions` carries out what the
-//! replica asks for, `reads` handles what is read back from the store, `idle` gives memory back.
-//! `assignment` follows the catalog, `retention` keeps a replica that has moved away, `damage` takes reports of damage,
-//! and `counting` writes the counters to the log.
+//! One queue on one node: the replica, if the node has one; the leader side, if it leads the queue; and the client side
+//! for the node's clients. The submodules run the replica's `actions`, route `reads` of the store, follow the catalog's
+//! `assignment`, and handle `idle` queues, the `retention` of moved replicas, `damage` and `counters`.
 
 mod actions;
 mod assignment;
@@ -44,8 +42,7 @@ pub(crate) use reads::{Reader, Reads};
 #[derive(Debug)]
 pub(crate) struct LocalReplica {
     pub(crate) replica: Sleeper<Replica>,
-    /// Counts the copies that this process has had of the queue, so that writes of a dropped copy
-    /// do not count for the next.
+    /// Numbers this process's replicas of the queue, so that writes of a dropped replica do not count for the next.
     pub(crate) life: u32,
     /// The number of writes so far, and of those that have a ticket.
     pub(crate) written: u64,
@@ -54,7 +51,7 @@ pub(crate) struct LocalReplica {
     cleaner: Option<Box<Cleaner>>,
 }
 
-/// What a queue can use during a turn.
+/// The shard's resources that a queue can use during a turn.
 pub(crate) struct Turn<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) effects: &'a mut Effects,
@@ -97,7 +94,7 @@ pub(crate) struct LocalQueue {
     pub(crate) touched: bool,
     /// It is on the list of queues that get ticks.
     pub(crate) ticking: bool,
-    /// The time that its alarm is set to.
+    /// The time that its timer is set to.
     pub(crate) timer: Option<Moment>,
     /// It is on the list of queues whose next log entry is gathering.
     pub(crate) gathering: bool,
@@ -132,7 +129,7 @@ impl LocalQueue {
         self.copy.as_deref_mut()
     }
 
-    /// The leader side, if the queue is no stream.
+    /// The leader side, unless the queue is a stream.
     pub(crate) fn leader(&self) -> Option<&Leader> {
         match &self.leading {
             Some(Leading::Queue(leader)) => Some(leader),
@@ -140,14 +137,14 @@ impl LocalQueue {
         }
     }
 
-    /// Takes a message back that would have needed a lease.
+    /// Keeps a message that needs a lease until the node has one again.
     pub(crate) fn hold_back(&mut self, to: NodeId, message: ToEntry) {
         if let Some(leading) = &mut self.leading {
             leading.common_mut().held_back.push((to, message));
         }
     }
 
-    /// Some processes have ended, or a node has registered a new one.
+    /// Some processes are gone, or a node has registered a new one.
     pub(crate) fn processes_ended(&mut self, registered: Option<(NodeId, Boot)>, cluster: &Cluster) {
         if let Some(leading) = &mut self.leading {
             if let Some((node, boot)) = registered {
@@ -184,7 +181,7 @@ impl LocalQueue {
         self.client.as_deref()
     }
 
-    /// Takes back a reply that must not be sent without a lease. See [`QueueClient::withdraw_reply`].
+    /// See [`QueueClient::withdraw_reply`].
     pub(crate) fn withdraw(&mut self, reply: &ToChannel, me: Process) -> bool {
         let is_remote = self.attached.is_some_and(|(_, leader)| leader != me);
         self.client_mut().is_some_and(|client| client.withdraw_reply(reply, is_remote))
@@ -213,8 +210,7 @@ impl LocalQueue {
         wakeup.or_at(self.copy.as_ref().and_then(|copy| copy.cleaner.as_ref()?.due_at()))
     }
 
-    /// From here on no delivery of an older epoch, or of a link that has broken, reaches a client
-    /// (§6.8).
+    /// From here on no delivery of an older epoch, or of a link that has broken, reaches a client (§6.8).
     fn detach(&mut self) {
         self.attached = None;
         self.parked.clear();
@@ -312,8 +308,7 @@ impl LocalQueue {
                 } else if known.is_none_or(|known| known < epoch) {
                     self.keep_early(from, QueueMessage::ToLeader(epoch, message.unpacked()), turn);
                 }
-                // Messages of an old epoch are ignored; the sender repeats them to the next leader
-                // (§6.8).
+                // Messages of an old epoch are ignored; the sender repeats them to the next leader (§6.8).
             }
             QueueMessage::ToEntry(epoch, message) => {
                 if self.attached == Some((epoch, from)) || mutation::on(Mutation::HearOldEpoch) {
@@ -323,9 +318,9 @@ impl LocalQueue {
         }
     }
 
-    /// Handles a message of the leader that has our claim. Deliveries wait until this node has a
-    /// lease of its own. With a lease the node knows every epoch whose leader may have started to
-    /// deliver, so old deliveries reach nobody.
+    /// Handles a message of the leader that has this node's claim. Deliveries wait until this node has a lease of its
+    /// own. With a lease, the node knows every epoch whose leader may have started to deliver, so no outdated delivery
+    /// reaches a client.
     fn entry_message(&mut self, message: ToEntry, turn: &mut Turn<'_>) {
         // The messages may belong to partitions that this node does not know yet. It repeats them when it does (§6.11).
         if matches!(message, ToEntry::Refused { partitions, .. } if partitions > self.rules.partition.count)
@@ -344,7 +339,7 @@ impl LocalQueue {
 
     fn entry_message_now(&mut self, message: ToEntry, turn: &mut Turn<'_>) {
         if matches!(message, ToEntry::Deliver { .. } | ToEntry::Got { .. }) {
-            // The consumer may be gone; then the message goes back.
+            // If the consumer no longer exists, the client side returns the message.
             self.client_or_new(turn);
         }
         if let Some(client) = &mut self.client {
@@ -397,7 +392,7 @@ impl LocalQueue {
         }
     }
 
-    /// Messages have arrived in other queues; they leave this one once that is in the log.
+    /// The mover has completed these transfers, so their messages can be settled.
     pub(crate) fn transferred(&mut self, epoch: Epoch, offsets: Vec<Offset>, turn: &mut Turn<'_>) {
         if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
             && leader.common().epoch == epoch
@@ -424,7 +419,7 @@ impl LocalQueue {
         }
     }
 
-    /// Takes in what has happened at the active site, unless this site has taken over meanwhile.
+    /// Applies an update from the active site, unless this site has taken over meanwhile.
     pub(crate) fn follow(&mut self, update: Update, turn: &mut Turn<'_>) {
         let (Some(leading), Some(copy), true) = (&mut self.leading, &mut self.copy, self.rules.standby) else { return };
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
@@ -434,8 +429,7 @@ impl LocalQueue {
         }
     }
 
-    /// Ends the turn for this queue: does everything that has become possible, and writes what was
-    /// gathered as one log entry.
+    /// Ends the turn for this queue: does all work that has become possible, and writes the proposals as one log entry.
     pub(crate) fn finish(&mut self, turn: &mut Turn<'_>) {
         if turn.cluster.leased() {
             self.resume_leased(turn);
@@ -492,7 +486,7 @@ impl LocalQueue {
         }
     }
 
-    /// Sends and handles what was waiting for a lease.
+    /// Sends and handles the messages that were waiting for a lease.
     fn resume_leased(&mut self, turn: &mut Turn<'_>) {
         for message in std::mem::take(&mut self.parked) {
             turn.effects.leased |= needs_lease(&message) && !mutation::on(Mutation::HandOutUnleased);
@@ -547,7 +541,7 @@ pub(crate) fn needs_lease(message: &ToEntry) -> bool {
     )
 }
 
-/// About how much memory a message keeps, in bytes.
+/// The approximate memory that a message retains, in bytes.
 fn size(message: &QueueMessage) -> usize {
     use warren_replication::message::MirrorMessage;
     const OVERHEAD: usize = 64;

@@ -1,4 +1,4 @@
-//! Reads of the store, and where each answer belongs.
+//! Starts reads of the store, and routes their results.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
 pub(crate) enum Reader {
     /// A mirror that is behind, or this node's own replica.
     Replica(NodeId),
-    /// The queue's rules need to know more about its messages.
+    /// The metadata that the queue's rules need.
     Intake,
     /// Consumers, links and the mover.
     Bodies,
@@ -32,7 +32,7 @@ pub(crate) enum Reader {
     Cleaner,
 }
 
-/// A read under way.
+/// A pending read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingRead {
     pub(crate) queue: QueueId,
@@ -44,13 +44,13 @@ pub(crate) struct PendingRead {
     settled: Index,
 }
 
-/// The reads under way.
+/// The pending reads.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     next: u64,
     waiting: rustc_hash::FxHashMap<u64, PendingRead>,
-    /// Background reads, for compaction and statistics: the one under way, and those that wait
-    /// for it. There is one at a time for the whole shard, to save memory.
+    /// The running background read, for compaction or statistics, and those that wait for it. The shard runs one at a
+    /// time, to save memory.
     background: Option<u64>,
     queued_background: VecDeque<ReadRequest>,
     cleaner: CleanerSlot,
@@ -61,8 +61,7 @@ impl Reads {
         self.waiting.remove(&request)
     }
 
-    /// A background read. Returned if it may start now; otherwise it waits for the
-    /// one under way.
+    /// Returns a background read if it may start now, and queues it otherwise.
     pub(super) fn start_background(&mut self, read: ReadRequest) -> Option<ReadRequest> {
         if self.background.is_some() {
             self.queued_background.push_back(read);
@@ -72,7 +71,7 @@ impl Reads {
         Some(read)
     }
 
-    /// The next of those reads, if the answered one was the one under way.
+    /// The next background read, if the answered one was the running one.
     pub(crate) fn next_background(&mut self, answered: u64) -> Option<ReadRequest> {
         self.background.take_if(|request| *request == answered)?;
         let next = self.queued_background.pop_front();
@@ -96,8 +95,8 @@ impl Reads {
 }
 
 impl LocalQueue {
-    /// Handles the answer to a read. Damaged entries are passed on to nobody but the replica
-    /// (§5.4), and if this node leads the queue, it stops doing so.
+    /// Handles the result of a read. Only the replica receives damaged entries (§5.4). If this node leads the queue, it
+    /// resigns.
     pub(crate) fn read(
         &mut self,
         request: u64,
@@ -120,8 +119,8 @@ impl LocalQueue {
             entries.truncate(nth);
             self.step(Event::Damaged(index_of(nth)), turn);
         }
-        // The readers below stop at an entry that they cannot decode, or pass over it. With a valid checksum it was
-        // written that way, so no other replica can repair it.
+        // The readers below stop at an entry that they cannot decode, or skip it. With a valid checksum it was written
+        // that way, so no other replica can repair it.
         let undecodable = |(entry, index)| record::rows(entry, |_, _| ()).err().map(|error| (index, error));
         if let Some((index, error)) = entries.iter().zip(first.0..).find_map(undecodable) {
             let text = format!("entry {index} has a valid checksum, but cannot be decoded: {error}");

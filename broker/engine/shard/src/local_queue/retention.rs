@@ -26,7 +26,8 @@ impl LocalQueue {
     /// The applied catalog lists this node as a replica again.
     pub(super) fn reinstate(&mut self, turn: &mut Turn<'_>) {
         let has_leader = self.assignment.as_ref().is_some_and(|assignment| assignment.leader.is_some());
-        // The others may have removed tombstones that this log never received, so its records could revive deleted keys.
+        // The others may have removed tombstones that this log never received, so its records could revive deleted
+        // keys.
         if self.retained_until.take().is_some() && self.rules.compaction.is_some() && has_leader {
             self.drop_copy(turn);
         }
@@ -37,8 +38,8 @@ impl LocalQueue {
         self.retained_until
     }
 
-    /// Deletes a retained replica whose time is over, or whose space is needed. The lease shows that the catalog's state
-    /// is current, and that state must show that the queue does not need this replica.
+    /// Deletes a retained replica whose retention has expired, or whose space is needed. The lease shows that the
+    /// catalog's state is current, and that state must show that the queue does not need this replica.
     pub(crate) fn release_retained(&mut self, turn: &mut Turn<'_>) {
         let cluster = turn.cluster;
         if !self.retained_until.is_some_and(|until| until <= cluster.now || cluster.is_disk_low) {

@@ -44,7 +44,7 @@ impl Consumer {
         self.held.iter().map(|held| *held as usize).sum()
     }
 
-    /// The most unacknowledged messages that it may hold in all partitions together.
+    /// The maximum number of unacknowledged messages in all partitions together.
     fn limit(&self) -> Option<u32> {
         let own = (self.spec.prefetch > 0).then_some(self.spec.prefetch);
         own.into_iter().chain(self.spec.share.map(|share| share.limit)).min().filter(|_| !self.spec.no_ack)

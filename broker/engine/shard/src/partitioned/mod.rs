@@ -1,12 +1,12 @@
 //! A partitioned queue, as the channels of this node see it (§6.11).
 //!
-//! Each partition is an ordinary queue of this shard. [`Partitioned`] stands between the channels and the
-//! partitions' client sides: it distributes requests and merges replies. Confirms name the whole queue.
-//! Deliveries name their partition, so acknowledgements find it without a lookup.
+//! Each partition is an ordinary queue of this shard. [`Partitioned`] stands between the channels and the partitions'
+//! client sides: it distributes requests and merges replies. Confirms name the whole queue. Deliveries name their
+//! partition, so acknowledgements find it without a lookup.
 //!
 //! - `publishing` assigns messages to partitions, and `rerouting` keeps their order when partitions are added
 //! - `consumers` attaches a consumer to all partitions and divides its prefetch
-//! - `questions` answers gets, counts, purges and conditional deletions
+//! - `queries` answers gets, counts, purges and conditional deletions
 
 mod consumers;
 mod publishing;
@@ -29,7 +29,7 @@ use rerouting::Rerouting;
 /// A channel, by its connection and number.
 type ChannelKey = (u64, u16);
 
-/// The surroundings of one call, and its output.
+/// The inputs and outputs of one call.
 pub(crate) struct Context<'a> {
     /// The base ID of the queue.
     pub(crate) queue: QueueId,

@@ -80,7 +80,7 @@ impl Partitioned {
     pub(super) fn answer(&mut self, partition: u16, id: (ChannelKey, u64), event: ToChannel, ctx: &mut Context<'_>) {
         let (key, request) = id;
         let Some(mut query) = self.queries.remove(&id) else {
-            // It was asked before the queue had partitions, or another partition has reported the deletion.
+            // The query predates the partitions, or another partition has reported the deletion.
             if partition == 0 {
                 ctx.reply(key, event);
             }

@@ -1,4 +1,4 @@
-//! Notifies the queues of a shard when connections to peers open or break, and when processes come or go.
+//! Notifies the queues of a shard when connections to peers open or break, and when the set of live processes changes.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,4 @@
-//! What a shard does as time passes. Busy queues get ticks, others have alarms, and idle ones fall
-//! asleep.
+//! Ticks and timers. Busy queues get ticks, others have timers, and idle ones go to sleep.
 
 use warren_replication::step::Event;
 use warren_replication::types::Moment;
@@ -9,8 +8,7 @@ use crate::local_queue::LocalQueue;
 use crate::step::Effects;
 use crate::wakeup::Wakeup;
 
-/// At most this many queues get a tick in one turn, so that ticks never delay the other queues for
-/// long.
+/// At most this many queues get a tick in one turn, so that ticks never delay the other queues for long.
 const MAX_TICKS_PER_TURN: usize = 2_000;
 
 /// At most this many queues are put to sleep in one turn, for the same reason.

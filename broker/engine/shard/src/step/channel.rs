@@ -9,8 +9,7 @@ use warren_replication::types::{Confirm, Offset, QueueId, Session};
 /// A channel's request to one queue.
 ///
 /// Requests about a delivery go to the ID that the delivery names, which may be that of a partition. A partitioned
-/// queue gives a consumer's whole credit to each partition, has no named producers, and reports no offsets in
-/// confirms.
+/// queue gives a consumer's whole credit to each partition, has no named producers, and reports no offsets in confirms.
 #[derive(Clone, Debug)]
 pub enum Local {
     /// Publishes of one session, in order of their sequence numbers.
@@ -40,35 +39,35 @@ pub enum Local {
     Written(ConsumerKey, u32),
     /// This many deliveries to this consumer of a stream were acknowledged.
     Acknowledged(ConsumerKey, u32),
-    /// Replaces the credit of a consumer. Deliveries that are already under way count against it, and still
-    /// arrive if it is lowered. Requires [`warren_queue::Rules::format_3`].
+    /// Replaces the credit of a consumer. Deliveries in flight count against it, and still arrive if it is lowered.
+    /// Requires [`warren_queue::Rules::format_3`].
     Flow {
         /// The consumer.
         consumer: ConsumerKey,
         /// How many more messages it may receive, in addition to the deliveries of earlier turns.
         credit: u32,
-        /// The part of the previous credit for which the channel has seen no delivery, or 0. Deliveries of earlier turns
-        /// that have used it are still on their way to the channel, so they count against the new credit.
+        /// The part of the previous credit for which the channel has seen no delivery, or 0. Deliveries of earlier
+        /// turns that have used it are still on their way to the channel, so they count against the new credit.
         unused: u32,
         /// Gives up the credit that cannot be used now; answered by [`ToChannel::Drained`].
         drain: bool,
     },
     /// A request about a named consumer or producer. Requires [`warren_queue::Rules::format_3`].
     Named {
-        /// The connection that asks.
+        /// The requesting connection.
         connection: u64,
-        /// The channel that asks.
+        /// The requesting channel.
         channel: u16,
         /// Echoed in the answer.
         request: u64,
-        /// What is requested.
+        /// The request.
         named: Box<NamedRequest>,
     },
     /// Reads a stream once. Requires [`warren_queue::Rules::format_3`].
     Fetch {
-        /// The connection that asks.
+        /// The requesting connection.
         connection: u64,
-        /// The channel that asks.
+        /// The requesting channel.
         channel: u16,
         /// Echoed in the answer.
         request: u64,
@@ -77,9 +76,9 @@ pub enum Local {
     },
     /// A [`Local::Named`] or [`Local::Fetch`] is no longer awaited. It is not repeated, but may still take effect.
     Withdraw {
-        /// The connection that asked.
+        /// The requesting connection.
         connection: u64,
-        /// The channel that asked.
+        /// The requesting channel.
         channel: u16,
         /// The number of the request.
         request: u64,
@@ -88,12 +87,11 @@ pub enum Local {
     Share(ConsumerKey, Option<Share>),
     /// `basic.ack`, or reject without requeue.
     Settle(Vec<Offset>, SettleReason),
-    /// Messages go back to the queue, such as by `basic.nack` with requeue.
+    /// A client requeues messages, such as by `basic.nack`.
     Return(Vec<Offset>),
-    /// Messages go back to the queue although no client has returned them. They do not rest before
-    /// they are delivered again.
+    /// The broker requeues messages, without a retry delay.
     GiveBack(Vec<Offset>),
-    /// Messages go back to the queue as if they had not been delivered. Requires storage format 3.
+    /// Requeues messages as if they had not been delivered. Requires storage format 3.
     Release(Vec<Offset>),
     /// Adds annotations to a delivered message, before it is returned or rejected. Requires
     /// [`warren_queue::Rules::format_3`].
@@ -102,37 +100,37 @@ pub enum Local {
     Get(ConsumerKey),
     /// `queue.purge`.
     Purge {
-        /// The connection that asks.
+        /// The requesting connection.
         connection: u64,
-        /// The channel that asks.
+        /// The requesting channel.
         channel: u16,
         /// Echoed in the answer.
         request: u64,
     },
     /// Asks for the numbers of ready messages and consumers.
     Count {
-        /// The connection that asks.
+        /// The requesting connection.
         connection: u64,
-        /// The channel that asks.
+        /// The requesting channel.
         channel: u16,
         /// Echoed in the answer.
         request: u64,
     },
-    /// Answered like `Count`, once everything said to the queue before has taken effect. Does not
-    /// count as use of the queue (`x-expires`).
+    /// Answered like `Count`, once all earlier requests to the queue have taken effect. Does not count as use of the
+    /// queue (`x-expires`).
     Barrier {
-        /// The connection that asks.
+        /// The requesting connection.
         connection: u64,
-        /// The channel that asks.
+        /// The requesting channel.
         channel: u16,
         /// Echoed in the answer.
         request: u64,
     },
     /// `queue.delete` with conditions: closes the queue if they hold.
     Close {
-        /// The connection that asks.
+        /// The requesting connection.
         connection: u64,
-        /// The channel that asks.
+        /// The requesting channel.
         channel: u16,
         /// Echoed in the answer.
         request: u64,
@@ -148,10 +146,9 @@ pub enum Local {
 pub enum ToChannel {
     /// The queue has committed these publishes, so they can be confirmed.
     Confirmed(QueueId, Vec<Confirm>),
-    /// The queue will not take these publishes (ranges of sequence numbers), so they are nacked.
+    /// The queue has refused these publishes (ranges of sequence numbers), so they are nacked.
     Refused(QueueId, Vec<(u64, u64)>),
-    /// These publishes (ranges of sequence numbers) were to change messages of a delay queue, and no
-    /// such message waits. They changed nothing.
+    /// These publishes (ranges of sequence numbers) were schedule commands that found no waiting message.
     Missed(QueueId, Vec<(u64, u64)>),
     /// A delivery for a consumer.
     Deliver {
@@ -198,9 +195,8 @@ pub enum ToChannel {
         /// Whether messages are waiting that the consumer could get with a larger share.
         has_backlog: bool,
     },
-    /// The broker has cancelled the consumer: its queue was deleted, or got another leader and the
-    /// consumer asked for that (`x-cancel-on-ha-failover`). Its unacknowledged messages are
-    /// returned.
+    /// The broker has cancelled the consumer: its queue was deleted, or got another leader and the consumer asked for
+    /// that (`x-cancel-on-ha-failover`). Its unacknowledged messages are returned.
     Cancelled {
         /// The consumer's number.
         consumer: u64,
@@ -239,8 +235,7 @@ pub enum ToChannel {
         queue: QueueId,
         /// The delivery count, as in `Deliver`.
         count: Option<u32>,
-        /// Offset, redelivered flag, message, and number of ready messages left; `None` if the
-        /// queue is empty.
+        /// Offset, redelivered flag, message, and number of ready messages left; `None` if the queue is empty.
         found: Option<(Offset, bool, Message, u64)>,
     },
     /// Answer to purge.

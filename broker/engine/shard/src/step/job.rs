@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// Work for another thread. When it is done, the driver answers with an [`Input::Read`](super::Input::Read) without entries.
+/// Work for another thread. When it is done, the driver answers with an [`Input::Read`](super::Input::Read) without
+/// entries.
 pub struct Job {
     /// The number to answer with.
     pub request: u64,

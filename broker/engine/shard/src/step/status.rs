@@ -1,4 +1,4 @@
-//! What a shard reports about a queue.
+//! A shard's reports about a queue.
 
 use serde::{Deserialize, Serialize};
 use warren_queue::Reason;
@@ -24,7 +24,7 @@ pub struct QueueStatus {
     pub bytes: u64,
     /// The bytes that count against a quota: an estimate that also includes properties, and is at least `bytes`.
     pub stored: u64,
-    /// Leader only: dead letters, due messages and notices that wait for a target queue or a route.
+    /// Leader only: dead letters, due messages and notifications that wait for a target queue or a route.
     pub deferred: u64,
     /// Leader only: the message groups that have messages in the queue.
     pub groups: u64,
@@ -76,7 +76,7 @@ pub struct SoleConsumer {
     pub key: ConsumerKey,
     /// Its tag.
     pub tag: String,
-    /// Whether it has asked for that. Otherwise it is the single active consumer.
+    /// Whether it is exclusive. Otherwise it is the single active consumer.
     pub is_exclusive: bool,
 }
 
@@ -85,11 +85,11 @@ pub struct SoleConsumer {
 pub struct Totals {
     /// Accepted from publishers.
     pub published: u64,
-    /// Delivered to consumers or fetched by `basic.get`.
+    /// Delivered to consumers, browsers and other sites, or fetched by `basic.get`.
     pub delivered: u64,
     /// Removed for any reason.
     pub settled: u64,
-    /// Delivered to consumers with `no-ack`.
+    /// Delivered to consumers with `no-ack`, and to browsers.
     pub delivered_no_ack: u64,
     /// Fetched by `basic.get`.
     pub got: u64,
@@ -169,8 +169,7 @@ impl Discard {
         Self::Duplicate,
     ];
 
-    /// The reason for a message that leaves a queue without a dead-letter exchange; `None` if it is
-    /// not dead.
+    /// The reason for a message that leaves a queue without a dead-letter exchange; `None` if it is not dead.
     #[must_use]
     pub fn of(reason: Reason) -> Option<Self> {
         match reason {
@@ -202,7 +201,7 @@ impl Discard {
 pub struct Lagging {
     /// The mirror's node.
     pub node: NodeId,
-    /// What its leader is doing about it: a word and a sentence.
+    /// The state of its synchronization: a word and a sentence.
     pub state: (&'static str, String),
     /// The last entry that it is known to have on disk; compare [`QueueStatus::log`].
     pub durable: u64,

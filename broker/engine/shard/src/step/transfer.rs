@@ -7,10 +7,9 @@ use warren_message::Message;
 use warren_queue::Reason;
 use warren_replication::types::{Epoch, Offset, QueueId};
 
-/// A message that moves from its queue to an exchange, because it is dead or because its delay is
-/// over, or that leaves it otherwise and whose publisher wants to hear of that (`x-notify`). It
-/// stays in the queue, unavailable to consumers, until [`super::Input::Transferred`]. If it is only
-/// reported as [`Reason::Waiting`], nothing else happens to it.
+/// A message for the mover: a dead letter, a delayed message that is due, or a message whose publisher has requested a
+/// notification (`x-notify`). It stays in the queue, unavailable to consumers, until [`super::Input::Transferred`]. A
+/// message that is only reported as [`Reason::Waiting`] stays available.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// Its offset in the queue.
@@ -40,7 +39,7 @@ pub enum Obstacle {
 /// How far a deferred transfer has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The message itself has arrived, and only the notice for its publisher is left.
+    /// The message itself has arrived, and only its publisher's notification is left.
     pub is_notice: bool,
     /// The queues that have confirmed the message or have it in their backlog.
     pub routed: Arc<[QueueId]>,
@@ -68,14 +67,13 @@ pub struct Resumption {
     pub is_last: bool,
 }
 
-/// What a leader tells the node's mover, which publishes such messages to their exchange.
+/// A leader's message to the node's mover, which publishes transferred messages to their exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transfers {
-    /// Move these messages. Their number and size are bounded by `Settings`; they are in queue
-    /// order for each reason.
+    /// Transfers these messages. `Settings` bounds their number and size. They are in queue order for each reason.
     Move(Epoch, Vec<Transfer>),
     /// The backlog for this target queue is cleared, so new messages may be published to it again.
     Unblocked(QueueId),
-    /// This process no longer leads the queue, so forget its transfers.
+    /// This process no longer leads the queue, so the mover drops its transfers.
     Over,
 }

@@ -1,4 +1,5 @@
-//! The open fetches of a stream (§4.13). A fetch is answered as soon as there is a message for it, or when its wait ends.
+//! The open fetches of a stream (§4.13). A fetch is answered as soon as there is a message for it, or when its wait
+//! ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! The records that a former active site hands over to a compacted stream. They are older than everything that was written
-//! since the takeover, but get higher offsets. A late record whose key was written since is therefore left out, as key
-//! compaction would have removed it.
+//! The records that a former active site hands over to a compacted stream. They are older than everything that was
+//! written since the takeover, but get higher offsets. A late record whose key was written since is therefore left out,
+//! as key compaction would have removed it.
 //!
 //! The leader holds late publishes back while it reads those keys from its log, from the watermark on, which marks the
 //! end of the copy. It adds the keys of new publishes until the handover has ended.
@@ -128,7 +128,7 @@ impl Stream {
         }
     }
 
-    /// Reads on, and proposes the held publishes as soon as all newer keys are known.
+    /// Continues to read, and proposes the held publishes as soon as all newer keys are known.
     pub(super) fn resume_late(&mut self, log: &mut Log<'_>, settings: &Settings) {
         while let Some(mut late) = self.late.take() {
             if !self.read_keys(&mut late, log.replica, settings) {

@@ -1,14 +1,13 @@
-//! The leader side of a stream. Messages from entry nodes come in; proposals for the log and
-//! messages for readers go out. No consumer holds a message, so claims only say where readers are,
-//! and deliveries need no lease: whatever a reader gets is committed in every later epoch, too
-//! (§6.8).
+//! The leader side of a stream. It turns requests of entry nodes into proposals for the log, and sends messages to
+//! readers. Readers hold no messages, so claims only state their positions. Deliveries need no lease, because a
+//! committed message stays committed in every later epoch (§6.8). An acknowledgement only reopens the reader's window,
+//! and is not logged.
 //!
-//! - `pages.rs` keeps parts of the log in memory, shared by all readers
-//! - `searches.rs` finds and reads the log entries that readers need next
-//! - `fetches.rs` answers single reads; `serving.rs` delivers to consumers
-//! - `subscribers.rs` elects the single active consumers among those that fetch
-//! - `filter.rs` selects the messages that a reader gets
-//! - `late.rs` keeps the records of a former active site from superseding newer ones
+//! - `searches` finds and reads the log entries that readers need next; `crate::pages` caches them for all readers
+//! - `fetches` answers single reads, and `serving` delivers to consumers
+//! - `subscribers` elects the single active consumers among those that fetch
+//! - `filter` selects the messages that a reader gets
+//! - `late` keeps the records of a former active site from superseding newer ones
 
 mod fetches;
 mod filter;
@@ -121,8 +120,7 @@ impl Stream {
         }
     }
 
-    /// The numbers of readers and of their unacknowledged messages, once the inherited log is
-    /// committed.
+    /// The numbers of readers and of their unacknowledged messages, once the inherited log is committed.
     pub(crate) fn counts(&self) -> Option<(u32, u64)> {
         self.readers.as_ref().map(|readers| ((readers.len() + self.subscribers.len()) as u32, readers.unacked()))
     }
@@ -185,7 +183,7 @@ impl Stream {
             }
             ToLeader::EndSession { session } => log.end_session(session),
             ToLeader::Named { request, named } => self.common.named_request((from, request, *named), &self.rules, log),
-            // Handled in order: a late claim would undo what came after it.
+            // Requests keep their order, because a late claim would undo those that followed it.
             message if self.readers.is_none() || !self.common.waiting.is_empty() => {
                 self.common.waiting.push_back((from, message))
             }
@@ -275,7 +273,7 @@ impl Stream {
         }
     }
 
-    /// Attaches a reader, which begins anew or continues where its entry node says that it was.
+    /// Attaches a new reader, or one that resumes at the position that its entry node has kept.
     fn attach(&mut self, spec: &ConsumerSpec, replica: &Replica) {
         if let Some(subscriber) = spec.subscriber() {
             return self.subscribers.join(spec.key, subscriber, spec.standing);
@@ -307,8 +305,8 @@ impl Stream {
                 self.searches.start(Searcher::Reader(spec.key), Target::Appended(time), 1 << 16, &self.pages, replica);
             }
             (ReadFrom::Offset(_), _) | (_, None) => {}
-            // Tells the entry node the position, so that the next leader can continue from there even
-            // if this node fails before there is anything to read.
+            // Sends the position to the entry node, so that the next leader can resume there even if this node fails
+            // before the first delivery.
             (_, Some(next)) => _ = self.common.outboxes.to(spec.key.process).read(spec.key, next, Vec::new()),
         }
     }
@@ -336,7 +334,7 @@ impl Stream {
         readers.extend(bounds(queue_state).stable.0);
     }
 
-    /// Does everything that is possible now.
+    /// Does all work that has become possible.
     pub(crate) fn pump(&mut self, log: &mut Log<'_>, budget: &mut Budget, cluster: &Cluster) {
         self.common.expire_sessions(log, cluster);
         if self.readers.is_none() {
@@ -384,8 +382,7 @@ impl Stream {
         self.retention_checked_at = Some(cluster.now);
         self.grown = false;
         let from = first(log.queue_state());
-        // Uncommitted parts do not count, so that the newest part, which always stays, is a
-        // committed one.
+        // Uncommitted parts do not count, so that the newest part, which always stays, is a committed one.
         let end = log.queue_state().next_offset();
         if let Some(length) = self.rules.history_length {
             // These messages were copies, so they do not count as discarded.
@@ -412,8 +409,8 @@ impl Stream {
         }
     }
 
-    /// A text for the log if the stream has forgotten named publishers since the last call. Their repeated messages are
-    /// no longer recognized.
+    /// A log message if the stream has evicted named publishers since the last call. Their repeated messages are no
+    /// longer recognized.
     pub(crate) fn eviction_notice(&mut self, replica: &Replica) -> Option<String> {
         let named = replica.newest_producers()?.named();
         let before = std::mem::replace(&mut self.named_producers, named);
@@ -422,7 +419,7 @@ impl Stream {
         })
     }
 
-    /// The epoch is over for this process, so its pages are dropped.
+    /// Ends the epoch for this process, and frees its pages.
     pub(crate) fn end(mut self, budget: &mut Budget) {
         self.pages.clear(budget);
     }

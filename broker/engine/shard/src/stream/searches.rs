@@ -1,7 +1,6 @@
-//! Finds the log entries that hold a reader's next messages. A reader that continues after a page
-//! knows its next entry. Other positions are looked up in the log's sparse map, and then by a
-//! binary search between two marks of the map, one entry per read. The number of reads at a time is
-//! limited, and readers that need the same part share one.
+//! Finds the log entries that hold a reader's next messages. A reader that continues after a page knows its next entry.
+//! Other positions are looked up in the log's sparse map, and then by a binary search between two marks of the map, one
+//! entry per read. The number of reads at a time is limited, and readers that need the same part share one.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,7 +16,7 @@ use super::bounds;
 use super::fetches::FetchKey;
 use crate::pages::{Page, Pages};
 
-/// At most this many reads are under way for one stream.
+/// The maximum number of concurrent reads per stream.
 const MAX_READS: usize = 4;
 /// Up to this many entries are read in order instead of by binary search.
 const MAX_LINEAR_SEARCH: u64 = 8;
@@ -86,7 +85,7 @@ struct Read {
 
 #[derive(Debug, Default)]
 pub(super) struct Searches {
-    /// Searches that have no read under way.
+    /// Searches that have no read in progress.
     waiting: VecDeque<Search>,
     reads: FxHashMap<u64, Read>,
 }
@@ -104,12 +103,12 @@ impl Searches {
         self.waiting.push_back(Search { by, target, among, bytes });
     }
 
-    /// Whether no search is under way.
+    /// Whether no search is in progress.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.reads.is_empty()
     }
 
-    /// Ignores the answers to the reads under way, and asks again.
+    /// Ignores the answers to the reads in progress, and asks again.
     pub(super) fn repeat_reads(&mut self) {
         self.waiting.extend(self.reads.drain().flat_map(|(_, read)| read.searches));
     }
@@ -140,8 +139,8 @@ impl Searches {
         }
     }
 
-    /// Handles the answer to a read, and returns its page. `found` gets the offset for each search that has ended; it is
-    /// the end of the stream if there is no such message yet.
+    /// Handles the answer to a read, and returns its page. `found` gets the offset for each search that has ended; it
+    /// is the end of the stream if there is no such message yet.
     pub(super) fn answered(
         &mut self,
         request: u64,

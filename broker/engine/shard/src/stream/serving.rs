@@ -74,7 +74,7 @@ impl Stream {
     }
 
     /// A pass of key compaction is in the store. Pages must not keep a record longer than the log keeps its tombstone,
-    /// and a read that is under way may return such a record.
+    /// and a read that is in progress may return such a record.
     pub(crate) fn compacted(&mut self, budget: &mut Budget) {
         self.searches.repeat_reads();
         self.pages.clear(budget);

@@ -1,9 +1,9 @@
 //! The subscribers of a stream: consumers that read with fetches, and attach only to be counted and to elect the single
 //! active consumer of their group.
 //!
-//! Nothing of this is in the log. The leader sends each member its [`Standing`], and the entry node repeats the standing
-//! in its claim to the next leader (§6.8). A standing precedes the answers to fetches on the same link, so a member that
-//! was replaced while its node was cut off learns this before it receives another message.
+//! Nothing of this is in the log. The leader sends each member its [`Standing`], and the entry node repeats the
+//! standing in its claim to the next leader (§6.8). A standing precedes the answers to fetches on the same link, so a
+//! member that was replaced while its node was cut off learns this before it receives another message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,8 +123,8 @@ impl Subscribers {
         }
     }
 
-    /// Elects active members, and returns the standings to send. A new leader elects no member until the `live` processes
-    /// have claimed, or `grace` microseconds have passed.
+    /// Elects active members, and returns the standings to send. A new leader elects no member until the `live`
+    /// processes have claimed, or `grace` microseconds have passed.
     pub(super) fn elect(&mut self, now: Moment, live: &BTreeSet<Process>, grace: u64) -> Vec<(ConsumerKey, Standing)> {
         self.takeover.take_if(|takeover| {
             now.micros_since(*takeover.since.get_or_insert(now)) >= grace
@@ -134,7 +134,8 @@ impl Subscribers {
             && let Some(name) = self.changed.pop_first()
         {
             let Some(group) = self.groups.get_mut(&name) else { continue };
-            // Members join the partitions of a super stream in the same order, so this spreads the partitions over them.
+            // Members join the partitions of a super stream in the same order, so this spreads the partitions over
+            // them.
             let Some(&wanted) = group.members.iter().nth(group.partition as usize % group.members.len()) else {
                 continue;
             };
@@ -240,7 +241,7 @@ mod tests {
         world.cut(0);
         assert_eq!(world.active(), [1]);
         world.link(0);
-        assert_eq!(world.active(), [], "member 0 is told that it was replaced, and member 1 steps down for it");
+        assert_eq!(world.active(), [], "member 0 learns that it was replaced, and member 1 steps down for it");
     }
 
     #[test]

@@ -83,8 +83,7 @@ fn a_queue_that_slept_through_a_broken_link_claims_over_the_next() {
     assert!(matches!(sent.as_slice(), [ToLeader::Claim { consumers, .. }] if consumers.len() == 1), "{sent:?}");
 }
 
-/// The node was cut off, and its first client's message was delivered to another of its clients
-/// meanwhile.
+/// The node was cut off, and its first client's message was delivered to another of its clients meanwhile.
 #[test]
 fn an_outdated_return_takes_nothing_from_the_present_holder() {
     let mut shard = node(&[1, 2]);
@@ -95,7 +94,8 @@ fn an_outdated_return_takes_nothing_from_the_present_holder() {
     assert_eq!(turn(&mut shard, [give_back()]), [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true }]);
 }
 
-/// The leader's next delivery may be under way, and would overtake a released message without a mark.
+/// The leader's next delivery may be in flight, and would overtake a released message that is not marked as
+/// redelivered.
 #[test]
 fn a_delivery_that_is_withdrawn_for_lack_of_a_lease_is_returned() {
     let (mut shard, mut effects, now) = (node(&[1]), Effects::default(), Moment(1_000_000));
@@ -153,7 +153,7 @@ fn a_consumer_with_cancel_on_failover_is_cancelled_by_a_failover() {
             ToLeader::Return { offsets: vec![(Offset(1), 1)], unused: false },
         ]
     );
-    assert_eq!(both(&mut shard, [elected(3)]).1, [], "it is told once");
+    assert_eq!(both(&mut shard, [elected(3)]).1, [], "it is notified once");
 }
 
 /// All of them together would send more than a link should buffer.

@@ -1,5 +1,5 @@
-//! Messages that wait on a leader with one replica: returned ones that rest, and those of a waiting
-//! room, which publishes cancel and move.
+//! Delayed messages on a leader with one replica: retry delays, and a delay queue whose messages are cancelled and
+//! moved by schedule commands.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ struct Node {
     published: u64,
     numbers: u64,
     replies: Vec<ToChannel>,
-    /// What has moved on, with the time.
+    /// The transferred messages, with their times.
     moved: Vec<(Reason, String, u64)>,
 }
 
@@ -131,7 +131,7 @@ impl Node {
         self.request(Local::Publish { session: SESSION, messages })
     }
 
-    /// Publishes an order. True if it found a message.
+    /// Publishes a schedule command. Returns whether it found a message.
     fn command(&mut self, id: &str, headers: FieldTable) -> bool {
         let replies = self.publish(&[(id, "", headers)]);
         let answer = (self.published, self.published);
@@ -209,7 +209,7 @@ fn the_retry_delay_grows_and_the_message_keeps_its_position() {
     let (a, _) = node.get().unwrap();
     node.request(Local::Return(vec![a]));
     assert_eq!(node.moved(), ["a"], "it was returned too often");
-    assert_eq!(node.get().unwrap().1, "b", "what no client returned does not rest");
+    assert_eq!(node.get().unwrap().1, "b", "a message that the broker returns is not delayed");
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn schedule_commands_survive_failovers() {
     node.elect();
     node.pass(200);
     assert_eq!(node.moved(), ["b"]);
-    assert_eq!((node.live(), node.scheduled()), (0, vec![]), "no order is left");
+    assert_eq!((node.live(), node.scheduled()), (0, vec![]), "no command is left");
     assert!(!node.command("b", cancel()), "it was delivered");
 }
 
@@ -263,7 +263,7 @@ fn a_schedule_command_applies_in_the_publish_order_of_its_channel() {
     assert_eq!(node.live(), 0);
 }
 
-/// An order that was sent again must not count for a message that has come since.
+/// A repeated command must not apply to a message that has arrived since.
 #[test]
 fn a_repeated_schedule_command_applies_once() {
     let mut node = Node::delay_queue();
@@ -311,12 +311,12 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// Whatever is ordered and whoever leads, each message moves on once and not before its time,
-    /// unless it was cancelled.
+    /// With any commands and failovers, each message is transferred once and not before its time, unless it was
+    /// cancelled.
     #[test]
     fn no_schedule_command_loses_or_duplicates_a_message(steps in prop::collection::vec(step(), 1..40)) {
         let mut node = Node::delay_queue();
-        // What waits: body, id and due time.
+        // The waiting messages: body, ID and due time.
         let mut waits: BTreeMap<String, (u8, u64)> = BTreeMap::new();
         for (nth, step) in steps.into_iter().chain([Step::Pass(3_000)]).enumerate() {
             match step {
@@ -354,6 +354,6 @@ proptest! {
             prop_assert_eq!(node.scheduled(), expected);
         }
         prop_assert!(waits.is_empty());
-        prop_assert_eq!(node.live(), 0, "orders are left");
+        prop_assert_eq!(node.live(), 0, "commands are left");
     }
 }

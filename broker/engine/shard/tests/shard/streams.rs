@@ -1,5 +1,5 @@
-//! A stream with one replica, led by the only node: where readers begin, what gives them room, and
-//! how they read a log that is far larger than memory.
+//! A stream with one replica, led by the only node: start positions, flow control, and reading a log that is far larger
+//! than memory.
 
 mod copies;
 
@@ -258,8 +258,8 @@ fn only_acknowledgements_renew_the_prefetch() {
     assert_eq!((node.read(1).len(), node.status().consumers), (5, 0));
 }
 
-/// §6.8: an entry node tells the next leader where its readers are, including those that have not
-/// read anything yet.
+/// §6.8: an entry node reports the positions of its readers to the next leader, including those that have not read
+/// anything yet.
 #[test]
 fn readers_resume_after_a_failover_without_gaps_or_duplicates() {
     let mut node = Node::new(Rules::default(), small());
@@ -401,8 +401,8 @@ fn age_retention_removes_only_expired_messages() {
     assert_eq!(node.status().ready, 1, "the newest entry stays");
 }
 
-/// Clients remember how far they have read. A stream that comes back from a backup has its messages
-/// at the offsets that these had, also if that is interrupted and done again.
+/// Clients store their positions, so a restored stream must have its messages at their original offsets, even if the
+/// restore is interrupted and repeated.
 #[test]
 fn a_restored_stream_has_its_old_offsets() {
     let mut node = Node::new(Rules::default(), crate::settings());

@@ -1,9 +1,9 @@
-//! Schedule commands: publishes to a delay queue that cancel or move its messages (`crate::schedule`). The
-//! leader decides when it proposes the command. If no such message is queued, the publish is refused, which is
-//! a record like any other (§4.8). Each command therefore counts once, however often it is sent.
+//! Schedule commands: publishes to a delay queue that cancel or move its messages (`crate::schedule`). The leader
+//! resolves a command when it proposes it. If no such message is queued, the publish is refused, which is a record like
+//! any other (§4.8). Each command therefore applies once, however often it is sent.
 //!
-//! A command has to find what its channel published before it. It waits until that is committed, and
-//! everything behind it in its channel waits with it.
+//! A command must find the messages that its channel published before it. It waits until they are committed, and blocks
+//! the channel's later publishes meanwhile.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,8 +37,8 @@ struct BlockedSession {
 }
 
 impl BlockedSession {
-    /// Adds publishes. Those that are here already are replaced, so that no more are held than the
-    /// entry node has unanswered.
+    /// Adds publishes. Repeated ones replace their earlier copies, so the entry node's unanswered publishes bound their
+    /// number.
     fn add(&mut self, floor: u64, mut prev: u64, messages: Vec<(u64, Message)>) {
         self.floor = self.floor.max(floor);
         if let Some((first, _)) = messages.first() {
@@ -61,13 +61,12 @@ impl Commands {
         self.held.is_empty()
     }
 
-    /// Forgets what this node has sent; it will repeat it.
+    /// Drops the publishes of this node, which will repeat them.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.held.retain(|session, _| session.process.node != node);
     }
 
-    /// Holds commands to a delay queue, and the publishes behind them in their sessions. Returns what
-    /// can be handled now.
+    /// Holds commands, and the publishes that follow them in their sessions. Returns the part that can be handled now.
     pub(super) fn hold(&mut self, message: ToLeader) -> Option<ToLeader> {
         let ToLeader::Publish { session, floor, prev, mut messages } = message else { return Some(message) };
         if let Some(held) = self.held.get_mut(&session) {
@@ -92,8 +91,7 @@ fn read(message: &Message) -> Option<(ScheduleCommand, bytes::Bytes)> {
 }
 
 impl Admission {
-    /// Follows the commands that have nothing to wait for any more. Messages that are due have left
-    /// before this, so that none of them counts as waiting.
+    /// Settles finished commands, and applies those that no longer have to wait.
     pub(crate) fn apply_commands(&mut self, cx: &mut Context<'_, '_>) {
         if !cx.shared.is_delay_queue() {
             return;
@@ -103,7 +101,7 @@ impl Admission {
             let offsets = finished.into_iter().map(Offset).collect();
             cx.log.propose(Proposal::Settle { offsets, reason: SettleReason::Purged });
         }
-        // Before all nodes know commands, one of them could take a command in the log for a message.
+        // A node that does not support commands could mistake one in the log for a message.
         if self.commands.is_empty() || !cx.shared.rules.reschedules || cx.shared.intake.has_more() {
             return;
         }
@@ -159,7 +157,7 @@ fn apply(
             targets.iter().for_each(|target| _ = queue.settle(*target));
             let event = TraceEvent::Leaves(SettleReason::Purged);
             traces.all(targets.iter().copied().map(Offset).map(only), &event);
-            // The command goes last: as long as it is there, it holds.
+            // The command is settled last, because it applies for as long as it is live.
             let offsets = targets.into_iter().chain([offset]).map(Offset).collect();
             log.propose(Proposal::Settle { offsets, reason: SettleReason::Purged });
         }

@@ -10,9 +10,9 @@ use warren_replication::types::Index;
 use crate::dedup_keys;
 use crate::leading::Log;
 
-/// So many keys are not worth an entry.
+/// Up to this many keys do not justify an entry.
 const MIN_CLEANUP: usize = 1_024;
-/// How long a key may outlast its time, in milliseconds. Publishes usually remove it before that.
+/// How long a key may outlive its expiry, in milliseconds. Publishes usually remove it earlier.
 const GRACE: u64 = 1_000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! Accepts, refuses or holds publishes. Accepted publishes become proposals, whose commit confirms them.
 //!
 //! A publish passes `commands` and `held`, which may delay it, and is then proposed with the conditions from `terms`.
-//! The replica applies those together with its check of sequence numbers, so each publish is decided once, however often
-//! it is sent (§4.8). A *block* of publishes is appended undecoded if no part of the leader needs to inspect it.
+//! The replica applies those together with its check of sequence numbers, so each publish is decided once, however
+//! often it is sent (§4.8). A *block* of publishes is appended undecoded if no part of the leader needs to inspect it.
 
 mod commands;
 mod held;
@@ -27,7 +27,7 @@ use key_expiry::KeyExpiry;
 use resizing::Resizing;
 use terms::{Uncommitted, refuses_when_full};
 
-/// The surroundings of a step of admission.
+/// The state that a step of admission may use.
 pub(super) struct Context<'a, 'log> {
     pub(super) shared: &'a mut Shared,
     pub(super) takeover: &'a mut Takeover,

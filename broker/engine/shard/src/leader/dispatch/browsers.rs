@@ -1,5 +1,5 @@
-//! Browsers receive copies of the ready messages, oldest first, and hold none. They are readers as in a stream, so their
-//! entry nodes keep their positions for the next leader (§6.8). They do not count as consumers.
+//! Browsers receive copies of the ready messages, oldest first, and hold none. They are readers as in a stream, so
+//! their entry nodes keep their positions for the next leader (§6.8). They do not count as consumers.
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ impl Dispatch {
 }
 
 impl Browsers {
-    /// Gives the browsers what they have room for. Returns whether one of them has not reached the end.
+    /// Sends the browsers as many messages as they have room for. Returns whether one of them has not reached the end.
     pub(super) fn serve(&mut self, scan: &mut Scan, cx: &mut Context<'_, '_>) -> bool {
         let Self { readers, selectors, starved } = self;
         readers.extend(cx.shared.queue.next_offset());

@@ -33,8 +33,8 @@ impl Dispatch {
         shared.queue.detach(&consumer)
     }
 
-    /// Replaces the consumers and unacknowledged messages of a process by those in its claim (§6.8). A claim is the first
-    /// message in an epoch or on a new link, so nothing older is in flight. Returns whether a consumer has left.
+    /// Replaces the consumers and unacknowledged messages of a process by those in its claim (§6.8). A claim is the
+    /// first message in an epoch or on a new link, so nothing older is in flight. Returns whether a consumer has left.
     pub(crate) fn claim(
         &mut self,
         from: Process,

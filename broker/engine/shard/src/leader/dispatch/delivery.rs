@@ -1,4 +1,4 @@
-//! The one way by which a message reaches a client, and the loops for gets and for consumers without a selector.
+//! The single function that sends a message to a client, and the loops for gets and for consumers without a selector.
 
 use warren_message::Message;
 use warren_queue::Delivered;
@@ -52,8 +52,8 @@ impl Context<'_, '_> {
         }
     }
 
-    /// Takes the next message out of the cache, with its delivery count. `None` if none may be delivered, or its body has
-    /// to be read first.
+    /// Takes the next message out of the cache, with its delivery count. `None` if none may be delivered, or its body
+    /// has to be read first.
     #[inline]
     fn take_head(&mut self) -> Option<(Message, u32)> {
         let offset = self.shared.queue.deliverable()?;

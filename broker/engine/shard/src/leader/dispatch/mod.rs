@@ -1,10 +1,10 @@
 //! Delivers messages to consumers, gets, browsers and other sites.
 //!
-//! A leader delivers only committed messages (§4.2) below a committed watermark (§3), only while its node holds a lease,
-//! and only to processes that its log lists as `recipients` (§6.7). The queue chooses the consumer: by priority and then
-//! round-robin, within its prefetch and delivery window. Every delivery passes through `delivery`, and those of one turn
-//! travel as one message per node. The consumer's connection reports its write, which reopens the window, so memory
-//! stays bounded when a client stops reading.
+//! A leader delivers only committed messages (§4.2) below a committed watermark (§3), only while its node holds a
+//! lease, and only to processes that its log lists as `recipients` (§6.7). The queue chooses the consumer: by priority
+//! and then round-robin, within its prefetch and delivery window. Every delivery passes through `delivery`, and those
+//! of one turn travel as one message per node. The consumer's connection reports its write, which reopens the window,
+//! so memory stays bounded when a client stops reading.
 
 mod browsers;
 mod consumers;
@@ -41,7 +41,7 @@ use sites::Sites;
 use standings::Standings;
 use tags::Tags;
 
-/// The surroundings of a step of dispatch.
+/// The state that a step of dispatch may use.
 pub(super) struct Context<'a, 'log> {
     pub(super) shared: &'a mut Shared,
     pub(super) log: &'a mut Log<'log>,

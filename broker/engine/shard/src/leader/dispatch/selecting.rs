@@ -14,7 +14,8 @@ use super::{Context, Dispatch};
 use crate::leading::weight;
 
 impl Dispatch {
-    /// Serves all consumers, by priority and then round-robin among those that a message matches, and then the browsers.
+    /// Serves all consumers, by priority and then round-robin among those that a message matches, and then the
+    /// browsers.
     pub(super) fn deliver_selectively(&mut self, cx: &mut Context<'_, '_>) {
         self.scan.get_or_insert_default().begin_turn(&cx.cluster.settings);
         let selections = cx.shared.queue.selections().map(Some).chain([None]);

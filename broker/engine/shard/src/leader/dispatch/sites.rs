@@ -67,7 +67,7 @@ impl Sites {
         if self.is_empty() {
             return;
         }
-        // The first are those of sites without a link, if no link has received the message.
+        // Sites without a link lose their unsent messages, and lost sites lose all.
         let mut reclaimed = cx.shared.queue.take_unsent();
         for (_, site) in self.0.iter().zip(0..).filter(|(name, _)| cx.cluster.lost.contains(*name)) {
             reclaimed.extend(cx.shared.queue.take_reserved(site).unwrap_or_default());

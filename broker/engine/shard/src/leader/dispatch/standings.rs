@@ -1,5 +1,6 @@
 //! Keeps the order of consumers across a failover: the single active consumer, its successors, and the round robin. The
-//! leader sends each consumer's [`Standing`] to its entry node, which repeats it in its claim (§6.8). Nothing is logged.
+//! leader sends each consumer's [`Standing`] to its entry node, which repeats it in its claim (§6.8). Nothing is
+//! logged.
 
 use serde::{Deserialize, Serialize};
 use warren_queue::Queue;

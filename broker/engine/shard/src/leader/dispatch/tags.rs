@@ -1,4 +1,4 @@
-//! The tags of consumers that may have a queue to themselves, for operators.
+//! The tags of exclusive and single active consumers, for operators.
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use crate::step::SoleConsumer;
 pub(in crate::leader) struct Tags(FxHashMap<ConsumerKey, String>);
 
 impl Tags {
-    /// Notes a consumer that has asked for the queue. Those that have left are forgotten now and then.
+    /// Records a new consumer's tag. Those of detached consumers are removed in batches.
     pub(super) fn note(&mut self, spec: &ConsumerSpec, rules: &Rules, queue: &Queue<ConsumerKey>) {
         if spec.exclusive || rules.single_active {
             self.0.insert(spec.key, String::from_utf8_lossy(&spec.tag).into_owned());
@@ -22,7 +22,7 @@ impl Tags {
         }
     }
 
-    /// The only consumer that gets messages, if the queue or that consumer wants it so.
+    /// The exclusive or single active consumer.
     pub(crate) fn sole_consumer(&self, shared: &Shared) -> Option<Box<SoleConsumer>> {
         let key = shared.queue.sole_consumer()?;
         let tag = self.0.get(&key)?.clone();

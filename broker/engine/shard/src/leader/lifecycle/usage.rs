@@ -1,6 +1,5 @@
-//! Tracks the use of a queue that deletes itself: with its last consumer (auto-delete), or after a
-//! time without use (`x-expires`). The log has a note of it, so that a new leader continues from it
-//! (§6.10).
+//! Tracks the use of a queue that deletes itself: with its last consumer (auto-delete), or after a time without use
+//! (`x-expires`). The log has a note of it, so that a new leader continues from it (§6.10).
 
 use serde::{Deserialize, Serialize};
 use warren_queue::Rules;

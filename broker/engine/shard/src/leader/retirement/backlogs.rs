@@ -1,9 +1,8 @@
-//! Transfers that the mover could not complete, and when to retry them. Each target queue has its
-//! own backlog, so a full or unavailable target delays only its own messages. Messages without a
-//! route share one more backlog.
+//! Transfers that the mover could not complete, and when to retry them. Each target queue has its own backlog, so a
+//! full or unavailable target delays only its own messages. Messages without a route share one more backlog.
 //!
-//! A backlog holds offsets only: bodies stay in the log and are read again for each attempt. Nothing
-//! here is replicated. A new leader restarts all unfinished transfers and rebuilds the backlogs.
+//! A backlog holds offsets only: bodies stay in the log and are read again for each attempt. Nothing here is
+//! replicated. A new leader restarts all unfinished transfers and rebuilds the backlogs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +22,7 @@ const MAX_DELAY: u64 = 8_000_000;
 const SWEEP_DELAY_FACTOR: u64 = 10;
 const MAX_SWEEP_DELAY: u64 = 180_000_000;
 
-/// What has to be remembered to retry a transfer.
+/// The state that a retry of a transfer needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct State {
     reason: Reason,
@@ -93,8 +92,8 @@ struct Round {
     is_complete: bool,
 }
 
-/// One pass over the unroutable messages. Their routing keys differ, so the first one says nothing
-/// about the others.
+/// One pass over the unroutable messages. Their routing keys differ, so the first one's result does not apply to the
+/// others.
 #[derive(Debug, Serialize, Deserialize)]
 struct Sweep {
     left: Range<u64>,
@@ -244,7 +243,7 @@ impl Backlogs {
     /// The mover has deferred a message.
     pub(super) fn defer(&mut self, deferral: Deferral, reason: Reason) {
         let Deferral { offset, obstacles, progress } = deferral;
-        // A message whose notice is refused has itself been accepted.
+        // If only its notification is refused, the message itself has been accepted.
         self.end_attempt(offset.0, |before| progress.is_notice && !before.is_notice);
         self.deferred.insert_one(offset.0);
         if obstacles.len() > 1 {

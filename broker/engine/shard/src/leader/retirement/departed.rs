@@ -1,5 +1,4 @@
-//! Entry nodes' processes that have gone, and the consumers, deliveries and sessions that they
-//! leave behind (§4.8, §6.8).
+//! The consumers and deliveries of entry nodes' processes that are gone (§6.8).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +23,7 @@ struct Absence {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Departed {
-    /// Missing processes, until they claim again or have been away for long enough.
+    /// Missing processes, until they claim again or time out.
     absent: BTreeMap<Process, Absence>,
 }
 
@@ -39,7 +38,7 @@ impl Departed {
         self.absent.keys().any(|process| cluster.is_gone(*process))
     }
 
-    /// Detaches the consumers of missing processes. The messages that they hold stay held.
+    /// Detaches the consumers of missing processes. Their messages stay held.
     pub(super) fn detach(&mut self, queue: &mut Queue<ConsumerKey>, cluster: &Cluster) {
         let absent = &mut self.absent;
         let mut miss = |process, consumed| {
@@ -67,9 +66,8 @@ impl Departed {
 }
 
 impl Retirement {
-    /// Returns the messages of missing processes to the queue. A process may still pass deliveries
-    /// on to its clients while its lease runs, so this waits until the lease is over or the process
-    /// has certainly ended.
+    /// Returns the messages of missing processes to the queue. A process may still forward deliveries to its clients
+    /// while its lease is valid, so this waits until the lease has expired or the process has certainly exited.
     ///
     /// Returns whether any of these processes had consumers.
     pub(crate) fn return_orphans(&mut self, shared: &mut Shared, log: &mut Log<'_>, cluster: &Cluster) -> bool {
@@ -81,7 +79,7 @@ impl Retirement {
         let mut consumed = false;
         self.departed.absent.retain(|process, absence| {
             if !cluster.is_gone(*process) {
-                // The process has come back, and its claim will say what it holds.
+                // The process is back, and its claim will list its messages.
                 absence.since = cluster.now;
                 return true;
             }

@@ -1,5 +1,5 @@
-//! Enforces the rules that depend on time or on the queue's length. A turn handles a bounded number of due messages, and
-//! the queue delivers nothing until all expired ones have been retired.
+//! Enforces the rules that depend on time or on the queue's length. A turn handles a bounded number of due messages,
+//! and the queue delivers nothing until all expired ones have been retired.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -16,8 +16,8 @@ const SELECTION_GRACE: u64 = 1_000_000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Enforcement {
-    /// The first message that has become ready since the last dispatch. Waiting consumers get such messages before their
-    /// TTL is checked.
+    /// The first message that has become ready since the last dispatch. Waiting consumers get such messages before
+    /// their TTL is checked.
     fresh: Option<u64>,
     /// The refused publishes below this offset have been retired.
     refused_until: u64,
@@ -31,8 +31,8 @@ impl Retirement {
         self.enforcement.fresh = Some(self.enforcement.fresh.map_or(first, |fresh| fresh.min(first)));
     }
 
-    /// Retires refused and expired messages, and ends retry delays. Breaks if expired messages remain for the next turn,
-    /// because they must be neither delivered nor counted.
+    /// Retires refused and expired messages, and ends retry delays. Breaks if expired messages remain for the next
+    /// turn, because they must be neither delivered nor counted.
     pub(crate) fn before_dispatch(&mut self, shared: &mut Shared, log: &mut Log<'_>) -> ControlFlow<()> {
         self.retire_refused(shared, log);
         self.end_delays(shared, log);

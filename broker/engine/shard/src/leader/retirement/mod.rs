@@ -1,5 +1,5 @@
-//! Removes messages from the queue, or returns them to it. Each removal is the leader's decision, and becomes final when
-//! its record is committed (§4.7).
+//! Removes messages from the queue, or returns them to it. Each removal is the leader's decision, and becomes final
+//! when its record is committed (§4.7).
 //!
 //! - `acks` handles the settles, returns and purges of clients, and `departed` the messages of lost entry nodes.
 //! - `limits` enforces expiry and length limits.

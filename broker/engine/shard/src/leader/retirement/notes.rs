@@ -1,5 +1,5 @@
-//! Writes down where messages are that are not in their original place, and restores that on a new
-//! leader (§6.10): retry pauses, moves to the back of the queue, and deferred dead letters.
+//! Records retry delays, moves to the back of the queue, and deferred dead letters in the log, so that the next leader
+//! can restore them (§6.10).
 
 use std::collections::BTreeMap;
 
@@ -25,8 +25,8 @@ pub(crate) fn leaving_reason(code: u8) -> Option<Reason> {
     LEAVING.get(usize::from(code)).copied()
 }
 
-/// Proposes the return of messages with their new delivery counts, and notes on where they go.
-/// Returns the entry that holds the return.
+/// Proposes the return of messages with their new delivery counts, and notes of their delays or new positions. Returns
+/// the entry that holds the return.
 pub(super) fn propose_return(
     offsets: Vec<(Offset, u32)>,
     by_client: bool,
@@ -55,7 +55,7 @@ pub(super) fn propose_return(
 }
 
 impl Retirement {
-    /// The mover could not complete these transfers. They may wait for long, so they are noted.
+    /// The mover could not complete these transfers. They may wait indefinitely, so they are noted.
     pub(crate) fn deferred(&mut self, deferrals: Vec<Deferral>, rules: &Rules, log: &mut Log<'_>) {
         let defer = |deferral: Deferral| Some((deferral.offset.0, self.transfers.defer(deferral)?));
         let deferred: Vec<_> = deferrals.into_iter().filter_map(defer).collect();

@@ -1,8 +1,5 @@
-//! Delayed retry: a message that a client returns rests before it is delivered again
-//! (`x-delayed-retry-…`). What returns without the client's word, such as the messages of a closed
-//! channel, does not rest.
-//!
-//! A new leader learns of the pauses from `notes`.
+//! Delayed retry (`x-delayed-retry-…`): a message that a client returns is delayed before its next delivery. Messages
+//! that the broker returns, such as those of a closed channel, are not. A new leader restores the delays from `notes`.
 
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
@@ -12,8 +9,7 @@ use warren_replication::types::Offset;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Retries {
-    /// Messages that clients have returned, until that is committed. Each is still held by its
-    /// consumer.
+    /// Messages that clients have returned, until that is committed. Each is still held by its consumer.
     returning: FxHashSet<u64>,
 }
 
@@ -32,8 +28,7 @@ impl Retries {
         }
     }
 
-    /// The return is committed, and the queue has the message again. `now` is the wall clock in
-    /// milliseconds.
+    /// The return is committed, and the queue has the message again. `now` is the wall clock in milliseconds.
     pub(super) fn returned(
         &mut self,
         queue: &mut Queue<ConsumerKey>,

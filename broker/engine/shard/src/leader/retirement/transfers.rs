@@ -1,12 +1,10 @@
-//! Messages that the node's mover gets. They move from this queue to an exchange: dead letters, and
-//! delayed messages whose time has come. Or they leave for another reason, and their publishers hear
-//! of it. Consumers no longer get them. Each stays in the queue until the node's mover reports
-//! that it has arrived, and is then settled by a record. A new leader finds unfinished moves in its
-//! log and starts them again, and targets recognize a repeated one by its origin.
+//! The messages for the node's mover: dead letters, delayed messages that are due, and messages whose publishers have
+//! requested a notification. Consumers no longer get them. Each stays in the log until the mover reports that all
+//! targets have confirmed it, and is then settled. A new leader restarts the unfinished transfers in its log, and
+//! targets recognize a repeated one by its origin.
 //!
-//! A transfer that the mover defers frees its place in the window and waits in `backlogs`.
-//!
-//! A message that is only reported as waiting stays in the queue as before.
+//! A transfer that the mover defers frees its place in the window and waits in `backlogs`. A message that is only
+//! reported as waiting stays available to consumers.
 
 use std::collections::BTreeMap;
 
@@ -25,17 +23,17 @@ use crate::leading::Log;
 use crate::settings::Settings;
 use crate::step::{Deferral, Transfer};
 
-/// Each batch costs commits in two queues. Messages that keep coming due are therefore collected for this many
-/// microseconds, after a burst of so many small batches.
+/// Each batch costs commits in two queues. After a burst of `BURST` small batches, messages that keep coming due are
+/// therefore collected for `PACE` microseconds.
 const PACE: u64 = 10_000;
 const BURST: u64 = 16;
 
-/// What the mover has of a message.
+/// A message that the mover has.
 #[derive(Debug, Serialize, Deserialize)]
 struct Moving {
     reason: Reason,
     weight: usize,
-    /// It was reported as waiting, and has begun to leave since, for this reason.
+    /// Set if the message was retired for this reason while it was being reported as waiting.
     then: Option<Reason>,
 }
 
@@ -43,8 +41,8 @@ struct Moving {
 pub(in crate::leader) struct TransferQueue {
     /// Not handed to the mover yet.
     waiting: BTreeMap<Reason, RangeSet>,
-    /// Messages that have come due are handed out in sweeps over the log, and this one continues at this offset.
-    /// Going back for each new one would read an entry per message.
+    /// Due messages are handed out in sweeps over the log, and the current sweep continues at this offset. Going back
+    /// for each new message would read an entry per message.
     sweep: u64,
     /// When the small batches so far would have been handed out at [`PACE`], and when the next one may be, if it waits.
     paced_until: Moment,
@@ -71,7 +69,7 @@ impl TransferQueue {
                 moving.then = Some(reason);
                 continue;
             }
-            // What leaves is no longer reported as waiting.
+            // A retired message is no longer reported as waiting.
             if let Some(reported) = self.waiting.get_mut(&Reason::Waiting) {
                 reported.remove_one(offset);
                 self.backlogs.forget(offset);
@@ -92,8 +90,8 @@ impl TransferQueue {
         given_up
     }
 
-    /// The mover is done with the message. Returns why it had it; `None` if the message has left the
-    /// queue already or still waits for another target.
+    /// The mover has completed an attempt. Returns the transfer's reason; `None` if the message has left the queue
+    /// already or still waits for another target.
     pub(super) fn arrived(&mut self, offset: u64) -> Option<Reason> {
         let reason = self.take_back(offset)?.reason;
         self.backlogs.arrived(offset).then_some(reason)
@@ -102,7 +100,7 @@ impl TransferQueue {
     /// The mover could not complete a transfer. Returns the transfer's reason if it will be retried.
     pub(super) fn defer(&mut self, deferral: Deferral) -> Option<Reason> {
         let offset = deferral.offset.0;
-        // A message that is leaving is no longer reported as waiting.
+        // A retired message is no longer reported as waiting.
         let reason = self.take_back(offset).filter(|moving| moving.then.is_none()).map(|moving| moving.reason);
         match reason {
             Some(reason) => self.backlogs.defer(deferral, reason),
@@ -243,7 +241,7 @@ impl TransferQueue {
         self.backlogs.take_unblocked()
     }
 
-    /// Whether the mover has to be told that this epoch is over.
+    /// Whether the mover has to be notified of the end of this epoch.
     pub(crate) fn has_begun(&self) -> bool {
         self.begun
     }

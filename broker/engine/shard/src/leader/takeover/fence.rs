@@ -1,6 +1,5 @@
-//! What a new leader waits for before it serves consumers: the commit of its inherited log (§6.4),
-//! the fencing of the processes that may get messages of earlier leaders (§6.7), and the claims of the live
-//! entry nodes (§6.8).
+//! The conditions under which a new leader may deliver inherited messages: the processes that may receive messages from
+//! earlier leaders are fenced (§6.7), and the live entry nodes have claimed (§6.8).
 
 use std::collections::BTreeSet;
 
@@ -23,7 +22,7 @@ pub(crate) struct Fence {
     grace_until: Moment,
     /// The queue had no leader before, so no client holds messages.
     first_epoch: bool,
-    /// This process saw the predecessor alive a moment ago, so there was no outage in between.
+    /// This process has recently seen the predecessor live, so there was no outage in between.
     pub(crate) is_continuous: bool,
     /// The last index of the inherited log, including the epoch's own first entry.
     pub(crate) inherited: Index,
@@ -44,9 +43,8 @@ impl Fence {
         let was_seen = |p: Process| {
             cluster.live.contains(&p) || cluster.left.get(&p).is_some_and(|at| now.micros_since(*at) < OUTAGE)
         };
-        // An earlier process of this node has ended, as otherwise this one could not run, and this
-        // process checks its own lease anyway. A boot above this one stands for several processes,
-        // whose leases have to be waited for.
+        // An earlier process of this node has exited, or this one could not run, and this process checks its own lease
+        // anyway. A boot above this one stands for several processes, whose leases must expire first.
         let ended = |p: &Process| p.node == me.node && p.boot <= me.boot;
         let predecessor = assignment.predecessor.filter(|p| !ended(p) && !assignment.predecessor_released);
         Self {
@@ -92,7 +90,7 @@ impl Fence {
         self.silent.iter_mut().for_each(|silent| silent.retain(|other| *other != process));
     }
 
-    /// The queue is open, so it no longer matters who has claimed.
+    /// Frees the set of claims, which an open queue does not need.
     pub(crate) fn forget_claims(&mut self) {
         self.claimed.clear();
     }
@@ -120,9 +118,9 @@ impl Fence {
         self.is_unordered && self.has_live_claims(live)
     }
 
-    /// Whether all nodes whose clients may hold messages have claimed, or had enough time for it. A
-    /// node that is not live may be suspended and pass deliveries on when it wakes up, so its
-    /// messages are not given to others while its lease may still run (§6.7).
+    /// Whether all nodes whose clients may hold messages have claimed or timed out. A node that is not live may be
+    /// suspended, and forward deliveries when it resumes. Its messages are therefore not reassigned while its lease may
+    /// still be valid (§6.7).
     pub(crate) fn grace_over(&self, now: Moment, live: &BTreeSet<Process>, boots: &FxHashMap<NodeId, Boot>) -> bool {
         let claims = |(node, boot): (&NodeId, &Boot)| {
             self.claimed.iter().any(|process| process.node == *node && process.boot == *boot)

@@ -4,8 +4,8 @@
 //!    accepts publishes immediately.
 //! 2. When the inherited log is committed, the leader builds its queue from it.
 //! 3. Every other node sees the new epoch in its copy of the catalog. It stops forwarding the old leader's deliveries,
-//!    *claims* the messages that its clients hold, and resends all unanswered requests (§6.8). The session table removes
-//!    duplicates.
+//!    *claims* the messages that its clients hold, and resends all unanswered requests (§6.8). The session table
+//!    removes duplicates.
 //! 4. Deliveries resume as soon as every process that the log lists as a recipient has claimed. If the failed node was
 //!    one, the messages that it may hold wait for its lease to expire (§6.7, `fence`).
 //! 5. Before it delivers them, the leader restores retry delays, moves to the back of the queue and deferred dead

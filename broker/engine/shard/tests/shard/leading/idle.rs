@@ -1,4 +1,4 @@
-//! What an idle queue gives back, and that clients see none of it.
+//! Idle queues free their memory, and clients do not notice.
 
 use warren_replication::message::SettleReason;
 use warren_shard::step::{Input, Local, ToChannel};

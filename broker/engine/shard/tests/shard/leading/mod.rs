@@ -1,5 +1,5 @@
-//! A queue with one replica, led by the only node: what clients can rely on from one message to the
-//! next while nothing fails. Nothing is committed before the test says so.
+//! The guarantees of a queue with one replica, led by the only node, while nothing fails. Each test controls the
+//! commits.
 
 mod contract;
 mod idle;
@@ -23,8 +23,7 @@ fn a_get_after_a_return_finds_the_message_at_its_place() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b"]);
     let a = node.get(1);
-    // Both in one turn, as if from one read of the socket. The second time, the first return is
-    // committed already.
+    // Both in one turn, as if from one read of the socket. The second time, the first return is committed already.
     for number in 2..4 {
         let replies = node.request([Local::Return(vec![a]), Local::Get(key(number))]);
         assert_eq!(replies, [], "the return is not committed yet");
@@ -38,8 +37,8 @@ fn a_get_after_a_return_finds_the_message_at_its_place() {
 
 #[test]
 fn a_returned_message_is_read_again_however_many_bodies_are_kept() {
-    // Only one body may be kept. The log is so long that the sparse map does not have every entry,
-    // so some are found by reading on from an earlier one.
+    // Only one body may be cached. The log is so long that the sparse map lacks some entries, which are found by
+    // reading from an earlier one.
     let mut node = Node::with(Settings { queue_cache: 1, ..crate::settings() });
     for number in 0..2_100 {
         node.publish(&[b"a"]);
@@ -75,7 +74,7 @@ fn a_reply_is_withdrawn_if_the_lease_expires_before_it_is_sent() {
         let clock = node.clock();
         node.shard.turn(clock, [Input::Local(QUEUE, question)], &mut effects);
         assert!(effects.leased && effects.replies.len() == 1, "{:?}", effects.replies);
-        // The client has nothing else under way, and the queue is idle.
+        // The client has no other open request, and the queue is idle.
         node.shard.lease_lost(node.now, &mut effects);
         assert_eq!(effects.replies.len(), 0, "{:?}", effects.replies);
         let mut replies = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000))]);
@@ -280,8 +279,8 @@ fn a_consumer_that_comes_back_in_time_keeps_its_queue() {
     assert_eq!(node.requests, []);
 }
 
-/// §6.8: such a claim still says who holds which message. But the node will claim again over the
-/// new link, and that claim would not include anything delivered before it.
+/// §6.8: such a claim still lists the held messages. But the node will claim again over the new link, and that claim
+/// would not include the deliveries made before it.
 #[test]
 fn nothing_is_delivered_on_a_claim_that_waited_while_its_link_broke() {
     let mut node = Node::new();
@@ -332,7 +331,7 @@ fn a_queue_with_uncommitted_publishes_is_not_empty() {
     let mut node = Node::new();
     let publish = node.publishing(&[b"a"]);
     let publish = match publish {
-        // It comes from another channel, so the question does not wait for it.
+        // It comes from another channel, so the query does not wait for it.
         Local::Publish { session, messages } => {
             let key = ConsumerKey { process: PEER, ..key(1) };
             let session = Session { process: PEER, ..session };
@@ -430,7 +429,7 @@ fn given(replies: &[ToChannel]) -> Vec<(u64, u64, Option<u64>)> {
 
 const EPOCH: u64 = 1 << 40;
 
-/// §4.9: once a message is reserved for a site, nobody else gets it until the site has settled it.
+/// §4.9: a message that is reserved for a site goes to no other client.
 #[test]
 fn a_reservation_survives_link_failures_and_failovers() {
     let mut node = Node::new();
@@ -444,8 +443,7 @@ fn a_reservation_survives_link_failures_and_failovers() {
     let mut replies = node.consume(2);
     replies.append(&mut node.sync());
     assert_eq!(given(&replies), [(2, 2, None)]);
-    // Nobody gets the reserved messages: no other site, and nobody in the next epoch or after a
-    // purge.
+    // The reserved messages go to no other site or consumer, not even in the next epoch or after a purge.
     let purge = Local::Purge { connection: CHANNEL.0, channel: CHANNEL.1, request: 5 };
     replies = node.request([purge]);
     replies.append(&mut node.link(3, "rome", 9));
@@ -534,8 +532,8 @@ fn queries_to_a_closed_queue_wait_until_it_is_deleted_or_reopened() {
     assert!(replies.contains(&ToChannel::Gone { request: 1 }) && replies.contains(&ToChannel::Gone { request: 2 }));
 }
 
-/// Consumers may have had a message after the backup was made from which it comes back. Later leaders
-/// say so, too, and one that has not served the queue yet.
+/// Consumers may have received a restored message after its backup was made. Later leaders mark it too, including one
+/// that has not served the queue yet.
 #[test]
 fn restored_messages_are_marked_as_redelivered() {
     for (before, epoch) in [(1, 1), (1, 2), (2, 2)] {
@@ -563,7 +561,7 @@ fn restored_messages_are_marked_as_redelivered() {
 fn sessions_of_publishers_end_when_they_are_old_or_too_many() {
     let settings = Settings { publisher_sessions: 2, ..crate::settings() };
     let mut node = Node::with(settings.clone());
-    // Sends the first message of each session, and says how many messages there are then.
+    // Sends the first message of each session, and returns the resulting number of messages.
     let send = |node: &mut Node, sessions: &[u128]| {
         for &session in sessions {
             let mut publish = node.publishing(&[b"a"]);

@@ -24,7 +24,7 @@ pub(super) fn counted(request: u64, ready: u64) -> ToChannel {
     ToChannel::Counted { request, ready, consumers: 0 }
 }
 
-/// The node: its shard, and a disk that syncs only when told to.
+/// The node: its shard, and a disk that syncs only on request.
 pub(super) struct Node {
     pub(super) shard: Shard,
     pub(super) now: Moment,
@@ -75,8 +75,7 @@ impl Node {
         self.turn(locals.into_iter().map(|local| Input::Local(QUEUE, local)).collect::<Vec<_>>())
     }
 
-    /// Syncs all writes and answers all reads until nothing more happens. Returns what the clients
-    /// are told.
+    /// Syncs all writes and answers all reads until the shard is idle. Returns the replies to clients.
     pub(super) fn sync(&mut self) -> Vec<ToChannel> {
         let mut replies = Vec::new();
         let (mut synced, mut rounds) = (0, 0);
@@ -180,7 +179,7 @@ pub(super) fn entry(epoch: u64, version: u64) -> Input {
     Input::Queue(QueueInfo { auto_delete: true, ..crate::queue_info(ME, epoch, version, &Default::default()) })
 }
 
-/// What a get has found, if it found a message.
+/// The message that a get has found, if any.
 pub(super) fn found(replies: &[ToChannel]) -> Option<(Offset, bool, Bytes)> {
     replies.iter().find_map(|event| match event {
         ToChannel::Got { found: Some((offset, redelivered, message, _)), .. } => {

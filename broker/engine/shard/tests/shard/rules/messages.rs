@@ -32,9 +32,8 @@ fn messages_expire_at_any_position_by_the_shorter_ttl() {
     assert_eq!((node.ready(), node.live()), (0, 0));
 }
 
-/// §6.3: a mirror got compacted entries, without the bodies of settled messages, and then leads
-/// without the record that settled them. These messages stay settled, whatever the queue's rules
-/// need to know about messages.
+/// §6.3: a mirror got compacted entries, without the bodies of settled messages, and then leads without the record that
+/// settled them. These messages stay settled, whatever the queue's rules need to know about messages.
 #[test]
 fn a_live_message_without_a_body_is_settled_by_the_next_leader() {
     for rules in [Rules::default(), Rules { message_ttl: Some(3_600_000), ..Rules::default() }] {

@@ -1,5 +1,4 @@
-//! The rules of a queue on a leader with one replica: when messages expire, move to an exchange,
-//! make room, come first, or are dropped.
+//! The rules of a queue on a leader with one replica: expiry, dead letters, length limits and priorities.
 
 mod backlog;
 mod consumers;
@@ -300,7 +299,7 @@ fn delayed(millis: i64) -> Bytes {
     PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode()
 }
 
-/// Its publisher wants to hear of it, and perhaps also if it is still there after a time.
+/// The properties of a message that requests a notification, optionally also if it is still queued after a time.
 fn watched(check_after: Option<i64>) -> Bytes {
     let check = check_after.map(|after| ("x-check-after", Value::I64(after)));
     let headers = [("x-notify", Value::from("heard"))].into_iter().chain(check);
