@@ -14,8 +14,10 @@ use crate::{Broker, ConnectError};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the holder checks its connection's heartbeats.
 const TICK: Duration = Duration::from_millis(500);
-/// The reply code for a queue that already has an exclusive consumer.
+/// The reply code for a queue that already has an exclusive consumer, and for a missing permission.
 const ACCESS_REFUSED: u16 = 403;
+/// The part of the reply text that distinguishes the former.
+const IN_USE: &str = "in exclusive use";
 
 /// A named lease, which one instance of an application holds at a time. Dropping it releases the lease.
 #[derive(Debug)]
@@ -42,8 +44,12 @@ impl Lease {
             match asked.await {
                 Ok(Method::BasicConsumeOk(_)) => return Ok(Self { client }),
                 Ok(_) => return Err(client.unexpected("answer to basic.consume").into()),
-                Err(ClientError::Closed { code: ACCESS_REFUSED, .. }) => {}
-                Err(error) => tracing::debug!(%error, name, "the lease cannot be asked for"),
+                Err(ClientError::Closed { code: ACCESS_REFUSED, text, .. }) if text.to_string().contains(IN_USE) => {}
+                // A missing permission can be granted later, but nothing else would reveal why the holder never starts.
+                Err(error @ ClientError::Closed { .. }) => {
+                    tracing::warn!(%error, name, "the lease was refused; retrying")
+                }
+                Err(error) => tracing::debug!(%error, name, "cannot request the lease; retrying"),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
