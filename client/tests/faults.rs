@@ -17,7 +17,7 @@ use warren_client::outbox::{Outbox, Retries, Row, Status, Store};
 use warren_client::{Broker, Delivery, Message, Running, SendError, Sqlite, Topology};
 
 /// How long a test waits for something to happen, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An application with a broker, a database and an outbox.
 struct Shop {
@@ -81,11 +81,11 @@ async fn until(what: &str, mut look: impl AsyncFnMut() -> bool) {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
+    timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
 }
 
 async fn next(got: &mut mpsc::UnboundedReceiver<Delivery>) -> Delivery {
-    timeout(PATIENCE, got.recv()).await.expect("a message comes").unwrap()
+    timeout(TIMEOUT, got.recv()).await.expect("a message comes").unwrap()
 }
 
 /// The message was written by another connection than the business data, so that one of them could

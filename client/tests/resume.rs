@@ -18,7 +18,7 @@ use warren_client::outbox::Outbox;
 use warren_client::{Broker, Message, Sqlite, Topology};
 
 /// How long a test waits for something to happen, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const DELAY: Duration = Duration::from_millis(200);
 const POLICY: &str = r#"
     [[policy]]
@@ -100,7 +100,7 @@ impl Look {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("{queue} does not get {count} messages"));
+        timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("{queue} does not get {count} messages"));
     }
 
     /// Takes all messages out of the queue.
@@ -177,7 +177,7 @@ async fn what_was_not_confirmed_is_there_once_however_it_was_sent() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, sent).await.expect("the outbox hears of its message");
+    timeout(TIMEOUT, sent).await.expect("the outbox hears of its message");
     broker.send(order("next")).await.unwrap();
     assert_eq!(look.take("packing").await, ["reliable", "next"]);
 

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use warren_client::{Broker, Decision, Delivery, Message, Notice, Outcome, Running, Topology};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn listen(broker: &Broker, queue: &str) -> (Running, mpsc::UnboundedReceiver<Delivery>) {
     let (to, got) = mpsc::unbounded_channel();
@@ -23,7 +23,7 @@ fn listen(broker: &Broker, queue: &str) -> (Running, mpsc::UnboundedReceiver<Del
 }
 
 async fn next(got: &mut mpsc::UnboundedReceiver<Delivery>) -> Delivery {
-    timeout(PATIENCE, got.recv()).await.expect("a message comes").unwrap()
+    timeout(TIMEOUT, got.recv()).await.expect("a message comes").unwrap()
 }
 
 #[tokio::test]

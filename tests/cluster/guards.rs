@@ -8,14 +8,14 @@ use std::net::TcpStream;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
-use warren_tests::processes::{Cluster, Node, PATIENCE, eventually, warren};
+use warren_tests::processes::{Cluster, Node, TIMEOUT, eventually, warren};
 
 const GUEST: &str = "guest:guest";
 
 /// Sends a request to node 1 and returns the status. Each line of `headers` ends with CRLF.
 fn send(cluster: &Cluster, request: &str, login: &str, headers: &str, body: &str) -> u16 {
     let mut stream = TcpStream::connect(cluster.setting(Node(1), "http", "listen")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let login = STANDARD.encode(login);
     let length = if body.is_empty() { String::new() } else { format!("content-length: {}\r\n", body.len()) };
     let text = format!("{request} HTTP/1.1\r\nhost: x\r\nauthorization: Basic {login}\r\n{headers}{length}\r\n{body}");

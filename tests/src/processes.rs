@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use toml_edit::DocumentMut;
 
 /// How long tests wait for something to happen, even on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often conditions are checked.
 const GLANCE: Duration = Duration::from_millis(50);
@@ -46,14 +46,14 @@ pub fn warren(args: &[&str]) -> Output {
     or_fail("run warren", Command::new(program()).args(args).stdin(Stdio::null()).output())
 }
 
-/// Calls `look` until it succeeds; ends the test after [`PATIENCE`].
+/// Calls `look` until it succeeds; ends the test after [`TIMEOUT`].
 #[allow(clippy::panic)]
 pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match look() {
             Ok(found) => return found,
-            Err(instead) if Instant::now() > deadline => panic!("not {what} after {PATIENCE:?}, but {instead}"),
+            Err(instead) if Instant::now() > deadline => panic!("not {what} after {TIMEOUT:?}, but {instead}"),
             Err(_) => std::thread::sleep(GLANCE),
         }
     }
@@ -203,7 +203,7 @@ impl Cluster {
     pub fn request(&self, node: Node, method: &str, path: &str, body: &str) -> Result<String, String> {
         let agent = ureq::Agent::config_builder()
             .http_status_as_error(false)
-            .timeout_global(Some(PATIENCE / 2))
+            .timeout_global(Some(TIMEOUT / 2))
             .build()
             .new_agent();
         let authorization = format!("Basic {}", STANDARD.encode("guest:guest"));

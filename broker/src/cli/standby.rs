@@ -56,10 +56,10 @@ pub(super) enum Action {
 
 const STANDBY: &str = "/api/standby";
 /// Longer than a takeover may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    let client = Client::with_timeout(&args.target, PATIENCE);
+    let client = Client::with_timeout(&args.target, TIMEOUT);
     match args.action.clone() {
         Action::Follow { nodes, their_username, their_password_file, their_authorities, discard, own_policies } => {
             let access = SiteAccess {

@@ -15,7 +15,7 @@ const NAMES: &str = "names";
 const PEERS: &str = "peers";
 const CLOCK: &str = "clock";
 /// How long a connection may take.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Clocks may differ by this many milliseconds.
 const APART: u64 = 1_000;
 
@@ -75,7 +75,7 @@ fn is_own(address: SocketAddr, own: &[SocketAddr]) -> bool {
 
 /// What there is to say of another node.
 fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime::Runtime) -> Vec<Finding> {
-    if let Err(error) = TcpStream::connect_timeout(&at, PATIENCE) {
+    if let Err(error) = TcpStream::connect_timeout(&at, TIMEOUT) {
         return vec![unreachable(at, &error, "cluster.seeds")];
     }
     let NodeInfo { name, cluster, peer, ahead } = match runtime.block_on(probe(&at.to_string(), trust)) {
@@ -91,7 +91,7 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
     };
     // Nodes write their own addresses so.
     let reached = peer.parse().map_or(Ok(()), |peer: SocketAddr| {
-        let reached = TcpStream::connect_timeout(&peer, PATIENCE).map(drop);
+        let reached = TcpStream::connect_timeout(&peer, TIMEOUT).map(drop);
         reached.map_err(|error| unreachable(peer, &error, &format!("peer.listen of {name}")))
     });
     let met = match reached {

@@ -15,7 +15,7 @@ use super::Finding;
 
 const ABOUT: &str = "ports";
 /// How long the node may take to say that it runs.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The addresses, with the options that set them and whether they are for UDP, too.
 fn listeners(config: &Config) -> Vec<(String, SocketAddr, bool)> {
@@ -92,7 +92,7 @@ fn serving(config: &Config) -> Option<String> {
         username: String::new(),
         password: Secret::default(),
     };
-    match Client::with_timeout(target, PATIENCE).get::<HealthView>("/health", &[]) {
+    match Client::with_timeout(target, TIMEOUT).get::<HealthView>("/health", &[]) {
         Ok(health) => Some(health.node),
         // A node that does not serve yet says its name first.
         Err(ClientError::Refused { status: 503, .. }) => Some(config.node.name.clone()),

@@ -7,6 +7,9 @@
 //! | --- | --- |
 //! | `rebuild` | A rebuild is due. It holds the new tables while they are written, in one directory per column family |
 //! | `rebuilt` | The new tables are complete and on disk, and the old ones may be gone |
+//!
+//! If a manifest write fails during a rebuild, RocksDB deletes the ingested tables. The next start then drops the column
+//! families and ingests the tables again.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -24,7 +24,7 @@ const PAIRS: usize = 2;
 /// Orders a second of each producer.
 const RATE: u32 = 100;
 /// How long to wait for the first effects, and for what is under way in the end.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_secs(5);
 const GLANCE: Duration = Duration::from_millis(50);
 /// So often in a row all queues must be found empty: messages move while they are looked at.
@@ -212,9 +212,9 @@ async fn until(
             tracing::debug!("there is {what} after {:.1} s", began.elapsed().as_secs_f64());
             return Ok(());
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             let why = found.err().map(|error| format!(": {error}")).unwrap_or_default();
-            return Err(format!("there was not {what} within {} s{why}", PATIENCE.as_secs()).into());
+            return Err(format!("there was not {what} within {} s{why}", TIMEOUT.as_secs()).into());
         }
         tokio::time::sleep(GLANCE).await;
     }

@@ -1,5 +1,10 @@
 //! Backups: a consistent snapshot of messages and definitions, and the restore of its messages. The commands
 //! `warren backup` and `warren restore` manage the files.
+//!
+//! The node that receives the request coordinates a snapshot of all nodes at one instant. A restore publishes each
+//! message directly to its queue with its original position, so duplicates are dropped as on links between sites (§4.8).
+//! The envelope also carries the message's original time and saved state, which the leader stores in the same entry.
+//! Offsets that compaction has emptied travel as placeholders.
 
 mod error;
 mod restore;

@@ -18,6 +18,9 @@
 //! - `connector.rs` connects to a broker over the network, or to the one in this process
 //! - `parameters.rs` checks runtime parameters before they are set; `authority.rs` limits a link to
 //!   the rights of its owner
+//!
+//! A URI without a host refers to the local broker. The link then connects through an in-process socket pair, needs no
+//! login, and is served like any other client.
 
 mod amqp10;
 mod authority;

@@ -8,6 +8,9 @@
 //! - `leftovers.rs`: queues that a site had before it became a standby
 //! - `progress.rs`: the standby's lag; `stall.rs`: its alarm
 //! - `remote.rs`: requests to the other site; `tasks.rs`: the polling loops
+//!
+//! The sites compare state instead of shipping a log. As a result, the active site retains nothing for its standby, the
+//! next comparison repairs any failure, and a message that is consumed quickly never crosses the network.
 
 mod definitions;
 mod error;

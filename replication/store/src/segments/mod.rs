@@ -9,6 +9,14 @@
 //! - `usage.rs`: which parts of which logs a segment holds
 //! - `reclaim.rs`: the thread that frees segments
 //! - `warming.rs`: decides when that thread prepares spare segments
+//!
+//! A commit with large entries is one *frame* in the active segment: the entries and a copy of the commit's RocksDB
+//! batch. Only the frame is synced; after a power loss, the frames that RocksDB lacks are replayed. Frequent small
+//! commits also get frames, because a direct write is faster than a sync of RocksDB's log. They are fastest in a file
+//! that was written before, so empty segments are reused, and a busy node fills up to three spare ones with zeros.
+//!
+//! Another thread writes an entry of 8 MiB or more to a segment of its own. Meanwhile the group commit defers the
+//! writes of that queue only. No segment is freed while the database is older than the files beside it (§5.5).
 
 mod eviction;
 mod file;

@@ -2,6 +2,10 @@
 //! a compaction reaches them, and starts compactions only in response to writes. This thread starts them based on the
 //! amount of dead data instead. It also keeps compactions from filling the disk, restores the [`reserve`], and updates
 //! the file `vouched` of an idle store.
+//!
+//! It compacts the regions in which at least a quarter is dead. It starts at 4 MiB when the store is quiet. Under load
+//! it starts at 256 MiB, and uses at most a twentieth of the time. On a nearly full disk, it suspends RocksDB's own
+//! compactions, releases the reserve, and first deletes the tables without live entries, which needs no space.
 
 mod automatic;
 mod dead;

@@ -10,7 +10,7 @@ use warren_client::outbox::{Outbox, Retries, Status};
 use warren_client::{Backoff, Broker, Failure, Message, MySql, Topology};
 use warren_delivery_drill::mariadb;
 
-use crate::place::{PATIENCE, Received, broker, deliveries, eventually};
+use crate::place::{Received, TIMEOUT, broker, deliveries, eventually};
 
 /// The cases share a server, which takes longer to start than they take to run.
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn old_ids_are_forgotten_while_a_consumer_is_working(database: &MySql) {
     transaction.commit().await.unwrap();
     let mut working = database.pool().begin().await.unwrap();
     database.admit(&mut working, "old", "in progress", b"", 3).await.unwrap();
-    assert_eq!(timeout(PATIENCE, database.forget("old", 2)).await.unwrap().unwrap(), 250);
+    assert_eq!(timeout(TIMEOUT, database.forget("old", 2)).await.unwrap().unwrap(), 250);
     working.commit().await.unwrap();
     assert_eq!(database.forget("old", 4).await.unwrap(), 1);
 }

@@ -10,7 +10,7 @@ use warren_client::{Broker, Delivery, Message, Running, Topology};
 use warren_delivery_drill::cluster::Cluster;
 
 /// How long tests wait for something to happen, even on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const GLANCE: Duration = Duration::from_millis(20);
 
 /// A cluster, for as long as a test holds it.
@@ -78,12 +78,12 @@ async fn connect(place: fn() -> Arc<Place>, queues: &[&str]) -> (Arc<Place>, Bro
 
 /// Looks until there is something.
 pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = look().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "there was not {what} within {PATIENCE:?}");
+        assert!(Instant::now() < deadline, "there was not {what} within {TIMEOUT:?}");
         tokio::time::sleep(GLANCE).await;
     }
 }
@@ -123,6 +123,6 @@ impl Received {
     }
 
     pub(crate) async fn next(&mut self) -> Delivery {
-        tokio::time::timeout(PATIENCE, self.messages.recv()).await.expect("a message within a minute").unwrap()
+        tokio::time::timeout(TIMEOUT, self.messages.recv()).await.expect("a message within a minute").unwrap()
     }
 }

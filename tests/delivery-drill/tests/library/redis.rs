@@ -11,7 +11,7 @@ use warren_client::{Delivery, RedisInbox};
 use warren_delivery_drill::part::Part;
 use warren_delivery_drill::port;
 
-use crate::place::{PATIENCE, broker, deliveries, eventually};
+use crate::place::{TIMEOUT, broker, deliveries, eventually};
 
 struct Server {
     process: Part,
@@ -72,7 +72,7 @@ async fn is_new(inbox: &RedisInbox, message: &Delivery) -> bool {
         has_run.store(true, SeqCst);
         Ok(())
     });
-    tokio::time::timeout(PATIENCE, once).await.expect("the inbox finds the primary").unwrap();
+    tokio::time::timeout(TIMEOUT, once).await.expect("the inbox finds the primary").unwrap();
     has_run.into_inner()
 }
 

@@ -6,6 +6,11 @@
 //! - `subscribers.rs`: the filters of all direct subscribers in the cluster; `peers.rs`: their exchange between nodes
 //! - `fan_out.rs`: passes messages to subscribers and nodes; `run.rs`: the messages that subscribers share
 //! - `subscriber.rs`: a connection's handle; `inbox.rs`: its bounded buffer
+//!
+//! A node announces a filter to its peers when the first direct subscriber needs it, and `SUBACK` waits for their
+//! confirmation. A message crosses the network once per interested node. If a subscriber's socket is full, new messages
+//! are dropped and counted. If its task only waits for a CPU, the publishers stop reading until it catches up, for at
+//! most one second. Publishers therefore adapt to the speed of the cluster, but not to that of a slow client.
 
 mod fan_out;
 mod inbox;

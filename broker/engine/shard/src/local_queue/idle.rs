@@ -1,4 +1,11 @@
 //! Frees the memory of idle queues.
+//!
+//! After one to two seconds without input, a queue's replica, leader side and client side are serialized separately
+//! (`crate::sleeper`). An empty queue first releases its log (§3). Parts larger than 4 KiB and the leader side of a stream
+//! stay as they are. A mirror only frees its spare capacity, because deserializing all mirrors would delay a failover.
+//!
+//! A sleeping queue reports its status from cached statistics. It learns of a node failure only when it wakes, unless it
+//! is a leader with remote clients or an out-of-sync mirror. In the simulator, queues sleep at every opportunity.
 
 use warren_replication::types::{Moment, NodeId, Process};
 

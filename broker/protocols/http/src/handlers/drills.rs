@@ -24,7 +24,7 @@ fn directory(api: &Api) -> Option<PathBuf> {
 }
 
 /// How long a drill may take to begin.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const GLANCE: Duration = Duration::from_millis(50);
 
 fn failed(what: &str) -> impl Fn(std::io::Error) -> ApiError {
@@ -109,7 +109,7 @@ pub(crate) async fn start(
 
 /// Waits until the drill has begun its record.
 async fn begun(mut child: Child, cluster: &Path, log: &PathBuf) -> Result<DrillRun, ApiError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(run) = runs(cluster).into_iter().find(|run| Some(run.process) == child.id()) {
             // Somebody has to take note of its end.
