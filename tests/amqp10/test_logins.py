@@ -2,7 +2,6 @@
 
 import pathlib
 import socket
-import ssl
 import tempfile
 import unittest
 
@@ -18,22 +17,18 @@ class Logins(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.authority = Authority(pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory())))
-        certificate, key = cls.authority.sign("server", "/CN=localhost")
         cls.service = cls.enterClassContext(Service())
         cls.cluster = cls.enterClassContext(Cluster(
             "auth.backends=['internal', 'http']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
             *(f"auth-http.{name}-url='{cls.service.url}/{name}'" for name in ("user", "vhost", "resource", "topic")),
-            "tls.listen='127.0.0.1:0'", f"tls.certificate='{certificate}'", f"tls.key='{key}'",
-            f"tls.authorities='{cls.authority.certificate}'", "tls.client-certificates=optional", "tls.login-from=common-name", nodes=1))
+            "tls.listen='127.0.0.1:0'", *cls.authority.node_settings(), nodes=1))
 
     def setUp(self):
         self.broker = Broker.of(self.cluster)
         self.addCleanup(self.broker.close)
 
     def external(self, user):
-        context = ssl.create_default_context(cafile=self.authority.certificate)
-        if user:
-            context.load_cert_chain(*self.authority.sign(user, f"/CN={user}"))
+        context = self.authority.client_context(user)
         address = "127.0.0.1", self.cluster.nodes[0].listener("amqp/ssl")
         return self.broker.connect(transport=context.wrap_socket(socket.create_connection(address, 60), server_hostname="localhost"), mechanism="EXTERNAL")
 

@@ -120,9 +120,7 @@ class Restart(Subscribed):
         self.cluster.run(node)
 
         def publish():
-            with contextlib.suppress(pika.exceptions.AMQPError), pika.BlockingConnection(node.parameters()) as connection:
-                channel = connection.channel()
-                channel.confirm_delivery()
+            with contextlib.suppress(pika.exceptions.AMQPError), node.channel(confirm=True) as channel:
                 channel.basic_publish("amq.topic", "restarted", b"body", mandatory=True)
                 return True
 

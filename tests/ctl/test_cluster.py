@@ -8,7 +8,7 @@ import urllib.error
 import pika
 from tests.ctl.fixtures import link_programs
 from tests.ctl.script import Target
-from tests.support.cluster import Cluster, Node, eventually, in_sync
+from tests.support.cluster import Cluster, Node, confirming, eventually, in_sync
 
 
 class InCluster(unittest.TestCase):
@@ -31,9 +31,8 @@ class InCluster(unittest.TestCase):
             eventually("closed", lambda: connection.process_data_events(0.05))
 
     def test_the_operator_reaches_all_nodes_and_needs_no_user(self):
-        connection = pika.BlockingConnection(self.third.parameters())
-        channel = connection.channel()
-        channel.confirm_delivery()
+        connection = self.third.connect()
+        channel = confirming(connection)
         channel.queue_declare("source", durable=True)
         channel.basic_publish("", "source", b"one")
         [line] = self.ctl(self.first, "list_connections", "pid", "node")
@@ -44,7 +43,7 @@ class InCluster(unittest.TestCase):
         self.assert_closed(connection, "by pid")
 
         self.ctl(self.first, "delete_user", "guest")
-        self.assertRegex((self.first.folder / "log").read_text(), r"DELETE /api/users/guest.*control-socket")
+        self.assertRegex(self.first.log(), r"DELETE /api/users/guest.*control-socket")
         shovel = {"src-uri": "amqp://", "src-queue": "source", "dest-uri": "amqp://", "dest-queue": "destination"}
         self.ctl(self.second, "set_parameter", "shovel", "move", json.dumps(shovel))
         for node in self.cluster.nodes:
@@ -85,7 +84,7 @@ class InCluster(unittest.TestCase):
 
     def test_a_rolling_restart(self):
         queues = [f"q{number}" for number in range(6)]
-        connection = pika.BlockingConnection(self.second.parameters())
+        connection = self.second.connect()
         for name in queues:
             connection.channel().queue_declare(name, durable=True, arguments={"x-queue-type": "quorum"})
 
@@ -108,7 +107,7 @@ class InCluster(unittest.TestCase):
             self.second.get("/health/ready")
         not_ready.exception.close()
         self.ctl(self.second, "revive")
-        pika.BlockingConnection(self.second.parameters()).close()
+        self.second.connect().close()
 
         self.ctl(self.second, "drain")
         self.ctl(self.second, "shutdown")

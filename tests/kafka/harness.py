@@ -3,6 +3,7 @@
 import contextlib
 import pathlib
 import time
+import urllib.parse
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -66,6 +67,12 @@ class KafkaCluster(Cluster):
 
     def put(self, path: str, body: dict, method: str = "PUT") -> None:
         self.nodes[0].put(path, body, method)
+
+    def add_user(self, name: str, configure: str = ".*", write: str = ".*", read: str = ".*", vhost: str = "/") -> None:
+        """The password is `secret`."""
+        self.put(f"/api/users/{name}", {"password": "secret", "tags": ""})
+        self.put(f"/api/permissions/{urllib.parse.quote(vhost, safe='')}/{name}",
+                 {"configure": configure, "write": write, "read": read})
 
     def produce(self, topic: str, records: list[dict], config: dict | None = None) -> list:
         """Sends records, given as arguments of `Producer.produce`. Returns the reports, or raises the first error."""

@@ -4,7 +4,8 @@ import unittest
 
 import pika
 from tests.kafka.harness import KafkaCluster, read_to_end
-from tests.support.cluster import PATIENCE, eventually
+from tests.support import amqp
+from tests.support.cluster import confirming, eventually
 
 KEYS = 20
 
@@ -20,7 +21,7 @@ class Compaction(unittest.TestCase):
         with KafkaCluster() as cluster:
             cluster.create("state", config={"cleanup.policy": "compact"})
             leader = cluster.leader("state")
-            survivor = next(node for node in cluster.nodes if node is not leader)
+            survivor = cluster.others(leader)[0]
             written = []
             for nth, codec in enumerate(["none", "gzip", "snappy", "lz4", "zstd"]):
                 # Each batch loses some of its records, and keeps others.
@@ -29,8 +30,7 @@ class Compaction(unittest.TestCase):
                 cluster.produce("state", records, {"compression.type": codec, "linger.ms": 100})
                 written += [(record["key"], record["value"]) for record in records]
             cluster.produce("state", [{"key": b"k0", "value": None}])
-            channel = pika.BlockingConnection(survivor.parameters(heartbeat=0)).channel()
-            channel.confirm_delivery()
+            channel = confirming(survivor.connect(heartbeat=0))
             for body in (b"first", b"second"):
                 channel.basic_publish("", "state", body, pika.BasicProperties(headers={"x-kafka-key": "k19"}))
             written += [(b"k0", None), (b"k19", b"first"), (b"k19", b"second")]
@@ -40,12 +40,6 @@ class Compaction(unittest.TestCase):
             leader.kill()
             eventually("compacted on the next leader", lambda: read(cluster, "state") == expected)
 
-            channel.basic_qos(prefetch_count=3)
-            delivered = []
-            for method, properties, body in channel.consume("state", arguments={"x-stream-offset": "first"},
-                                                            inactivity_timeout=PATIENCE):
-                delivered.append((properties.headers["x-stream-offset"], body))
-                channel.basic_ack(method.delivery_tag)
-                if len(delivered) == len(expected):
-                    break
+            deliveries = amqp.take(channel, "state", len(expected), prefetch=3, arguments={"x-stream-offset": "first"})
+            delivered = [(properties.headers["x-stream-offset"], body) for _, properties, body in deliveries]
             self.assertEqual(delivered, [(offset, value or b"") for offset, _, value in expected])

@@ -1,6 +1,5 @@
 """A client of one protocol cannot change, reach or overload what its permissions do not cover."""
 
-import base64
 import pathlib
 import re
 import struct
@@ -16,7 +15,7 @@ from tests.authentication.servers import Service, password
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.test_server import sasl
 from tests.kafka.wire import Client, array, string
-from tests.support.cluster import PATIENCE, WARREN, eventually
+from tests.support.cluster import PATIENCE, WARREN, basic_login, eventually
 
 STREAM = {"x-queue-type": "stream"}
 FIRST = {"x-stream-partition-order": 0}
@@ -30,29 +29,19 @@ class Guards(unittest.TestCase):
         cls.cluster = cls.enterClassContext(KafkaCluster('auth.backends=["internal", "http"]', *urls, nodes=1))
         cls.node, cls.admin = cls.cluster.nodes[0], cls.cluster.admin
 
-    def user(self, name, configure, write, read):
-        self.cluster.put(f"/api/users/{name}", {"password": "secret", "tags": ""})
-        self.cluster.put(f"/api/permissions/%2F/{name}", {"configure": configure, "write": write, "read": read})
-
     def channel(self, user="guest", secret="guest"):
-        parameters = self.node.parameters(credentials=pika.PlainCredentials(user, secret))
-        channel = self.enterContext(pika.BlockingConnection(parameters)).channel()
-        channel.confirm_delivery()
-        return channel
+        return self.enterContext(self.node.channel(confirm=True, credentials=pika.PlainCredentials(user, secret)))
 
     def commit(self, group, topic, metadata=""):
         consumer = Consumer(self.cluster.config({"group.id": group}))
         consumer.commit(offsets=[TopicPartition(topic, 0, 0, metadata)], asynchronous=False)
         consumer.close()
 
-    def log(self):
-        return (self.node.folder / "log").read_text()
-
     def test_a_binding_that_changes_a_topic_needs_configure(self):
         self.cluster.create("orders", 2)
         self.cluster.create("single")
         self.channel().queue_bind("orders-0", "orders", "again", FIRST)
-        self.user("reader", r"^own\.", ".*", ".*")
+        self.cluster.add_user("reader", r"^own\.", ".*", ".*")
         self.channel("reader", "secret").queue_declare("own.copy", durable=True, arguments=STREAM)
         self.channel("reader", "secret").exchange_declare("own.topic", durable=True)
         for change in (
@@ -101,7 +90,7 @@ class Guards(unittest.TestCase):
         self.cluster.create("audited")
         self.cluster.produce("audited", [{"value": b"v"}])
         self.commit("billing", "audited")
-        self.user("outsider", "^$", "^$", ".*")
+        self.cluster.add_user("outsider", "^$", "^$", ".*")
         retention = ConfigEntry("retention.ms", "1000", incremental_operation=AlterConfigOpType.SET)
         outsider = AdminClient(self.cluster.config(sasl("outsider")))
         self.assertRaises(KafkaException, outsider.delete_topics(["audited"])["audited"].result)
@@ -112,7 +101,7 @@ class Guards(unittest.TestCase):
             lambda: self.admin.delete_topics(["audited"]),
         ):
             next(iter(request().values())).result()
-        self.assertEqual(re.findall(r'audit: Kafka (\w+) "(.*)" user="(\w+)" client=127.0.0.1 .*outcome="(\w+)"', self.log()), [
+        self.assertEqual(re.findall(r'audit: Kafka (\w+) "(.*)" user="(\w+)" client=127.0.0.1 .*outcome="(\w+)"', self.node.log()), [
             ("DeleteTopics", "audited", "outsider", "refused"),
             ("DeleteRecords", "audited partition 0 before offset 1", "guest", "done"),
             ("IncrementalAlterConfigs", "audited", "guest", "done"),
@@ -122,9 +111,9 @@ class Guards(unittest.TestCase):
     def test_http_changes_the_offsets_of_a_group_only_with_the_permission_for_its_id(self):
         self.cluster.create("guarded")
         self.commit("accounting", "guarded")
-        self.user("operator", "^$", "^$", "^guarded$")
+        self.cluster.add_user("operator", "^$", "^$", "^guarded$")
         self.cluster.put("/api/users/operator", {"password": "secret", "tags": "management"})
-        headers = {"Authorization": "Basic " + base64.b64encode(b"operator:secret").decode(), "Content-Type": "application/json"}
+        headers = {"Authorization": basic_login("operator", "secret"), "Content-Type": "application/json"}
         group = self.node.http + "/api/consumer-groups/%2F/accounting"
         reset = urllib.request.Request(group + "/reset", b'{"to": "latest"}', headers)
         delete = urllib.request.Request(group, None, headers, method="DELETE")
@@ -149,11 +138,11 @@ class Guards(unittest.TestCase):
         name = "x\nINFO audit: forged\x1b[2J"
         with Client(self.cluster.bootstrap) as client:
             client.call(17, 1, string(name))
-        eventually("logged", lambda: r"x\nINFO audit: forged\u{1b}[2J" in self.log())
+        eventually("logged", lambda: r"x\nINFO audit: forged\u{1b}[2J" in self.node.log())
         self.channel().queue_declare(name.replace("\n", ""), durable=True)
         table = self.node.warren("queues")
         self.assertIn(r"forged\u{1b}[2J", table)
-        self.assertNotIn("\x1b", table + self.log())
+        self.assertNotIn("\x1b", table + self.node.log())
 
 
 class Maintenance(unittest.TestCase):

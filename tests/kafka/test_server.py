@@ -4,7 +4,6 @@ import pathlib
 import struct
 import tempfile
 import unittest
-import urllib.parse
 
 import pika
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicCollection, TopicPartition
@@ -33,22 +32,13 @@ class Server(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.authority = Authority(pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory())))
-        certificate, key = cls.authority.sign("server", "/CN=localhost")
         cls.cluster = cls.enterClassContext(KafkaCluster(
-            "kafka.tls-listen=127.0.0.1:0", f"tls.certificate={certificate}", f"tls.key={key}",
-            f"tls.authorities={cls.authority.certificate}", "tls.client-certificates=optional",
-            "tls.login-from=common-name", "kafka.auto-create-topics=true", "kafka.default-partitions=2"))
+            "kafka.tls-listen=127.0.0.1:0", *cls.authority.node_settings(),
+            "kafka.auto-create-topics=true", "kafka.default-partitions=2"))
         cls.node, cls.admin = cls.cluster.nodes[0], cls.cluster.admin
 
-    def user(self, name: str, vhost: str = "/", configure: str = ".*", write: str = ".*", read: str = ".*") -> None:
-        self.cluster.put(f"/api/users/{name}", {"password": "secret", "tags": ""})
-        self.cluster.put(f"/api/permissions/{urllib.parse.quote(vhost, safe='')}/{name}",
-                         {"configure": configure, "write": write, "read": read})
-
     def channel(self):
-        channel = self.enterContext(pika.BlockingConnection(self.node.parameters())).channel()
-        channel.confirm_delivery()
-        return channel
+        return self.enterContext(self.node.channel(confirm=True))
 
     def fails(self, code: int, action) -> None:
         with self.assertRaises(KafkaException) as raised:
@@ -108,7 +98,7 @@ class Server(unittest.TestCase):
         got = [channel.basic_get("red", auto_ack=True) for _ in range(51)]
         self.assertEqual([(it.type, int(body)) for _, it, body in got[:50]], [("paint", n) for n in range(0, 100, 2)])
         self.assertIsNone(got[50][0])
-        self.user("router", write="^other$")
+        self.cluster.add_user("router", write="^other$")
         self.fails(KafkaError.TOPIC_AUTHORIZATION_FAILED,
                    lambda: self.cluster.produce("amq.exchange.amq.direct", records[:1], sasl("router")))
         with Client(self.cluster.address(self.node)) as client:
@@ -116,7 +106,7 @@ class Server(unittest.TestCase):
 
     def test_sasl_selects_the_user_and_the_virtual_host(self):
         self.cluster.put("/api/vhosts/shop", {})
-        self.user("clerk", "shop")
+        self.cluster.add_user("clerk", vhost="shop")
         for mechanism in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"):
             self.cluster.produce("receipts", [{"value": mechanism}], sasl("shop:clerk", mechanism=mechanism))
             for user, password in (("shop:clerk", "wrong"), ("shop:nobody", "secret")):
@@ -126,7 +116,7 @@ class Server(unittest.TestCase):
         self.assertIn("access to vhost '/' refused", self.login_error(sasl("clerk")))
 
     def test_a_tls_client_logs_in_with_its_certificate_and_is_listed(self):
-        self.user("sensor")
+        self.cluster.add_user("sensor")
         certificate, key = self.authority.sign("sensor", "/CN=sensor")
         admin = AdminClient(self.cluster.config({
             "bootstrap.servers": self.cluster.address(self.node, "kafka/ssl"), "security.protocol": "SSL",
@@ -144,7 +134,7 @@ class Server(unittest.TestCase):
     def test_permissions_apply_to_every_operation(self):
         for topic in ("in", "out", "hidden"):
             self.cluster.create(topic)
-        self.user("worker", configure="^$", write="^out$", read="^in$")
+        self.cluster.add_user("worker", configure="^$", write="^out$", read="^in$")
         admin, denied = AdminClient(self.cluster.config(sasl("worker"))), KafkaError.TOPIC_AUTHORIZATION_FAILED
         self.assertEqual(set(admin.list_topics(timeout=PATIENCE).topics), {"in", "out"})
         self.cluster.produce("out", [{"value": "x"}], sasl("worker"))
@@ -235,7 +225,7 @@ class SingleNodes(unittest.TestCase):
         with KafkaCluster("alarms.disk-free-limit=1000000GiB", nodes=1) as cluster, Client(cluster.bootstrap) as client:
             node = cluster.nodes[0]
             cluster.create("full")
-            eventually("alarmed", lambda: "resource alarm" in (node.folder / "log").read_text())
+            eventually("alarmed", lambda: "resource alarm" in node.log())
             client.send(0, 8, client.produce_request("full", batch(record(0))))
             eventually("blocked", lambda: any(it["state"] == "blocked" for it in node.get("/api/connections")))
             with Client(cluster.bootstrap) as consumer:

@@ -9,8 +9,6 @@ from tests.kafka.harness import KafkaCluster
 from tests.stream import wire as stream
 from tests.support.cluster import eventually
 
-# Both directories have a module `wire`.
-
 
 class SharedLog(unittest.TestCase):
     def test_each_protocol_reads_the_messages_and_the_offsets_of_the_other(self):

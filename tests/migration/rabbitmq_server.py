@@ -1,6 +1,5 @@
 """`rabbitmq-server` with RabbitMQ's files. Each node has its own hostname, /etc/hosts and network namespace."""
 
-import base64
 import json
 import os
 import pathlib
@@ -13,8 +12,8 @@ import unittest
 import urllib.request
 
 import pika
-from tests.support.cluster import PATIENCE, WARREN, eventually
-from tests.support.machines import enter, ip
+from tests.support.cluster import PATIENCE, PERSISTENT, WARREN, basic_login, confirming, eventually
+from tests.support.machines import add_host, enter
 from tests.support.processes import is_gone
 
 STARTED = "Server startup complete"
@@ -29,13 +28,7 @@ def address(number: int) -> str:
 
 def setUpModule():
     for number in range(1, HOSTS + 1):
-        space = f"h{number}"
-        ip("netns", "add", space)
-        ip("link", "add", space, "type", "veth", "peer", "name", "eth0", "netns", space)
-        ip("link", "set", space, "master", "lan", "up")
-        ip("-n", space, "addr", "add", f"{address(number)}/16", "dev", "eth0")
-        for device in ("lo", "eth0"):
-            ip("-n", space, "link", "set", device, "up")
+        add_host(f"h{number}", address(number))
 
 
 class Host:
@@ -85,7 +78,7 @@ class Host:
     def api(self, path: str, method: str = "GET", user: str = "guest"):
         request = urllib.request.Request(f"http://{address(self.number)}:15672/api/{path}", method=method)
         request.add_header("Accept", "application/json")
-        request.add_header("Authorization", "Basic " + base64.b64encode(f"{user}:{user}".encode()).decode())
+        request.add_header("Authorization", basic_login(user, user))
         with urllib.request.urlopen(request, timeout=PATIENCE) as response:
             return json.loads(response.read() or "null")
 
@@ -102,10 +95,9 @@ class SingleNode(unittest.TestCase):
         variables = {"RABBITMQ_DEFAULT_USER": "app", "RABBITMQ_DEFAULT_PASS": "app", "RABBITMQ_ERLANG_COOKIE": "weak"}
         host.restart(name="first", **variables)
         with host.connect("app", "shop") as connection:
-            channel = connection.channel()
-            channel.confirm_delivery()
+            channel = confirming(connection)
             channel.queue_declare("a", durable=True)
-            channel.basic_publish("", "a", b"kept", pika.BasicProperties(delivery_mode=2))
+            channel.basic_publish("", "a", b"kept", PERSISTENT)
             self.assertRaises(pika.exceptions.ChannelClosedByBroker, channel.queue_declare, "b")
         self.assertEqual([vhost["name"] for vhost in host.api("vhosts", user="app")], ["shop"])
         self.assertEqual(host.api("queues/shop/a", user="app")["type"], "quorum")
@@ -183,8 +175,7 @@ class Discovery(unittest.TestCase):
     def publish(self, host: Host) -> None:
         host.wait_for(STARTED)
         with host.connect() as connection:
-            channel = connection.channel()
-            channel.confirm_delivery()
+            channel = confirming(connection)
             channel.queue_declare("q", durable=True)
             channel.basic_publish("", "q", b"sent")
 

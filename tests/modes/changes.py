@@ -21,9 +21,7 @@ class Publisher(threading.Thread):
         self.start()
 
     def run(self):
-        with pika.BlockingConnection(self.site.node.parameters()) as connection:
-            channel = connection.channel()
-            channel.confirm_delivery()
+        with self.site.node.channel(confirm=True) as channel:
             while not self.is_done:
                 for name, route in self.routes.items():
                     channel.basic_publish(*route, f"{name} {self.rounds}", pika.BasicProperties(**PERSISTENT))

@@ -6,7 +6,8 @@ import json
 import pika
 from tests.remote.sites import Road
 from tests.stomp.harness import StompCluster
-from tests.support.cluster import Cluster, eventually
+from tests.support import amqp
+from tests.support.cluster import Cluster, confirming, eventually
 
 PERSISTENT = {"delivery_mode": 2}
 LISTENERS = [f'{protocol}.listen="127.0.0.1:0"' for protocol in ("stream", "kafka", "mqtt")]
@@ -28,10 +29,8 @@ class Site(StompCluster):
 
     def channel(self):
         if self.connection is None or not self.connection.is_open:
-            self.connection = pika.BlockingConnection(self.node.parameters(heartbeat=0))
-        channel = self.connection.channel()
-        channel.confirm_delivery()
-        return channel
+            self.connection = self.node.connect(heartbeat=0)
+        return confirming(self.connection)
 
     def command(self, *words):
         return self.node.attempt(*words)
@@ -68,7 +67,7 @@ class Site(StompCluster):
 
     def ready(self, queue):
         with self.channel() as channel:
-            return channel.queue_declare(queue, passive=True).method.message_count
+            return amqp.ready(channel, queue)
 
 
 class Inboxes:

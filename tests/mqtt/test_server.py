@@ -3,7 +3,6 @@
 import contextlib
 import pathlib
 import re
-import ssl
 import tempfile
 import unittest
 import urllib.parse
@@ -49,9 +48,7 @@ class Server(OnOneNode):
     def setUpClass(cls):
         directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         cls.authority, cls.service = Authority(directory), cls.enterClassContext(Service())
-        certificate, key = cls.authority.sign("node", "/CN=node")
-        cls.start('mqtt.tls-listen="127.0.0.1:0"', 'web-mqtt.tls-listen="127.0.0.1:0"', f"tls.certificate={certificate}", f"tls.key={key}",
-                  f"tls.authorities={cls.authority.certificate}", "tls.client-certificates=required", "tls.login-from=common-name",
+        cls.start('mqtt.tls-listen="127.0.0.1:0"', 'web-mqtt.tls-listen="127.0.0.1:0"', *cls.authority.node_settings("required"),
                   "mqtt.certificate-login=true", 'web-mqtt.origins=["https://app.example"]', 'mqtt.max-packet-size="1MiB"',
                   'mqtt.max-connect-size="2KiB"', 'mqtt.max-retained-size="4KiB"', "mqtt.max-subscriptions=3", "mqtt.receive-maximum=4",
                   "mqtt.prefetch=5", 'mqtt.max-session-expiry="1h"', 'mqtt.subscriber-buffer="64KiB"', trust_tokens(directory),
@@ -148,8 +145,7 @@ class Server(OnOneNode):
 
     def test_tls_with_a_certificate_login(self):
         self.api.add_user("device", ".*")
-        context = ssl.create_default_context(cafile=self.authority.certificate)
-        context.load_cert_chain(*self.authority.sign("device", "/CN=device"))
+        context = self.authority.client_context("device")
         streams = (Stream(self.node.listener("mqtt/ssl"), context),
                    WebSocket(self.node.listener("https/web-mqtt"), context, Sec_WebSocket_Protocol="mqtt"))
         secure, web = (self.t.connect(over=self.t.adopt(stream), login=()) for stream in streams)

@@ -9,7 +9,8 @@ import sys
 import time
 
 import pika
-from tests.support.cluster import BROKEN_OFF, Cluster, eventually, in_sync
+from tests.support import amqp
+from tests.support.cluster import BROKEN_OFF, PERSISTENT, Cluster, confirming, eventually
 
 EXCHANGE = "later"
 ROOM = "x-delayed-message:" + EXCHANGE
@@ -26,10 +27,8 @@ def publish(channel, id: str, **headers) -> None:
 
 def take(channel, queue: str):
     """The next message, held."""
-    def look():
-        method, _, body = channel.basic_get(queue)
-        return (method.delivery_tag, body.decode()) if method else None
-    return eventually(f"in {queue}", look)
+    method, _, body = amqp.get(channel, queue)
+    return method.delivery_tag, body.decode()
 
 
 def scheduled(node) -> list:
@@ -39,12 +38,9 @@ def scheduled(node) -> list:
 
 def waits(cluster) -> None:
     """Cancels and moves messages, and kills the leader of their waiting room."""
-    room = eventually("in sync", in_sync(cluster.nodes[0], ROOM, 3))
-    leader = cluster.named(room["leader"])
-    others = [node for node in cluster.nodes if node is not leader]
-    connection = pika.BlockingConnection(others[0].parameters())
-    channel = connection.channel()
-    channel.confirm_delivery()
+    leader = cluster.leader_of(ROOM)
+    others = cluster.others(leader)
+    channel = confirming(others[0].connect())
     for id, delay in (("cancelled", SOON), ("kept", SOON), ("postponed", SOON), ("brought forward", HOUR)):
         publish(channel, id, delay=delay)
     publish(channel, "cancelled", scheduled="cancel")
@@ -65,30 +61,27 @@ def waits(cluster) -> None:
     assert scheduled(others[1]) == ["postponed"] and channel.basic_get("due")[0] is None
     others[0].warren("scheduled", "cancel", EXCHANGE, "postponed")
     assert scheduled(others[0]) == []
-    connection.close()
+    channel.connection.close()
     cluster.run(leader)
     print("cancelled and moved messages are so for the next leader")
 
 
 def rests(cluster) -> None:
     """Returns a message that is to rest for an hour, and kills the leader."""
-    row = eventually("in sync", in_sync(cluster.nodes[0], "work", 3))
-    leader = cluster.named(row["leader"])
-    other = next(node for node in cluster.nodes if node is not leader)
-    connection = pika.BlockingConnection(other.parameters())
-    channel = connection.channel()
-    channel.confirm_delivery()
-    channel.basic_publish("", "work", b"again", pika.BasicProperties(delivery_mode=2), mandatory=True)
+    leader = cluster.leader_of("work")
+    other = cluster.others(leader)[0]
+    channel = confirming(other.connect())
+    channel.basic_publish("", "work", b"again", PERSISTENT, mandatory=True)
     channel.basic_nack(take(channel, "work")[0], requeue=True)
     eventually("resting", lambda: (row := other.queue("work"))["ready"] == 0 and row["unacked"] == 1)
     assert channel.basic_get("work")[0] is None, "it does not rest"
     leader.kill()
     # The delayed message is older, so it would come first if the next leader had ended its delay.
-    channel.basic_publish("", "work", b"newer", pika.BasicProperties(delivery_mode=2), mandatory=True)
+    channel.basic_publish("", "work", b"newer", PERSISTENT, mandatory=True)
     tag, body = take(channel, "work")
     assert body == "newer", body
     channel.basic_reject(tag, requeue=False)
-    connection.close()
+    channel.connection.close()
     cluster.run(leader)
     print("the next leader keeps a retry delay")
 
@@ -96,10 +89,9 @@ def rests(cluster) -> None:
 def goes_back(cluster) -> None:
     """Moves many dead letters back, asking any node."""
     count = 3_000
-    with_confirms = pika.BlockingConnection(cluster.nodes[0].parameters())
-    channel = with_confirms.channel()
+    channel = cluster.nodes[0].connect().channel()
     for number in range(count - 1):
-        channel.basic_publish("", "work", str(number), pika.BasicProperties(delivery_mode=2))
+        channel.basic_publish("", "work", str(number), PERSISTENT)
     tag = None
     for _ in range(count - 1):
         tag, _ = take(channel, "work")
@@ -113,14 +105,13 @@ def goes_back(cluster) -> None:
     eventually("back", lambda: node.queue("work")["ready"] == count and node.queue("parked")["ready"] == 0)
     again = node.attempt("queues", "redrive", "work", "--count", "2")
     assert again.returncode == 1 and "2 not moved: the queue in which it died is not known" in again.stdout, again
-    with_confirms.close()
+    channel.connection.close()
     print(f"dead letters are back in their queue, {rate:.0f} a second")
 
 
 def main() -> int:
     with Cluster() as cluster:
-        connection = pika.BlockingConnection(cluster.nodes[0].parameters())
-        channel = connection.channel()
+        channel = cluster.nodes[0].connect().channel()
         channel.exchange_declare(EXCHANGE, "x-delayed-message", durable=True, arguments={"x-delayed-type": "direct"})
         channel.queue_declare("due", durable=True)
         channel.queue_bind("due", EXCHANGE, "k")
@@ -128,7 +119,7 @@ def main() -> int:
         arguments = {"x-delayed-retry-type": "all", "x-delayed-retry-min": HOUR,
                      "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "parked"}
         channel.queue_declare("work", durable=True, arguments=arguments)
-        connection.close()
+        channel.connection.close()
         for test in (waits, rests, goes_back):
             try:
                 test(cluster)

@@ -4,7 +4,7 @@ import contextlib
 import unittest
 
 import pika
-from tests.support.cluster import Cluster, eventually
+from tests.support.cluster import Cluster, confirming, eventually
 
 
 class SharedClusterTest(unittest.TestCase):
@@ -22,10 +22,11 @@ class SharedClusterTest(unittest.TestCase):
                 connection.close()
 
     def open(self, node):
-        self.connections.append(pika.BlockingConnection(self.cluster.nodes[node].parameters(heartbeat=0)))
-        channel = self.connections[-1].channel()
-        channel.confirm_delivery()
-        return channel
+        self.connections.append(self.cluster.nodes[node].connect(heartbeat=0))
+        return confirming(self.connections[-1])
+
+    def declare(self, queue, arguments=None, channel=None):
+        (channel or self.channel).queue_declare(queue, durable=True, arguments=arguments)
 
     def field(self, queue, name):
         return self.cluster.nodes[0].get(f"/api/queues/%2F/{queue}").get(name)

@@ -14,8 +14,7 @@ import pathlib
 import threading
 import time
 
-import pika
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.cluster import PERSISTENT, Cluster, eventually, in_sync
 
 STREAM = {"x-queue-type": "stream"}
 CHUNK = 500
@@ -31,7 +30,7 @@ class Reader(threading.Thread):
 
     def run(self):
         try:
-            connection = pika.BlockingConnection(self.node.parameters())
+            connection = self.node.connect()
             channel = connection.channel()
             channel.basic_qos(prefetch_count=self.prefetch)
             arguments = {"x-stream-offset": self.start_at}
@@ -64,7 +63,7 @@ def text(number):
 
 def publish(node, name, numbers, told=None):
     """Publishes in order with confirms; each chunk is confirmed before the next."""
-    connection = pika.BlockingConnection(node.parameters())
+    connection = node.connect()
     channel = connection.channel()
     confirmed = [0]
 
@@ -75,7 +74,7 @@ def publish(node, name, numbers, told=None):
     channel._impl.confirm_delivery(on_ack)  # Without waiting for each.
     sent = 0
     for number in numbers:
-        channel._impl.basic_publish("", name, text(number), pika.BasicProperties(delivery_mode=2))
+        channel._impl.basic_publish("", name, text(number), PERSISTENT)
         sent += 1
         if sent % CHUNK == 0:
             while confirmed[0] < sent:
@@ -95,15 +94,13 @@ def main():
     count = options.messages
     half, name, last = count // 2, f"stream-{time.time_ns()}", text(count - 1)
     with Cluster(data=options.data) as cluster:
-        connection = pika.BlockingConnection(cluster.nodes[0].parameters())
-        connection.channel().queue_declare(name, durable=True, arguments=STREAM)
-        connection.close()
+        cluster.nodes[0].declare(name, STREAM)
         eventually("all replicas in sync", in_sync(cluster.nodes[0], name, len(cluster.nodes)))
         publish(cluster.nodes[0], name, range(half // 2))
         time.sleep(2.5)
         moment = datetime.datetime.now(datetime.UTC) - datetime.timedelta(seconds=1)
         leader = cluster.named(cluster.nodes[0].queue(name)["leader"])
-        others = [node for node in cluster.nodes if node is not leader]
+        others = cluster.others(leader)
         readers = [
             (0, Reader(others[0], name, "first", last)),
             (half // 4, Reader(others[1], name, half // 4, last)),

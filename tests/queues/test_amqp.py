@@ -12,9 +12,8 @@ from pika.exceptions import (
     ProbableAuthenticationError,
     UnroutableError,
 )
-from tests.support.cluster import Cluster, eventually, in_sync
-
-PERSISTENT = pika.BasicProperties(delivery_mode=2)
+from tests.support import amqp
+from tests.support.cluster import PERSISTENT, Cluster, confirming, eventually, in_sync
 
 
 class Conformance(unittest.TestCase):
@@ -28,35 +27,38 @@ class Conformance(unittest.TestCase):
         self.q = self.id().rsplit(".", 1)[1]
 
     def connect(self, node=0, **more):
-        connection = pika.BlockingConnection(self.cluster.nodes[node].parameters(**more))
-        self.addCleanup(lambda: connection.is_open and connection.close())
-        return connection
+        return self.enterContext(self.cluster.nodes[node].connect(**more))
 
     def channel(self, node=0, confirm=False):
-        channel = self.connect(node).channel()
-        if confirm:
-            channel.confirm_delivery()
-        return channel
+        return self.enterContext(self.cluster.nodes[node].channel(confirm))
 
     def queue(self, channel, **how):
         how = {"durable": True} | how
         return channel.queue_declare(self.q, **how).method.queue
 
-    def get(self, channel, queue=None, auto_ack=True):
-        """The next message, waiting for it."""
-        found = []
+    def filled(self, *bodies, node=0):
+        """Declares the test's queue, publishes to it with confirms, and returns the channel."""
+        channel = self.channel(node, confirm=True)
+        self.queue(channel)
+        for body in bodies:
+            channel.basic_publish("", self.q, body)
+        return channel
 
-        def look():
-            method, properties, body = channel.basic_get(queue or self.q, auto_ack=auto_ack)
-            if method:
-                found.append((method, properties, body))
-            return method
+    def get(self, channel, auto_ack=True):
+        return amqp.get(channel, self.q, auto_ack, timeout=10)
 
-        eventually("a message", look, 10)
-        return found[0]
+    def drain(self, channel, count):
+        return [self.get(channel)[2] for _ in range(count)]
 
-    def drain(self, channel, count, queue=None):
-        return [self.get(channel, queue)[2] for _ in range(count)]
+    def await_deletion(self, node):
+        def is_gone():
+            try:
+                self.channel(node).queue_declare(self.q, passive=True)
+            except ChannelClosedByBroker as closed:
+                return closed.reply_code == 404
+            return False
+
+        eventually("gone", is_gone, 10)
 
     def assertCloses(self, code, text, call, *arguments, **named):
         with self.assertRaises(ChannelClosedByBroker) as raised:
@@ -71,17 +73,8 @@ class Conformance(unittest.TestCase):
         publisher = self.channel(1, confirm=True)
         for number in range(100):
             publisher.basic_publish("", self.q, b"%d" % number, PERSISTENT, mandatory=True)
-        consumer = self.channel(2)
-        consumer.basic_qos(prefetch_count=10)
-        bodies = []
-        for method, _, body in consumer.consume(self.q, inactivity_timeout=10):
-            self.assertIsNotNone(method, "100 messages")
-            bodies.append(int(body))
-            consumer.basic_ack(method.delivery_tag)
-            if len(bodies) == 100:
-                break
-        consumer.cancel()
-        self.assertEqual(bodies, list(range(100)))
+        deliveries = amqp.take(self.channel(2), self.q, 100, prefetch=10, timeout=10)
+        self.assertEqual(amqp.numbers(deliveries), list(range(100)))
 
     def test_a_declaration_is_known_to_all_nodes_at_once(self):
         publisher, other = self.channel(1, confirm=True), self.channel(0)
@@ -173,8 +166,7 @@ class Conformance(unittest.TestCase):
         self.assertEqual(returned.body, b"x")
 
     def test_properties_and_headers_survive(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
+        channel = self.filled()
         headers = {"text": "ü", "number": -5, "big": 2**40, "yes": True, "nothing": None, "list": [1, "a", [2]],
                    "table": {"inner": {"deep": 1}}, "bytes": b"\x00\xff"}
         sent = pika.BasicProperties(
@@ -187,8 +179,7 @@ class Conformance(unittest.TestCase):
         self.assertEqual(properties, sent)
 
     def test_bodies_of_any_size(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
+        channel = self.filled()
         bodies = [b"", b"x", b"y" * 131072, bytes(range(256)) * 20000]
         for body in bodies:
             channel.basic_publish("", self.q, body, PERSISTENT)
@@ -197,8 +188,7 @@ class Conformance(unittest.TestCase):
     # Getting, acknowledging, returning
 
     def test_get_counts_what_remains(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
+        channel = self.filled()
         self.assertEqual(channel.basic_get(self.q), (None, None, None))
         for number in range(3):
             channel.basic_publish("", self.q, b"%d" % number)
@@ -208,10 +198,7 @@ class Conformance(unittest.TestCase):
             self.assertFalse(method.redelivered)
 
     def test_a_rejected_message_goes_back_to_its_place(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
-        for body in [b"a", b"b", b"c"]:
-            channel.basic_publish("", self.q, body)
+        channel = self.filled(b"a", b"b", b"c")
         method, _, body = channel.basic_get(self.q)
         self.assertEqual(body, b"a")
         channel.basic_reject(method.delivery_tag, requeue=True)
@@ -220,19 +207,14 @@ class Conformance(unittest.TestCase):
         self.assertEqual(self.drain(channel, 2), [b"b", b"c"])
 
     def test_a_rejected_message_is_gone_without_requeue(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
-        channel.basic_publish("", self.q, b"a")
+        channel = self.filled(b"a")
         method, _, _ = self.get(channel, auto_ack=False)
         channel.basic_reject(method.delivery_tag, requeue=False)
         channel.basic_publish("", self.q, b"b")
         self.assertEqual(self.get(channel)[2], b"b")
 
     def test_several_are_nacked_at_once(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
-        for number in range(5):
-            channel.basic_publish("", self.q, b"%d" % number)
+        channel = self.filled(*map(str, range(5)))
         tags = [self.get(channel, auto_ack=False)[0].delivery_tag for _ in range(5)]
         channel.basic_ack(tags[0])
         channel.basic_nack(tags[3], multiple=True, requeue=True)
@@ -240,21 +222,14 @@ class Conformance(unittest.TestCase):
         channel.basic_ack(tags[4])
 
     def test_recover_returns_what_is_unacknowledged(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
-        channel.basic_publish("", self.q, b"x")
+        channel = self.filled(b"x")
         self.get(channel, auto_ack=False)
         channel.basic_recover(requeue=True)
         method, _, _ = self.get(channel)
         self.assertTrue(method.redelivered)
 
     def test_a_closed_channel_returns_its_messages(self):
-        connection = self.connect(1)
-        channel = connection.channel()
-        channel.confirm_delivery()
-        self.queue(channel)
-        for body in [b"a", b"b"]:
-            channel.basic_publish("", self.q, body)
+        channel = self.filled(b"a", b"b", node=1)
         self.get(channel, auto_ack=False)
         channel.close()
         other = self.channel(2)
@@ -262,22 +237,14 @@ class Conformance(unittest.TestCase):
         self.assertEqual((body, method.redelivered), (b"a", True))
 
     def test_acknowledged_messages_do_not_come_back(self):
-        connection = self.connect()
-        channel = connection.channel()
-        channel.confirm_delivery()
-        self.queue(channel)
-        for body in [b"a", b"b"]:
-            channel.basic_publish("", self.q, body)
+        channel = self.filled(b"a", b"b")
         method, _, _ = self.get(channel, auto_ack=False)
         channel.basic_ack(method.delivery_tag)
-        connection.close()
+        channel.connection.close()
         self.assertEqual(self.get(self.channel(1))[2], b"b")
 
     def test_qos_limits_what_is_unacknowledged(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
-        for number in range(10):
-            channel.basic_publish("", self.q, b"%d" % number)
+        self.filled(*map(str, range(10)))
         consumer = self.channel(1)
         consumer.basic_qos(prefetch_count=3)
         got = []
@@ -295,8 +262,7 @@ class Conformance(unittest.TestCase):
         self.assertEqual([body for _, body in got], [b"0", b"1", b"2", b"3", b"4"])
 
     def test_consumers_take_turns(self):
-        channel = self.channel(confirm=True)
-        self.queue(channel)
+        channel = self.filled()
         taken = {1: 0, 2: 0}
         consumers = []
         for node in taken:
@@ -323,10 +289,7 @@ class Conformance(unittest.TestCase):
     # Queues
 
     def test_counts_purge_and_delete(self):
-        channel, other = self.channel(confirm=True), self.channel(1)
-        self.queue(channel)
-        for number in range(5):
-            channel.basic_publish("", self.q, b"%d" % number)
+        channel, other = self.filled(*map(str, range(5))), self.channel(1)
         self.assertEqual(other.queue_declare(self.q, passive=True).method.message_count, 5)
         self.assertCloses(406, f"PRECONDITION_FAILED - queue '{self.q}' in vhost '/' not empty",
                           self.channel().queue_delete, self.q, if_empty=True)
@@ -355,15 +318,7 @@ class Conformance(unittest.TestCase):
         for node in [0, 1]:
             self.assertCloses(405, locked, self.channel(node).queue_declare, self.q, passive=True)
         connection.close()
-
-        def gone():
-            try:
-                self.channel(2).queue_declare(self.q, passive=True)
-            except ChannelClosedByBroker as closed:
-                return closed.reply_code == 404
-            return False
-
-        eventually("gone", gone, 10)
+        self.await_deletion(2)
 
     def test_auto_delete_queues_go_with_their_last_consumer(self):
         channel = self.channel(1)
@@ -371,15 +326,7 @@ class Conformance(unittest.TestCase):
         tag = channel.basic_consume(self.q, lambda *_: None)
         channel.queue_declare(self.q, passive=True)
         channel.basic_cancel(tag)
-
-        def gone():
-            try:
-                self.channel(0).queue_declare(self.q, passive=True)
-            except ChannelClosedByBroker as closed:
-                return closed.reply_code == 404
-            return False
-
-        eventually("gone", gone, 10)
+        self.await_deletion(0)
 
     def test_consumers_are_told_when_their_queue_is_deleted(self):
         channel = self.channel(2)
@@ -401,8 +348,7 @@ class Conformance(unittest.TestCase):
         self.assertCloses(404, missing, connection.channel().basic_consume, self.q, lambda *_: None)
         self.assertCloses(404, f"NOT_FOUND - no exchange '{self.q}' in vhost '/'",
                           connection.channel().exchange_declare, self.q, passive=True)
-        channel = connection.channel()
-        channel.confirm_delivery()
+        channel = confirming(connection)
         self.assertCloses(404, f"NOT_FOUND - no exchange '{self.q}' in vhost '/'",
                           channel.basic_publish, self.q, "k", b"x")
         self.assertTrue(connection.is_open)
@@ -457,7 +403,3 @@ class Conformance(unittest.TestCase):
             connection.process_data_events(0.2)
         self.assertTrue(connection.is_open)
         connection.channel().close()
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -9,15 +9,9 @@ import threading
 import unittest
 
 import pika
-from tests.support.cluster import BROKEN_OFF, Cluster, eventually, in_sync
+from tests.support.cluster import BROKEN_OFF, Cluster, confirming, eventually
 
 GROUPS = {"x-message-groups": True}
-
-
-def connect(node):
-    channel = pika.BlockingConnection(node.parameters()).channel()
-    channel.confirm_delivery()
-    return channel
 
 
 def publish(channel, queue, bodies, header="x-group-id"):
@@ -52,7 +46,7 @@ class Ledger:
     def consume(self, node, queue, seed):
         """Holds deliveries for a while, and answers them in random order, some with a requeue."""
         choice, held = random.Random(seed), []
-        with contextlib.suppress(*BROKEN_OFF), pika.BlockingConnection(node.parameters()) as connection:
+        with contextlib.suppress(*BROKEN_OFF), node.connect() as connection:
             channel = connection.channel()
             channel.basic_qos(prefetch_count=5)
             for method, _, body in channel.consume(queue, inactivity_timeout=0.01):
@@ -79,14 +73,14 @@ class Ledger:
 class Failover(unittest.TestCase):
     def test_order_and_exclusivity_survive_requeues_and_a_killed_leader(self):
         with Cluster() as cluster:
-            connect(cluster.nodes[0]).queue_declare("q", durable=True, arguments=GROUPS | {"x-delayed-retry-min": 5})
-            leader = cluster.named(eventually("in sync", in_sync(cluster.nodes[0], "q", 3))["leader"])
-            survivors = [node for node in cluster.nodes if node is not leader]
+            cluster.nodes[0].declare("q", GROUPS | {"x-delayed-retry-min": 5})
+            leader = cluster.leader_of("q")
+            survivors = cluster.others(leader)
             bodies = [f"g{group}-{number}" for number in range(30) for group in range(12)]
-            channel, ledger = connect(survivors[0]), Ledger()
+            channel, ledger = confirming(survivors[0].connect()), Ledger()
             publish(channel, "q", bodies[:300])
             # One group stays blocked through the failover.
-            blocker = connect(survivors[1])
+            blocker = confirming(survivors[1].connect())
             blocked, _, _ = blocker.basic_get("q")
             threads = [threading.Thread(target=ledger.consume, args=(node, "q", seed))
                        for seed, node in enumerate([leader, *survivors, *survivors])]
@@ -120,8 +114,7 @@ class Features(unittest.TestCase):
         cls.node = cls.cluster.nodes[0]
 
     def fill(self, queue, arguments=None, node=None, header="x-group-id"):
-        channel = connect(node or self.node)
-        self.addCleanup(lambda: channel.is_open and channel.connection.close())
+        channel = self.enterContext((node or self.node).channel(confirm=True))
         channel.queue_declare(queue, durable=True, arguments=arguments)
         publish(channel, queue, self.BODIES, header)
         return channel
@@ -173,6 +166,5 @@ class Features(unittest.TestCase):
             standby.nodes[0].warren("standby", "follow", active.nodes[0].http)
             eventually("replicated", lambda: (standby.nodes[0].queue("q") or {}).get("ready") == len(self.BODIES))
             standby.nodes[0].warren("standby", "take-over")
-            channel = connect(standby.nodes[0])
-            self.assert_grouped(channel, "q")
-            channel.connection.close()
+            with standby.nodes[0].channel(confirm=True) as channel:
+                self.assert_grouped(channel, "q")

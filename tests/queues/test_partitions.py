@@ -11,7 +11,8 @@ import unittest
 
 import pika
 from tests.remote.test_standby import command, follow, standby
-from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, NotYet, eventually
+from tests.support import amqp
+from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, NotYet, confirming, eventually
 
 GROUPS = 24
 
@@ -22,11 +23,9 @@ def close(connection):
 
 
 def connect(node):
-    connection = pika.BlockingConnection(node.parameters(heartbeat=0))
+    connection = node.connect(heartbeat=0)
     unittest.addModuleCleanup(close, connection)
-    channel = connection.channel()
-    channel.confirm_delivery()
-    return channel
+    return confirming(connection)
 
 
 def send(channel, queue, numbers, grouped=True):
@@ -36,16 +35,7 @@ def send(channel, queue, numbers, grouped=True):
 
 
 def receive(channel, queue, count, prefetch=5):
-    channel.basic_qos(prefetch_count=prefetch)
-    received = []
-    for method, _, body in channel.consume(queue, inactivity_timeout=30):
-        assert method, f"only {len(received)} of {count} messages arrived"
-        received.append(int(body))
-        channel.basic_ack(method.delivery_tag)
-        if len(received) == count:
-            break
-    channel.cancel()
-    return received
+    return amqp.numbers(amqp.take(channel, queue, count, prefetch, timeout=30))
 
 
 def by_group(numbers):

@@ -4,10 +4,10 @@ import time
 
 import pika
 from tests.queues.shared_cluster import SharedClusterTest
-from tests.support.cluster import eventually, in_sync
+from tests.support import amqp
+from tests.support.cluster import PERSISTENT, eventually, in_sync
 
 QUORUM = {"x-queue-type": "quorum"}
-PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
 def dead_letters_to(queue):
@@ -15,18 +15,15 @@ def dead_letters_to(queue):
 
 
 class Queues(SharedClusterTest):
-    def declare(self, queue, arguments=None):
-        self.channel.queue_declare(queue, durable=True, arguments=arguments)
-
     def publish(self, queue, *bodies):
         for body in bodies:
             self.channel.basic_publish("", queue, body, PERSISTENT)
 
     def take(self, queue):
-        return eventually(f"in {queue}", lambda: (got := self.channel.basic_get(queue))[0] and got)
+        return amqp.get(self.channel, queue)
 
     def ready(self, queue):
-        return self.channel.queue_declare(queue, passive=True).method.message_count
+        return amqp.ready(self.channel, queue)
 
     def test_a_retry_loop_with_two_delays_is_no_cycle(self):
         self.declare("loop", dead_letters_to("loop.1"))

@@ -19,9 +19,6 @@ class Current(SharedClusterTest):
     def policy(self, queue, definition, kind="policies"):
         return self.http("PUT", f"{kind}/%2F/{queue}", {"pattern": f"^{queue}$", "definition": definition})
 
-    def declare(self, queue, arguments=None, channel=None):
-        (channel or self.channel).queue_declare(queue, durable=True, arguments=arguments)
-
     def publish(self, key, *bodies, exchange="", **properties):
         for body in bodies:
             self.channel.basic_publish(exchange, key, body, pika.BasicProperties(**properties))

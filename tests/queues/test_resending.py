@@ -12,9 +12,7 @@ QUEUES = {"plain": {}, "quorum": {"x-queue-type": "quorum"}, "stream": {"x-queue
 
 def send(node: Node, session: bytes, numbers, floor: int = 1) -> None:
     """Publishes to all queues, over a connection of its own."""
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
+    with node.channel(confirm=True) as channel:
         for number in numbers:
             headers = {"x-warren-sequence": session + struct.pack(">QQ", number, floor)}
             channel.basic_publish("amq.fanout", "", str(number), pika.BasicProperties(delivery_mode=2, headers=headers))
@@ -23,8 +21,7 @@ def send(node: Node, session: bytes, numbers, floor: int = 1) -> None:
 class Resuming(unittest.TestCase):
     def test_each_number_is_taken_once(self):
         with Cluster() as cluster:
-            with pika.BlockingConnection(cluster.nodes[0].parameters()) as connection:
-                channel = connection.channel()
+            with cluster.nodes[0].channel() as channel:
                 for name, arguments in QUEUES.items():
                     near = {"x-queue-leader-locator": "client-local"}
                     channel.queue_declare(name, durable=True, arguments=arguments | near)
@@ -40,7 +37,7 @@ class Resuming(unittest.TestCase):
             send(three, os.urandom(16), [1, 9])
             with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "406.*x-warren-sequence"):
                 send(three, session, [6], floor=7)
-            with pika.BlockingConnection(two.parameters()) as connection:
+            with two.connect() as connection:
                 for name in QUEUES:
                     channel = connection.channel()
                     channel.basic_qos(prefetch_count=100)

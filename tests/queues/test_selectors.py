@@ -4,13 +4,7 @@ import itertools
 import unittest
 
 import pika
-from tests.support.cluster import PATIENCE, Cluster, eventually, in_sync
-
-
-def connect(node):
-    channel = pika.BlockingConnection(node.parameters()).channel()
-    channel.confirm_delivery()
-    return channel
+from tests.support.cluster import PATIENCE, Cluster, confirming
 
 
 def publish(channel, queue, numbers):
@@ -20,7 +14,7 @@ def publish(channel, queue, numbers):
 
 def consume(node, queue, arguments, auto_ack=False):
     """The numbers that a consumer receives. Each is acknowledged when the next is requested."""
-    channel = connect(node)
+    channel = confirming(node.connect())
     channel.basic_qos(prefetch_count=2)
     for method, _, body in channel.consume(queue, auto_ack, arguments=arguments, inactivity_timeout=PATIENCE):
         assert method, f"no message for {arguments}"
@@ -36,10 +30,10 @@ def take(numbers, count):
 class Selectors(unittest.TestCase):
     def test_selectors_and_browsers_across_a_failover(self):
         with Cluster() as cluster:
-            connect(cluster.nodes[0]).queue_declare("q", durable=True, arguments={"x-selector": "n < 100"})
-            leader = cluster.named(eventually("in sync", in_sync(cluster.nodes[0], "q", 3))["leader"])
-            node = next(node for node in cluster.nodes if node is not leader)
-            channel = connect(node)
+            cluster.nodes[0].declare("q", {"x-selector": "n < 100"})
+            leader = cluster.leader_of("q")
+            node = cluster.others(leader)[0]
+            channel = confirming(node.connect())
             publish(channel, "q", [100, *range(30)])
             browser = consume(node, "q", {"x-browse": True, "x-selector": "n % 10 = 1"}, auto_ack=True)
             tens = consume(node, "q", {"x-selector": "n % 10 = 0"})
@@ -67,4 +61,4 @@ class Selectors(unittest.TestCase):
                     next(consume(node, "q", arguments))
             for name, text in [("q", "inequivalent arg 'x-selector'"), ("other", "expected a condition")]:
                 with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, text):
-                    connect(node).queue_declare(name, durable=True, arguments={"x-selector": "1"})
+                    confirming(node.connect()).queue_declare(name, durable=True, arguments={"x-selector": "1"})

@@ -44,8 +44,7 @@ def queue_length(cluster: Cluster, queue: str) -> int:
 def exchanges(a: Cluster, b: Cluster) -> None:
     """Both are each other's upstream: what is published at one is at both, once."""
     for cluster in (a, b):
-        with pika.BlockingConnection(cluster.nodes[0].parameters()) as connection:
-            channel = connection.channel()
+        with cluster.nodes[0].channel() as channel:
             channel.exchange_declare(EXCHANGE, "topic", durable=True)
             channel.queue_declare("copy", durable=True)
             channel.queue_bind("copy", EXCHANGE, "k.#")
@@ -53,40 +52,30 @@ def exchanges(a: Cluster, b: Cluster) -> None:
     federate(b, a)
     for cluster in (a, b):
         eventually("federated", link(cluster, EXCHANGE, "running"))
-    with pika.BlockingConnection(a.nodes[1].parameters()) as connection:
-        channel = connection.channel()
+    with a.nodes[1].channel() as channel:
         for number in range(1000):
             channel.basic_publish(EXCHANGE, "k.1", b"%09d" % number, PERSISTENT)
         channel.basic_publish(EXCHANGE, "other", b"not bound", PERSISTENT)
     for cluster in (a, b):
         eventually("copied", lambda: queue_length(cluster, "copy") >= 1000)
     # What goes in a circle comes back ahead of what is published where it turned.
-    with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
-        connection.channel().basic_publish(EXCHANGE, "k.last", b"%09d" % 1000, PERSISTENT)
+    b.nodes[1].publish(EXCHANGE, "k.last", [b"%09d" % 1000], PERSISTENT)
     for cluster in (a, b):
         eventually("the last one", lambda: queue_length(cluster, "copy") >= 1001)
         assert queue_length(cluster, "copy") == 1001, queue_length(cluster, "copy")
-    with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
-        channel = connection.channel()
+    with b.nodes[1].channel() as channel:
         _, properties, _ = channel.basic_get("copy")
         assert len(properties.headers["x-received-from"]) == 1, properties
         # What is bound later is copied too, and no longer when it is unbound.
         channel.queue_declare("late", durable=True)
         channel.queue_bind("late", EXCHANGE, "late")
-    with pika.BlockingConnection(a.nodes[1].parameters()) as connection:
-        channel = connection.channel()
 
-        def arrives():
-            channel.basic_publish(EXCHANGE, "late", b"late", PERSISTENT)
-            return queue_length(b, "late") > 0
+    def arrives():
+        a.nodes[1].publish(EXCHANGE, "late", [b"late"], PERSISTENT)
+        return queue_length(b, "late") > 0
 
-        eventually("the late binding's messages", arrives)
+    eventually("the late binding's messages", arrives)
     print("two exchanges, each the other's upstream: 1000 messages at both, once")
-
-
-def publish(cluster: Cluster, key: str) -> None:
-    with pika.BlockingConnection(cluster.nodes[1].parameters()) as connection:
-        connection.channel().basic_publish(EXCHANGE, key, b"-", PERSISTENT)
 
 
 def bound_anew(a: Cluster, b: Cluster) -> None:
@@ -98,14 +87,13 @@ def bound_anew(a: Cluster, b: Cluster) -> None:
 
     def binds(queue: str, *keys: str) -> None:
         """Other bindings are another link; until its messages come."""
-        with pika.BlockingConnection(a.nodes[0].parameters()) as connection:
-            channel = connection.channel()
+        with a.nodes[0].channel() as channel:
             channel.queue_declare(queue, durable=True)
             for key in keys:
                 channel.queue_bind(queue, EXCHANGE, key)
 
         def arrives() -> bool:
-            publish(b, keys[-1])
+            b.nodes[1].publish(EXCHANGE, keys[-1], [b"-"], PERSISTENT)
             return queue_length(a, queue) > 0
 
         eventually("bound", arrives)
@@ -115,8 +103,7 @@ def bound_anew(a: Cluster, b: Cluster) -> None:
     binds("all", "all")
     publisher.start()
     for number in range(4):
-        with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
-            channel = connection.channel()
+        with b.nodes[1].channel() as channel:
             # One of them is in use, and stays as it is.
             for between in "AB":
                 channel.exchange_declare(f"{own} {between}", "fanout", durable=True, internal=True)
@@ -124,8 +111,7 @@ def bound_anew(a: Cluster, b: Cluster) -> None:
     publisher.over.set()
     publisher.join()
     missing = {f"p {number}".encode() for number in publisher.confirmed}
-    with pika.BlockingConnection(a.nodes[0].parameters()) as connection:
-        channel = connection.channel()
+    with a.nodes[0].channel() as channel:
         for method, _, body in channel.consume("all", auto_ack=True, inactivity_timeout=10):
             missing.discard(body)
             if method is None or not missing:
@@ -138,19 +124,14 @@ def bound_anew(a: Cluster, b: Cluster) -> None:
 def queues(a: Cluster, b: Cluster) -> None:
     """Messages of b come to a while somebody waits there, and not before."""
     for cluster in (a, b):
-        with pika.BlockingConnection(cluster.nodes[0].parameters()) as connection:
-            connection.channel().queue_declare(QUEUE, durable=True)
+        cluster.nodes[0].declare(QUEUE)
     eventually("idle", link(a, QUEUE, "idle"))
-    with pika.BlockingConnection(b.nodes[1].parameters()) as connection:
-        channel = connection.channel()
-        for number in range(5000):
-            channel.basic_publish("", QUEUE, b"%09d" % number, PERSISTENT)
+    b.nodes[1].publish("", QUEUE, (b"%09d" % number for number in range(5000)), PERSISTENT)
     eventually("there", lambda: queue_length(b, QUEUE) == 5000)
     time.sleep(1.0)  # The link looks a few times a second; what must not come has no sign of its own.
     assert queue_length(b, QUEUE) == 5000 and queue_length(a, QUEUE) == 0, "nobody waits yet"
     seen = {}
-    with pika.BlockingConnection(a.nodes[2].parameters()) as connection:
-        channel = connection.channel()
+    with a.nodes[2].channel() as channel:
         channel.basic_qos(prefetch_count=500)
         for method, _, body in channel.consume(QUEUE, inactivity_timeout=10):
             if method is None:

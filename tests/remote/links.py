@@ -20,12 +20,11 @@ import pathlib
 import re
 import signal
 import sys
-import threading
 import time
 
-import pika
 from tests.remote.sites import Publisher
-from tests.support.cluster import BROKEN_OFF, Node, NotYet, eventually
+from tests.support import amqp, machines
+from tests.support.cluster import Node, NotYet, eventually
 from tests.support.machines import SUBNET, Machines, enter
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
@@ -42,43 +41,26 @@ def policy(*samples: str) -> str:
     return re.sub(r"127\.0\.0\.1:(5[67])(7\d)", address, "\n".join((DEPLOY / sample).read_text() for sample in samples))
 
 
-class Taker(threading.Thread):
-    """Takes what comes to a queue, and connects anew."""
+class Taker(amqp.Consumer):
+    """Acknowledges a queue's messages, and counts duplicates and reorderings."""
 
     def __init__(self, node: Node, queue: str):
-        super().__init__(daemon=True)
-        self.node, self.queue, self.over = node, queue, threading.Event()
+        super().__init__(node, queue, prefetch=100, reconnects=True, socket_timeout=3, heartbeat=10)
         # When each came first, and how often as if it were new.
         self.came: dict[bytes, float] = {}
         self.new: collections.Counter = collections.Counter()
         self.late = 0
         self.newest: dict[bytes, int] = {}
 
-    def run(self) -> None:
-        while not self.over.is_set():
-            with contextlib.suppress(*BROKEN_OFF):
-                with pika.BlockingConnection(self.node.parameters(socket_timeout=3, heartbeat=10)) as connection:
-                    self.take(connection.channel())
-            time.sleep(0.05)
-
-    def take(self, channel) -> None:
-        channel.basic_qos(prefetch_count=100)
-        for method, _, body in channel.consume(self.queue, inactivity_timeout=0.2):
-            if method is not None:
-                self.note(body, method.redelivered)
-                channel.basic_ack(method.delivery_tag)
-            if self.over.is_set():
-                break
-        channel.cancel()
-
-    def note(self, body: bytes, redelivered: bool) -> None:
+    def handle(self, channel, method, _, body: bytes) -> None:
         name, number = body.split()
-        if not redelivered:
+        if not method.redelivered:
             # Order is a promise about what is delivered for the first time.
             self.late += int(number) < self.newest.get(name, -1)
             self.newest[name] = max(int(number), self.newest.get(name, -1))
             self.new[body] += 1
         self.came.setdefault(body, time.monotonic())
+        channel.basic_ack(method.delivery_tag)
 
 
 @dataclasses.dataclass
@@ -145,8 +127,7 @@ def flows(berlin: Machines, paris: Machines, rate: float) -> list[Flow]:
         (here, ("archive.x", "orders.x", "jobs.x", "copy of prices", "copy of news"), ("prices.x", "news.x")),
         (there, ("archive.x", "orders.x", "jobs.x", "copy of news"), ("prices.x", "news.x")),
     ):
-        with pika.BlockingConnection(node.parameters()) as connection:
-            channel = connection.channel()
+        with node.channel() as channel:
             for exchange in exchanges:
                 channel.exchange_declare(exchange, "topic", durable=True)
             for queue in queues:
@@ -208,36 +189,9 @@ def gather(site: Machines) -> None:
 
 
 @contextlib.contextmanager
-def kill_leader(site: Machines):
-    node = leader(site)
-    node.kill()
-    yield
-    site.run(node)
-
-
-@contextlib.contextmanager
-def freeze_leader(site: Machines):
-    """Nobody hears of it; its connections are as they were."""
-    frozen = leader(site).pid
-    os.kill(frozen, signal.SIGSTOP)
-    yield
-    os.kill(frozen, signal.SIGCONT)
-
-
-@contextlib.contextmanager
-def partition_leader(site: Machines):
-    """It does not reach its own cluster, only the other one and the clients."""
-    site.cut(leader(site))
-    yield
-    site.heal()
-
-
-@contextlib.contextmanager
 def kill_all(site: Machines):
-    for node in site.nodes:
-        node.kill()
-    for node in site.nodes:
-        site.run(node)
+    site.kill_all()
+    site.run_all()
     yield
 
 
@@ -252,9 +206,7 @@ def rolling_restart(site: Machines):
 
 
 FAULTS = {
-    "kill-leader": kill_leader,
-    "freeze-leader": freeze_leader,
-    "partition-leader": partition_leader,
+    **{f"{kind}-leader": lambda site, kind=kind: site.fault(kind, leader(site)) for kind in machines.FAULTS},
     "kill-all": kill_all,
     "rolling-restart": rolling_restart,
 }
@@ -316,8 +268,7 @@ def account(every: list[Flow]) -> None:
     time.sleep(1)  # What must not come twice has no sign of its own.
     for flow in every:
         for taker in flow.takers:
-            taker.over.set()
-            taker.join(10)
+            taker.stop()
         confirmed = sum(len(publisher.confirmed) for publisher in flow.publishers)
         doubled, late = flow.doubled(), sum(taker.late for taker in flow.takers)
         print(f"{flow.name}: {confirmed} confirmed, {doubled} twice")

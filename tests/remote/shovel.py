@@ -18,7 +18,6 @@ import contextlib
 import json
 import pathlib
 import ssl
-import subprocess
 import sys
 import tempfile
 import threading
@@ -37,11 +36,8 @@ PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True}, messa
 
 def publish(node, queue: str, numbers) -> None:
     """Messages with these numbers."""
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
-        channel.queue_declare(queue, durable=True)
-        for number in numbers:
-            channel.basic_publish("", queue, b"%09d" % number, PERSISTENT)
+    node.declare(queue)
+    node.publish("", queue, (b"%09d" % number for number in numbers), PERSISTENT)
 
 
 def fill(node, queue: str, count: int) -> None:
@@ -53,8 +49,7 @@ def fill(node, queue: str, count: int) -> None:
 def take_all(node, queue: str, count: int) -> collections.Counter:
     """Consumes until nothing more comes; how often each number came."""
     seen: collections.Counter = collections.Counter()
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
+    with node.channel() as channel:
         channel.basic_qos(prefetch_count=1000)
         for method, properties, body in channel.consume(queue, inactivity_timeout=3):
             if method is None:
@@ -102,10 +97,7 @@ def apply(node, to: Cluster) -> None:
     text = SAMPLE
     for uri, there in zip(tomllib.loads(SAMPLE)["policy"][0]["remote"]["shovel"]["dest-uri"], to.nodes, strict=True):
         text = text.replace(uri, there.uri)
-    with tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
-        file.write(text)
-        file.flush()
-        node.warren("policy", "apply", file.name)
+    node.apply(text)
 
 
 def hurt(near: Cluster, far: Cluster, count: int) -> None:
@@ -118,7 +110,7 @@ def hurt(near: Cluster, far: Cluster, count: int) -> None:
     assert link["node"] == leader, f"the shovel runs on {link['node']}, its queue is led by {leader}"
 
     victim = near.named(leader)
-    other = next(node for node in near.nodes if node is not victim)
+    other = near.others(victim)[0]
     victim.kill()
     killed = time.monotonic()
     link = eventually("taken over", lambda: (found := runs(other, ARCHIVE)()) and found["node"] != leader and found)
@@ -132,7 +124,7 @@ def hurt(near: Cluster, far: Cluster, count: int) -> None:
     target_leader = far.named(there["leader"])
     target_leader.kill()
     far.run(target_leader)
-    alive = next(node for node in far.nodes if node is not target_leader)
+    alive = far.others(target_leader)[0]
 
     eventually("an empty source", lambda: (q := other.queue(ARCHIVE)) and q["ready"] + q["unacked"] == 0, 120)
     seen = take_all(alive, ARCHIVE, count)
@@ -164,8 +156,7 @@ def counted(node, count: int) -> None:
 def full(node, count: int) -> None:
     """A target that is full: what it refuses is held and does not go round through its
     queue, which would drop it. As soon as somebody takes from the target, all comes."""
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
+    with node.channel() as channel:
         channel.queue_declare("full.a", durable=True, arguments={"x-queue-type": "quorum", "x-delivery-limit": 2})
         channel.queue_declare("full.b", durable=True, arguments={"x-max-length": 100, "x-overflow": "reject-publish"})
         for number in range(count):
@@ -180,7 +171,7 @@ def full(node, count: int) -> None:
     time.sleep(4)  # Again and again refused, nothing must change.
     assert is_blocked(), status(node, "full")
     began, seen = time.monotonic(), []
-    with pika.BlockingConnection(node.parameters()) as connection:
+    with node.connect() as connection:
         for method, _, body in connection.channel().consume("full.b", auto_ack=True, inactivity_timeout=10):
             assert method, f"only {len(seen)} of {count} came"
             seen.append(int(body))
@@ -208,8 +199,7 @@ def away(node, count: int) -> None:
 
 def exchanges(node) -> None:
     """From an exchange to an exchange, with forward headers; and a queue that goes away comes again."""
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
+    with node.channel() as channel:
         for name in ("x.a", "x.b"):
             channel.exchange_declare(name, "topic", durable=True)
         channel.queue_declare("x.q", durable=True)
@@ -238,19 +228,9 @@ def exchanges(node) -> None:
 def over_tls(node, folder: pathlib.Path):
     """A door to the node that only opens to TLS, with a certificate for localhost
     by an authority of its own. Gives the door's port and the authority's file."""
-
-    def openssl(*arguments: str) -> None:
-        subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True)
-
-    openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
-            "-subj", "/CN=authority", "-keyout", "authority.key", "-out", "authority.pem")
-    openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=localhost",
-            "-keyout", "server.key", "-out", "server.csr")
-    (folder / "extensions").write_text("subjectAltName=DNS:localhost\nbasicConstraints=CA:FALSE\n")
-    openssl("x509", "-req", "-in", "server.csr", "-CA", "authority.pem", "-CAkey", "authority.key", "-CAcreateserial",
-            "-days", "2", "-extfile", "extensions", "-out", "server.pem")
+    authority = Authority(folder)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(folder / "server.pem", folder / "server.key")
+    context.load_cert_chain(*authority.sign("server", "/CN=localhost", hosts="DNS:localhost"))
 
     async def serve(reader, writer) -> None:
         async def carry(one, other) -> None:
@@ -267,7 +247,7 @@ def over_tls(node, folder: pathlib.Path):
     server = loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", 0, ssl=context))
     thread = threading.Thread(target=loop.run_forever, daemon=True)
     thread.start()
-    yield server.sockets[0].getsockname()[1], folder / "authority.pem"
+    yield server.sockets[0].getsockname()[1], authority.certificate
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
 
@@ -303,11 +283,7 @@ def by_certificate(near, count: int) -> None:
     """Who says `auth_mechanism=external` logs in by certificate, and not as a guest."""
     with tempfile.TemporaryDirectory() as folder:
         authority, port = Authority(pathlib.Path(folder)), free_port()
-        certificate, key = authority.sign("server", "/CN=localhost")
-        settings = (f"tls.listen=127.0.0.1:{port}", f"tls.certificate={certificate}", f"tls.key={key}",
-                    f"tls.authorities={authority.certificate}", "tls.client-certificates=optional",
-                    "tls.login-from=common-name")
-        with Cluster(*settings, nodes=1) as far:
+        with Cluster(f"tls.listen=127.0.0.1:{port}", *authority.node_settings(), nodes=1) as far:
             node = far.nodes[0]
             node.warren("user", "add", "shop", "unknown to it")
             node.warren("permissions", "set", "shop")

@@ -14,16 +14,13 @@ import collections
 import contextlib
 import os
 import pathlib
-import subprocess
 import sys
-import tempfile
-import threading
 import time
 import tomllib
 
-import pika
-from tests.remote.sites import PERSISTENT, Publisher, Road, ask, kill_leader, policy, status
-from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, Node, eventually
+from tests.remote.sites import PERSISTENT, Publisher, Road, ask, kill_leader, status, two_sites
+from tests.support import amqp
+from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually
 
 QUEUE = "jobs.x"
 
@@ -61,35 +58,18 @@ class Swallows:
             self.socket.sendall(octets)
 
 
-class Consumer(threading.Thread):
-    """Takes what comes at a site, through a node that is not killed, and acknowledges it."""
+class Consumer(amqp.Consumer):
+    """Acknowledges the messages at a site through a node that is not killed, and appends their bodies to `taken`."""
 
-    def __init__(self, node: Node, taken: list[bytes], prefetch: int = 50):
-        super().__init__(daemon=True)
-        self.node, self.taken, self.prefetch = node, taken, prefetch
-        self.over, self.failed = threading.Event(), None
+    def __init__(self, node: Node, taken: list[bytes]):
+        super().__init__(node, QUEUE, prefetch=50)
+        self.taken = taken
         self.start()
 
-    def run(self) -> None:
-        try:
-            with pika.BlockingConnection(self.node.parameters()) as connection:
-                channel = connection.channel()
-                channel.basic_qos(prefetch_count=self.prefetch)
-                for method, properties, body in channel.consume(QUEUE, inactivity_timeout=0.2):
-                    if method is not None:
-                        assert properties.headers == {"kept": True}, properties
-                        self.taken.append(body)
-                        channel.basic_ack(method.delivery_tag)
-                    if self.over.is_set():
-                        break
-                channel.cancel()  # What came and was not taken goes back.
-        except Exception as error:
-            self.failed = error
-
-    def stop(self) -> None:
-        self.over.set()
-        self.join(60)
-        assert self.failed is None, self.failed
+    def handle(self, channel, method, properties, body: bytes) -> None:
+        assert properties.headers == {"kept": True}, properties
+        self.taken.append(body)
+        channel.basic_ack(method.delivery_tag)
 
 
 def beside_the_leader(site: Cluster) -> Node:
@@ -131,7 +111,7 @@ def moved(consumer: Consumer, name: str):
     before = len(consumer.taken)
 
     def look() -> bool:
-        assert consumer.failed is None, consumer.failed
+        assert consumer.failure is None, consumer.failure
         return any(body.startswith(name.encode()) for body in consumer.taken[before:])
 
     return look
@@ -148,10 +128,7 @@ def cut_with_much_on_its_way(a: Cluster, b: Cluster, roads: list[Deaf], at_a: Pu
                    and any(out["connected"] for out in status(b)["outbound"]))
         for road in roads:
             road.deaf = True
-        with pika.BlockingConnection(b.nodes[0].parameters()) as connection:
-            channel = connection.channel()
-            for number in range(2 * PREFETCH):
-                channel.basic_publish("", QUEUE, f"much {time.monotonic()} {number}".encode(), PERSISTENT)
+        b.nodes[0].publish("", QUEUE, (f"much {time.monotonic()} {number}" for number in range(2 * PREFETCH)), PERSISTENT)
         try:
             eventually("much is at a, and b does not know", lambda: consigned(b) >= PREFETCH, 9)
             break
@@ -211,31 +188,16 @@ def under_load(a: Cluster, b: Cluster, roads: list[Deaf], cut: float, rate: floa
     )
 
 
-def publish(site: Cluster, name: str, count: int) -> list[bytes]:
-    bodies = [f"{name} {number}".encode() for number in range(count)]
-    with pika.BlockingConnection(site.nodes[0].parameters()) as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
-        for body in bodies:
-            channel.basic_publish("", QUEUE, body, PERSISTENT)
-    return bodies
-
-
 def full(a: Cluster, b: Cluster, count: int) -> None:
     """More comes to a site than its queue takes: what it refuses comes when there is room,
     and once."""
     queue = "jobs.small"
-    for site, arguments in ((a, {"x-max-length": 10, "x-overflow": "reject-publish"}), (b, {})):
-        with pika.BlockingConnection(site.nodes[0].parameters()) as connection:
-            connection.channel().queue_declare(queue, durable=True, arguments=arguments)
-    with pika.BlockingConnection(b.nodes[0].parameters()) as connection:
-        channel = connection.channel()
-        for number in range(count):
-            channel.basic_publish("", queue, b"%d" % number, PERSISTENT)
+    a.nodes[0].declare(queue, {"x-max-length": 10, "x-overflow": "reject-publish"})
+    b.nodes[0].declare(queue)
+    b.nodes[0].publish("", queue, map(str, range(count)), PERSISTENT)
     taken: collections.Counter = collections.Counter()
     progress = time.monotonic()
-    with pika.BlockingConnection(a.nodes[0].parameters()) as connection:
-        channel = connection.channel()
+    with a.nodes[0].channel() as channel:
         channel.basic_qos(prefetch_count=5)
         for method, _, body in channel.consume(queue, inactivity_timeout=5):
             if method is None and len(taken) == count:
@@ -248,7 +210,7 @@ def full(a: Cluster, b: Cluster, count: int) -> None:
                 channel.basic_ack(method.delivery_tag)
         channel.cancel()
         channel.queue_delete(queue)
-    with pika.BlockingConnection(b.nodes[0].parameters()) as connection:
+    with b.nodes[0].connect() as connection:
         connection.channel().queue_delete(queue)
     assert max(taken.values()) == 1, "a message came twice"
     print(f"a shared queue that takes 10 messages at one site: {count} came there, each once")
@@ -259,7 +221,8 @@ def drained(a: Cluster, b: Cluster) -> None:
     for site in (a, b):
         # A link looks a few times a second whether somebody waits.
         eventually("nobody waits", lambda: all(link["state"] == "idle" for link in status(site)["inbound"]))
-    bodies = publish(a, "drained", 500)
+    bodies = [f"drained {number}".encode() for number in range(500)]
+    a.nodes[0].publish("", QUEUE, bodies, PERSISTENT, confirm=True)
     time.sleep(1)  # What must not come has no sign of its own.
     assert left(a) == 500 and left(b) == 0, "messages stay where they are while nobody waits"
     a.nodes[1].warren("site", "drain")
@@ -277,7 +240,7 @@ def drained(a: Cluster, b: Cluster) -> None:
 
 def takes_clients(node: Node) -> bool:
     with contextlib.suppress(*BROKEN_OFF):
-        pika.BlockingConnection(node.parameters(socket_timeout=3)).close()
+        node.connect(socket_timeout=3).close()
         return True
     return False
 
@@ -290,13 +253,11 @@ def lost(a: Cluster, b: Cluster, roads: list[Deaf], rate: float) -> None:
     eventually("moving", moved(at_a, "lost"))
     # The end of the drain has made the link reconnect.
     eventually("linked", lambda: any(out["connected"] and out["scope"] == "queue" for out in status(b)["outbound"]))
-    reclaim = [WARREN, "site", "reclaim", "berlin", "--node", b.nodes[0].http]
-    refused = subprocess.run(reclaim, capture_output=True, text=True, check=False)
+    refused = b.nodes[0].attempt("site", "reclaim", "berlin")
     assert refused.returncode and "is not lost" in refused.stderr, refused
     cut_with_much_on_its_way(a, b, roads, None)
     publisher.over.set()
-    for node in a.nodes:
-        node.kill()
+    a.kill_all()
     at_a.over.set()
     eventually("its link is gone", lambda: not any(out["connected"] for out in status(b)["outbound"]))
     rest: list[bytes] = []
@@ -319,23 +280,16 @@ def main() -> None:
     options = parser.parse_args()
     # What the nodes that are started below log in with at the other site.
     os.environ["SITES"] = "guest:guest"
-    with Cluster(name="berlin") as a, Cluster(name="paris") as b, tempfile.TemporaryDirectory() as folder:
-        roads = {name: [Deaf(node) for node in site.nodes] for name, site in (("berlin", a), ("paris", b))}
-        file = pathlib.Path(folder) / "sites-queues.toml"
-        file.write_text(policy(SAMPLE, roads))
+    with two_sites(SAMPLE, Deaf) as (a, b, roads, policy):
         for here in (a, b):
-            here.nodes[0].warren("policy", "apply", str(file))
-            with pika.BlockingConnection(here.nodes[0].parameters()) as connection:
-                connection.channel().queue_declare(QUEUE, durable=True)
+            here.nodes[0].apply(policy)
+            here.nodes[0].declare(QUEUE)
         for site in (a, b):
             eventually("linked", linked(site))
-        every = [road for of_site in roads.values() for road in of_site]
-        under_load(a, b, every, options.cut, options.rate)
+        under_load(a, b, roads, options.cut, options.rate)
         full(a, b, 400)
         drained(a, b)
-        lost(a, b, every, options.rate)
-        for road in every:
-            road.close()
+        lost(a, b, roads, options.rate)
 
 
 if __name__ == "__main__":

@@ -26,6 +26,7 @@ import tomllib
 import pika
 from tests.migration.migrate import ask as rabbitmq_api
 from tests.replication import haproxy
+from tests.support.amqp import take
 from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually, in_sync
 
 EXCHANGE, QUEUE = "news.x", "copy"
@@ -109,13 +110,18 @@ class Road:
         self.listener.close()
 
 
-def policy(sample: str, roads: dict[str, list[Road]]) -> str:
-    """The sample as written, but for the ports."""
-    text = sample
-    for site in tomllib.loads(sample)["policy"][0]["multi-active"]["sites"]:
-        for uri, road in zip(site["uri"], roads[site["name"]], strict=True):
-            text = text.replace(json.dumps(uri), f'"amqp://127.0.0.1:{road.port}"')
-    return text
+@contextlib.contextmanager
+def two_sites(sample: str, road=Road):
+    """Yields berlin, paris, the roads to all their nodes, and the sample policy with the ports of those roads."""
+    with Cluster(name="berlin") as a, Cluster(name="paris") as b:
+        roads, policy = [], sample
+        for site in tomllib.loads(sample)["policy"][0]["multi-active"]["sites"]:
+            for uri, node in zip(site["uri"], {"berlin": a, "paris": b}[site["name"]].nodes, strict=True):
+                roads.append(road(node))
+                policy = policy.replace(json.dumps(uri), f'"amqp://127.0.0.1:{roads[-1].port}"')
+        yield a, b, roads, policy
+        for each in roads:
+            each.close()
 
 
 class Publisher(threading.Thread):
@@ -137,7 +143,7 @@ class Publisher(threading.Thread):
             node = self.nodes[nth % len(self.nodes)]
             nth += 1
             try:
-                with pika.BlockingConnection(node.parameters(socket_timeout=3, blocked_connection_timeout=30)) as connection:
+                with node.connect(socket_timeout=3, blocked_connection_timeout=30) as connection:
                     self.publish(connection.channel())
             except BROKEN_OFF:
                 time.sleep(0.1)
@@ -190,24 +196,14 @@ def kill_leader(site: Cluster, queue: str) -> None:
     site.run(leader)
 
 
-def take(site: Cluster) -> list[bytes]:
+def bodies_at(site: Cluster) -> list[bytes]:
     """All that is in the queue, in its order."""
     length = eventually("in sync again", in_sync(site.nodes[0], QUEUE, 3), 120)["ready"]
-    bodies: list[bytes] = []
-    with pika.BlockingConnection(site.nodes[0].parameters()) as connection:
-        channel = connection.channel()
-        channel.basic_qos(prefetch_count=1000)
-        for method, properties, body in channel.consume(QUEUE, inactivity_timeout=5):
-            if method is None:
-                break
-            assert properties.headers["kept"] is True and "x-warren-origin" not in properties.headers, properties
-            bodies.append(body)
-            if len(bodies) % 500 == 0 or len(bodies) >= length:
-                channel.basic_ack(method.delivery_tag, multiple=True)
-            if len(bodies) >= length:
-                break
-        channel.cancel()
-    return bodies
+    with site.nodes[0].channel() as channel:
+        deliveries = take(channel, QUEUE, length, prefetch=1000, timeout=5)
+    for _, properties, _ in deliveries:
+        assert properties.headers["kept"] is True and "x-warren-origin" not in properties.headers, properties
+    return [body for _, _, body in deliveries]
 
 
 def account(site: str, bodies: list[bytes], publishers: list[Publisher]) -> None:
@@ -256,7 +252,7 @@ def under_load(a: Cluster, b: Cluster, roads: list[Road], cut: float, rate: floa
 
     eventually("caught up", settled, 120)
     for name, site in (("a", a), ("b", b)):
-        account(name, take(site), publishers)
+        account(name, bodies_at(site), publishers)
     said = ", ".join(f"{len(p.confirmed)} of {p.tried} at {p.name}" for p in publishers)
     print(f"leaders killed at both, the link's node killed: confirmed {said}; all at both sites, once, in order")
 
@@ -265,23 +261,18 @@ def full(a: Cluster, b: Cluster, count: int) -> None:
     """A queue that is full at one site gets what the other published as soon as there is
     room, and the queues beside it get it once."""
     small = {"x-max-length": 20, "x-overflow": "reject-publish"}
-    with pika.BlockingConnection(b.nodes[0].parameters()) as connection:
-        channel = connection.channel()
+    with b.nodes[0].channel() as channel:
         for queue, arguments in (("small", small), ("large", {})):
             channel.queue_declare(queue, durable=True, arguments=arguments)
             channel.queue_bind(queue, EXCHANGE, "full")
 
         def arrives() -> bool:
             """What is bound later is another link."""
-            with pika.BlockingConnection(a.nodes[0].parameters()) as there:
-                there.channel().basic_publish(EXCHANGE, "full", b"bound", PERSISTENT)
+            a.nodes[0].publish(EXCHANGE, "full", [b"bound"], PERSISTENT)
             return (ask(b, "large") or {"ready": 0})["ready"] > 0
 
         eventually("bound at the other site", arrives)
-        with pika.BlockingConnection(a.nodes[0].parameters()) as there:
-            publishes = there.channel()
-            for number in range(count):
-                publishes.basic_publish(EXCHANGE, "full", b"%d" % number, PERSISTENT)
+        a.nodes[0].publish(EXCHANGE, "full", map(str, range(count)), PERSISTENT)
         eventually("refused", lambda: status(b)["inbound"][0]["state"] == "blocked")
         taken = {}
         for queue in ("small", "large"):
@@ -314,7 +305,7 @@ def drained(a: Cluster, b: Cluster) -> None:
     with haproxy.proxy("haproxy-sites.cfg", a, b) as port:
         eventually("clients at their own site", leads_to(port, "berlin"))
         with contextlib.suppress(pika.exceptions.AMQPError):
-            connection = pika.BlockingConnection(a.nodes[0].parameters())
+            connection = a.nodes[0].connect()
             channel = connection.channel()
             a.nodes[1].warren("site", "drain")
             eventually("drained", lambda: a.nodes[2].get("/api/sites")["state"] == "drained")
@@ -326,7 +317,7 @@ def drained(a: Cluster, b: Cluster) -> None:
                 text = "this site is drained; connect to site 'paris' at 127.0.0.1:"
                 assert "320" in str(error) and text in str(error), error  # Not to itself.
         try:
-            pika.BlockingConnection(a.nodes[1].parameters())
+            a.nodes[1].connect()
             raise AssertionError("a drained site takes clients")
         except pika.exceptions.AMQPError as error:
             assert "320" in str(error), error
@@ -391,25 +382,18 @@ def main() -> None:
         with Cluster(name="a") as a, tempfile.TemporaryDirectory() as folder:
             beside_rabbitmq(a, pathlib.Path(folder), *options.rabbitmq, 200)
         return
-    with Cluster(name="berlin") as a, Cluster(name="paris") as b, tempfile.TemporaryDirectory() as folder:
-        roads = {name: [Road(node) for node in site.nodes] for name, site in (("berlin", a), ("paris", b))}
-        file = pathlib.Path(folder) / "sites.toml"
-        file.write_text(policy(SAMPLE, roads))
+    with two_sites(SAMPLE) as (a, b, roads, policy):
         for here in (a, b):
-            with pika.BlockingConnection(here.nodes[0].parameters()) as connection:
-                channel = connection.channel()
+            with here.nodes[0].channel() as channel:
                 channel.exchange_declare(EXCHANGE, "topic", durable=True)
                 channel.queue_declare(QUEUE, durable=True)
                 channel.queue_bind(QUEUE, EXCHANGE, "#")
-            here.nodes[0].warren("policy", "apply", str(file))
+            here.nodes[0].apply(policy)
         for site in (a, b):
             eventually("linked", linked(site))
-        every = [road for of_site in roads.values() for road in of_site]
-        under_load(a, b, every, options.cut, options.rate)
+        under_load(a, b, roads, options.cut, options.rate)
         full(a, b, 500)
         drained(a, b)
-        for road in every:
-            road.close()
 
 
 if __name__ == "__main__":

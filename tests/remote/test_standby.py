@@ -9,10 +9,9 @@ import time
 import unittest
 
 import pika
+from tests.support import amqp
 from tests.support.certificates import Authority
-from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, NotYet, eventually
-
-KEPT = pika.BasicProperties(delivery_mode=2)
+from tests.support.cluster import BROKEN_OFF, PERSISTENT, WARREN, Cluster, NotYet, confirming, eventually
 
 
 def command(site, *words):
@@ -34,18 +33,16 @@ def view(site):
 
 
 def channel_at(site, **more):
-    channel = pika.BlockingConnection(site.nodes[0].parameters(**more)).channel()
-    channel.confirm_delivery()
-    return channel
+    return confirming(site.nodes[0].connect(**more))
 
 
-def send(channel, queue, numbers, properties=KEPT, padding=0):
+def send(channel, queue, numbers, properties=PERSISTENT, padding=0):
     for number in numbers:
         channel.basic_publish("", queue, b"%d" % number + b" " * padding, properties, mandatory=True)
 
 
 def empty(channel, queue):
-    return [int(body) for _, _, body in iter(lambda: channel.basic_get(queue, auto_ack=True), (None,) * 3)]
+    return amqp.numbers(amqp.drain(channel, queue))
 
 
 def has(site, **counts):
@@ -60,9 +57,12 @@ def has(site, **counts):
     eventually(f"with {counts}", look)
 
 
-def kill(site):
-    for node in site.nodes:
-        node.kill()
+def filled(site, queue, numbers):
+    """Declares a queue, sends these numbers to it, and returns the channel."""
+    channel = channel_at(site)
+    channel.queue_declare(queue, durable=True)
+    send(channel, queue, numbers)
+    return channel
 
 
 class Standby(unittest.TestCase):
@@ -74,9 +74,7 @@ class Standby(unittest.TestCase):
         berlin = self.enterContext(Cluster(nodes=1, name="berlin"))
         paris = self.enterContext(Cluster('alarms.memory-high-watermark="1MiB"', nodes=1, name="paris"))
         eventually("short of memory", lambda: "memory" in command(paris, "status").stdout)
-        channel = channel_at(berlin)
-        channel.queue_declare("orders", durable=True)
-        send(channel, "orders", range(messages))
+        channel = filled(berlin, "orders", range(messages))
         follow(paris, berlin)
         return berlin, paris, channel
 
@@ -118,7 +116,7 @@ class Standby(unittest.TestCase):
 
         self.turns_away(berlin)
         channel = channel_at(paris)
-        channel.basic_publish("amq.topic", "order.new", b"20", KEPT, mandatory=True)
+        channel.basic_publish("amq.topic", "order.new", b"20", PERSISTENT, mandatory=True)
         method, _, body = channel.basic_get("orders", auto_ack=True)
         self.assertEqual((body, method.redelivered), (b"1", True))
         self.assertEqual(empty(channel, "orders"), [2, 5, 6, *range(8, 21)])
@@ -136,7 +134,7 @@ class Standby(unittest.TestCase):
         berlin, paris = self.sites(3)
         queues = ["a", "b", "c"]
         for name, node in zip(queues, berlin.nodes, strict=True):
-            pika.BlockingConnection(node.parameters()).channel().queue_declare(name, durable=True)
+            node.declare(name)
         follow(paris, berlin)
         confirmed, consumed, done, gaps = [], [], threading.Event(), []
 
@@ -189,19 +187,17 @@ class Standby(unittest.TestCase):
 
     def test_a_forced_takeover_lacks_the_lag_until_the_other_site_is_back(self):
         berlin, paris = self.sites(3)
-        channel = channel_at(berlin)
-        channel.queue_declare("orders", durable=True)
-        send(channel, "orders", range(100))
+        channel = filled(berlin, "orders", range(100))
         follow(paris, berlin)
         has(paris, orders=100)
         channel.basic_ack([channel.basic_get("orders") for _ in range(30)][-1][0].delivery_tag, multiple=True)
         has(paris, orders=70)
-        kill(paris)
+        paris.kill_all()
         channel.basic_ack([channel.basic_get("orders") for _ in range(5)][-1][0].delivery_tag, multiple=True)
         send(channel, "orders", range(100, 110))
         channel.queue_declare("new", durable=True)
         send(channel, "new", range(3))
-        kill(berlin)
+        berlin.kill_all()
         paris.up()
         self.assertIn("Nothing has changed", command(paris, "standby", "take-over").stderr)
         self.assertEqual(command(paris, "standby", "status").returncode, 1)
@@ -233,7 +229,7 @@ class Standby(unittest.TestCase):
         send(channel, "short", [1], pika.BasicProperties(expiration="4000"))
         channel.basic_publish("later", "", b"2", pika.BasicProperties(headers={"x-delay": 4000}))
         has(paris, due=0, audit=0, short=1, later=1)
-        kill(berlin)
+        berlin.kill_all()
         # The event of this refusal must not get into a copy.
         self.assertEqual(command(paris, "standby", "give-back").returncode, 1)
         eventually("both overdue", lambda: view(paris)["lag"]["age"] > 5000)
@@ -252,9 +248,7 @@ class Standby(unittest.TestCase):
         certificate, key = authority.sign("node", "/CN=node")
         settings = (f"http.certificate={certificate}", f"http.key={key}")
         berlin, paris = (self.enterContext(Cluster(*settings, nodes=1, name=name)) for name in ("berlin", "paris"))
-        channel = channel_at(berlin)
-        channel.queue_declare("orders", durable=True)
-        send(channel, "orders", [0])
+        filled(berlin, "orders", [0])
         address = berlin.nodes[0].http.replace("http:", "https:")
         self.assertIn("certificate", command(paris, "standby", "follow", address).stderr)
         standby(paris, "follow", address, "--their-authorities", authority.certificate)
@@ -267,15 +261,13 @@ class Standby(unittest.TestCase):
     def test_no_mistake_empties_a_site(self):
         berlin, paris = self.sites(1)
         for site, queue in ((berlin, "orders"), (paris, "own")):
-            channel = channel_at(site)
-            channel.queue_declare(queue, durable=True)
-            send(channel, queue, range(3))
+            filled(site, queue, range(3))
         self.assertIn("belongs to this site", command(paris, "standby", "follow", paris.nodes[0].http).stderr)
         self.assertIn("--discard", command(paris, "standby", "follow", berlin.nodes[0].http).stderr)
         follow(paris, berlin, "--discard")
         has(paris, orders=3)
         self.assertIn("is not active", command(berlin, "standby", "follow", paris.nodes[0].http, "--discard").stderr)
-        kill(berlin)
+        berlin.kill_all()
         (berlin.nodes[0].folder / "data").rename(berlin.nodes[0].folder / "lost")
         berlin.up()
         eventually("a stranger", lambda: "another cluster answers" in str(view(paris)["problems"]))
@@ -312,7 +304,7 @@ class Standby(unittest.TestCase):
         berlin, paris, _ = self.behind_by(3)
         with subprocess.Popen([WARREN, "standby", "take-over", "--node", paris.nodes[0].http], stderr=subprocess.DEVNULL):
             eventually("stepped down", lambda: view(berlin)["role"] == "stepped-down")
-            kill(paris)
+            paris.kill_all()
         eventually("reported", lambda: "has an alarm: stepped-down" in command(berlin, "status", "--strict").stdout)
         standby(berlin, "take-over", "--force")
         eventually("healthy", lambda: command(berlin, "status", "--strict").returncode == 0)

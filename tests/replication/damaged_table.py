@@ -1,20 +1,15 @@
 """A node whose database has a damaged table starts before its peers. It must restart itself and repair the table."""
 
-import pika
 from tests.support.cluster import Cluster, eventually, in_sync
 
 BATCH = 20
 
 
 def publish(node, first):
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
-        # With a second queue, the key ranges of the tables overlap, so a compaction has to read them.
-        for queue in ("orders", "other"):
-            channel.queue_declare(queue, durable=True)
-            for number in range(first, first + BATCH):
-                channel.basic_publish("", queue, f"{number:2000}", pika.BasicProperties(delivery_mode=2))
+    # With a second queue, the key ranges of the tables overlap, so a compaction has to read them.
+    for queue in ("orders", "other"):
+        node.declare(queue)
+        node.publish("", queue, (f"{number:2000}" for number in range(first, first + BATCH)), confirm=True)
 
 
 def await_in_sync(node):
@@ -30,8 +25,7 @@ with Cluster() as cluster:
         cluster.up()
         await_in_sync(first)
     publish(first, 3 * BATCH)
-    for node in cluster.nodes:
-        node.kill()
+    cluster.kill_all()
     table = max((first.folder / "data/db").glob("*.sst"), key=lambda file: file.stat().st_size)
     with table.open("r+b") as file:
         file.seek(table.stat().st_size // 3)
@@ -43,8 +37,7 @@ with Cluster() as cluster:
         cluster.run(node)
     await_in_sync(first)
     assert (first.folder / "data/aside" / table.name).exists()
-    with pika.BlockingConnection(first.parameters()) as connection:
-        channel = connection.channel()
+    with first.channel() as channel:
         numbers = [int(channel.basic_get("orders", auto_ack=True)[2]) for _ in range(4 * BATCH)]
     assert numbers == list(range(4 * BATCH)), numbers
     print(f"a damaged table was set aside, and all {len(numbers)} messages were delivered")

@@ -192,14 +192,6 @@ class Consumer(Client):
             self.connection.ioloop.call_later(0.1, lambda: self.acknowledge_soon(channel))
 
 
-def declare(node):
-    connection = pika.BlockingConnection(node.parameters())
-    channel = connection.channel()
-    channel.queue_delete(QUEUE)
-    channel.queue_declare(QUEUE, durable=True)
-    connection.close()
-
-
 def await_progress(what, publisher, look, patience):
     """Waits, as long as something moves at least every so many seconds."""
     moved, before = time.monotonic(), None
@@ -223,7 +215,11 @@ def main() -> int:
     parser.add_argument("--patience", type=float, default=60.0, help="how long nothing may move, in seconds")
     options = parser.parse_args()
     with Cluster(data=options.data) as cluster:
-        failures = drill(cluster, options)
+        return report(drill(cluster, options))
+
+
+def report(failures: list[str]) -> int:
+    """Prints the failures, and returns the exit status."""
     for failure in failures:
         print(f"FAILED: {failure}")
     print("passed" if not failures else "failed")
@@ -232,10 +228,12 @@ def main() -> int:
 
 def drill(cluster, options) -> list[str]:
     bodies = texts(options.messages)
-    declare(cluster.nodes[0])
+    with cluster.nodes[0].channel() as channel:
+        channel.queue_delete(QUEUE)
+        channel.queue_declare(QUEUE, durable=True)
     queue = eventually("in sync", in_sync(cluster.nodes[0], QUEUE, len(cluster.nodes)))
     leader = cluster.named(queue["leader"])
-    survivors = [node for node in cluster.nodes if node is not leader]
+    survivors = cluster.others(leader)
     publisher, consumer = Publisher(survivors[0], bodies, options.window), Consumer(survivors[-1], bodies)
     print(f"{len(bodies)} messages, {leader.name} leads; "
           f"publisher at {survivors[0].name}, consumer at {survivors[-1].name}")

@@ -9,10 +9,8 @@ import shutil
 import subprocess
 import tempfile
 import time
-import urllib.error
-import urllib.request
 
-from tests.support.cluster import PATIENCE, WARREN, eventually
+from tests.support.cluster import PATIENCE, WARREN, eventually, response_to
 from tests.support.machines import enter
 
 
@@ -43,13 +41,7 @@ class Machine:
 
     def get(self, path: str):
         """The status and body of an answer."""
-        request = urllib.request.Request(f"http://{self.address}:{self.ports + 1}{path}")
-        request.add_header("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")
-        try:
-            with urllib.request.urlopen(request, timeout=10) as answer:
-                return answer.status, answer.read().decode()
-        except urllib.error.HTTPError as error:
-            return error.code, error.read().decode()
+        return response_to(f"http://{self.address}:{self.ports + 1}{path}", timeout=10)
 
     def serves(self) -> bool:
         """Whether it takes clients."""

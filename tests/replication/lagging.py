@@ -15,87 +15,26 @@ import os
 import pathlib
 import signal
 import subprocess
-import threading
 import time
 import tomllib
 
-import pika
+from tests.support import amqp
 from tests.support.cluster import WARREN, Cluster, eventually
 
 QUEUE = "lagging"
 POLICY = pathlib.Path(__file__).resolve().parents[2] / "deploy" / "async.toml"
 
 
-class Publisher(threading.Thread):
-    """Publishes numbered messages without waiting, and notes what is confirmed."""
-
-    def __init__(self, node):
-        super().__init__(daemon=True)
-        self.confirmed: dict[int, float] = {}
-        self.sent = 0
-        self.ready = threading.Event()
-        self.connection = pika.SelectConnection(node.parameters(), on_open_callback=self.opened)
-
-    def run(self):
-        self.connection.ioloop.start()
-
-    def opened(self, connection):
-        connection.channel(on_open_callback=self.confirms)
-
-    def confirms(self, channel):
-        self.channel = channel
-        channel.confirm_delivery(ack_nack_callback=self.answered, callback=lambda _: self.ready.set())
-
-    def answered(self, frame):
-        assert isinstance(frame.method, pika.spec.Basic.Ack), frame
-        first = frame.method.delivery_tag if not frame.method.multiple else self.lowest
-        for tag in range(first, frame.method.delivery_tag + 1):
-            self.confirmed.setdefault(tag, time.monotonic())
-
-    @property
-    def lowest(self):
-        tag = 1
-        while tag in self.confirmed:
-            tag += 1
-        return tag
-
-    def publish(self, count):
-        def send():
-            for _ in range(count):
-                self.sent += 1
-                properties = pika.BasicProperties(delivery_mode=2)
-                self.channel.basic_publish("", QUEUE, b"%d" % self.sent, properties)
-
-        self.connection.ioloop.add_callback_threadsafe(send)
-
-    def stalls(self, before):
-        """How many are confirmed, if it is more than that, not all, and none in the last while."""
-        confirmed = len(self.confirmed)
-        time.sleep(0.3)
-        return confirmed if before < confirmed == len(self.confirmed) < self.sent else None
-
-    def stop(self):
-        self.connection.ioloop.add_callback_threadsafe(self.connection.close)
-
-
-def declare(node):
-    with pika.BlockingConnection(node.parameters()) as connection:
-        connection.channel().queue_declare(QUEUE, durable=True)
+def stalls(publisher: amqp.PipelinedPublisher, before: int) -> int | None:
+    """The number of confirms, if it exceeds `before`, is incomplete, and has stopped growing."""
+    confirmed = len(publisher.confirmed)
+    time.sleep(0.3)
+    return confirmed if before < confirmed == len(publisher.confirmed) < publisher.sent else None
 
 
 def drain(node, count):
-    """So many messages, in order."""
-    bodies = []
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
-        for method, _, body in channel.consume(QUEUE, inactivity_timeout=10):
-            if method is None:
-                break
-            channel.basic_ack(method.delivery_tag)
-            bodies.append(int(body))
-            if len(bodies) == count:
-                break
-    return bodies
+    with node.channel() as channel:
+        return amqp.numbers(amqp.take(channel, QUEUE, count, timeout=10))
 
 
 def trails(ask, backup):
@@ -104,11 +43,9 @@ def trails(ask, backup):
 
 def run(cluster, messages, max_lag):
     primary, backup, third = cluster.nodes
-    declare(third)
+    third.declare(QUEUE)
     eventually("a backup that trails", trails(third, backup.name))
-    publisher = Publisher(third)
-    publisher.start()
-    assert publisher.ready.wait(20)
+    publisher = amqp.PipelinedPublisher(third, QUEUE)
     publisher.publish(messages)
     eventually("confirmed", lambda: len(publisher.confirmed) == messages)
     eventually("caught up", lambda: third.queue(QUEUE)["trailing"][backup.name]["messages"] == 0)
@@ -117,7 +54,7 @@ def run(cluster, messages, max_lag):
     frozen = time.monotonic()
     publisher.publish(messages)
     # It takes longer to be found dead: the limit holds confirms up.
-    ahead = eventually("held up", lambda: publisher.stalls(messages)) - messages
+    ahead = eventually("held up", lambda: stalls(publisher, messages)) - messages
     assert 0 < ahead <= max_lag, f"{ahead} confirmed although the backup is frozen"
     primary.kill()
     killed = time.monotonic()
@@ -160,9 +97,7 @@ def drained(cluster, messages, max_lag):
     third = cluster.nodes[2]
     row = third.queue(QUEUE)
     primary, backup = cluster.named(row["leader"]), cluster.named(*row["trailing"])
-    publisher = Publisher(third)
-    publisher.start()
-    assert publisher.ready.wait(20)
+    publisher = amqp.PipelinedPublisher(third, QUEUE)
     process = backup.pid
     os.kill(process, signal.SIGSTOP)
     behind = max_lag // 2

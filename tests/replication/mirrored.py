@@ -45,10 +45,7 @@ def main() -> int:
             everywhere = {row["leader"], *row["mirrors"]} == {node.name for node in cluster.nodes}
             if row["mode"] != "mirror" or not everywhere:
                 failures.append(f"{queue} is not as {policy} says: {row}")
-    for failure in failures:
-        print(f"FAILED: {failure}")
-    print("passed" if not failures else "failed")
-    return 1 if failures else 0
+    return failover.report(failures)
 
 
 if __name__ == "__main__":

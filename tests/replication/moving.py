@@ -7,13 +7,12 @@ chain of queues led by three nodes, the delayed to where they were published.
 
 import argparse
 import collections
-import threading
 import time
 
 import pika
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support import amqp
+from tests.support.cluster import PERSISTENT, Cluster, eventually, in_sync
 
-PERSISTENT = pika.BasicProperties(delivery_mode=2)
 ROOM = "x-delayed-message:later"
 
 
@@ -22,7 +21,7 @@ def channel(node) -> pika.adapters.blocking_connection.BlockingChannel:
 
     def connect():
         try:
-            return pika.BlockingConnection(node.parameters(heartbeat=30))
+            return node.connect(heartbeat=30)
         except pika.exceptions.AMQPConnectionError:
             return None
 
@@ -40,38 +39,21 @@ def declare(node, queue: str, **arguments) -> None:
     assert leader == node.name, f"{queue} is led by {leader}"
 
 
-class Drain(threading.Thread):
-    """Consumes a queue: what came and when, by its text; acknowledged or rejected."""
+class Drain(amqp.Consumer):
+    """Acknowledges or rejects a queue's messages. `came` has the times and properties of each body's deliveries."""
 
     def __init__(self, node, queue: str, reject: bool = False):
-        super().__init__(daemon=True)
-        self.node, self.queue, self.reject = node, queue, reject
+        super().__init__(node, queue, prefetch=500, reconnects=True, heartbeat=30)
+        self.reject = reject
         self.came: dict[str, list] = collections.defaultdict(list)
-        self.ended = threading.Event()
         self.start()
 
-    def run(self):
-        while not self.ended.is_set():
-            try:
-                source = channel(self.node)
-                source.basic_qos(prefetch_count=500)
-                for method, properties, body in source.consume(self.queue, inactivity_timeout=0.2):
-                    if self.ended.is_set():
-                        source.connection.close()
-                        return
-                    if method is None:
-                        continue
-                    self.came[body.decode()].append((time.time(), properties))
-                    if self.reject:
-                        source.basic_reject(method.delivery_tag, requeue=False)
-                    else:
-                        source.basic_ack(method.delivery_tag)
-            except pika.exceptions.AMQPError:
-                time.sleep(0.2)
-
-    def end(self):
-        self.ended.set()
-        self.join(10)
+    def handle(self, source, method, properties, body):
+        self.came[body.decode()].append((time.time(), properties))
+        if self.reject:
+            source.basic_reject(method.delivery_tag, requeue=False)
+        else:
+            source.basic_ack(method.delivery_tag)
 
 
 def publish(node, exchange: str, key: str, messages) -> None:
@@ -99,8 +81,8 @@ def chain_of_the_dead(cluster: Cluster, messages: int) -> None:
     one.kill()
     eventually("all of them in the third queue", lambda: len(last.came) == messages)
     took = time.monotonic() - killed
-    rejects.end()
-    last.end()
+    rejects.stop()
+    last.stop()
     doubled = [text for text, times in last.came.items() if len(times) > 1]
     assert not doubled, f"{len(doubled)} dead letters arrived twice"
     eventually("the new leader continues the counters",
@@ -143,7 +125,7 @@ def rejected_at_once(cluster: Cluster, messages: int) -> None:
     took = time.monotonic() - started
     drain = Drain(two, "bin")
     eventually("each of them", lambda: len(drain.came) == messages)
-    drain.end()
+    drain.stop()
     assert all(len(times) == 1 for times in drain.came.values()), "some came twice, and nothing failed"
     grown = max(most[name] - before[name] for name in before)
     print(f"rejected at once: {messages} of {size} bytes moved on in {took:.1f} s, each once; "
@@ -176,17 +158,15 @@ def delayed(cluster: Cluster, messages: int) -> None:
     leader = cluster.named(two.queue(ROOM)["leader"])
     leader.kill()
     cluster.run(leader)
-    eventually("all nodes in the waiting room again", in_sync(next(n for n in cluster.nodes if n is not leader), ROOM, 3))
+    eventually("all nodes in the waiting room again", in_sync(cluster.others(leader)[0], ROOM, 3))
     half = len(due) / 2
     eventually("half of them delivered", lambda: len(sink.came) > half)
-    for node in cluster.nodes:
-        node.kill()
-    for node in cluster.nodes:
-        cluster.run(node)
+    cluster.kill_all()
+    cluster.run_all()
     eventually("the waiting room running", in_sync(two, ROOM, 3))
     back = time.time()
     eventually("all of them delivered", lambda: len(sink.came) == len(due))
-    sink.end()
+    sink.stop()
     late = []
     for text, times in sink.came.items():
         early = due[text] - times[0][0]

@@ -8,12 +8,9 @@ delivered is told for each change.
 
 import argparse
 import itertools
-import pathlib
-import tempfile
-import threading
 import time
 
-import pika
+from tests.support import amqp
 from tests.support.cluster import Cluster, eventually
 
 QUEUE = "reshaped"
@@ -34,58 +31,32 @@ PLANS = [
 ]
 
 
-class Load(threading.Thread):
-    """Publishes at a rate, with a bounded number of messages unconfirmed, and
-    consumes; notes when anything came back."""
+class Publisher(amqp.PipelinedPublisher):
+    """Publishes at a rate while `going`, with a bounded number of unconfirmed messages."""
 
-    def __init__(self, publish_to, consume_from, rate):
-        super().__init__(daemon=True)
-        self.rate = rate
-        self.sent = 0
-        self.confirmed = 0
-        self.received: list[int] = []
-        self.confirms: list[float] = []
-        self.deliveries: list[float] = []
-        self.going = True
-        self.out = pika.SelectConnection(publish_to.parameters(), on_open_callback=self.opened)
-        self.consumer = threading.Thread(target=self.consume, args=(consume_from,), daemon=True)
+    def __init__(self, node, rate):
+        super().__init__(node, QUEUE)
+        self.rate, self.going = rate, True
+        self.connection.ioloop.add_callback_threadsafe(self.tick)
 
-    def run(self):
-        self.consumer.start()
-        self.out.ioloop.start()
+    def tick(self):
+        if self.going:
+            self.send(min(max(1, self.rate // 100), WINDOW - (self.sent - len(self.confirmed))))
+            self.connection.ioloop.call_later(0.01, self.tick)
 
-    def opened(self, connection):
-        connection.channel(on_open_callback=self.confirming)
 
-    def confirming(self, channel):
-        self.channel = channel
-        channel.confirm_delivery(ack_nack_callback=self.answered, callback=lambda _: self.publish())
+class Consumer(amqp.Consumer):
+    """Records the number and time of each delivery."""
 
-    def answered(self, frame):
-        assert isinstance(frame.method, pika.spec.Basic.Ack), frame
-        tag = frame.method.delivery_tag
-        self.confirmed += tag - self.confirmed if frame.method.multiple else 1
-        self.confirms.append(time.monotonic())
+    def __init__(self, node):
+        super().__init__(node, QUEUE, prefetch=100)
+        self.received, self.times = [], []
+        self.start()
 
-    def publish(self):
-        for _ in range(max(1, self.rate // 100)):
-            if self.going and self.sent - self.confirmed < WINDOW:
-                self.sent += 1
-                properties = pika.BasicProperties(delivery_mode=2)
-                self.channel.basic_publish("", QUEUE, b"%d" % self.sent, properties)
-        self.out.ioloop.call_later(0.01, self.publish)
-
-    def consume(self, node):
-        with pika.BlockingConnection(node.parameters()) as connection:
-            channel = connection.channel()
-            channel.basic_qos(prefetch_count=100)
-            for method, _, body in channel.consume(QUEUE, inactivity_timeout=1):
-                if method is not None:
-                    channel.basic_ack(method.delivery_tag)
-                    self.received.append(int(body))
-                    self.deliveries.append(time.monotonic())
-                elif not self.going:
-                    return
+    def handle(self, channel, method, _, body):
+        channel.basic_ack(method.delivery_tag)
+        self.received.append(int(body))
+        self.times.append(time.monotonic())
 
 
 def longest(times, begin, end):
@@ -95,10 +66,7 @@ def longest(times, begin, end):
 
 
 def apply(node, mode, settings):
-    with tempfile.NamedTemporaryFile("w", suffix=".toml") as policy:
-        policy.write(f'[[policy]]\nname = "reshape"\npattern = ".*"\n{mode}\n{settings}\n')
-        policy.flush()
-        node.warren("policy", "apply", pathlib.Path(policy.name))
+    node.apply(f'[[policy]]\nname = "reshape"\npattern = ".*"\n{mode}\n{settings}\n')
 
 
 def settled(node, mode, nodes):
@@ -125,12 +93,10 @@ def main():
         ask = cluster.nodes[2]
         _, mode, settings, nodes = PLANS[0]
         apply(ask, mode, settings)
-        with pika.BlockingConnection(ask.parameters()) as connection:
-            connection.channel().queue_declare(QUEUE, durable=True)
+        ask.declare(QUEUE)
         eventually("where it begins", settled(ask, mode, nodes))
-        load = Load(cluster.nodes[0], cluster.nodes[3], given.rate)
-        load.start()
-        eventually("under load", lambda: len(load.received) > given.rate)
+        consumer, publisher = Consumer(cluster.nodes[3]), Publisher(cluster.nodes[0], given.rate)
+        eventually("under load", lambda: len(consumer.received) > given.rate)
         for what, mode, settings, nodes in PLANS[1:]:
             begin = time.monotonic()
             apply(ask, mode, settings)
@@ -138,17 +104,18 @@ def main():
             took = time.monotonic() - begin
             time.sleep(1)
             end = time.monotonic()
-            confirms, deliveries = longest(load.confirms, begin, end), longest(load.deliveries, begin, end)
+            confirms = longest(list(publisher.confirmed.values()), begin, end)
+            deliveries = longest(consumer.times, begin, end)
             print(f"{what}: {took:.1f} s; at most {confirms * 1000:.0f} ms without a confirm, "
                   f"{deliveries * 1000:.0f} ms without a delivery")
             assert confirms < given.gap, f"{what}: {confirms:.1f} s without a confirm"
-        load.going = False
-        eventually("all confirmed", lambda: load.confirmed == load.sent)
-        eventually("all delivered", lambda: len(set(load.received)) == load.sent)
-        assert len(load.received) == load.sent, "some were delivered twice"
-        load.consumer.join()
-        print(f"{load.sent} messages, each confirmed and delivered once")
-        load.out.ioloop.add_callback_threadsafe(load.out.close)
+        publisher.going = False
+        eventually("all confirmed", lambda: len(publisher.confirmed) == publisher.sent)
+        eventually("all delivered", lambda: len(set(consumer.received)) == publisher.sent)
+        assert len(consumer.received) == publisher.sent, "some were delivered twice"
+        consumer.stop()
+        print(f"{publisher.sent} messages, each confirmed and delivered once")
+        publisher.stop()
 
 
 if __name__ == "__main__":

@@ -7,12 +7,10 @@ from what it has.
 """
 
 import argparse
-import pathlib
 import shutil
-import tempfile
 import time
 
-import pika
+from tests.support import amqp
 from tests.support.cluster import Cluster, eventually, in_sync
 
 OURS, THEIRS = "ours", "theirs"
@@ -36,28 +34,13 @@ def act(node, queue, action):
 
 
 def publish(node, queue, first, count):
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
-        channel.queue_declare(queue, durable=True)
-        channel.confirm_delivery()
-        for number in range(first, first + count):
-            channel.basic_publish("", queue, b"%d" % number, pika.BasicProperties(delivery_mode=2))
+    node.declare(queue)
+    node.publish("", queue, map(str, range(first, first + count)), confirm=True)
 
 
 def take(node, queue, count):
-    """So many messages, acknowledged."""
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
-        bodies = []
-        for method, _, body in channel.consume(queue, inactivity_timeout=10):
-            if method is None:
-                break
-            bodies.append(int(body))
-            channel.basic_ack(method.delivery_tag)
-            if len(bodies) == count:
-                break
-        channel.cancel()
-        return bodies
+    with node.channel() as channel:
+        return amqp.numbers(amqp.take(channel, queue, count, timeout=10))
 
 
 def wipe(cluster, node):
@@ -79,17 +62,14 @@ def waits(node, queue, mirror):
 
 def run(cluster, messages):
     nodes = cluster.nodes
-    with tempfile.NamedTemporaryFile("w", suffix=".toml") as policy:
-        policy.write(POLICY)
-        policy.flush()
-        nodes[0].warren("policy", "apply", pathlib.Path(policy.name))
+    nodes[0].apply(POLICY)
     for queue in OURS, THEIRS:
         publish(nodes[0], queue, 0, messages)
         eventually("in sync from the start", in_sync(nodes[0], queue, 3))
     # A mirror of both.
     led = {nodes[0].queue(queue)["leader"] for queue in (OURS, THEIRS)}
     third = next(node for node in nodes if node.name not in led)
-    others = [node for node in nodes if node is not third]
+    others = cluster.others(third)
 
     wipe(cluster, third)
     for queue in OURS, THEIRS:
@@ -140,7 +120,7 @@ def run(cluster, messages):
     # A drained node's word is a word for what it alone has.
     publish(third, THEIRS, 0, messages)
     leader = cluster.named(third.queue(THEIRS)["leader"])
-    for other in (node for node in nodes if node is not leader):
+    for other in cluster.others(leader):
         wipe(cluster, other)
         eventually("a new copy that waits", waits(leader, THEIRS, other))
         eventually("a node that is back", lambda: other.queue(THEIRS))

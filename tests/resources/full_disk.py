@@ -4,7 +4,6 @@ disk alarm then clears. The disk is a tmpfs in a mount namespace of this test, a
     full_disk.py
 """
 
-import contextlib
 import errno
 import os
 import pathlib
@@ -12,14 +11,12 @@ import subprocess
 import sys
 import tempfile
 
-import pika
-from tests.support.cluster import Cluster, eventually
+from tests.support.cluster import PERSISTENT, Cluster, eventually
 
 INSIDE = "WARREN_TEST_DISK"
 QUEUES = ("consumed", "purged", "deleted")
 # Entries of this size are stored in RocksDB's tables.
 SIZE, MESSAGES = 3000, 10_000
-PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
 def run_on_own_disk() -> int:
@@ -43,12 +40,6 @@ def fill(file: pathlib.Path) -> None:
             assert error.errno == errno.ENOSPC, error
 
 
-@contextlib.contextmanager
-def channel_to(node):
-    with pika.BlockingConnection(node.parameters()) as connection:
-        yield connection.channel()
-
-
 def has_alarm(node) -> bool:
     return node.get(f"/api/nodes/{node.name}")["disk_free_alarm"]
 
@@ -56,8 +47,7 @@ def has_alarm(node) -> bool:
 def main() -> None:
     with Cluster("alarms.disk-free-limit=0B", nodes=1) as cluster:
         node = cluster.nodes[0]
-        with channel_to(node) as channel:
-            channel.confirm_delivery()
+        with node.channel(confirm=True) as channel:
             for queue in QUEUES:
                 channel.queue_declare(queue, durable=True)
                 channel.queue_bind(queue, "amq.fanout")
@@ -73,7 +63,7 @@ def main() -> None:
             ballast.write(bytes(max(0, free.f_bavail * free.f_frsize - (60 << 20))))
         eventually("alarmed", lambda: has_alarm(node))
 
-        with channel_to(node) as channel:
+        with node.channel() as channel:
             channel.basic_qos(prefetch_count=500)
             for number, (method, _, body) in zip(range(MESSAGES), channel.consume("consumed", inactivity_timeout=30)):
                 assert method and body[:4] == number.to_bytes(4, "big"), f"message {number} is missing"
@@ -83,9 +73,7 @@ def main() -> None:
             assert channel.queue_delete("deleted").method.message_count == MESSAGES
         eventually("free of alarms", lambda: not has_alarm(node))
         eventually("rid of its tables", lambda: sum(file.stat().st_size for file in node.folder.rglob("*.sst")) < 8 << 20)
-        with channel_to(node) as channel:
-            channel.confirm_delivery()
-            channel.basic_publish("", "consumed", b"again", PERSISTENT)
+        node.publish("", "consumed", [b"again"], confirm=True)
         assert cluster.processes[0].poll() is None
 
 

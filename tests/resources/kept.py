@@ -6,11 +6,11 @@ was; and the node comes back with an empty disk, and is in sync without all that
 """
 
 import argparse
+import itertools
 import os
 import shutil
 import time
 
-import pika
 from tests.support.cluster import Cluster, NotYet, eventually, in_sync
 
 QUEUE = "kept"
@@ -18,7 +18,6 @@ SIZE = 10_000
 # Less than 32 MiB is not worth a pass: at the end of the log, nor of what passes have left.
 # The active segment takes as much again.
 LEFT = 3 * 32 << 20
-PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
 def tables(node):
@@ -30,21 +29,16 @@ def tables(node):
 
 
 def publish(node, messages):
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
-        channel.queue_declare(QUEUE, durable=True)
-        first = os.urandom(SIZE)
-        channel.basic_publish("", QUEUE, first, PERSISTENT)
-        for _ in range(messages):
-            # Nothing that could be compressed.
-            channel.basic_publish("", QUEUE, os.urandom(SIZE), PERSISTENT)
+    """Publishes one more message than `messages`, and returns the first. The bodies are incompressible."""
+    first = os.urandom(SIZE)
+    node.declare(QUEUE)
+    node.publish("", QUEUE, itertools.chain([first], (os.urandom(SIZE) for _ in range(messages))))
     return first
 
 
 def drain(node, messages):
     """Acknowledges so many."""
-    with pika.BlockingConnection(node.parameters()) as connection:
-        channel = connection.channel()
+    with node.channel() as channel:
         channel.basic_qos(prefetch_count=500)
         for number, (method, _, _) in enumerate(channel.consume(QUEUE, inactivity_timeout=20), 1):
             assert method, f"only {number} of {messages} messages came"
@@ -57,12 +51,11 @@ def drain(node, messages):
 def run(cluster, messages):
     began = time.monotonic()
     first = publish(cluster.nodes[0], messages)
-    row = eventually("in sync", in_sync(cluster.nodes[0], QUEUE, 3))
-    leader = cluster.named(row["leader"])
-    others = [node for node in cluster.nodes if node is not leader]
+    leader = cluster.leader_of(QUEUE)
+    others = cluster.others(leader)
     eventually("all there", lambda: others[0].queue(QUEUE)["ready"] == messages + 1)
     published = messages * SIZE
-    holder = pika.BlockingConnection(others[0].parameters())
+    holder = others[0].connect()
     got, _, body = holder.channel().basic_get(QUEUE)
     assert got and body == first
     drain(others[1], messages)
@@ -85,7 +78,7 @@ def run(cluster, messages):
     eventually("another leader", lambda: others[1].queue(QUEUE)["leader"] != leader.name)
 
     def again():
-        with pika.BlockingConnection(others[1].parameters()) as connection:
+        with others[1].connect() as connection:
             got, _, body = connection.channel().basic_get(QUEUE)
             return got and (got.redelivered, body)
 

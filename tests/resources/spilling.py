@@ -30,14 +30,12 @@ def run(backlog: backlogs.Backlog, size: int, environment: dict[str, str]) -> st
     """Checks one backlog on nodes that restart with this environment, and returns its cost."""
     with Cluster() as cluster:
         backlog.fill(cluster.nodes[0], size)
-        for node in cluster.nodes:
-            node.kill()
-        for node in cluster.nodes:
-            cluster.run(node, **environment)
+        cluster.kill_all()
+        cluster.run_all(**environment)
         with contextlib.closing(Watch(cluster, 4 * GB)) as watch:
             backlogs.first_delivery(backlog, cluster.nodes[0], 0, 0)
             (first := leader(cluster, cluster.nodes[0])).kill()
-            other = next(node for node in cluster.nodes if node is not first)
+            other = cluster.others(first)[0]
             backlogs.first_delivery(backlog, other, 1, 0)
             cluster.run(first, **environment)
             node = leader(cluster, other)

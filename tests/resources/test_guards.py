@@ -6,7 +6,7 @@ import unittest
 
 import pika
 from pika.exceptions import AMQPError, ChannelClosedByBroker, ConnectionClosedByBroker
-from tests.support.cluster import Cluster, eventually
+from tests.support.cluster import Cluster, confirming, eventually
 
 EVERYTHING = "1000TiB"
 
@@ -20,9 +20,7 @@ class Guards(unittest.TestCase):
         cls.one, cls.two, cls.three = cls.cluster.nodes
 
     def connect(self, node, **more) -> pika.BlockingConnection:
-        connection = pika.BlockingConnection(node.parameters(**more))
-        self.addCleanup(lambda: connection.is_open and connection.close())
-        return connection
+        return self.enterContext(node.connect(**more))
 
     def restart(self, node, **environment):
         node.kill()
@@ -31,9 +29,8 @@ class Guards(unittest.TestCase):
         eventually("serving", lambda: node.get("/health"))
 
     def test_an_alarm_of_one_node_holds_back_publishers_of_all_and_lifts_by_itself(self):
-        consumed = self.connect(self.one).channel()
+        consumed = confirming(self.connect(self.one))
         consumed.queue_declare("held-back", durable=True)
-        consumed.confirm_delivery()
         consumed.basic_publish("", "held-back", b"before")
         publisher = self.connect(self.one, blocked_connection_timeout=120)
         told = []
@@ -41,19 +38,14 @@ class Guards(unittest.TestCase):
         publisher.add_on_connection_unblocked_callback(lambda _, method: told.append("unblocked"))
         self.restart(self.three, WARREN_ALARMS__DISK_FREE_LIMIT=EVERYTHING)
         eventually("alarmed", lambda: self.one.get("/health")["alarms"] == ["node-3: disk"])
-        channel = publisher.channel()
-        channel.confirm_delivery()
-
-        def publish():
-            # Blocks until the alarm is over: the confirm cannot come before.
-            channel.basic_publish("", "held-back", b"while")
-
+        channel = confirming(publisher)
         thread = threading.Timer(1, self.restart, [self.three])
         # The first publish makes it a publishing connection; it is told, and waits.
         channel.connection.process_data_events()
         thread.start()
         for _ in range(3):
-            publish()
+            # Blocks until the alarm is over: the confirm cannot come before.
+            channel.basic_publish("", "held-back", b"while")
         thread.join()
         eventually("unblocked", lambda: publisher.process_data_events(0.1) or told[-1:] == ["unblocked"])
         self.assertEqual(told, ["low on disk", "unblocked"])
@@ -69,7 +61,7 @@ class Guards(unittest.TestCase):
 
         def refused():
             try:
-                pika.BlockingConnection(self.two.parameters(virtual_host="small")).close()
+                self.two.connect(virtual_host="small").close()
             except AMQPError as error:
                 return "connection limit (1) is reached" in repr(error)
             return False
@@ -103,8 +95,7 @@ class Guards(unittest.TestCase):
         self.one.warren("user", "add", "bob", "bob")
         self.one.warren("permissions", "set", "bob")
         connection = self.connect(self.two, credentials=pika.PlainCredentials("bob", "bob"))
-        channel = connection.channel()
-        channel.confirm_delivery()
+        channel = confirming(connection)
         channel.basic_publish("amq.topic", "bob.x", b"")
         self.one.warren("permissions", "set-topic", "bob", "amq.topic", r"^{username}\.", ".*")
         channel.basic_publish("amq.topic", "bob.x", b"")
@@ -120,8 +111,7 @@ class Guards(unittest.TestCase):
 
     def test_a_revoked_consumer_ends_before_its_next_delivery(self):
         self.one.warren("user", "add", "eve", "eve")
-        owner = self.connect(self.one).channel()
-        owner.confirm_delivery()
+        owner = confirming(self.connect(self.one))
         for kind, auto_ack in ("classic", False), ("classic", True), ("stream", False):
             queue = f"revoked-{kind}-{auto_ack}"
             owner.queue_declare(queue, durable=True, arguments={"x-queue-type": kind})
@@ -140,7 +130,7 @@ class Guards(unittest.TestCase):
     def test_queues_go_with_the_connections_of_a_node_that_dies(self):
         channel = self.connect(self.one).channel()
         channel.queue_declare("goes-with-its-consumer", durable=True, auto_delete=True)
-        doomed = pika.BlockingConnection(self.three.parameters())
+        doomed = self.three.connect()
         theirs = doomed.channel()
         exclusive = theirs.queue_declare("", exclusive=True).method.queue
         theirs.queue_declare("goes-with-its-connection", exclusive=True)
@@ -157,7 +147,3 @@ class Guards(unittest.TestCase):
 
         for name in (exclusive, "goes-with-its-connection", "goes-with-its-consumer"):
             eventually(f"{name} gone", lambda name=name: gone(name))
-
-
-if __name__ == "__main__":
-    unittest.main()

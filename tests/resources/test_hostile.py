@@ -9,9 +9,9 @@ import threading
 import time
 import unittest
 
-import pika
 from pika.exceptions import AMQPError
-from tests.support.cluster import Cluster
+from tests.conformance.wire import frame, long, short
+from tests.support.cluster import PERSISTENT, Cluster
 
 HEADER = b"AMQP\x00\x00\x09\x01"
 SECONDS = float(os.environ.get("HOSTILE_SECONDS", "20"))
@@ -20,20 +20,8 @@ PATIENCE = 10.0
 RSS = 1 << 30
 
 
-def frame(kind: int, channel: int, payload: bytes) -> bytes:
-    return struct.pack(">BHI", kind, channel, len(payload)) + payload + b"\xce"
-
-
 def method(class_id: int, method_id: int, rest: bytes = b"") -> bytes:
     return struct.pack(">HH", class_id, method_id) + rest
-
-
-def short(text: bytes) -> bytes:
-    return bytes([len(text)]) + text
-
-
-def long(text: bytes) -> bytes:
-    return struct.pack(">I", len(text)) + text
 
 
 START_OK = frame(1, 0, method(10, 11, long(b"") + short(b"PLAIN") + long(b"\0guest\0guest") + short(b"en_US")))
@@ -198,7 +186,7 @@ class Hostile(unittest.TestCase):
         with Cluster() as cluster:
             node = cluster.nodes[0]
             before = (node.folder / "pid").read_text()
-            connection = pika.BlockingConnection(node.parameters())
+            connection = node.connect()
             channel = connection.channel()
             channel.queue_declare("busy", durable=True)
             channel.queue_declare("ordinary", durable=True)
@@ -212,7 +200,7 @@ class Hostile(unittest.TestCase):
             until = time.monotonic() + SECONDS
             while time.monotonic() < until:
                 began = time.monotonic()
-                channel.basic_publish("", "ordinary", b"message", pika.BasicProperties(delivery_mode=2))
+                channel.basic_publish("", "ordinary", b"message", PERSISTENT)
                 found, _, body = channel.basic_get("ordinary", auto_ack=True)
                 self.assertEqual((found is not None, body), (True, b"message"))
                 slowest = max(slowest, time.monotonic() - began)
@@ -230,8 +218,4 @@ class Hostile(unittest.TestCase):
             self.assertEqual((node.folder / "pid").read_text(), before)
             self.assertEqual(node.get("/health")["status"], "ok")
             # And new clients are taken.
-            pika.BlockingConnection(node.parameters()).close()
-
-
-if __name__ == "__main__":
-    unittest.main()
+            node.connect().close()

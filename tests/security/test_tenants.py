@@ -1,7 +1,6 @@
 """Tenant isolation beyond single requests: links run with their owner's rights, publishers cannot reach other
 queues through headers, and HTTP meets the limits of AMQP. `tests/authorization` checks each route and method."""
 
-import base64
 import contextlib
 import http.client
 import json
@@ -12,13 +11,10 @@ import urllib.request
 
 import pika
 from pika.exceptions import ChannelClosedByBroker
-from tests.support.cluster import Cluster, eventually
+from tests.support import amqp
+from tests.support.cluster import Cluster, basic_login, eventually
 
 MAX_MESSAGE_SIZE = 10 * 1024
-
-
-def login(user):
-    return "Basic " + base64.b64encode(f"{user}:{user}".encode()).decode()
 
 
 def shovel(source, queue, target, target_queue, **more):
@@ -46,7 +42,7 @@ class Tenants(unittest.TestCase):
     def ask(self, method, path, body=None, user="guest"):
         connection = http.client.HTTPConnection(self.node.http.removeprefix("http://"), timeout=60)
         self.addCleanup(connection.close)
-        headers = {"Authorization": login(user), "Content-Type": "application/json", "Connection": "close"}
+        headers = {"Authorization": basic_login(user, user), "Content-Type": "application/json", "Connection": "close"}
         connection.request(method, f"/api/{path}", None if body is None else json.dumps(body), headers)
         response = connection.getresponse()
         return response.status, json.loads(response.read() or "null")
@@ -65,17 +61,11 @@ class Tenants(unittest.TestCase):
         self.must("PUT", f"permissions/{vhost}/{self.user}", {"configure": configure, "write": write, "read": read})
 
     def channel(self, vhost, *queues, user="guest"):
-        parameters = self.node.parameters(virtual_host=vhost, credentials=pika.PlainCredentials(user, user))
-        connection = pika.BlockingConnection(parameters)
-        self.addCleanup(lambda: connection.is_open and connection.close())
-        channel = connection.channel()
-        channel.confirm_delivery()
+        credentials = pika.PlainCredentials(user, user)
+        channel = self.enterContext(self.node.channel(confirm=True, virtual_host=vhost, credentials=credentials))
         for queue in queues:
             channel.queue_declare(queue, durable=True)
         return channel
-
-    def ready(self, channel, queue):
-        return channel.queue_declare(queue, passive=True).method.message_count
 
     def link(self, kind, condition):
         def look():
@@ -84,7 +74,7 @@ class Tenants(unittest.TestCase):
         return eventually(f"a link among the {kind} in the expected state", look)
 
     def audit_lines(self, part):
-        return [line for line in (self.node.folder / "log").read_text().splitlines() if "audit" in line and part in line]
+        return [line for line in self.node.log().splitlines() if "audit" in line and part in line]
 
     def test_links_need_their_creators_permissions(self):
         self.channel(self.own, "a", "b")
@@ -112,7 +102,7 @@ class Tenants(unittest.TestCase):
         self.permit(self.other)
         self.must("PUT", f"parameters/shovel/{self.own}/s", shovel(self.other, "from", self.own, "to"), user=self.user)
         source.basic_publish("", "from", b"1")
-        eventually("the first message", lambda: self.ready(target, "to") == 1)
+        eventually("the first message", lambda: amqp.ready(target, "to") == 1)
         self.assertEqual(self.link("shovels", lambda row: True)["owner"], self.user)
 
         self.permit(self.other, read="^$")
@@ -129,7 +119,7 @@ class Tenants(unittest.TestCase):
         self.link("shovels", lambda row: row["owner"] == self.user and "not permitted" in (row["last_error"] or ""))
 
         self.permit(self.other)
-        eventually("the second message", lambda: self.ready(target, "to") == 2)
+        eventually("the second message", lambda: amqp.ready(target, "to") == 2)
         self.must("DELETE", f"users/{self.user}")
         self.link("shovels", lambda row: "not permitted" in (row["last_error"] or ""))
 
@@ -138,7 +128,7 @@ class Tenants(unittest.TestCase):
         parameter = {"component": "shovel", "name": "s"} | shovel(self.other, "from", self.own, "to")
         self.must("POST", f"definitions/{self.own}", {"parameters": [parameter]})
         source.basic_publish("", "from", b"x")
-        eventually("the message", lambda: self.ready(target, "to") == 1)
+        eventually("the message", lambda: amqp.ready(target, "to") == 1)
         # Nodes and commands of earlier releases fail on an unknown field that is null.
         self.assertNotIn("owner", self.link("shovels", lambda row: True))
 
@@ -153,7 +143,7 @@ class Tenants(unittest.TestCase):
         self.must("PUT", f"parameters/shovel/{self.own}/s", {"value": value}, user=self.user)
         source.basic_publish("amq.fanout", "", b"x")
         self.link("shovels", lambda row: "access to exchange 'amq.fanout'" in (row["last_error"] or ""))
-        self.assertEqual(self.ready(target, "victim"), 0)
+        self.assertEqual(amqp.ready(target, "victim"), 0)
 
     def test_federation_has_the_rights_of_the_upstreams_owner(self):
         self.channel(self.other, "secret")
@@ -177,8 +167,8 @@ class Tenants(unittest.TestCase):
         self.must("PUT", f"parameters/shovel/{self.own}/s", shovel(self.own, "from", self.other, "to"))
         headers = {"CC": ["victim"], "x-notify": "victim", "kept": 1}
         source.basic_publish("", "from", b"x", pika.BasicProperties(headers=headers))
-        _, properties, _ = eventually("the message", lambda: (got := target.basic_get("to", auto_ack=True))[0] and got)
-        self.assertEqual((properties.headers, self.ready(target, "victim")), ({"kept": 1}, 0))
+        _, properties, _ = amqp.get(target, "to", auto_ack=True)
+        self.assertEqual((properties.headers, amqp.ready(target, "victim")), ({"kept": 1}, 0))
 
     def test_cc_needs_topic_permissions(self):
         channel = self.channel(self.own, "victim")
@@ -190,7 +180,7 @@ class Tenants(unittest.TestCase):
             publisher.basic_publish("amq.topic", "public.a", b"x", pika.BasicProperties(headers={header: ["public.b"]}))
             with self.assertRaisesRegex(ChannelClosedByBroker, "access to topic 'secret'"):
                 publisher.basic_publish("amq.topic", "public.a", b"x", pika.BasicProperties(headers={header: ["secret"]}))
-        self.assertEqual(self.ready(channel, "victim"), 0)
+        self.assertEqual(amqp.ready(channel, "victim"), 0)
 
     def test_a_redrive_ignores_forged_deaths(self):
         channel = self.channel(self.own, "victim", "parked")
@@ -206,11 +196,11 @@ class Tenants(unittest.TestCase):
         method, properties, _ = channel.basic_get("work")
         self.assertEqual(properties.headers, forged)
         channel.basic_reject(method.delivery_tag, requeue=False)
-        eventually("the dead letter", lambda: self.ready(channel, "parked") == 2)
+        eventually("the dead letter", lambda: amqp.ready(channel, "parked") == 2)
 
         result = self.must("POST", f"queues/{self.own}/parked/redrive", {})
         self.assertEqual((result["moved"], sum(result["left"].values())), (1, 1))
-        self.assertEqual([self.ready(channel, queue) for queue in ("victim", "work", "parked")], [0, 1, 1])
+        self.assertEqual([amqp.ready(channel, queue) for queue in ("victim", "work", "parked")], [0, 1, 1])
 
     def test_all_readers_see_the_same_message(self):
         channel = self.channel(self.own, "trace")
@@ -220,10 +210,10 @@ class Tenants(unittest.TestCase):
         sequence = b"\xff" * 16 + (1).to_bytes(8, "big") * 2
         headers = {"BCC": ["hidden"], "x-warren-sequence": sequence, "kept": 1}
         self.channel(self.own).basic_publish("", "q", b"x", pika.BasicProperties(headers=headers))
-        _, traced, _ = eventually("the trace", lambda: (got := channel.basic_get("trace", auto_ack=True))[0] and got)
+        _, traced, _ = amqp.get(channel, "trace", auto_ack=True)
         self.assertEqual(traced.headers["properties"]["headers"], {"kept": 1})
         channel.basic_reject(channel.basic_get("q")[0].delivery_tag, requeue=True)
-        self.assertEqual(self.ready(channel, "q"), 1)
+        self.assertEqual(amqp.ready(channel, "q"), 1)
         got = self.must("POST", f"queues/{self.own}/q/get", {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"})
         self.assertEqual(got[0]["properties"]["headers"], {"kept": 1, "x-delivery-count": 1})
 
@@ -250,7 +240,7 @@ class Tenants(unittest.TestCase):
             self.cluster.run(last)
         eventually("unblocked", lambda: self.ask("POST", f"exchanges/{self.own}/amq.fanout/publish", message(1))[0] == 200)
         eventually("all nodes serving", lambda: last.get("/health"))
-        self.assertEqual((self.ready(channel, "q"), self.ready(channel, "parked")), (1, 0))
+        self.assertEqual((amqp.ready(channel, "q"), amqp.ready(channel, "parked")), (1, 0))
 
     def test_changes_are_audited_when_the_client_leaves(self):
         queues = [f"q{number}" for number in range(20)]
@@ -258,7 +248,7 @@ class Tenants(unittest.TestCase):
         host, port = self.node.http.removeprefix("http://").split(":")
         for number, queue in enumerate(queues):
             with socket.create_connection((host, int(port))) as client:
-                head = f"DELETE /api/queues/{self.own}/{queue} HTTP/1.1\r\nHost: h\r\nAuthorization: {login('guest')}\r\n\r\n"
+                head = f"DELETE /api/queues/{self.own}/{queue} HTTP/1.1\r\nHost: h\r\nAuthorization: {basic_login('guest', 'guest')}\r\n\r\n"
                 client.sendall(head.encode())
                 # Leaves at varying points of the request's life.
                 client.settimeout(0.0005 * (number + 1))
@@ -281,7 +271,7 @@ class Tenants(unittest.TestCase):
     def test_metrics_can_require_the_monitoring_tag(self):
         for path in "/metrics", "/metrics/per-object", "/metrics/detailed?family=vhost_status":
             self.assertIn("rabbitmq_", self.node.text(path))
-            for headers in {}, {"Authorization": login(self.user)}:
+            for headers in {}, {"Authorization": basic_login(self.user, self.user)}:
                 with self.assertRaisesRegex(urllib.error.HTTPError, "401"):
                     urllib.request.urlopen(urllib.request.Request(self.node.http + path, headers=headers), timeout=10)
 
@@ -294,7 +284,3 @@ class Tenants(unittest.TestCase):
         overview = self.must("GET", "overview", user=self.user)
         totals = overview["object_totals"]
         self.assertEqual((overview["queue_totals"]["messages"], totals["queues"], totals["connections"]), (2, 1, 1))
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -3,7 +3,6 @@ certificate (EXTERNAL); a certificate renewed while the broker runs."""
 
 import json
 import pathlib
-import shutil
 import socket
 import ssl
 import subprocess
@@ -15,7 +14,7 @@ import urllib.request
 import pika
 from pika.exceptions import AMQPConnectionError, ProbableAuthenticationError
 from tests.support.certificates import Authority
-from tests.support.cluster import WARREN, Cluster, eventually, free_port
+from tests.support.cluster import WARREN, Cluster, confirming, eventually, free_port
 
 
 class Secured(unittest.TestCase):
@@ -23,23 +22,14 @@ class Secured(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.folder = pathlib.Path(tempfile.mkdtemp(prefix="warren-tls-"))
-        cls.addClassCleanup(shutil.rmtree, cls.folder)
-        cls.authority = Authority(cls.folder)
-        certificate, key = cls.authority.sign("server", "/CN=localhost")
-        cls.port = free_port()
-        cls.cluster = cls.enterClassContext(Cluster(
-            f"tls.listen=127.0.0.1:{cls.port}",
-            f"tls.certificate={certificate}",
-            f"tls.key={key}",
-            f"tls.authorities={cls.authority.certificate}",
-            "tls.client-certificates=optional",
-            "tls.login-from=common-name", nodes=1,
-        ))
+        cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
+        cls.authority, cls.port = Authority(cls.folder), free_port()
+        settings = f"tls.listen=127.0.0.1:{cls.port}", *cls.authority.node_settings()
+        cls.cluster = cls.enterClassContext(Cluster(*settings, nodes=1))
         cls.node = cls.cluster.nodes[0]
 
     def trusting(self, shown: tuple[str, str] | None = None) -> ssl.SSLContext:
-        context = ssl.create_default_context(cafile=self.authority.certificate)
+        context = self.authority.client_context()
         if shown:
             context.load_cert_chain(*shown)
         return context
@@ -47,9 +37,7 @@ class Secured(unittest.TestCase):
     def connect(self, context: ssl.SSLContext, **more) -> pika.BlockingConnection:
         options = pika.SSLOptions(context, "localhost")
         parameters = pika.ConnectionParameters("127.0.0.1", self.port, ssl_options=options, **more)
-        connection = pika.BlockingConnection(parameters)
-        self.addCleanup(lambda: connection.is_open and connection.close())
-        return connection
+        return self.enterContext(pika.BlockingConnection(parameters))
 
     def serial(self) -> int:
         with socket.create_connection(("127.0.0.1", self.port)) as plain:
@@ -57,15 +45,13 @@ class Secured(unittest.TestCase):
                 return int(secured.getpeercert()["serialNumber"], 16)
 
     def test_messages_of_all_sizes_go_both_ways(self):
-        channel = self.connect(self.trusting()).channel()
-        channel.confirm_delivery()
+        channel = confirming(self.connect(self.trusting()))
         channel.queue_declare("secured", durable=True)
         bodies = [bytes([size % 251]) * size for size in (0, 1, 16_384, 1_000_003, 5_000_000)]
         for body in bodies:
             channel.basic_publish("", "secured", body, mandatory=True)
-        plain = pika.BlockingConnection(self.node.parameters())
-        self.addCleanup(plain.close)
-        self.assertEqual(plain.channel().basic_get("secured", auto_ack=True)[2], bodies[0])
+        plain = self.enterContext(self.node.channel())
+        self.assertEqual(plain.basic_get("secured", auto_ack=True)[2], bodies[0])
         found = [channel.basic_get("secured", auto_ack=True)[2] for _ in bodies[1:]]
         self.assertEqual(found, bodies[1:])
 
@@ -74,8 +60,7 @@ class Secured(unittest.TestCase):
         self.node.warren("permissions", "set", "shop")
         shop = self.trusting(self.authority.sign("shop", "/O=Example/CN=shop"))
         external = pika.credentials.ExternalCredentials()
-        channel = self.connect(shop, credentials=external).channel()
-        channel.confirm_delivery()
+        channel = confirming(self.connect(shop, credentials=external))
         channel.queue_declare("shop", exclusive=True)
         channel.basic_publish("", "shop", b"", pika.BasicProperties(user_id="shop"), mandatory=True)
         # Of a user that there is not, or without a certificate.
@@ -86,8 +71,7 @@ class Secured(unittest.TestCase):
             self.connect(self.trusting(), credentials=external)
 
     def test_a_certificate_of_somebody_else_is_refused(self):
-        other = pathlib.Path(tempfile.mkdtemp(prefix="warren-tls-"))
-        self.addCleanup(shutil.rmtree, other)
+        other = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
         with self.assertRaises(AMQPConnectionError):
             self.connect(self.trusting(Authority(other).sign("shop", "/CN=shop")))
 
@@ -108,7 +92,7 @@ class Secured(unittest.TestCase):
         self.assertTrue(connection.channel().is_open)
         # What is of no use is told, and does no harm.
         (self.folder / "server.pem").write_text("nothing")
-        eventually("told", lambda: "cannot load the changed TLS files" in (self.node.folder / "log").read_text())
+        eventually("told", lambda: "cannot load the changed TLS files" in self.node.log())
         self.assertTrue(self.connect(self.trusting()).is_open)
         self.authority.sign("server", "/CN=localhost")
 
@@ -170,7 +154,3 @@ class OpenSslDefaults(unittest.TestCase):
         found = [(row["port"], len(row["certfile_expires_on"]), len(row["cacertfile_expires_on"])) for row in expired]
         self.assertEqual(found, [(amqps, 0, 1), (https, 0, 1)])
         self.assertEqual(node.text("/metrics").count("warren_certificate_expiry_timestamp_seconds{"), 4)
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -1,11 +1,10 @@
 """A cluster whose nodes listen for STOMP, and a broker as the tests address it."""
 
-import contextlib
 import itertools
 
 from tests.stomp.wire import Client, Stream, WebSocket
 from tests.support.broker import BaseBroker
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.cluster import Cluster
 
 
 class Broker(BaseBroker):
@@ -39,7 +38,6 @@ class StompCluster(Cluster):
 
     def declare(self, queue):
         """Declares a queue. Returns its leader and the other nodes, once all three replicas are in sync."""
-        with contextlib.closing(self.broker()) as broker:
-            broker.channel().queue_declare(queue, durable=True)
-        leader = self.named(eventually("in sync", in_sync(self.nodes[0], queue, 3))["leader"])
-        return leader, [node for node in self.nodes if node is not leader]
+        self.nodes[0].declare(queue)
+        leader = self.leader_of(queue)
+        return leader, self.others(leader)

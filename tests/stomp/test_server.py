@@ -4,7 +4,6 @@ import json
 import pathlib
 import re
 import socket
-import ssl
 import tempfile
 import unittest
 
@@ -145,8 +144,7 @@ class Server(unittest.TestCase):
 
     def test_tls_with_a_certificate_login_and_a_separate_certificate_for_browsers(self):
         self.broker.add_user("device", ".*")
-        anonymous, identified = (ssl.create_default_context(cafile=self.authority.certificate) for _ in range(2))
-        identified.load_cert_chain(*self.authority.sign("device", "/CN=device"))
+        anonymous, identified = self.authority.client_context(), self.authority.client_context("device")
         secure = self.broker.keep(Client(Stream(self.node.listener("stomp/ssl"), identified)))
         web = self.broker.keep(Client(WebSocket(self.node.listener("https/web-stomp"), anonymous)))
         self.assertEqual(web.stream.socket.getpeercert()["subject"], ((("commonName", "public"),),))

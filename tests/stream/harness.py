@@ -4,7 +4,7 @@ import itertools
 
 from tests.stream.wire import Client
 from tests.support.broker import BaseBroker
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.cluster import Cluster
 
 
 class StreamCluster(Cluster):
@@ -13,10 +13,6 @@ class StreamCluster(Cluster):
 
     def broker(self):
         return Broker(self.listeners("stream"), self.nodes[0].port, self.nodes[0].http_port)
-
-    def leader(self, stream):
-        """The node that leads a stream, once all three replicas are in sync."""
-        return self.named(eventually("in sync", in_sync(self.nodes[0], stream, 3))["leader"])
 
 
 class Broker(BaseBroker):

@@ -18,7 +18,7 @@ def main():
             for line in java.stdout:
                 print(line, end="", flush=True)
                 if line.startswith("kill "):
-                    leader = cluster.leader(line.split()[1])
+                    leader = cluster.leader_of(line.split()[1])
                     leader.kill()
                     survivors.remove(leader)
         assert java.returncode == 0 and len(survivors) == 2

@@ -71,7 +71,7 @@ class Failover(unittest.TestCase):
         leader, *survivors = cluster.nodes
         for stream in ("rstream", "plain"):
             self.assertEqual(connect(leader).code("create", stream, {"queue-leader-locator": "client-local"}), OK)
-            self.assertIs(cluster.leader(stream), leader)
+            self.assertIs(cluster.leader_of(stream), leader)
         publisher = connect(survivors[0])
         publisher.code("declare_publisher", u8(0), "", "plain")
         publisher.publish(0, [(number, entry(data(b"%d" % number))) for number in range(3)])

@@ -5,7 +5,7 @@ import itertools
 import json
 
 import pika
-from tests.support.cluster import eventually, request
+from tests.support.cluster import confirming, eventually, request
 
 
 class BaseBroker:
@@ -23,9 +23,7 @@ class BaseBroker:
 
     def channel(self):
         """A channel in confirm mode, on a new connection to the next AMQP port."""
-        channel = self.keep(pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", next(self.amqp_ports)))).channel()
-        channel.confirm_delivery()
-        return channel
+        return confirming(self.keep(pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", next(self.amqp_ports)))))
 
     def http(self, method: str, path: str, body=None, user: str = "guest"):
         with request(f"http://127.0.0.1:{self.http_port}{path}", method, body, user) as response:

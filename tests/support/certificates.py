@@ -1,6 +1,7 @@
 """A certificate authority for tests of TLS."""
 
 import pathlib
+import ssl
 import subprocess
 
 
@@ -16,9 +17,9 @@ class Authority:
     def openssl(self, *arguments: str) -> None:
         subprocess.run(["openssl", *arguments], cwd=self.folder, check=True, capture_output=True)
 
-    def sign(self, name: str, subject: str) -> tuple[str, str]:
+    def sign(self, name: str, subject: str, hosts: str = "DNS:localhost,IP:127.0.0.1") -> tuple[str, str]:
         """A certificate and its key; replaces what had the name."""
-        (self.folder / f"{name}.ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
+        (self.folder / f"{name}.ext").write_text(f"subjectAltName={hosts}\n")
         self.openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", subject,
                      "-keyout", f"{name}-key.new", "-out", f"{name}.csr")
         self.openssl("x509", "-req", "-in", f"{name}.csr", "-CA", "authority.pem", "-CAkey", "authority-key.pem",
@@ -27,3 +28,16 @@ class Authority:
         (self.folder / f"{name}-key.new").rename(key)
         (self.folder / f"{name}.new").rename(certificate)
         return str(certificate), str(key)
+
+    def node_settings(self, clients: str = "optional") -> list[str]:
+        """Signs the certificate `server`. Returns the settings for serving it, and for logins by certificate."""
+        certificate, key = self.sign("server", "/CN=localhost")
+        return [f"tls.certificate={certificate}", f"tls.key={key}", f"tls.authorities={self.certificate}",
+                f"tls.client-certificates={clients}", "tls.login-from=common-name"]
+
+    def client_context(self, user: str | None = None) -> ssl.SSLContext:
+        """Trusts this authority, and presents a new certificate for the user, if there is one."""
+        context = ssl.create_default_context(cafile=self.certificate)
+        if user:
+            context.load_cert_chain(*self.sign(user, f"/CN={user}"))
+        return context

@@ -25,14 +25,29 @@ from tests.support.processes import is_gone, resident_bytes
 BROKEN_OFF = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorException, OSError)
 WARREN = os.environ.get("WARREN", "warren")
 PATIENCE = 60.0
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
+
+
+def basic_login(user: str, password: str) -> str:
+    """The value of an `Authorization` header."""
+    return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
 
 
 def request(url: str, method: str = "GET", body=None, user: str = "guest", timeout: float = PATIENCE):
     """Opens a URL with a JSON body, as a user whose password is its name. Raises `HTTPError` for an error status."""
-    login = base64.b64encode(f"{user}:{user}".encode()).decode()
-    headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
+    headers = {"Authorization": basic_login(user, user), "Content-Type": "application/json"}
     data = None if body is None else json.dumps(body).encode()
     return urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method), timeout=timeout)
+
+
+def response_to(url: str, method: str = "GET", body=None, timeout: float = PATIENCE) -> tuple[int, bytes]:
+    """The status and body of the response to a request, whether or not it is an error."""
+    try:
+        response = request(url, method, body, timeout=timeout)
+    except urllib.error.HTTPError as error:
+        response = error
+    with response:
+        return response.status, response.read()
 
 
 class Node:
@@ -58,6 +73,25 @@ class Node:
     def parameters(self, **more) -> pika.ConnectionParameters:
         """The parameters for a pika connection to this node."""
         return pika.ConnectionParameters(self.host, self.port, **more)
+
+    def connect(self, **more) -> pika.BlockingConnection:
+        return pika.BlockingConnection(self.parameters(**more))
+
+    @contextlib.contextmanager
+    def channel(self, confirm: bool = False, **more):
+        """A channel on its own connection, for the duration of a block."""
+        with self.connect(**more) as connection:
+            yield confirming(connection) if confirm else connection.channel()
+
+    def declare(self, queue: str, arguments: dict | None = None) -> None:
+        """Declares a durable queue."""
+        with self.channel() as channel:
+            channel.queue_declare(queue, durable=True, arguments=arguments)
+
+    def publish(self, exchange: str, key: str, bodies, properties=PERSISTENT, confirm: bool = False) -> None:
+        with self.channel(confirm) as channel:
+            for body in bodies:
+                channel.basic_publish(exchange, key, body, properties)
 
     def kill(self) -> None:
         """Kills the node, and waits until its ports are free."""
@@ -92,6 +126,14 @@ class Node:
         """Runs a `warren` command that must succeed, and returns its JSON document."""
         return json.loads(self.warren(*arguments, "--json"))
 
+    def apply(self, policies: str) -> None:
+        """Applies the text of a policy file."""
+        (file := self.folder / "applied.toml").write_text(policies)
+        self.warren("policy", "apply", file)
+
+    def log(self) -> str:
+        return (self.folder / "log").read_text(errors="replace")
+
     def rss(self) -> int:
         """Resident memory in bytes."""
         return resident_bytes([self.pid])
@@ -111,12 +153,7 @@ class Node:
 
     def status(self, method: str, path: str, body=None) -> int:
         """The status of the response to a request, whether or not it is an error."""
-        try:
-            response = request(self.http + path, method, body)
-        except urllib.error.HTTPError as error:
-            response = error
-        with response:
-            return response.status
+        return response_to(self.http + path, method, body)[0]
 
     def find_listener(self, protocol: str) -> int | None:
         """The port of a listener such as `stomp` or `http/web-mqtt`. A port that the system chose changes at each start."""
@@ -160,9 +197,25 @@ class Cluster:
         """Runs one stopped node."""
         self.processes.append(node.run(**environment))
 
+    def run_all(self, **environment: str) -> None:
+        """Runs all nodes. Unlike `up`, it does not wait until they serve."""
+        for node in self.nodes:
+            self.run(node, **environment)
+
+    def kill_all(self) -> None:
+        for node in self.nodes:
+            node.kill()
+
     def named(self, name: str) -> Node:
         """The node of that name."""
         return next(node for node in self.nodes if node.name == name)
+
+    def others(self, node: Node) -> list[Node]:
+        return [other for other in self.nodes if other is not node]
+
+    def leader_of(self, queue: str) -> Node:
+        """The leader of a queue, once all three replicas are in sync."""
+        return self.named(eventually("in sync", in_sync(self.nodes[0], queue, 3))["leader"])
 
     def listeners(self, protocol: str) -> list[int]:
         """Each node's port for a protocol."""
@@ -179,13 +232,19 @@ class Cluster:
                 with contextlib.suppress(OSError):
                     print(f"--- {path} of {self.nodes[-1].name}", json.dumps(self.nodes[-1].get(path)), sep="\n")
             for node in self.nodes:
-                lines = (node.folder / "log").read_text(errors="replace").splitlines()
-                print(f"--- the end of {node.name}'s log", *lines[-40:], sep="\n")
+                print(f"--- the end of {node.name}'s log", *node.log().splitlines()[-40:], sep="\n")
         subprocess.run([self.program, "cluster", "down", "--timeout", "20s", "--data", self.data],
                        check=False, stdout=subprocess.DEVNULL)
         for process in self.processes:
             process.wait()
         shutil.rmtree(self.data, ignore_errors=True)
+
+
+def confirming(connection: pika.BlockingConnection):
+    """A new channel in confirm mode."""
+    channel = connection.channel()
+    channel.confirm_delivery()
+    return channel
 
 
 def free_port() -> int:

@@ -46,6 +46,16 @@ def enter() -> bool:
     return True
 
 
+def add_host(space: str, address: str) -> None:
+    """Creates a network namespace with this address on the bridge that `enter` has created."""
+    ip("netns", "add", space)
+    ip("link", "add", space, "type", "veth", "peer", "name", "eth0", "netns", space)
+    ip("link", "set", space, "master", "lan", "up")
+    ip("-n", space, "addr", "add", f"{address}/16", "dev", "eth0")
+    for device in ("lo", "eth0"):
+        ip("-n", space, "link", "set", device, "up")
+
+
 class Machines(Cluster):
     """Three nodes by the files of deploy/nodes as written, but for folders, the first
     user, and, of another than the first cluster, the subnet."""
@@ -71,7 +81,7 @@ class Machines(Cluster):
             node = Node(folder)
             node.prefix = ["ip", "netns", "exec", self.space(node)]
             self.nodes.append(node)
-            self.connect(node)
+            add_host(self.space(node), node.host)
             self.run(node)
         for node in self.nodes:
             eventually(f"{node.name} serving", lambda node=node: node.get("/health"))
@@ -81,26 +91,16 @@ class Machines(Cluster):
         """The name of its network, and of the bridge's end of its wire."""
         return "n" + node.host.removeprefix("10.20.")
 
-    def connect(self, node: Node) -> None:
-        space = self.space(node)
-        ip("netns", "add", space)
-        ip("link", "add", space, "type", "veth", "peer", "name", "eth0", "netns", space)
-        ip("link", "set", space, "master", "lan", "up")
-        ip("-n", space, "addr", "add", f"{node.host}/16", "dev", "eth0")
-        for device in ("lo", "eth0"):
-            ip("-n", space, "link", "set", device, "up")
-
     def run(self, node: Node, **environment: str) -> None:
         folders = {"WARREN_NODE__DATA": str(node.folder / "data"), "WARREN_NODE__PID_FILE": str(node.folder / "pid")}
         super().run(node, **self.environment, **folders, **environment)
 
     def cut(self, node: Node) -> None:
         """No packet between that node and the others of its cluster."""
-        for other in self.nodes:
-            if other is not node:
-                for one, to in ((node, other), (other, node)):
-                    ip("-n", self.space(one), "neigh", "replace", to.host, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
-                    self.cut_off.append((one, to))
+        for other in self.others(node):
+            for one, to in ((node, other), (other, node)):
+                ip("-n", self.space(one), "neigh", "replace", to.host, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
+                self.cut_off.append((one, to))
 
     def heal(self) -> None:
         while self.cut_off:

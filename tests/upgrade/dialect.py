@@ -1,11 +1,10 @@
 """Requests to the routes of release 0.1.0, as a script with curl sends them, and what of their answers
 such a script relies on. `released.py` records them and compares."""
 
-import base64
 import http.client
 import json
 
-from tests.support.cluster import Node, eventually
+from tests.support.cluster import Node, basic_login, eventually
 
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 SHOVEL = {"value": {"src-uri": "amqp://", "src-queue": "from", "dest-uri": "amqp://", "dest-queue": "to"}}
@@ -31,7 +30,7 @@ permissions/v/nobody vhosts/v users/nobody nodes/none"""
 def ask(node: Node, method: str, path: str, body=None, login: str = "guest:guest") -> list[str]:
     """The status, and the word of an error or the fields of anything else."""
     connection = http.client.HTTPConnection(node.http.removeprefix("http://"), timeout=30)
-    headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}", "User-Agent": "curl/8"}
+    headers = {"Authorization": basic_login(*login.split(":")), "User-Agent": "curl/8"}
     connection.request(method, f"/api/{path}", body and json.dumps(body), headers)
     answer = connection.getresponse()
     value = json.loads(answer.read() or '"nothing"')

@@ -19,7 +19,8 @@ import threading
 import time
 
 import pika
-from tests.support.cluster import BROKEN_OFF, WARREN, Cluster, Node, eventually, in_sync
+from tests.support import amqp
+from tests.support.cluster import BROKEN_OFF, PERSISTENT, WARREN, Cluster, Node, confirming, eventually, in_sync
 from tests.support.machines import enter
 from tests.upgrade import dialect, released_backup, released_moved
 
@@ -53,9 +54,7 @@ def fill(cluster: Cluster, delay: int) -> None:
     one.warren("vhost", "add", "shop")
     one.warren("user", "add", "alice", "a secret", "--tags", "monitoring")
     one.warren("permissions", "set", "alice", "--vhost", "shop", "^order", "^order|^later$", ".*")
-    with pika.BlockingConnection(one.parameters()) as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
+    with one.channel(confirm=True) as channel:
         channel.queue_declare("plain", durable=True)
         send(channel, "", "plain", 300, headers={"kind": "plain", "nested": {"list": [1, "two", None]}})
         # Some are gone, and one came back.
@@ -86,8 +85,7 @@ def look(cluster: Cluster, came_due: bool) -> None:
     one, two, three = cluster.nodes
     for name in ("plain", "urgent", "events", "routed"):
         eventually(f"{name} in sync", in_sync(two, name, 3))
-    with pika.BlockingConnection(three.parameters()) as connection:
-        channel = connection.channel()
+    with three.channel() as channel:
         got = [channel.basic_get("plain") for _ in range(200)]
         assert [body for _, _, body in got] == [b"plain %d" % number for number in range(100, 300)]
         assert got[0][0].redelivered, "that it was delivered before is known"
@@ -107,8 +105,7 @@ def look(cluster: Cluster, came_due: bool) -> None:
         send(channel, "topics", "a.d.c", 1)
         routed = [channel.basic_get("routed")[2] for _ in range(len(old) + 1)]
         assert routed == [*old, b"a.d.c 0"], routed
-    with pika.BlockingConnection(one.parameters(credentials=SHOP, virtual_host="shop")) as connection:
-        channel = connection.channel()
+    with one.channel(credentials=SHOP, virtual_host="shop") as channel:
         channel.queue_declare("orders", durable=True)
         try:
             channel.queue_declare("invoices", durable=True)
@@ -197,15 +194,14 @@ class Client(threading.Thread):
         bodies = (f"{self.node.name} {number}".encode() for number in itertools.count())
         while not self.done:
             try:
-                with pika.BlockingConnection(self.node.parameters()) as connection:
-                    channel = connection.channel()
-                    channel.confirm_delivery()
+                with self.node.connect() as connection:
+                    channel = confirming(connection)
                     channel.basic_qos(prefetch_count=PREFETCH)
                     channel.basic_consume("upgraded", self.take)
                     self.connections += 1
                     while not self.done:
                         body, begun = next(bodies), time.monotonic()
-                        channel.basic_publish("", "upgraded", body, pika.BasicProperties(delivery_mode=2), True)
+                        channel.basic_publish("", "upgraded", body, PERSISTENT, True)
                         self.confirmed.append(body)
                         self.gap = max(self.gap, time.monotonic() - begun)
                         connection.process_data_events(0.002)
@@ -219,8 +215,7 @@ class Client(threading.Thread):
 
 def link_runs(node: Node, is_unowned: bool) -> None:
     """A shovel of the earlier release keeps running. `warren status` names it if it has no owner."""
-    with pika.BlockingConnection(node.parameters()) as connection:
-        connection.channel().basic_publish("", "outgoing", b"across")
+    node.publish("", "outgoing", [b"across"], properties=None)
     eventually("shovelled", lambda: node.get("/api/queues/shop/incoming")["messages"] == 1)
     status = node.warren("status")
     assert ("shovel 'across' in vhost '/'" in status) == is_unowned, status
@@ -236,8 +231,7 @@ def upgrade(program: str) -> None:
     with released(program) as cluster:
         one, two, three = cluster.nodes
         fill(cluster, delay=3600 * 1000)
-        with pika.BlockingConnection(one.parameters()) as connection:
-            connection.channel().queue_declare("upgraded", durable=True)
+        one.declare("upgraded")
         across = {"src-uri": "amqp:///%2F", "src-queue": "outgoing", "dest-uri": "amqp:///shop", "dest-queue": "incoming"}
         subprocess.run([program, "parameters", "set", "shovel", "across", json.dumps(across), "--node", one.http],
                        check=True, stdout=subprocess.DEVNULL)
@@ -257,9 +251,8 @@ def upgrade(program: str) -> None:
         for client in clients:
             client.done = True
             client.join()
-        with pika.BlockingConnection(two.parameters()) as connection:
-            channel = connection.channel()
-            got = [body for _, _, body in iter(lambda: channel.basic_get("upgraded", auto_ack=True), (None,) * 3)]
+        with two.channel() as channel:
+            got = [body for _, _, body in amqp.drain(channel, "upgraded")]
         got += [body for client in clients for body in client.got]
         confirmed = {body for client in clients for body in client.confirmed}
         twice = len(got) - len(set(got))

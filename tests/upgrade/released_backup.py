@@ -11,6 +11,7 @@ import subprocess
 import time
 
 import pika
+from tests.support import amqp
 from tests.support.cluster import Cluster, Node, NotYet, eventually
 
 # The delays of two scheduled messages, in milliseconds. The second is the maximum, about 50 days.
@@ -128,8 +129,7 @@ def write(cluster: Cluster, program: str, backup: pathlib.Path) -> None:
 
 
 def read_queue(channel, name: str) -> list[tuple]:
-    got = iter(lambda: channel.basic_get(name, auto_ack=True), (None,) * 3)
-    return [(method.exchange, method.routing_key, body, properties) for method, properties, body in got]
+    return [(method.exchange, method.routing_key, body, properties) for method, properties, body in amqp.drain(channel, name)]
 
 
 def read_stream(channel, name: str, count: int) -> list[tuple]:

@@ -3,8 +3,8 @@ an upgrade has to keep it, also while some nodes still run them. The stored data
 this content."""
 
 
-import pika
-from tests.support.cluster import WARREN, Cluster, Node, eventually, in_sync
+from tests.support import amqp
+from tests.support.cluster import PERSISTENT, WARREN, Cluster, Node, eventually, in_sync
 
 # The nodes that each queue moves to, from node-1.
 PLACES = {"moved-alone": ["node-3"], "moved-mirrored": ["node-2", "node-3"]}
@@ -25,14 +25,12 @@ def await_places(node: Node) -> None:
 
 def fill(cluster: Cluster) -> None:
     one = cluster.nodes[0]
-    with pika.BlockingConnection(one.parameters()) as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
+    with one.channel(confirm=True) as channel:
         for queue, nodes in PLACES.items():
             place(one, queue, ["node-1"])
             channel.queue_declare(queue, durable=True)
             for body in BODIES:
-                channel.basic_publish("", queue, body, pika.BasicProperties(delivery_mode=2), mandatory=True)
+                channel.basic_publish("", queue, body, PERSISTENT, mandatory=True)
             place(one, queue, nodes)
     await_places(one)
 
@@ -40,10 +38,9 @@ def fill(cluster: Cluster) -> None:
 def drain(cluster: Cluster) -> None:
     """Expects all messages, and leaves the queues empty."""
     await_places(cluster.nodes[0])
-    with pika.BlockingConnection(cluster.nodes[0].parameters()) as connection:
-        channel = connection.channel()
+    with cluster.nodes[0].channel() as channel:
         for queue in PLACES:
-            got = [body for _, _, body in iter(lambda name=queue: channel.basic_get(name, auto_ack=True), (None,) * 3)]
+            got = [body for _, _, body in amqp.drain(channel, queue)]
             assert got == BODIES, f"{queue} has {len(got)} of {len(BODIES)} messages"
 
 
