@@ -195,7 +195,6 @@ SCRATCH_USER = Request("PUT", "users/$scratch-user", user(SCRATCH_PASSWORD))
 SCRATCH_PERMISSIONS = Request("PUT", "permissions/$vhost/$scratch-user", ALL)
 SCRATCH_CONNECTION = (SCRATCH_USER, SCRATCH_PERMISSIONS, scratch_user_connects)
 SCRATCH_TOPICS = (SCRATCH_USER, Request("PUT", "topic-permissions/$vhost/$scratch-user", TOPICS))
-SCRATCH_VHOST = Request("PUT", "vhosts/$scratch-vhost", {})
 SCRATCH_QUEUE = Request("PUT", "queues/$vhost/$scratch-queue", DURABLE)
 SCRATCH_POLICY = POLICY | {"pattern": "^$scratch-queue"}
 PROTECTION = "vhosts/$protected-vhost/deletion/protection"

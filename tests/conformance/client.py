@@ -269,6 +269,11 @@ class Channel:
             out.append(wire.frame(wire.BODY, self.number, body[start : start + room]))
         self.connection.write(b"".join(out))
 
+    def hold(self, queue: str, count: int) -> None:
+        """Gets this many messages, and leaves them unacknowledged."""
+        for _ in range(count):
+            self.call("basic.get", queue=queue)
+
     def next(self, timeout: float = PATIENCE) -> Event | None:
         """Whatever comes next."""
         return self.connection.next(self.number, timeout)

@@ -153,6 +153,13 @@ class Trial:
                 odd.append(event)
         return odd
 
+    def filled(self, *bodies, **how) -> tuple[Channel, str]:
+        """A channel in confirm mode, and a new queue with these messages. `how` has the options of `queue`."""
+        channel = self.channel(confirm=True)
+        queue = self.queue(channel, **how)
+        self.put(channel, queue, *bodies)
+        return channel, queue
+
     def drain(self, channel: Channel, queue: str, patience: float = 0.0) -> list:
         """All messages that are ready, taken; waiting so long for the first."""
         events, deadline = [], time.monotonic() + patience

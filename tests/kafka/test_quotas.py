@@ -34,10 +34,8 @@ class Quotas(unittest.TestCase):
             eventually("measured", lambda node=node: holds(node.get(path)[0].get("usage", {})))
 
     def channel(self, node=0, vhost="/", user="guest"):
-        parameters = self.cluster.nodes[node].parameters(virtual_host=vhost, credentials=pika.PlainCredentials(user, "guest"))
-        channel = self.enterContext(pika.BlockingConnection(parameters)).channel()
-        channel.confirm_delivery()
-        return channel
+        credentials = pika.PlainCredentials(user, "guest")
+        return self.enterContext(self.cluster.nodes[node].channel(confirm=True, virtual_host=vhost, credentials=credentials))
 
     def bench(self, protocol, messages, *options, node=0):
         node = self.cluster.nodes[node]

@@ -1,6 +1,5 @@
 """Acknowledging, rejecting, recovering: what comes back, in which order, and wrong tags."""
 
-from tests.conformance.cases.consume import filled
 from tests.conformance.trial import Trial, case
 
 
@@ -10,9 +9,8 @@ def shown(events: list) -> list:
 
 @case
 def ack_one(t: Trial):
-    channel, queue = filled(t, "a", "b")
-    for _ in range(2):
-        channel.call("basic.get", queue=queue)
+    channel, queue = t.filled("a", "b")
+    channel.hold(queue, 2)
     channel.send("basic.ack", delivery_tag=2)
     channel.call("channel.close", reply_code=200)
     yield "the other is left", shown(t.drain(t.channel(), queue, 2))
@@ -20,9 +18,8 @@ def ack_one(t: Trial):
 
 @case
 def ack_multiple(t: Trial):
-    channel, queue = filled(t, *"abcde")
-    for _ in range(5):
-        channel.call("basic.get", queue=queue)
+    channel, queue = t.filled(*"abcde")
+    channel.hold(queue, 5)
     channel.send("basic.ack", delivery_tag=3, multiple=True)
     channel.call("channel.close", reply_code=200)
     yield "later ones are left", shown(t.drain(t.channel(), queue, 2))
@@ -30,9 +27,8 @@ def ack_multiple(t: Trial):
 
 @case
 def ack_all(t: Trial):
-    channel, queue = filled(t, *"abc")
-    for _ in range(3):
-        channel.call("basic.get", queue=queue)
+    channel, queue = t.filled(*"abc")
+    channel.hold(queue, 3)
     channel.send("basic.ack", delivery_tag=0, multiple=True)
     channel.call("channel.close", reply_code=200)
     yield "none left", t.count(t.channel(), queue)
@@ -54,7 +50,7 @@ def wrong_tags(t: Trial):
 
 @case
 def ack_twice(t: Trial):
-    channel, queue = filled(t, "a")
+    channel, queue = t.filled("a")
     channel.call("basic.get", queue=queue)
     channel.send("basic.ack", delivery_tag=1)
     yield "once", channel.call("basic.qos")
@@ -64,7 +60,7 @@ def ack_twice(t: Trial):
 
 @case
 def ack_on_another_channel(t: Trial):
-    channel, queue = filled(t, "a")
+    channel, queue = t.filled("a")
     channel.call("basic.get", queue=queue)
     other = channel.connection.channel()
     other.send("basic.ack", delivery_tag=1)
@@ -73,9 +69,8 @@ def ack_on_another_channel(t: Trial):
 
 @case
 def ack_multiple_with_a_gap(t: Trial):
-    channel, queue = filled(t, *"abc")
-    for _ in range(3):
-        channel.call("basic.get", queue=queue)
+    channel, queue = t.filled(*"abc")
+    channel.hold(queue, 3)
     channel.send("basic.ack", delivery_tag=2)
     channel.send("basic.ack", delivery_tag=2, multiple=True)
     yield "answer", channel.next(timeout=1)
@@ -84,7 +79,7 @@ def ack_multiple_with_a_gap(t: Trial):
 
 @case
 def reject_and_requeue(t: Trial):
-    channel, queue = filled(t, "a", "b")
+    channel, queue = t.filled("a", "b")
     channel.call("basic.get", queue=queue)
     channel.send("basic.reject", delivery_tag=1, requeue=True)
     t.until_count(channel, queue, 2)
@@ -93,7 +88,7 @@ def reject_and_requeue(t: Trial):
 
 @case
 def reject_and_drop(t: Trial):
-    channel, queue = filled(t, "a", "b")
+    channel, queue = t.filled("a", "b")
     channel.call("basic.get", queue=queue)
     channel.send("basic.reject", delivery_tag=1, requeue=False)
     yield "gone", shown(t.drain(channel, queue))
@@ -103,9 +98,8 @@ def reject_and_drop(t: Trial):
 
 @case
 def nack_multiple(t: Trial):
-    channel, queue = filled(t, *"abcdef")
-    for _ in range(5):
-        channel.call("basic.get", queue=queue)
+    channel, queue = t.filled(*"abcdef")
+    channel.hold(queue, 5)
     channel.send("basic.nack", delivery_tag=2, multiple=True, requeue=False)
     channel.send("basic.nack", delivery_tag=4, multiple=True, requeue=True)
     t.until_count(channel, queue, 3)
@@ -114,9 +108,8 @@ def nack_multiple(t: Trial):
 
 @case
 def nack_all(t: Trial):
-    channel, queue = filled(t, *"abc")
-    for _ in range(3):
-        channel.call("basic.get", queue=queue)
+    channel, queue = t.filled(*"abc")
+    channel.hold(queue, 3)
     channel.send("basic.nack", delivery_tag=0, multiple=True, requeue=True)
     t.until_count(channel, queue, 3)
     yield "ready", shown(t.drain(channel, queue))
@@ -124,9 +117,8 @@ def nack_all(t: Trial):
 
 @case
 def requeued_in_their_old_places(t: Trial):
-    channel, queue = filled(t, *"abcdef")
-    for _ in range(4):
-        channel.call("basic.get", queue=queue)
+    channel, queue = t.filled(*"abcdef")
+    channel.hold(queue, 4)
     for tag in (3, 1, 4, 2):
         channel.send("basic.nack", delivery_tag=tag, requeue=True)
     t.until_count(channel, queue, 6)
@@ -136,9 +128,8 @@ def requeued_in_their_old_places(t: Trial):
 @case
 def requeued_by_closing(t: Trial):
     for how in ("channel", "connection", "drop"):
-        channel, queue = filled(t, *"abcd", base=how)
-        for _ in range(3):
-            channel.call("basic.get", queue=queue)
+        channel, queue = t.filled(*"abcd", base=how)
+        channel.hold(queue, 3)
         channel.send("basic.ack", delivery_tag=2)
         if how == "channel":
             channel.call("channel.close", reply_code=200)
@@ -154,7 +145,7 @@ def requeued_by_closing(t: Trial):
 
 @case
 def rejected_to_the_same_consumer(t: Trial):
-    _, queue = filled(t, "a")
+    _, queue = t.filled("a")
     channel = t.channel()
     channel.call("basic.consume", queue=queue, consumer_tag="c")
     seen = []
@@ -167,7 +158,7 @@ def rejected_to_the_same_consumer(t: Trial):
 
 @case
 def prefetch_one_and_requeue(t: Trial):
-    _, queue = filled(t, "a", "b", "c")
+    _, queue = t.filled("a", "b", "c")
     channel = t.channel()
     channel.call("basic.qos", prefetch_count=1)
     channel.call("basic.consume", queue=queue, consumer_tag="c")
@@ -182,7 +173,7 @@ def prefetch_one_and_requeue(t: Trial):
 
 @case
 def recover(t: Trial):
-    _, queue = filled(t, "a", "b")
+    _, queue = t.filled("a", "b")
     channel = t.channel()
     channel.call("basic.consume", queue=queue, consumer_tag="c")
     yield "first", shown(channel.take(2))
@@ -193,10 +184,9 @@ def recover(t: Trial):
 
 @case
 def recover_to_any_consumer(t: Trial):
-    _, queue = filled(t, "a", "b")
+    _, queue = t.filled("a", "b")
     channel = t.channel()
-    for _ in range(2):
-        channel.call("basic.get", queue=queue)
+    channel.hold(queue, 2)
     yield "recover", channel.call("basic.recover", requeue=True)
     t.until_count(channel, queue, 2)
     yield "ready", shown(t.drain(t.channel(), queue))
@@ -204,7 +194,7 @@ def recover_to_any_consumer(t: Trial):
 
 @case
 def recover_without_requeue(t: Trial):
-    _, queue = filled(t, "a")
+    _, queue = t.filled("a")
     channel = t.channel()
     channel.call("basic.get", queue=queue)
     yield "not implemented", channel.call("basic.recover", requeue=False)
@@ -212,7 +202,7 @@ def recover_without_requeue(t: Trial):
 
 @case
 def recover_async(t: Trial):
-    _, queue = filled(t, "a")
+    _, queue = t.filled("a")
     channel = t.channel()
     channel.call("basic.get", queue=queue)
     channel.send("basic.recover-async", requeue=True)
@@ -227,8 +217,8 @@ def recover_with_nothing(t: Trial):
 
 @case
 def acks_across_queues(t: Trial):
-    channel, one = filled(t, "a", base="one")
-    _, other = filled(t, "b", base="other")
+    channel, one = t.filled("a", base="one")
+    _, other = t.filled("b", base="other")
     channel.call("basic.get", queue=one)
     channel.call("basic.get", queue=other)
     channel.send("basic.ack", delivery_tag=2, multiple=True)
@@ -238,7 +228,7 @@ def acks_across_queues(t: Trial):
 
 @case
 def redelivered_flag_stays(t: Trial):
-    channel, queue = filled(t, "a")
+    channel, queue = t.filled("a")
     yield "first", channel.call("basic.get", queue=queue).redelivered
     channel.send("basic.nack", delivery_tag=1, requeue=True)
     t.until_count(channel, queue, 1)
@@ -252,9 +242,7 @@ def redelivered_flag_stays(t: Trial):
 
 @case
 def delivery_limit_of_a_quorum_queue(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-queue-type": "quorum", "x-delivery-limit": 2})
-    t.put(channel, queue, "a")
+    channel, queue = t.filled("a", arguments={"x-queue-type": "quorum", "x-delivery-limit": 2})
     consumer = t.channel()
     consumer.call("basic.consume", queue=queue, consumer_tag="c")
     for number in range(3):

@@ -187,8 +187,7 @@ def header_cut_off(t: Trial):
 
 @case
 def empty_body_frames(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     channel.send("basic.publish", routing_key=queue)
     channel.connection.frame(wire.HEADER, channel.number, wire.header_out(4, {}))
     for part in (b"", b"ab", b"", b"cd"):

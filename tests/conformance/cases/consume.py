@@ -4,16 +4,9 @@ from tests.conformance.trial import Trial, case
 from tests.conformance.wire import Typed
 
 
-def filled(t: Trial, *bodies, **how) -> tuple:
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, **how)
-    t.put(channel, queue, *bodies)
-    return channel, queue
-
-
 @case
 def consume(t: Trial):
-    _, queue = filled(t, "a", "b")
+    _, queue = t.filled("a", "b")
     channel = t.channel()
     yield "ok", channel.call("basic.consume", queue=queue, consumer_tag="mine")
     yield "messages", channel.take(2)
@@ -25,7 +18,7 @@ def consume(t: Trial):
 
 @case
 def tags(t: Trial):
-    _, queue = filled(t)
+    _, queue = t.filled()
     channel = t.channel()
     yield "made up", channel.call("basic.consume", queue=queue)
     yield "given", channel.call("basic.consume", queue=queue, consumer_tag="x" * 255)
@@ -48,7 +41,7 @@ def cancel_unknown(t: Trial):
 
 @case
 def no_ack(t: Trial):
-    _, queue = filled(t, "a", "b")
+    _, queue = t.filled("a", "b")
     channel = t.channel()
     channel.call("basic.consume", queue=queue, consumer_tag="c", no_ack=True)
     yield "messages", channel.take(2)
@@ -58,7 +51,7 @@ def no_ack(t: Trial):
 
 @case
 def no_wait(t: Trial):
-    _, queue = filled(t, "a")
+    _, queue = t.filled("a")
     channel = t.channel()
     channel.send("basic.consume", queue=queue, consumer_tag="c", nowait=True)
     yield "message", channel.next()
@@ -69,7 +62,7 @@ def no_wait(t: Trial):
 
 @case
 def cancel_keeps_unacked(t: Trial):
-    channel, queue = filled(t, "a")
+    channel, queue = t.filled("a")
     channel.call("basic.consume", queue=queue, consumer_tag="c")
     event = channel.next()
     channel.call("basic.cancel", consumer_tag="c")
@@ -81,7 +74,7 @@ def cancel_keeps_unacked(t: Trial):
 
 @case
 def deliveries_stop_with_cancel(t: Trial):
-    channel, queue = filled(t)
+    channel, queue = t.filled()
     consumer = t.channel()
     consumer.call("basic.consume", queue=queue, consumer_tag="c", no_ack=True)
     consumer.call("basic.cancel", consumer_tag="c")
@@ -92,7 +85,7 @@ def deliveries_stop_with_cancel(t: Trial):
 
 @case
 def prefetch_of_a_consumer(t: Trial):
-    _, queue = filled(t, *"abcdef")
+    _, queue = t.filled(*"abcdef")
     channel = t.channel()
     yield "qos", channel.call("basic.qos", prefetch_count=2)
     channel.call("basic.consume", queue=queue, consumer_tag="one")
@@ -106,7 +99,7 @@ def prefetch_of_a_consumer(t: Trial):
 
 @case
 def prefetch_of_a_channel(t: Trial):
-    _, queue = filled(t, *"abcdef")
+    _, queue = t.filled(*"abcdef")
     channel = t.channel()
     yield "qos", channel.call("basic.qos", prefetch_count=3, **{"global": True})
     channel.call("basic.consume", queue=queue, consumer_tag="one")
@@ -118,7 +111,7 @@ def prefetch_of_a_channel(t: Trial):
 
 @case
 def prefetch_of_both(t: Trial):
-    _, queue = filled(t, *"abcdefgh")
+    _, queue = t.filled(*"abcdefgh")
     channel = t.channel()
     channel.call("basic.qos", prefetch_count=5, **{"global": True})
     channel.call("basic.qos", prefetch_count=2)
@@ -131,7 +124,7 @@ def prefetch_of_both(t: Trial):
 
 @case
 def prefetch_changed_later(t: Trial):
-    _, queue = filled(t, *"abcdef")
+    _, queue = t.filled(*"abcdef")
     channel = t.channel()
     channel.call("basic.qos", prefetch_count=1)
     channel.call("basic.consume", queue=queue, consumer_tag="one")
@@ -144,7 +137,7 @@ def prefetch_changed_later(t: Trial):
 
 @case
 def prefetch_of_a_channel_changed(t: Trial):
-    _, queue = filled(t, *"abcdef")
+    _, queue = t.filled(*"abcdef")
     channel = t.channel()
     channel.call("basic.qos", prefetch_count=1, **{"global": True})
     channel.call("basic.consume", queue=queue, consumer_tag="one")
@@ -157,11 +150,10 @@ def prefetch_of_a_channel_changed(t: Trial):
 
 @case
 def prefetch_counts_what_was_got(t: Trial):
-    _, queue = filled(t, *"abcd")
+    _, queue = t.filled(*"abcd")
     channel = t.channel()
     channel.call("basic.qos", prefetch_count=2, **{"global": True})
-    for _ in range(2):
-        channel.call("basic.get", queue=queue)
+    channel.hold(queue, 2)
     channel.call("basic.consume", queue=queue, consumer_tag="one")
     yield "how many", len(channel.quiet(1))
 
@@ -173,7 +165,7 @@ def prefetch_size(t: Trial):
 
 @case
 def prefetch_does_not_hold_no_ack(t: Trial):
-    _, queue = filled(t, *"abcdef")
+    _, queue = t.filled(*"abcdef")
     channel = t.channel()
     channel.call("basic.qos", prefetch_count=1)
     channel.call("basic.consume", queue=queue, consumer_tag="one", no_ack=True)
@@ -182,7 +174,7 @@ def prefetch_does_not_hold_no_ack(t: Trial):
 
 @case
 def round_robin(t: Trial):
-    channel, queue = filled(t)
+    channel, queue = t.filled()
     consumer = t.channel()
     for tag in ("one", "two", "three"):
         consumer.call("basic.consume", queue=queue, consumer_tag=tag, no_ack=True)
@@ -194,7 +186,7 @@ def round_robin(t: Trial):
 
 @case
 def consumer_priorities(t: Trial):
-    channel, queue = filled(t)
+    channel, queue = t.filled()
     consumer = t.channel()
     consumer.call("basic.qos", prefetch_count=2)
     for tag, priority in (("low", -1), ("none", None), ("high", 10)):
@@ -206,14 +198,14 @@ def consumer_priorities(t: Trial):
 
 @case
 def consumer_priority_wrong(t: Trial):
-    _, queue = filled(t)
+    _, queue = t.filled()
     for label, value in [("a string", "high"), ("a float", 1.5), ("true", True), ("large", 2**40), ("negative", -(2**31))]:
         yield label, t.channel().call("basic.consume", queue=queue, consumer_tag="c", arguments={"x-priority": value})
 
 
 @case
 def exclusive(t: Trial):
-    _, queue = filled(t)
+    _, queue = t.filled()
     one, other = t.channel(), t.channel()
     yield "exclusive", one.call("basic.consume", queue=queue, consumer_tag="one", exclusive=True)
     yield "another", other.call("basic.consume", queue=queue, consumer_tag="other")
@@ -225,7 +217,7 @@ def exclusive(t: Trial):
 
 @case
 def exclusive_when_there_are_others(t: Trial):
-    _, queue = filled(t)
+    _, queue = t.filled()
     t.channel().call("basic.consume", queue=queue, consumer_tag="one")
     yield "refused", t.channel().call("basic.consume", queue=queue, consumer_tag="other", exclusive=True)
     yield "getting is allowed", t.channel().call("basic.get", queue=queue)
@@ -233,15 +225,14 @@ def exclusive_when_there_are_others(t: Trial):
 
 @case
 def getting_beside_an_exclusive_consumer(t: Trial):
-    _channel, queue = filled(t)
+    _channel, queue = t.filled()
     t.channel().call("basic.consume", queue=queue, exclusive=True)
     yield "get", t.channel().call("basic.get", queue=queue)
 
 
 @case
 def single_active_consumer(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-single-active-consumer": True})
+    channel, queue = t.filled(arguments={"x-single-active-consumer": True})
     one, two = t.channel(), t.channel()
     one.call("basic.consume", queue=queue, consumer_tag="one")
     two.call("basic.consume", queue=queue, consumer_tag="two")
@@ -265,8 +256,7 @@ def single_active_consumer_is_not_exclusive(t: Trial):
 
 @case
 def single_active_consumer_and_priority(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-single-active-consumer": True})
+    channel, queue = t.filled(arguments={"x-single-active-consumer": True})
     consumer = t.channel()
     consumer.call("basic.consume", queue=queue, consumer_tag="low")
     consumer.call("basic.consume", queue=queue, consumer_tag="high", arguments={"x-priority": 5})
@@ -280,7 +270,7 @@ def single_active_consumer_and_priority(t: Trial):
 
 @case
 def cancelled_by_deleting_the_queue(t: Trial):
-    _, queue = filled(t)
+    _, queue = t.filled()
     channel = t.channel()
     channel.call("basic.consume", queue=queue, consumer_tag="c")
     t.channel().call("queue.delete", queue=queue)
@@ -290,7 +280,7 @@ def cancelled_by_deleting_the_queue(t: Trial):
 
 @case
 def not_told_without_the_capability(t: Trial):
-    _, queue = filled(t)
+    _, queue = t.filled()
     channel = t.channel(properties={})
     channel.call("basic.consume", queue=queue, consumer_tag="c")
     t.channel().call("queue.delete", queue=queue)
@@ -299,7 +289,7 @@ def not_told_without_the_capability(t: Trial):
 
 @case
 def consuming_after_connection_loss(t: Trial):
-    _, queue = filled(t, "a", "b")
+    _, queue = t.filled("a", "b")
     first = t.channel()
     first.call("basic.consume", queue=queue, consumer_tag="c")
     first.take(2)
@@ -321,8 +311,7 @@ def the_last_queue_of_the_channel(t: Trial):
 
 @case
 def no_local_is_ignored(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     channel.call("basic.consume", queue=queue, consumer_tag="c", no_local=True, no_ack=True)
     t.put(channel, queue, "mine")
     yield "message", channel.next()
@@ -330,7 +319,7 @@ def no_local_is_ignored(t: Trial):
 
 @case
 def get(t: Trial):
-    channel, queue = filled(t, "a", "b", "c")
+    channel, queue = t.filled("a", "b", "c")
     yield "first", channel.call("basic.get", queue=queue)
     yield "second", channel.call("basic.get", queue=queue, no_ack=True)
     yield "third", channel.call("basic.get", queue=queue)
@@ -341,7 +330,7 @@ def get(t: Trial):
 
 @case
 def tags_are_counted_by_the_channel(t: Trial):
-    _, queue = filled(t, "a", "b", "c", "d")
+    _, queue = t.filled("a", "b", "c", "d")
     channel = t.channel()
     yield "get", channel.call("basic.get", queue=queue).delivery_tag
     yield "get no-ack", channel.call("basic.get", queue=queue, no_ack=True).delivery_tag
@@ -355,7 +344,7 @@ def tags_are_counted_by_the_channel(t: Trial):
 
 @case
 def consumer_arguments_of_any_type(t: Trial):
-    _, queue = filled(t, "a")
+    _, queue = t.filled("a")
     channel = t.channel()
     yield "ok", channel.call("basic.consume", queue=queue, consumer_tag="c", no_ack=True, arguments={
         "x-mine": 1, "nested": {"a": [None, 1.5]}, "when": Typed("T", 1), "x-cancel-on-ha-failover": True})
@@ -364,7 +353,7 @@ def consumer_arguments_of_any_type(t: Trial):
 
 @case
 def a_hundred_consumers(t: Trial):
-    channel, queue = filled(t)
+    channel, queue = t.filled()
     consumer = t.channel()
     for number in range(100):
         consumer.send("basic.consume", queue=queue, consumer_tag=str(number), no_ack=True, nowait=True)

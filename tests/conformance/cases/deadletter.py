@@ -10,10 +10,15 @@ def deaths(t: Trial, queue: str, count: int) -> list:
     return t.drain(channel, queue)
 
 
+def reject_first(channel, queue: str) -> None:
+    """Gets a message as the channel's first delivery, and rejects it without a requeue."""
+    channel.call("basic.get", queue=queue)
+    channel.send("basic.reject", delivery_tag=1, requeue=False)
+
+
 def dying(t: Trial, arguments=None, key=True, **how) -> tuple:
     """A confirming channel, a queue whose messages die, and the queue they go to."""
-    channel = t.channel(confirm=True)
-    dead = t.queue(channel, "dead")
+    channel, dead = t.filled(base="dead")
     arguments = {"x-dead-letter-exchange": ""} | ({"x-dead-letter-routing-key": dead} if key else {}) | (arguments or {})
     return channel, t.queue(channel, arguments=arguments, **how), dead
 
@@ -22,8 +27,7 @@ def dying(t: Trial, arguments=None, key=True, **how) -> tuple:
 def rejected(t: Trial):
     channel, queue, dead = dying(t)
     t.put(channel, queue, "a", content_type="text/plain", headers={"mine": 1}, message_id="m")
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "dead", deaths(t, dead, 1)
 
 
@@ -31,8 +35,7 @@ def rejected(t: Trial):
 def nacked_several(t: Trial):
     channel, queue, dead = dying(t)
     t.put(channel, queue, *"abcd")
-    for _ in range(4):
-        channel.call("basic.get", queue=queue)
+    channel.hold(queue, 4)
     channel.send("basic.nack", delivery_tag=3, multiple=True, requeue=False)
     yield "dead, in order", [e.body.decode() for e in deaths(t, dead, 3)]
 
@@ -98,18 +101,14 @@ def keeps_its_key(t: Trial):
     channel.call("queue.bind", queue=dead, exchange=exchange, routing_key="#")
     channel.call("queue.bind", queue=queue, exchange="amq.direct", routing_key=t.name("key"))
     t.put(channel, t.name("key"), "a", exchange="amq.direct")
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "dead", deaths(t, dead, 1)
 
 
 @case
 def to_an_exchange_that_is_not_there(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-dead-letter-exchange": t.name("none")})
-    t.put(channel, queue, "a")
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    channel, queue = t.filled("a", arguments={"x-dead-letter-exchange": t.name("none")})
+    reject_first(channel, queue)
     yield "just dropped", channel.call("basic.qos")
     yield "gone", t.count(channel, queue)
 
@@ -120,8 +119,7 @@ def to_nowhere(t: Trial):
     exchange = t.exchange(channel)
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": exchange})
     t.put(channel, queue, "a")
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "just dropped", channel.quiet()
 
 
@@ -133,8 +131,7 @@ def by_way_of_an_alternate_exchange(t: Trial):
     channel.call("queue.bind", queue=dead, exchange=spare)
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": exchange})
     t.put(channel, queue, "a")
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "dead", deaths(t, dead, 1)
 
 
@@ -153,13 +150,11 @@ def twice_in_the_same_queue(t: Trial):
 
 @case
 def through_two_queues(t: Trial):
-    channel = t.channel(confirm=True)
-    last = t.queue(channel, "last")
+    channel, last = t.filled(base="last")
     second = t.queue(channel, "second", arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": last, "x-message-ttl": 100})
     first = t.queue(channel, "first", arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": second})
     t.put(channel, first, "a")
-    channel.call("basic.get", queue=first)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, first)
     yield "dead", deaths(t, last, 1)
 
 
@@ -207,8 +202,7 @@ def with_cc(t: Trial):
     channel.call("queue.bind", queue=dead, exchange=exchange)
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": exchange})
     t.put(channel, queue, "a", headers={"CC": [t.name("one")], "BCC": [t.name("other")]})
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "dead", deaths(t, dead, 1)
 
 
@@ -231,8 +225,7 @@ def with_bcc_that_is_routed_by_again(t: Trial):
 def with_cc_and_a_key_of_its_own(t: Trial):
     channel, queue, dead = dying(t)
     t.put(channel, queue, "a", headers={"CC": [t.name("one")]})
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "dead", deaths(t, dead, 1)
 
 
@@ -240,12 +233,10 @@ def with_cc_and_a_key_of_its_own(t: Trial):
 def with_headers_that_say_so_already(t: Trial):
     for label, headers in [("x-death of a wrong type", {"x-death": "nonsense"}), ("an empty list", {"x-death": []}),
                            ("first death", {"x-first-death-reason": "mine", "x-first-death-queue": "q", "x-first-death-exchange": "x"})]:
-        channel = t.channel(confirm=True)
-        dead = t.queue(channel, f"dead {label}")
+        channel, dead = t.filled(base=f"dead {label}")
         queue = t.queue(channel, f"q {label}", arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
         t.put(channel, queue, "a", headers=headers)
-        channel.call("basic.get", queue=queue)
-        channel.send("basic.reject", delivery_tag=1, requeue=False)
+        reject_first(channel, queue)
         yield label, deaths(t, dead, 1)
 
 
@@ -253,8 +244,7 @@ def with_headers_that_say_so_already(t: Trial):
 def transient_messages_too(t: Trial):
     channel, queue, dead = dying(t)
     t.put(channel, queue, "a", delivery_mode=1)
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "dead", deaths(t, dead, 1)
 
 
@@ -262,8 +252,7 @@ def transient_messages_too(t: Trial):
 def user_id_goes(t: Trial):
     channel, queue, dead = dying(t)
     t.put(channel, queue, "a", user_id="guest", priority=3, correlation_id="c", reply_to="r")
-    channel.call("basic.get", queue=queue)
-    channel.send("basic.reject", delivery_tag=1, requeue=False)
+    reject_first(channel, queue)
     yield "dead", deaths(t, dead, 1)
 
 

@@ -40,8 +40,7 @@ def exclusive_consumers_of_what_is_shared(t: Trial):
 
 @case
 def an_exclusive_consumer_of_a_quorum_queue_gets_its_share(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-queue-type": "quorum"})
+    channel, queue = t.filled(arguments={"x-queue-type": "quorum"})
     consumers = [t.channel() for _ in range(2)]
     for number, consumer in enumerate(consumers):
         consumer.call("basic.consume", queue=queue, consumer_tag=f"c{number}", exclusive=True)

@@ -7,24 +7,20 @@ from tests.conformance.trial import Trial, case
 
 @case
 def drops_the_oldest(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length": 3})
+    channel, queue = t.filled(arguments={"x-max-length": 3})
     yield "all confirmed", t.put(channel, queue, *"abcde")
     yield "the last ones are left", t.bodies(channel, queue)
 
 
 @case
 def drop_head_by_name(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length": 1, "x-overflow": "drop-head"})
-    t.put(channel, queue, *"abc")
+    channel, queue = t.filled(*"abc", arguments={"x-max-length": 1, "x-overflow": "drop-head"})
     yield "left", t.bodies(channel, queue)
 
 
 @case
 def bytes_are_of_bodies(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length-bytes": 100})
+    channel, queue = t.filled(arguments={"x-max-length-bytes": 100})
     for body in ("a" * 40, "b" * 40, "c" * 20, "d" * 1):
         t.put(channel, queue, body, headers={"long": "x" * 500})
     yield "left", [body[:1] for body in t.bodies(channel, queue)]
@@ -32,24 +28,20 @@ def bytes_are_of_bodies(t: Trial):
 
 @case
 def one_larger_than_the_limit(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length-bytes": 10})
+    channel, queue = t.filled(arguments={"x-max-length-bytes": 10})
     yield "confirmed", t.put(channel, queue, "a" * 5, "b" * 20)
     yield "left", t.bodies(channel, queue)
 
 
 @case
 def both_limits(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length": 3, "x-max-length-bytes": 10})
-    t.put(channel, queue, "aaaaa", "b", "c", "d", "eeeeeeeee")
+    channel, queue = t.filled("aaaaa", "b", "c", "d", "eeeeeeeee", arguments={"x-max-length": 3, "x-max-length-bytes": 10})
     yield "left", t.bodies(channel, queue)
 
 
 @case
 def of_length_zero(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length": 0})
+    channel, queue = t.filled(arguments={"x-max-length": 0})
     yield "confirmed", t.put(channel, queue, "a")
     yield "left", t.bodies(channel, queue)
     consumer = t.channel()
@@ -60,9 +52,7 @@ def of_length_zero(t: Trial):
 
 @case
 def unacked_ones_do_not_count(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length": 2})
-    t.put(channel, queue, "a", "b")
+    channel, queue = t.filled("a", "b", arguments={"x-max-length": 2})
     channel.call("basic.get", queue=queue)
     t.put(channel, queue, "c")
     yield "ready", t.count(channel, queue)
@@ -74,8 +64,7 @@ def unacked_ones_do_not_count(t: Trial):
 
 @case
 def reject_publish(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length": 2, "x-overflow": "reject-publish"})
+    channel, queue = t.filled(arguments={"x-max-length": 2, "x-overflow": "reject-publish"})
     for number in range(4):
         channel.publish("", queue, str(number), delivery_mode=2)
         yield f"publish {number}", channel.next()
@@ -86,8 +75,7 @@ def reject_publish(t: Trial):
 
 @case
 def reject_publish_by_bytes(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length-bytes": 10, "x-overflow": "reject-publish"})
+    channel, queue = t.filled(arguments={"x-max-length-bytes": 10, "x-overflow": "reject-publish"})
     for size in (5, 20, 1, 1):
         channel.publish("", queue, "x" * size)
         yield "publish", channel.next()
@@ -119,8 +107,7 @@ def reject_publish_of_one_of_two_queues(t: Trial):
 
 @case
 def reject_publish_dlx(t: Trial):
-    channel = t.channel(confirm=True)
-    dead = t.queue(channel, "dead")
+    channel, dead = t.filled(base="dead")
     queue = t.queue(channel, arguments={"x-max-length": 1, "x-overflow": "reject-publish-dlx",
                                         "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
     for body in "ab":
@@ -132,8 +119,7 @@ def reject_publish_dlx(t: Trial):
 
 @case
 def drop_head_dead_letters(t: Trial):
-    channel = t.channel(confirm=True)
-    dead = t.queue(channel, "dead")
+    channel, dead = t.filled(base="dead")
     queue = t.queue(channel, arguments={"x-max-length": 1, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
     t.put(channel, queue, *"abc")
     yield "dead", deaths(t, dead, 2)
@@ -142,8 +128,7 @@ def drop_head_dead_letters(t: Trial):
 
 @case
 def many_at_once(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-length": 10})
+    channel, queue = t.filled(arguments={"x-max-length": 10})
     for number in range(200):
         channel.publish("", queue, str(number))
     yield "all confirmed", len(acks(until_acked(channel, 200)))

@@ -432,8 +432,7 @@ def sole_consumers(t: Trial):
 @case
 def head_and_traffic(t: Trial):
     """The time of the next message. With the usual `rates_mode`, traffic is not told by its ends."""
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     t.put(channel, queue, b"one", timestamp=1000)
     t.put(channel, queue, b"two", timestamp=2000)
     channel.call("basic.get", queue=queue, no_ack=True)

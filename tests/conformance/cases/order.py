@@ -72,8 +72,7 @@ def what_was_given_back_is_back(t: Trial):
     seen = []
     for _ in range(TURNS):
         holder = t.channel()
-        for _ in range(3):
-            holder.call("basic.get", queue=queue)
+        holder.hold(queue, 3)
         holder.call("basic.recover", requeue=True)
         seen.append(t.count(t.channel(), queue))
     yield "after recover-ok", outcomes(seen)
@@ -168,9 +167,7 @@ def shortened_before_it_is_counted(t: Trial):
 def full_queue_before_the_next_get(t: Trial):
     seen = []
     for number in range(TURNS):
-        channel = t.channel(confirm=True)
-        queue = t.queue(channel, f"q-{number}", arguments={"x-max-length": 3})
-        t.put(channel, queue, *"abc")
+        channel, queue = t.filled(*"abc", base=f"q-{number}", arguments={"x-max-length": 3})
         channel.publish("", queue, "d")
         seen.append(got(channel, queue))
     yield "head", outcomes(seen)
@@ -180,9 +177,7 @@ def full_queue_before_the_next_get(t: Trial):
 def urgent_message_before_the_next_get(t: Trial):
     seen = []
     for number in range(TURNS):
-        channel = t.channel(confirm=True)
-        queue = t.queue(channel, f"q-{number}", arguments={"x-max-priority": 5})
-        t.put(channel, queue, *"abc")
+        channel, queue = t.filled(*"abc", base=f"q-{number}", arguments={"x-max-priority": 5})
         channel.publish("", queue, "urgent", priority=5)
         seen.append(got(channel, queue))
     yield "head", outcomes(seen)

@@ -4,8 +4,7 @@ from tests.conformance.trial import Trial, case
 
 
 def ranked(t: Trial, levels: int, *messages, arguments=None) -> tuple:
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-priority": levels} | (arguments or {}))
+    channel, queue = t.filled(arguments={"x-max-priority": levels} | (arguments or {}))
     for body, priority in messages:
         t.put(channel, queue, body, priority=priority)
     return channel, queue
@@ -25,8 +24,7 @@ def above_the_highest(t: Trial):
 
 @case
 def without_levels(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     for body, priority in (("a", 0), ("b", 9)):
         t.put(channel, queue, body, priority=priority)
     yield "as published", t.bodies(channel, queue)
@@ -35,8 +33,7 @@ def without_levels(t: Trial):
 @case
 def requeued_keep_their_place(t: Trial):
     channel, queue = ranked(t, 5, ("a", 1), ("b", 5), ("c", 5), ("d", 1))
-    for _ in range(3):
-        channel.call("basic.get", queue=queue)
+    channel.hold(queue, 3)
     for tag in (3, 1, 2):
         channel.send("basic.nack", delivery_tag=tag, requeue=True)
     t.until_count(channel, queue, 4)
@@ -63,8 +60,7 @@ def dropping_takes_the_lowest_first(t: Trial):
 
 @case
 def expiring(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-max-priority": 5})
+    channel, queue = t.filled(arguments={"x-max-priority": 5})
     t.put(channel, queue, "high", priority=5)
     t.put(channel, queue, "low", priority=1, expiration="200")
     yield "a low one expires behind a high one", t.until_count(channel, queue, 1, 5)
@@ -73,8 +69,7 @@ def expiring(t: Trial):
 
 @case
 def dead_lettered_with_priority(t: Trial):
-    channel = t.channel(confirm=True)
-    dead = t.queue(channel, "dead", arguments={"x-max-priority": 9})
+    channel, dead = t.filled(base="dead", arguments={"x-max-priority": 9})
     queue = t.queue(channel, arguments={"x-max-priority": 9, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
     t.put(channel, queue, "low", priority=1)
     t.put(channel, queue, "high", priority=7)

@@ -39,8 +39,7 @@ def until_acked(channel, count: int) -> list[Event]:
 
 @case
 def all_properties_and_types(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     yield "confirmed", t.put(channel, queue, "body", headers=EVERY_TYPE, **ALL)
     yield "message", channel.call("basic.get", queue=queue, no_ack=True)
 
@@ -56,16 +55,14 @@ def all_properties_and_types_to_a_consumer(t: Trial):
 
 @case
 def no_properties_at_all(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     yield "confirmed", t.put(channel, queue, "", delivery_mode=None)
     yield "message", channel.call("basic.get", queue=queue, no_ack=True)
 
 
 @case
 def empty_headers(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     t.put(channel, queue, "", headers={}, content_type="")
     yield "message", channel.call("basic.get", queue=queue, no_ack=True)
 
@@ -119,8 +116,7 @@ def size_above_the_maximum(t: Trial):
 
 @case
 def confirms_in_order(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     for number in range(200):
         channel.publish("", queue, str(number), delivery_mode=2)
     events = until_acked(channel, 200)
@@ -182,8 +178,7 @@ def mandatory_without_confirms(t: Trial):
 
 @case
 def returns_and_confirms_mixed(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     for number in range(6):
         channel.publish("", queue if number % 2 else t.name("none"), str(number), mandatory=True)
     seen = until_acked(channel, 6)
@@ -200,8 +195,7 @@ def immediate(t: Trial):
 
 @case
 def user_id(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     yield "own", t.put(channel, queue, "x", user_id="guest")
     channel.publish("", queue, "x", user_id="other")
     yield "another's", channel.next()
@@ -290,8 +284,7 @@ def long_routing_key(t: Trial):
 
 @case
 def long_headers(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     yield "confirm", t.put(channel, queue, "m", headers={"long": "x" * 100000})
     yield "message", t.drain(channel, queue)
 
@@ -307,9 +300,7 @@ def message_in_many_frames_is_one(t: Trial):
 
 @case
 def publish_to_a_deleted_queue(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
-    t.put(channel, queue, "x")
+    channel, queue = t.filled("x")
     t.channel().call("queue.delete", queue=queue)
     channel.publish("", queue, "x", mandatory=True)
     yield "returned", channel.take(2)

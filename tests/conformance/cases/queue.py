@@ -16,9 +16,7 @@ def declare(t: Trial):
 
 @case
 def counts(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel)
-    t.put(channel, name, "a", "b", "c")
+    channel, name = t.filled("a", "b", "c")
     yield "ready", t.count(channel, name)
     channel.call("basic.qos", prefetch_count=1)
     channel.call("basic.consume", queue=name, consumer_tag="one")
@@ -256,18 +254,14 @@ def auto_delete_when_the_channel_goes(t: Trial):
 
 @case
 def auto_delete_is_not_by_getting(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel, auto_delete=True)
-    t.put(channel, name, "x")
+    channel, name = t.filled("x", auto_delete=True)
     yield "message", t.bodies(channel, name)
     yield "there", t.count(channel, name)
 
 
 @case
 def delete(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel)
-    t.put(channel, name, "a", "b")
+    channel, name = t.filled("a", "b")
     yield "deleted", channel.call("queue.delete", queue=name)
     yield "again", channel.call("queue.delete", queue=name)
     yield "empty name", t.channel().call("queue.delete", queue="")
@@ -276,9 +270,7 @@ def delete(t: Trial):
 
 @case
 def delete_if_empty(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel)
-    t.put(channel, name, "a")
+    channel, name = t.filled("a")
     yield "not empty", t.channel().call("queue.delete", queue=name, if_empty=True)
     channel.call("queue.purge", queue=name)
     yield "empty", t.channel().call("queue.delete", queue=name, if_empty=True)
@@ -296,9 +288,7 @@ def delete_if_unused(t: Trial):
 
 @case
 def delete_if_both(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel)
-    t.put(channel, name, "a")
+    channel, name = t.filled("a")
     yield "unused, not empty", t.channel().call("queue.delete", queue=name, if_unused=True, if_empty=True)
     channel.call("basic.consume", queue=name)
     yield "used, not empty", t.channel().call("queue.delete", queue=name, if_unused=True, if_empty=True)
@@ -306,9 +296,7 @@ def delete_if_both(t: Trial):
 
 @case
 def delete_with_unacked(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel)
-    t.put(channel, name, "a", "b")
+    channel, name = t.filled("a", "b")
     event = channel.call("basic.get", queue=name)
     yield "counts ready ones", t.channel().call("queue.delete", queue=name)
     channel.send("basic.ack", delivery_tag=event.delivery_tag)
@@ -317,9 +305,7 @@ def delete_with_unacked(t: Trial):
 
 @case
 def purge(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel)
-    t.put(channel, name, "a", "b", "c")
+    channel, name = t.filled("a", "b", "c")
     event = channel.call("basic.get", queue=name)
     yield "ready ones", channel.call("queue.purge", queue=name)
     yield "again", channel.call("queue.purge", queue=name)
@@ -357,8 +343,7 @@ def no_wait_that_fails(t: Trial):
 
 @case
 def deleted_and_declared_again_is_empty(t: Trial):
-    channel = t.channel(confirm=True)
-    name = t.queue(channel)
+    channel, name = t.filled()
     channel.call("queue.bind", queue=name, exchange="amq.direct", routing_key=name)
     t.put(channel, name, "old")
     channel.call("queue.delete", queue=name)

@@ -22,8 +22,7 @@ def held(t: Trial, channel, queue: str):
     "parked": ["m"],
 })
 def rests_longer_each_time(t: Trial):
-    channel = t.channel(confirm=True)
-    parked = t.queue(channel, "parked")
+    channel, parked = t.filled(base="parked")
     queue = t.queue(channel, arguments={
         "x-queue-type": "quorum", "x-delivery-limit": 2, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": parked,
         "x-delayed-retry-type": "all", "x-delayed-retry-min": int(PAUSE * 1000)})

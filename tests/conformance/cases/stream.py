@@ -6,8 +6,7 @@ STREAM = {"x-queue-type": "stream"}
 
 
 def streamed(t: Trial, count: int, arguments=None) -> tuple:
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments=STREAM | (arguments or {}))
+    channel, queue = t.filled(arguments=STREAM | (arguments or {}))
     for number in range(count):
         channel.publish("", queue, str(number), delivery_mode=2)
     confirmed = 0
@@ -107,8 +106,7 @@ def rejecting(t: Trial):
 
 @case
 def properties_are_kept(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments=STREAM)
+    channel, queue = t.filled(arguments=STREAM)
     t.put(channel, queue, "body", content_type="text/plain", headers={"mine": 1}, message_id="m", priority=3)
     yield "message", reader(t, queue, "first")[0].take(1)
 
@@ -125,8 +123,7 @@ def deleted(t: Trial):
 @case(recent=True)
 def filters(t: Trial):
     """RabbitMQ filters whole chunks. Each message is confirmed before the next is sent, so each has its own chunk."""
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments=STREAM)
+    channel, queue = t.filled(arguments=STREAM)
     for value in ("red", "green", None, "blue", "red"):
         t.put(channel, queue, str(value), headers={"x-stream-filter-value": value} if value else None)
     for label, count, arguments in (

@@ -2,7 +2,6 @@
 
 import time
 
-from tests.conformance.cases.consume import filled
 from tests.conformance.trial import Trial, case
 
 
@@ -12,15 +11,14 @@ def expired(t: Trial, queue: str, expected: int = 0):
 
 @case
 def of_a_queue(t: Trial):
-    channel, queue = filled(t, "a", "b", arguments={"x-message-ttl": 300})
+    channel, queue = t.filled("a", "b", arguments={"x-message-ttl": 300})
     yield "then none", expired(t, queue)
     yield "get", channel.call("basic.get", queue=queue)
 
 
 @case
 def of_a_message(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     t.put(channel, queue, "a", expiration="300")
     t.put(channel, queue, "b")
     yield "one is left", expired(t, queue, 1)
@@ -29,8 +27,7 @@ def of_a_message(t: Trial):
 
 @case
 def the_shorter_one_counts(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-message-ttl": 300})
+    channel, queue = t.filled(arguments={"x-message-ttl": 300})
     t.put(channel, queue, "a", expiration="600000")
     yield "gone", expired(t, queue)
     queue = t.queue(channel, "other", arguments={"x-message-ttl": 600000})
@@ -40,8 +37,7 @@ def the_shorter_one_counts(t: Trial):
 
 @case
 def zero_of_a_queue(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-message-ttl": 0})
+    channel, queue = t.filled(arguments={"x-message-ttl": 0})
     t.put(channel, queue, "nobody waits")
     yield "nothing", t.bodies(channel, queue)
     consumer = t.channel()
@@ -52,8 +48,7 @@ def zero_of_a_queue(t: Trial):
 
 @case
 def zero_of_a_message(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     t.put(channel, queue, "nobody waits", expiration="0")
     yield "nothing", t.bodies(channel, queue)
     consumer = t.channel()
@@ -64,7 +59,7 @@ def zero_of_a_message(t: Trial):
 
 @case
 def unacked_ones_do_not_expire(t: Trial):
-    channel, queue = filled(t, "a", arguments={"x-message-ttl": 400})
+    channel, queue = t.filled("a", arguments={"x-message-ttl": 400})
     event = channel.call("basic.get", queue=queue)
     time.sleep(0.6)
     channel.send("basic.ack", delivery_tag=event.delivery_tag)
@@ -73,7 +68,7 @@ def unacked_ones_do_not_expire(t: Trial):
 
 @case
 def requeued_ones_expire(t: Trial):
-    channel, queue = filled(t, "a", arguments={"x-message-ttl": 400})
+    channel, queue = t.filled("a", arguments={"x-message-ttl": 400})
     event = channel.call("basic.get", queue=queue)
     time.sleep(0.6)
     channel.send("basic.nack", delivery_tag=event.delivery_tag, requeue=True)
@@ -83,8 +78,7 @@ def requeued_ones_expire(t: Trial):
 
 @case
 def behind_a_longer_one(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     t.put(channel, queue, "long", expiration="60000")
     t.put(channel, queue, "short", expiration="100")
     time.sleep(0.5)
@@ -93,8 +87,7 @@ def behind_a_longer_one(t: Trial):
 
 @case
 def the_property_of_what_is_delivered(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel)
+    channel, queue = t.filled()
     t.put(channel, queue, "a", expiration="60000")
     yield "as sent", channel.call("basic.get", queue=queue, no_ack=True)
 
@@ -137,8 +130,7 @@ def declaring_again_and_getting_is_use(t: Trial):
 
 @case
 def publishing_is_no_use(t: Trial):
-    channel = t.channel(confirm=True)
-    queue = t.queue(channel, arguments={"x-expires": 600})
+    channel, queue = t.filled(arguments={"x-expires": 600})
     for _ in range(3):
         time.sleep(0.4)
         channel.publish("", queue, "x")

@@ -1,12 +1,19 @@
 """Transactions: what happens at commit, at rollback, and what is not part of them."""
 
-from tests.conformance.cases.consume import filled
 from tests.conformance.trial import Trial, case
 
 
 def begun(t: Trial) -> tuple:
     channel = t.channel()
     queue = t.queue(channel)
+    channel.call("tx.select")
+    return channel, queue
+
+
+def begun_on(t: Trial, *bodies) -> tuple:
+    """A transactional channel, and a queue that another connection has filled with these messages."""
+    _, queue = t.filled(*bodies)
+    channel = t.channel()
     channel.call("tx.select")
     return channel, queue
 
@@ -59,9 +66,7 @@ def publishes_are_gone_at_rollback(t: Trial):
 
 @case
 def acks_count_at_commit(t: Trial):
-    _, queue = filled(t, "a", "b")
-    channel = t.channel()
-    channel.call("tx.select")
+    channel, queue = begun_on(t, "a", "b")
     channel.call("basic.get", queue=queue)
     channel.send("basic.ack", delivery_tag=1)
     channel.call("tx.commit")
@@ -75,9 +80,7 @@ def acks_count_at_commit(t: Trial):
 
 @case
 def acks_are_undone_at_rollback(t: Trial):
-    _, queue = filled(t, "a")
-    channel = t.channel()
-    channel.call("tx.select")
+    channel, queue = begun_on(t, "a")
     channel.call("basic.get", queue=queue)
     channel.send("basic.ack", delivery_tag=1)
     yield "rollback", channel.call("tx.rollback")
@@ -90,11 +93,8 @@ def acks_are_undone_at_rollback(t: Trial):
 
 @case
 def rejects_count_at_commit(t: Trial):
-    _, queue = filled(t, "a", "b")
-    channel = t.channel()
-    channel.call("tx.select")
-    for _ in range(2):
-        channel.call("basic.get", queue=queue)
+    channel, queue = begun_on(t, "a", "b")
+    channel.hold(queue, 2)
     channel.send("basic.reject", delivery_tag=1, requeue=True)
     channel.send("basic.nack", delivery_tag=2, requeue=False)
     channel.call("basic.qos")
@@ -107,9 +107,7 @@ def rejects_count_at_commit(t: Trial):
 
 @case
 def ack_twice(t: Trial):
-    _, queue = filled(t, "a")
-    channel = t.channel()
-    channel.call("tx.select")
+    channel, queue = begun_on(t, "a")
     channel.call("basic.get", queue=queue)
     channel.send("basic.ack", delivery_tag=1)
     channel.send("basic.ack", delivery_tag=1)
@@ -177,9 +175,7 @@ def order_of_many(t: Trial):
 
 @case
 def deliveries_go_on(t: Trial):
-    _, queue = filled(t, "a", "b")
-    channel = t.channel()
-    channel.call("tx.select")
+    channel, queue = begun_on(t, "a", "b")
     channel.call("basic.qos", prefetch_count=1)
     channel.call("basic.consume", queue=queue, consumer_tag="c")
     yield "first", channel.next()
