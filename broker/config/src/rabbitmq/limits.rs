@@ -14,11 +14,7 @@ pub(super) fn translate(t: &mut Translation<'_>) {
 }
 
 fn connections(t: &mut Translation<'_>) {
-    if let Some(entry) = t.take("heartbeat")
-        && let Some(seconds) = t.number(&entry)
-    {
-        t.set("amqp.heartbeat", Period::secs(seconds), &entry);
-    }
+    t.map("heartbeat", "amqp.heartbeat", Translation::seconds);
     // For the next two keys, 0 means no limit.
     if let Some(entry) = t.take("channel_max")
         && let Some(channels) = t.number::<u16>(&entry)
@@ -30,11 +26,7 @@ fn connections(t: &mut Translation<'_>) {
     {
         t.set("amqp.frame-max", if bytes == 0 { Size::mib(128) } else { Size::bytes(bytes) }, &entry);
     }
-    if let Some(entry) = t.take("max_message_size")
-        && let Some(bytes) = t.number(&entry)
-    {
-        t.set("amqp.max-message-size", Size::bytes(bytes), &entry);
-    }
+    t.map("max_message_size", "amqp.max-message-size", Translation::bytes);
     if let Some(entry) = t.take("connection_max").or_else(|| t.take("ranch_connection_max"))
         && let Some(connections) = limit(t, &entry, u32::MAX.into())
     {

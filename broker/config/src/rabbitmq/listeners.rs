@@ -18,11 +18,7 @@ pub(super) fn translate(t: &mut Translation<'_>) {
         t.set("amqp.plaintext", false, &none);
     }
     amqp(t, "listeners.ssl", "tls", any);
-    if let Some(entry) = t.take("proxy_protocol")
-        && let Some(is_on) = t.boolean(&entry)
-    {
-        t.set("amqp.proxy-protocol", is_on, &entry);
-    }
+    t.map("proxy_protocol", "amqp.proxy-protocol", Translation::boolean);
     http(t);
 }
 
@@ -59,8 +55,19 @@ fn amqp(t: &mut Translation<'_>, key: &str, section: &str, any: IpAddr) -> Optio
     None
 }
 
+/// Maps the TCP and TLS listeners of a protocol's plugin, whose keys and options share the prefix `protocol`.
+pub(super) fn protocol_listeners(t: &mut Translation<'_>, protocol: &str, default_port: u16, is_enabled: bool) {
+    let (plugin, tcp) = (format!("rabbitmq_{protocol}"), format!("{protocol}.listeners.tcp"));
+    let listen = format!("{protocol}.listen");
+    if is_enabled && !t.has(&tcp) {
+        t.set_default(&listen, SocketAddr::new(all_interfaces(), default_port));
+    }
+    plugin_listener(t, &tcp, &listen, (&plugin, is_enabled));
+    plugin_listener(t, &format!("{protocol}.listeners.ssl"), &format!("{protocol}.tls-listen"), (&plugin, is_enabled));
+}
+
 /// Sets the address of a plugin's listener, if the plugin is enabled.
-pub(super) fn plugin_listener(t: &mut Translation<'_>, key: &str, option: &str, (plugin, is_enabled): (&str, bool)) {
+fn plugin_listener(t: &mut Translation<'_>, key: &str, option: &str, (plugin, is_enabled): (&str, bool)) {
     let mut listed = t.take_all(key).into_iter().map(|(_, entry)| entry);
     if let Some(entry) = t.take(key) {
         t.choice(&entry, &[("none", ())]);
@@ -101,11 +108,7 @@ fn http(t: &mut Translation<'_>) {
     t.set_default("http.listen", listen);
     // RabbitMQ has no unauthenticated metrics on the management port.
     t.set_default("http.public-metrics", false);
-    if let Some(entry) = t.take("prometheus.return_per_object_metrics")
-        && let Some(is_on) = t.boolean(&entry)
-    {
-        t.set("http.per-object-metrics", is_on, &entry);
-    }
+    t.map("prometheus.return_per_object_metrics", "http.per-object-metrics", Translation::boolean);
 
     let mut metrics = SocketAddr::new(ANY_IPV4, 15692);
     let mut is_wanted = t.plugins.iter().any(|name| name == "rabbitmq_prometheus");

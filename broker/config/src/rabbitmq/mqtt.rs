@@ -1,11 +1,9 @@
 //! Maps the keys of the two MQTT plugins. As in RabbitMQ, their ports are open only if they are enabled.
 
-use std::net::SocketAddr;
-
-use super::listeners::{all_interfaces, plugin_listener};
+use super::listeners::protocol_listeners;
 use super::translation::Translation;
 use super::websocket;
-use crate::{Period, Size};
+use crate::Period;
 
 /// The plugin of MQTT over TCP.
 const PLUGIN: &str = "rabbitmq_mqtt";
@@ -14,38 +12,16 @@ const PLUGIN: &str = "rabbitmq_mqtt";
 pub(super) fn translate(t: &mut Translation<'_>) {
     let has_web = t.plugins.iter().any(|name| name.starts_with("rabbitmq_web_mqtt"));
     let is_enabled = has_web || t.plugins.iter().any(|name| name == PLUGIN);
-    if is_enabled && !t.has("mqtt.listeners.tcp") {
-        t.set_default("mqtt.listen", SocketAddr::new(all_interfaces(), 1883));
-    }
-    plugin_listener(t, "mqtt.listeners.tcp", "mqtt.listen", (PLUGIN, is_enabled));
-    plugin_listener(t, "mqtt.listeners.ssl", "mqtt.tls-listen", (PLUGIN, is_enabled));
+    protocol_listeners(t, "mqtt", 1883, is_enabled);
     websocket::translate(t, "web_mqtt", [15675, 15676], has_web);
-    for (key, option) in [
-        ("mqtt.default_user", "users.anonymous-user"),
-        ("mqtt.exchange", "mqtt.exchange"),
-        ("mqtt.vhost", "mqtt.default-vhost"),
-    ] {
-        if let Some(entry) = t.take(key) {
-            t.set(option, &entry.value, &entry);
-        }
-    }
-    if let Some(entry) = t.take("mqtt.default_pass")
-        && let Some(password) = t.secret(&entry)
-    {
-        t.set("users.anonymous-password", password, &entry);
-    }
-    for (key, option) in [
-        ("mqtt.allow_anonymous", "mqtt.allow-anonymous"),
-        ("mqtt.disconnect_on_unauthorized", "mqtt.disconnect-on-unauthorized"),
-        ("mqtt.proxy_protocol", "mqtt.proxy-protocol"),
-        ("mqtt.ssl_cert_login", "mqtt.certificate-login"),
-    ] {
-        if let Some(entry) = t.take(key)
-            && let Some(is_on) = t.boolean(&entry)
-        {
-            t.set(option, is_on, &entry);
-        }
-    }
+    t.map_text("mqtt.default_user", "users.anonymous-user");
+    t.map_text("mqtt.exchange", "mqtt.exchange");
+    t.map_text("mqtt.vhost", "mqtt.default-vhost");
+    t.map("mqtt.default_pass", "users.anonymous-password", Translation::secret);
+    t.map("mqtt.allow_anonymous", "mqtt.allow-anonymous", Translation::boolean);
+    t.map("mqtt.disconnect_on_unauthorized", "mqtt.disconnect-on-unauthorized", Translation::boolean);
+    t.map("mqtt.proxy_protocol", "mqtt.proxy-protocol", Translation::boolean);
+    t.map("mqtt.ssl_cert_login", "mqtt.certificate-login", Translation::boolean);
     if let Some(entry) = t.entries.get("anonymous_login_user").filter(|entry| entry.value == "none").cloned() {
         t.set("mqtt.allow-anonymous", false, &entry);
     }
@@ -53,24 +29,10 @@ pub(super) fn translate(t: &mut Translation<'_>) {
 }
 
 fn limits(t: &mut Translation<'_>) {
-    for (key, option) in [
-        ("mqtt.max_packet_size_authenticated", "mqtt.max-packet-size"),
-        ("mqtt.max_packet_size_unauthenticated", "mqtt.max-connect-size"),
-    ] {
-        if let Some(entry) = t.take(key)
-            && let Some(bytes) = t.number(&entry)
-        {
-            t.set(option, Size::bytes(bytes), &entry);
-        }
-    }
-    for (key, option) in [("mqtt.prefetch", "mqtt.prefetch"), ("mqtt.topic_alias_maximum", "mqtt.topic-alias-maximum")]
-    {
-        if let Some(entry) = t.take(key)
-            && let Some(count) = t.number::<u16>(&entry)
-        {
-            t.set(option, count, &entry);
-        }
-    }
+    t.map("mqtt.max_packet_size_authenticated", "mqtt.max-packet-size", Translation::bytes);
+    t.map("mqtt.max_packet_size_unauthenticated", "mqtt.max-connect-size", Translation::bytes);
+    t.map("mqtt.prefetch", "mqtt.prefetch", Translation::number::<u16>);
+    t.map("mqtt.topic_alias_maximum", "mqtt.topic-alias-maximum", Translation::number::<u16>);
     // The first key is in milliseconds. RabbitMQ 3.13 replaced it with the second.
     for (key, per_second) in [("mqtt.subscription_ttl", 1000), ("mqtt.max_session_expiry_interval_seconds", 1)] {
         let Some(entry) = t.take(key) else { continue };

@@ -1,60 +1,27 @@
 //! Maps the keys of the two STOMP plugins. As in RabbitMQ, their ports are open only if they are enabled.
 
-use std::net::SocketAddr;
-
-use super::listeners::{all_interfaces, plugin_listener};
+use super::listeners::protocol_listeners;
 use super::translation::Translation;
 use super::websocket;
-use crate::Size;
 
 const WEB_PLUGIN: &str = "rabbitmq_web_stomp";
 
 pub(super) fn translate(t: &mut Translation<'_>) {
     let has_web = t.plugins.iter().any(|name| name.starts_with(WEB_PLUGIN));
     let is_enabled = has_web || t.plugins.iter().any(|name| name == "rabbitmq_stomp");
-    if is_enabled && !t.has("stomp.listeners.tcp") {
-        t.set_default("stomp.listen", SocketAddr::new(all_interfaces(), 61613));
-    }
-    plugin_listener(t, "stomp.listeners.tcp", "stomp.listen", ("rabbitmq_stomp", is_enabled));
-    plugin_listener(t, "stomp.listeners.ssl", "stomp.tls-listen", ("rabbitmq_stomp", is_enabled));
+    protocol_listeners(t, "stomp", 61613, is_enabled);
     websocket::translate(t, "web_stomp", [15674, 15673], has_web);
-    for (key, option) in [
-        ("stomp.default_user", "stomp.default-user"),
-        ("stomp.default_vhost", "stomp.default-vhost"),
-        ("stomp.default_topic_exchange", "stomp.topic-exchange"),
-    ] {
-        if let Some(entry) = t.take(key) {
-            t.set(option, &entry.value, &entry);
-        }
-    }
-    if let Some(entry) = t.take("stomp.default_pass")
-        && let Some(password) = t.secret(&entry)
-    {
-        t.set("stomp.default-password", password, &entry);
-    }
-    for (key, option) in [
-        ("stomp.default_nack_requeue", "stomp.nack-requeue"),
-        ("stomp.hide_server_info", "stomp.hide-server-info"),
-        ("stomp.implicit_connect", "stomp.implicit-connect"),
-        ("stomp.proxy_protocol", "stomp.proxy-protocol"),
-        ("stomp.ssl_cert_login", "stomp.certificate-login"),
-    ] {
-        if let Some(entry) = t.take(key)
-            && let Some(is_on) = t.boolean(&entry)
-        {
-            t.set(option, is_on, &entry);
-        }
-    }
-    if let Some(entry) = t.take("stomp.max_frame_size")
-        && let Some(bytes) = t.number(&entry)
-    {
-        t.set("stomp.max-frame-size", Size::bytes(bytes), &entry);
-    }
-    if let Some(entry) = t.take("web_stomp.ws_frame")
-        && let Some(is_binary) = t.choice(&entry, &[("text", false), ("binary", true)])
-    {
-        t.set("web-stomp.binary", is_binary, &entry);
-    }
+    t.map_text("stomp.default_user", "stomp.default-user");
+    t.map_text("stomp.default_vhost", "stomp.default-vhost");
+    t.map_text("stomp.default_topic_exchange", "stomp.topic-exchange");
+    t.map("stomp.default_pass", "stomp.default-password", Translation::secret);
+    t.map("stomp.default_nack_requeue", "stomp.nack-requeue", Translation::boolean);
+    t.map("stomp.hide_server_info", "stomp.hide-server-info", Translation::boolean);
+    t.map("stomp.implicit_connect", "stomp.implicit-connect", Translation::boolean);
+    t.map("stomp.proxy_protocol", "stomp.proxy-protocol", Translation::boolean);
+    t.map("stomp.ssl_cert_login", "stomp.certificate-login", Translation::boolean);
+    t.map("stomp.max_frame_size", "stomp.max-frame-size", Translation::bytes);
+    t.map("web_stomp.ws_frame", "web-stomp.binary", |t, entry| t.choice(entry, &[("text", false), ("binary", true)]));
 }
 
 #[cfg(test)]

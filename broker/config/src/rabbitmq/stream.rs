@@ -1,29 +1,17 @@
 //! Maps the keys of the stream plugin. As in RabbitMQ, its ports are open only if the plugin is enabled.
 
-use std::net::SocketAddr;
-
-use super::listeners::{all_interfaces, plugin_listener};
+use super::listeners::protocol_listeners;
 use super::translation::Translation;
-use crate::{Period, Size};
+use crate::Size;
 
 pub(super) fn translate(t: &mut Translation<'_>) {
     let is_enabled = t.plugins.iter().any(|name| name == "rabbitmq_stream" || name == "rabbitmq_stream_management");
-    if is_enabled && !t.has("stream.listeners.tcp") {
-        t.set_default("stream.listen", SocketAddr::new(all_interfaces(), 5552));
-    }
-    plugin_listener(t, "stream.listeners.tcp", "stream.listen", ("rabbitmq_stream", is_enabled));
-    plugin_listener(t, "stream.listeners.ssl", "stream.tls-listen", ("rabbitmq_stream", is_enabled));
+    protocol_listeners(t, "stream", 5552, is_enabled);
     for key in ["stream.advertised_host", "stream.advertised_tls_host"] {
-        if let Some(entry) = t.take(key) {
-            t.set(&key.replace('_', "-"), &entry.value, &entry);
-        }
+        t.map_text(key, &key.replace('_', "-"));
     }
     for key in ["stream.advertised_port", "stream.advertised_tls_port"] {
-        if let Some(entry) = t.take(key)
-            && let Some(port) = t.number::<u16>(&entry)
-        {
-            t.set(&key.replace('_', "-"), port, &entry);
-        }
+        t.map(key, &key.replace('_', "-"), Translation::number::<u16>);
     }
     if let Some(entry) = t.take("stream.frame_max")
         && let Some(bytes) = t.number(&entry)
@@ -31,11 +19,7 @@ pub(super) fn translate(t: &mut Translation<'_>) {
         // 0 means no limit.
         t.set("stream.frame-max", if bytes == 0 { Size::mib(128) } else { Size::bytes(bytes) }, &entry);
     }
-    if let Some(entry) = t.take("stream.heartbeat")
-        && let Some(seconds) = t.number(&entry)
-    {
-        t.set("stream.heartbeat", Period::secs(seconds), &entry);
-    }
+    t.map("stream.heartbeat", "stream.heartbeat", Translation::seconds);
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use super::erlang::Term;
 use super::{Environment, Loaded, Note, plugins};
 use crate::error::Origin;
 use crate::load::{Base, Layers};
-use crate::{ConfigError, Problem, Secret};
+use crate::{ConfigError, Period, Problem, Secret, Size};
 
 /// One of RabbitMQ's settings, in the form of rabbitmq.conf.
 #[derive(Clone, Debug, PartialEq)]
@@ -106,6 +106,25 @@ impl<'a> Translation<'a> {
         }
     }
 
+    /// Takes a setting, if it exists, and sets `option` to its text.
+    pub(super) fn map_text(&mut self, key: &str, option: &str) {
+        self.map(key, option, |_, entry| Some(entry.value.clone()));
+    }
+
+    /// Takes a setting, if it exists, and sets `option` to its parsed value. `parse` records invalid values.
+    pub(super) fn map<T: Serialize>(
+        &mut self,
+        key: &str,
+        option: &str,
+        parse: impl FnOnce(&mut Self, &Entry) -> Option<T>,
+    ) {
+        if let Some(entry) = self.take(key)
+            && let Some(value) = parse(self, &entry)
+        {
+            self.set(option, value, &entry);
+        }
+    }
+
     /// Sets a native option to RabbitMQ's default.
     pub(super) fn set_default(&mut self, option: &str, value: impl Serialize) {
         self.set(option, value, &Entry::new(option, "", Origin::Default));
@@ -152,6 +171,16 @@ impl<'a> Translation<'a> {
         let is_number = entry.value.parse::<u128>().is_ok();
         let expected = if is_number { "a smaller number" } else { "a whole number, 0 or more" };
         self.expect(entry, entry.value.parse().ok(), expected)
+    }
+
+    /// A number of bytes, without a unit.
+    pub(super) fn bytes(&mut self, entry: &Entry) -> Option<Size> {
+        self.number(entry).map(Size::bytes)
+    }
+
+    /// A number of seconds, without a unit.
+    pub(super) fn seconds(&mut self, entry: &Entry) -> Option<Period> {
+        self.number(entry).map(Period::secs)
     }
 
     pub(super) fn choice<T: Clone>(&mut self, entry: &Entry, choices: &[(&str, T)]) -> Option<T> {

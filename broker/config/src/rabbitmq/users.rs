@@ -51,9 +51,7 @@ fn default_user(t: &mut Translation<'_>) {
         t.set("users.default-tags", tags, &entry);
     }
     for verb in ["configure", "write", "read"] {
-        if let Some(entry) = t.take(&format!("default_permissions.{verb}")) {
-            t.set(&format!("users.default-{verb}"), &entry.value, &entry);
-        }
+        t.map_text(&format!("default_permissions.{verb}"), &format!("users.default-{verb}"));
     }
 }
 

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use super::listeners::{all_interfaces, socket_address, take_address};
 use super::translation::Translation;
-use crate::Size;
 
 /// Maps the keys below `prefix`, such as `web_stomp`. `ports` are the defaults without and with TLS.
 pub(super) fn translate(t: &mut Translation<'_>, prefix: &str, ports: [u16; 2], is_enabled: bool) {
@@ -38,22 +37,8 @@ pub(super) fn translate(t: &mut Translation<'_>, prefix: &str, ports: [u16; 2], 
             t.set(&option(name), entry.path(), &entry);
         }
     }
-    if let Some(entry) = t.take(&key("ssl.password"))
-        && let Some(password) = t.secret(&entry)
-    {
-        t.set(&option("key-password"), password, &entry);
-    }
-    if let Some(entry) = t.take(&key("ws_path")) {
-        t.set(&option("path"), &entry.value, &entry);
-    }
-    if let Some(entry) = t.take(&key("proxy_protocol"))
-        && let Some(is_on) = t.boolean(&entry)
-    {
-        t.set(&option("proxy-protocol"), is_on, &entry);
-    }
-    if let Some(entry) = t.take(&key("ws_opts.max_frame_size"))
-        && let Some(bytes) = t.number(&entry)
-    {
-        t.set(&option("max-frame-size"), Size::bytes(bytes), &entry);
-    }
+    t.map(&key("ssl.password"), &option("key-password"), Translation::secret);
+    t.map_text(&key("ws_path"), &option("path"));
+    t.map(&key("proxy_protocol"), &option("proxy-protocol"), Translation::boolean);
+    t.map(&key("ws_opts.max_frame_size"), &option("max-frame-size"), Translation::bytes);
 }

@@ -75,14 +75,8 @@ fn bind(t: &mut Translation<'_>, name: &str) {
         // As in RabbitMQ, a mode overrides the keys for an account.
         t.take_all(&key).iter().for_each(|(_, entry)| t.ignore(entry));
     }
-    if let Some(entry) = t.take(&format!("{key}.user_dn")) {
-        t.set(&bind, &entry.value, &entry);
-    }
-    if let Some(entry) = t.take(&format!("{key}.password"))
-        && let Some(secret) = t.secret(&entry)
-    {
-        t.set(&password, secret, &entry);
-    }
+    t.map_text(&format!("{key}.user_dn"), &bind);
+    t.map(&format!("{key}.password"), &password, Translation::secret);
 }
 
 fn tags(t: &mut Translation<'_>) {

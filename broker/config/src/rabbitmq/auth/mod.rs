@@ -153,11 +153,7 @@ fn http(t: &mut Translation<'_>) {
         );
     }
     t.set_default("auth-http.method", "get");
-    if let Some(entry) = t.take("auth_http.http_method")
-        && let Some(method) = t.choice(&entry, &[("get", "get"), ("post", "post")])
-    {
-        t.set("auth-http.method", method, &entry);
-    }
+    t.map("auth_http.http_method", "auth-http.method", |t, entry| t.choice(entry, &[("get", "get"), ("post", "post")]));
     for (key, option) in [("request_timeout", "timeout"), ("connection_timeout", "connect-timeout")] {
         if let Some(entry) = t.take(&format!("auth_http.{key}")) {
             milliseconds(t, &entry, &format!("auth-http.{option}"));
