@@ -3,7 +3,7 @@
 //! RabbitMQ does, and this translates.
 
 use axum::Json;
-use axum::extract::{Request, State as Shared};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -87,7 +87,7 @@ fn route(request: &Request) -> Option<&'static str> {
 }
 
 /// Answers as 0.1.0 did, on a node of that dialect.
-pub(crate) async fn translate(Shared(api): Shared<Api>, mut request: Request, next: Next) -> Response {
+pub(crate) async fn translate(api: Api, mut request: Request, next: Next) -> Response {
     let route = if api.settings.dialect == Dialect::First { route(&request) } else { None };
     let Some(route) = route else { return next.run(request).await };
     let method = request.method().clone();

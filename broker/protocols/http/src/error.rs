@@ -22,6 +22,9 @@ use warren_mqtt_state::StateError;
 use warren_service::NotServing;
 use warren_standby::StandbyError;
 
+/// The result of a handler, or of one of its steps.
+pub(crate) type ApiResult<T = Response> = Result<T, ApiError>;
+
 /// Why a request was refused or failed.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiError {

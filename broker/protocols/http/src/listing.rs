@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use warren_catalog::Pattern;
 use warren_definitions::fields::{Field, Kind, optional};
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::request::Query;
 
 /// Query parameters of every list.
@@ -87,13 +87,13 @@ pub(crate) struct Extent {
 impl<S: Sync> FromRequestParts<S> for Listing {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> ApiResult<Self> {
         Self::of(&Query::parse(parts.uri.query()))
     }
 }
 
 impl Listing {
-    pub(crate) fn of(query: &Query) -> Result<Self, ApiError> {
+    pub(crate) fn of(query: &Query) -> ApiResult<Self> {
         let columns = query.text("columns").unwrap_or_default();
         let path = |column: &str| column.trim().split('.').map(str::to_owned).collect();
         Ok(Self {
@@ -119,7 +119,7 @@ impl Listing {
     }
 
     /// Filters, sorts and pages these rows.
-    pub(crate) fn answer(&self, rows: Vec<Value>) -> Result<Response, ApiError> {
+    pub(crate) fn answer(&self, rows: Vec<Value>) -> ApiResult {
         self.merge([self.part(rows)])
     }
 
@@ -142,7 +142,7 @@ impl Listing {
     }
 
     /// The list of which several nodes have a part each.
-    pub(crate) fn merge(&self, parts: impl IntoIterator<Item = Part>) -> Result<Response, ApiError> {
+    pub(crate) fn merge(&self, parts: impl IntoIterator<Item = Part>) -> ApiResult {
         let mut whole = Part::default();
         for part in parts {
             whole.total += part.total;
@@ -211,7 +211,7 @@ impl Listing {
 }
 
 impl Page {
-    fn of(query: &Query) -> Result<Option<Self>, ApiError> {
+    fn of(query: &Query) -> ApiResult<Option<Self>> {
         let invalid = || ApiError::bad_request("Pagination parameters are invalid");
         let Some(number) = query.number("page").map_err(|()| invalid())? else { return Ok(None) };
         let size = query.number("page_size").map_err(|()| invalid())?;
@@ -245,7 +245,7 @@ impl Page {
     }
 
     /// The rows on this page, if the list has `rows` rows.
-    pub(crate) fn extent(&self, rows: usize) -> Result<Extent, ApiError> {
+    pub(crate) fn extent(&self, rows: usize) -> ApiResult<Extent> {
         let from = (self.number - 1).saturating_mul(self.size);
         if self.number > 1 && from >= rows as u64 {
             let reason = format!("Page out of range, page: {} page size: {}, len: {rows}", self.number, self.size);
@@ -300,7 +300,7 @@ fn rank(value: &Value) -> u8 {
 mod tests {
     use super::*;
 
-    fn listing(query: &str) -> Result<Listing, ApiError> {
+    fn listing(query: &str) -> ApiResult<Listing> {
         Listing::of(&Query::parse(Some(query)))
     }
 

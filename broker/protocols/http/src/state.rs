@@ -1,9 +1,12 @@
 //! The services and settings that handlers use.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use warren_backup::Backups;
@@ -117,6 +120,15 @@ pub(crate) struct Api {
     pub(crate) rates: Arc<Rates>,
     /// Bounds the audited requests in progress.
     pub(crate) audited: Arc<Semaphore>,
+}
+
+/// Lets a handler take the state as a plain parameter.
+impl FromRequestParts<Api> for Api {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(_: &mut Parts, api: &Api) -> Result<Self, Infallible> {
+        Ok(api.clone())
+    }
 }
 
 impl Api {

@@ -18,7 +18,7 @@ use crate::auth::audit::Entry;
 use crate::auth::authentication::{authenticate, log_in, log_refusal};
 use crate::auth::{audit, operator, passive};
 use crate::dialect::FirstDialect;
-use crate::error::{ApiError, refusal};
+use crate::error::{ApiError, ApiResult, refusal};
 use crate::peers;
 use crate::state::Api;
 
@@ -134,7 +134,7 @@ impl User {
     ///
     /// # Errors
     /// The user lacks the permission.
-    pub(crate) fn check(&self, catalog: &State, vhost: &str) -> Result<(), ApiError> {
+    pub(crate) fn check(&self, catalog: &State, vhost: &str) -> ApiResult<()> {
         match self.sees(catalog, vhost) {
             true => Ok(()),
             false => Err(refusal("User not authorised to access virtual host")),
@@ -145,7 +145,7 @@ impl User {
     ///
     /// # Errors
     /// The user lacks the tag.
-    pub(crate) fn require(&self, tag: Tag) -> Result<(), ApiError> {
+    pub(crate) fn require(&self, tag: Tag) -> ApiResult<()> {
         require(&self.name, &self.tags, tag)
     }
 
@@ -160,7 +160,7 @@ impl User {
     }
 
     /// Asks the user's LDAP or HTTP backend about one virtual host or all of them, so that [`User::sees`] knows the answers.
-    async fn prefetch(&self, api: &Api, only: Option<&str>) -> Result<(), ApiError> {
+    async fn prefetch(&self, api: &Api, only: Option<&str>) -> ApiResult<()> {
         let Some(decisions) = self.principal.decisions() else { return Ok(()) };
         let ask = || {
             let catalog = api.cluster.catalog();
@@ -196,7 +196,7 @@ impl User {
 impl FromRequestParts<Api> for User {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Self, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &Api) -> ApiResult<Self> {
         parts.extensions.remove().ok_or_else(|| ApiError::login("authentication is required"))
     }
 }
@@ -218,7 +218,7 @@ pub(crate) async fn guard(api: Api, route: &str, rule: Rule, request: Request, n
     }
 }
 
-async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> Result<(), ApiError> {
+async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> ApiResult<()> {
     let is_public = rule.scope == Scope::Metrics && api.settings.public_metrics;
     let Some(mut tag) = rule.tag.filter(|_| !is_public) else { return Ok(()) };
     // Release 0.1.0 had no routes for `monitoring` only. Their handlers list what the user may see.
@@ -272,7 +272,7 @@ fn local_operator(parts: &Parts, rule: Rule) -> User {
     }
 }
 
-async fn vhost_in_path(api: &Api, route: &str, parts: &mut Parts) -> Result<Option<String>, ApiError> {
+async fn vhost_in_path(api: &Api, route: &str, parts: &mut Parts) -> ApiResult<Option<String>> {
     let Some(wanted) = vhost_parameter(route) else { return Ok(None) };
     let parameters = RawPathParams::from_request_parts(parts, api).await;
     let parameters = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
@@ -281,7 +281,7 @@ async fn vhost_in_path(api: &Api, route: &str, parts: &mut Parts) -> Result<Opti
 }
 
 /// Names the user in the audit log, checks the tag, and returns all of the user's tags.
-fn check_tag(api: &Api, parts: &Parts, identity: &Identity, tag: Tag) -> Result<BTreeSet<String>, ApiError> {
+fn check_tag(api: &Api, parts: &Parts, identity: &Identity, tag: Tag) -> ApiResult<BTreeSet<String>> {
     let name = &identity.name;
     if let Some(entry) = parts.extensions.get::<Entry>() {
         entry.set_user(name);
@@ -292,7 +292,7 @@ fn check_tag(api: &Api, parts: &Parts, identity: &Identity, tag: Tag) -> Result<
     Ok(tags)
 }
 
-fn require(user: &str, tags: &BTreeSet<String>, tag: Tag) -> Result<(), ApiError> {
+fn require(user: &str, tags: &BTreeSet<String>, tag: Tag) -> ApiResult<()> {
     if tag.is_among(tags) {
         return Ok(());
     }
@@ -310,12 +310,7 @@ fn require(user: &str, tags: &BTreeSet<String>, tag: Tag) -> Result<(), ApiError
 }
 
 /// Checks a login to the management page.
-pub(crate) async fn log_in_to_page(
-    parts: &Parts,
-    api: &Api,
-    name: &str,
-    password: String,
-) -> Result<Identity, ApiError> {
+pub(crate) async fn log_in_to_page(parts: &Parts, api: &Api, name: &str, password: String) -> ApiResult<Identity> {
     let identity = log_in(parts, api, name, password).await?;
     if identity.grants.is_some() {
         return Err(ApiError::bad_request("the management page accepts passwords only, not access tokens"));

@@ -14,7 +14,7 @@ use warren_broker::passwords::PasswordError;
 use warren_broker::refused;
 
 use crate::auth::sessions;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listener::Caller;
 use crate::peers;
 use crate::state::Api;
@@ -31,7 +31,7 @@ pub(crate) fn log_refusal(parts: &Parts, user: &str, reason: &str) {
 }
 
 /// Authenticates a request. Returns the user, and the `Authorization` header that other nodes accept for it.
-pub(crate) async fn authenticate(parts: &Parts, api: &Api) -> Result<(Identity, String), ApiError> {
+pub(crate) async fn authenticate(parts: &Parts, api: &Api) -> ApiResult<(Identity, String)> {
     check_ready(api)?;
     let authorization = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let session = match authorization {
@@ -62,7 +62,7 @@ pub(crate) async fn authenticate(parts: &Parts, api: &Api) -> Result<(Identity, 
 
 /// Checks a user's address and password, and returns the user. The password may be an access
 /// token, which then names the user.
-pub(crate) async fn log_in(parts: &Parts, api: &Api, name: &str, password: String) -> Result<Identity, ApiError> {
+pub(crate) async fn log_in(parts: &Parts, api: &Api, name: &str, password: String) -> ApiResult<Identity> {
     check_ready(api)?;
     check_address(parts, api, &Identity::internal(name))?;
     let caller = caller(parts).ok_or_else(|| ApiError::login("Login failed"))?;
@@ -83,7 +83,7 @@ pub(crate) async fn log_in(parts: &Parts, api: &Api, name: &str, password: Strin
 }
 
 /// A node that has not read the catalog yet knows no user and no session.
-fn check_ready(api: &Api) -> Result<(), ApiError> {
+fn check_ready(api: &Api) -> ApiResult<()> {
     let nobody_is = api.cluster.catalog().users().len() == 0;
     match api.cluster.outage().filter(|_| nobody_is) {
         Some(why) => Err(ApiError::unavailable(format!("no user is known here yet: {why}"))),
@@ -91,7 +91,7 @@ fn check_ready(api: &Api) -> Result<(), ApiError> {
     }
 }
 
-fn check_address(parts: &Parts, api: &Api, user: &Identity) -> Result<(), ApiError> {
+fn check_address(parts: &Parts, api: &Api, user: &Identity) -> ApiResult<()> {
     if caller(parts).is_some_and(|caller| may_ask_from(parts, api, user, caller)) {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use warren_catalog::standby::{has_own_policies, is_passive};
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 
 /// The resources that only the active site may change, as path prefixes below `/api/`.
@@ -30,7 +30,7 @@ const POLICIES: [&str; 2] = ["policies", "operator-policies"];
 const LOCAL: [&str; 3] = ["queues/rebalance", "policies/primary", "global-parameters/cluster_name"];
 
 /// Refuses changes that would make a standby differ from the active site.
-pub(crate) fn check_request(api: &Api, request: &Parts) -> Result<(), ApiError> {
+pub(crate) fn check_request(api: &Api, request: &Parts) -> ApiResult<()> {
     let path = request.uri.path().strip_prefix("/api/").unwrap_or_default();
     let is_below = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
     // Actions concern this site's own replicas of a queue.

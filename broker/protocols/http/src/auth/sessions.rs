@@ -30,7 +30,7 @@ use warren_broker::update::update;
 use warren_catalog::{Command, ParameterKey, State, Subject};
 use warren_definitions::policies::COMPONENT;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listener;
 use crate::state::Api;
 
@@ -81,7 +81,7 @@ fn secret(catalog: &State) -> Option<hmac::Key> {
 }
 
 /// Returns an unguessable string.
-fn random() -> Result<String, ApiError> {
+fn random() -> ApiResult<String> {
     let bytes: [u8; 32] = ring::rand::generate(&SystemRandom::new())
         .map_err(|_| ApiError::unavailable("the system's random number generator failed"))?
         .expose();
@@ -109,7 +109,7 @@ fn seal(secret: &hmac::Key, id: &str, password: &str) -> Option<String> {
 
 impl Session {
     /// The password with which the user has to log in again, if the session has one.
-    pub(crate) fn password(&self, api: &Api) -> Result<Option<String>, ApiError> {
+    pub(crate) fn password(&self, api: &Api) -> ApiResult<Option<String>> {
         let open = |sealed: &String| {
             let (key, nonce) = cipher(&secret(&api.cluster.catalog())?, &self.id)?;
             let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
@@ -187,12 +187,7 @@ fn cookie(name: &str, value: &str, headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Begins a session of a user who has just logged in with this password.
-pub(crate) async fn begin(
-    api: &Api,
-    headers: &HeaderMap,
-    user: &Identity,
-    password: &str,
-) -> Result<Response, ApiError> {
+pub(crate) async fn begin(api: &Api, headers: &HeaderMap, user: &Identity, password: &str) -> ApiResult {
     let (is_known, version) = {
         let catalog = api.cluster.catalog();
         (secret(&catalog).is_some(), catalog.version())
@@ -221,10 +216,7 @@ pub(crate) async fn begin(
 }
 
 /// `DELETE /api/login`: ends the session at all nodes.
-pub(crate) async fn end(
-    axum::extract::State(api): axum::extract::State<Api>,
-    parts: Parts,
-) -> Result<Response, ApiError> {
+pub(crate) async fn end(api: Api, parts: Parts) -> ApiResult {
     let Some((session, _)) = of_page(&api, &parts) else { return Ok(StatusCode::NO_CONTENT.into_response()) };
     let (gone, name) = {
         let catalog = api.cluster.catalog();

@@ -11,7 +11,7 @@ use std::time::Duration;
 use warren_catalog::{Command, Node};
 
 use crate::auth::operator;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 
 /// The marker's name in the data directory.
@@ -20,7 +20,7 @@ const MARKER: &str = "maintenance";
 /// How often a restarted node tries to undrain itself.
 const RETRY: Duration = Duration::from_millis(250);
 
-pub(super) async fn begin(api: &Api, data: &Path) -> Result<(), ApiError> {
+pub(super) async fn begin(api: &Api, data: &Path) -> ApiResult<()> {
     // A node that `warren node drain` or a decommissioning has drained must stay so after a restart.
     if !this_node(api, |node| node.drained)? {
         let created = File::create(data.join(MARKER)).and_then(|_| File::open(data)?.sync_all());
@@ -32,7 +32,7 @@ pub(super) async fn begin(api: &Api, data: &Path) -> Result<(), ApiError> {
     Ok(())
 }
 
-pub(super) async fn end(api: &Api, data: &Path) -> Result<(), ApiError> {
+pub(super) async fn end(api: &Api, data: &Path) -> ApiResult<()> {
     set_drained(api, false).await?;
     api.clients.set_maintenance(false);
     api.cluster.announce_maintenance(false).await;
@@ -56,12 +56,12 @@ pub(super) async fn end_after_restart(api: Api, data: PathBuf) {
     }
 }
 
-fn this_node<T>(api: &Api, read: impl FnOnce(&Node) -> T) -> Result<T, ApiError> {
+fn this_node<T>(api: &Api, read: impl FnOnce(&Node) -> T) -> ApiResult<T> {
     let found = api.cluster.catalog().node_named(api.cluster.name()).map(read);
     found.ok_or_else(|| ApiError::unavailable("this node has not joined its cluster yet"))
 }
 
-async fn set_drained(api: &Api, drained: bool) -> Result<(), ApiError> {
+async fn set_drained(api: &Api, drained: bool) -> ApiResult<()> {
     let node = this_node(api, Node::id)?;
     api.cluster.propose(operator::NAME, Command::Drain { node, drained }).await?;
     Ok(())

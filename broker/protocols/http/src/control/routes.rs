@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use axum::extract::{Request, State as Shared};
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::routing::{get, post, put};
@@ -15,7 +15,7 @@ use warren_service::globals;
 
 use super::maintenance;
 use crate::auth::access::{ADMINISTRATOR, guard};
-use crate::error::ApiError;
+use crate::error::ApiResult;
 use crate::state::Api;
 
 /// The parts of the node that exist before its API does.
@@ -65,7 +65,7 @@ pub(super) fn router(api: Api, local: Arc<Local>) -> Router {
 }
 
 /// Health checks use this route, so it waits for no other node and no queue.
-async fn status(Shared(api): Shared<Api>, Extension(local): Node) -> Json<NodeStatus> {
+async fn status(api: Api, Extension(local): Node) -> Json<NodeStatus> {
     let (stats, nodes) = (api.cluster.stats(), api.cluster.nodes());
     let cluster = globals::cluster_name(&*api.cluster);
     let not_serving = api.cluster.health().err().map(|reason| reason.to_string());
@@ -94,10 +94,10 @@ async fn status(Shared(api): Shared<Api>, Extension(local): Node) -> Json<NodeSt
     })
 }
 
-async fn drain(Shared(api): Shared<Api>, Extension(local): Node) -> Result<StatusCode, ApiError> {
+async fn drain(api: Api, Extension(local): Node) -> ApiResult<StatusCode> {
     maintenance::begin(&api, &local.data).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-async fn revive(Shared(api): Shared<Api>, Extension(local): Node) -> Result<StatusCode, ApiError> {
+async fn revive(api: Api, Extension(local): Node) -> ApiResult<StatusCode> {
     maintenance::end(&api, &local.data).await.map(|()| StatusCode::NO_CONTENT)
 }

@@ -2,10 +2,10 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use serde_json::{Value, json};
 use warren_amqp::ShortStr;
 use warren_broker::hashes;
@@ -17,7 +17,7 @@ use warren_definitions::fields::{Body, Field, Kind, required};
 use crate::auth::access::log_in_to_page;
 use crate::auth::authentication::log_in;
 use crate::auth::{User, sessions};
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::queues::change;
 use crate::handlers::{messages, nodes};
 use crate::listing::Listing;
@@ -54,7 +54,7 @@ const FEATURES: [(&str, &str); 22] = [
     ("virtual_host_metadata", "Virtual host metadata (description, tags, etc)"),
 ];
 
-pub(crate) async fn features(list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn features(list: Listing) -> ApiResult {
     let row = |(name, says): (&str, &str)| {
         json!({
             "name": name, "state": "enabled", "desc": says, "doc_url": "", "provided_by": "rabbit", "stability": "stable",
@@ -63,7 +63,7 @@ pub(crate) async fn features(list: Listing) -> Result<Response, ApiError> {
     list.answer(FEATURES.into_iter().map(row).collect())
 }
 
-pub(crate) async fn enable_feature(Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub(crate) async fn enable_feature(Path(name): Path<String>) -> ApiResult<StatusCode> {
     match name == "all" || FEATURES.iter().any(|(known, _)| *known == name) {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::bad_request("unsupported")),
@@ -82,7 +82,7 @@ pub(crate) async fn auth() -> Json<Value> {
 }
 
 /// Checks a login. The management page gets a session; for others each request brings its own login.
-pub(crate) async fn login(Shared(api): Shared<Api>, parts: Parts, form: Bytes) -> Result<Response, ApiError> {
+pub(crate) async fn login(api: Api, parts: Parts, form: Bytes) -> ApiResult {
     let form = Query::parse(std::str::from_utf8(&form).ok());
     let (user, password) = (form.text("username").unwrap_or_default(), form.text("password").unwrap_or_default());
     if sessions::is_page(&parts.headers) {
@@ -93,14 +93,11 @@ pub(crate) async fn login(Shared(api): Shared<Api>, parts: Parts, form: Bytes) -
     Ok(Json("ok").into_response())
 }
 
-pub(crate) async fn version(Shared(api): Shared<Api>) -> Json<String> {
+pub(crate) async fn version(api: Api) -> Json<String> {
     Json(api.cluster.rabbitmq_version().to_owned())
 }
 
-pub(crate) async fn hash_password(
-    Shared(api): Shared<Api>,
-    Path(password): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn hash_password(api: Api, Path(password): Path<String>) -> ApiResult<Json<Value>> {
     let for_scram = warren_broker::scram::is_enabled(&*api.cluster);
     let own = warren_broker::passwords::hash(password, for_scram)
         .await
@@ -109,20 +106,17 @@ pub(crate) async fn hash_password(
 }
 
 /// Always empty, because logins are not counted. Refused ones are in the log.
-pub(crate) async fn attempts(Shared(api): Shared<Api>, Path(node): Path<String>) -> Result<Json<Vec<Value>>, ApiError> {
+pub(crate) async fn attempts(api: Api, Path(node): Path<String>) -> ApiResult<Json<Vec<Value>>> {
     known(&api, &node)?;
     Ok(Json(Vec::new()))
 }
 
-pub(crate) async fn forget_attempts(
-    Shared(api): Shared<Api>,
-    Path(node): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn forget_attempts(api: Api, Path(node): Path<String>) -> ApiResult<StatusCode> {
     known(&api, &node)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn known(api: &Api, node: &str) -> Result<(), ApiError> {
+fn known(api: &Api, node: &str) -> ApiResult<()> {
     match nodes::find(&api.cluster.catalog(), node) {
         Some(_) => Ok(()),
         None => Err(ApiError::missing(format!("no node '{node}' in the cluster"))),
@@ -130,7 +124,7 @@ fn known(api: &Api, node: &str) -> Result<(), ApiError> {
 }
 
 /// Resets all rates.
-pub(crate) async fn reset(Shared(api): Shared<Api>) -> StatusCode {
+pub(crate) async fn reset(api: Api) -> StatusCode {
     api.rates.clear();
     StatusCode::NO_CONTENT
 }
@@ -139,11 +133,7 @@ pub(crate) async fn reset(Shared(api): Shared<Api>) -> StatusCode {
 const ALIVE: &str = "aliveness-test";
 
 /// Publishes a message to a queue and fetches it again.
-pub(crate) async fn aliveness(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-) -> Result<Response, ApiError> {
+pub(crate) async fn aliveness(user: User, api: Api, Path(vhost): Path<String>) -> ApiResult {
     change::make(&api, &user, &vhost, ALIVE, &Body::default()).await?;
     user.resolve(|| messages::queue(&api, &user, &vhost, ALIVE)).await?;
     let message = Publish {

@@ -2,7 +2,7 @@
 //! leader that may lack messages (§6.3), and acknowledging takeovers.
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Command, Queue, Refusal, State};
@@ -10,17 +10,17 @@ use warren_http_client::model::QueueAction;
 use warren_replication::types::{Process, QueueId};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::request::parse_json;
 use crate::state::Api;
 
 /// Performs the `action` of the body.
 pub(crate) async fn act(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let QueueAction { action } = parse_json(&bytes)?;
     let live = api.cluster.live();
     let commands = commands(&api.cluster.catalog(), &vhost, &name, &action, &live)?;
@@ -31,13 +31,7 @@ pub(crate) async fn act(
 }
 
 /// The catalog commands for an action, one for each partition that it concerns.
-fn commands(
-    catalog: &State,
-    vhost: &str,
-    name: &str,
-    action: &str,
-    live: &[Process],
-) -> Result<Vec<Command>, ApiError> {
+fn commands(catalog: &State, vhost: &str, name: &str, action: &str, live: &[Process]) -> ApiResult<Vec<Command>> {
     let (id, _) = catalog.queue_named(vhost, name).map_err(|refusal: Refusal| ProposalError::Refused(refusal))?;
     // If none is down, the catalog explains why it refuses the election.
     let skips_led = action == "elect" && catalog.partitions(id).any(|(_, queue)| queue.assignment.leader.is_none());
@@ -52,7 +46,7 @@ fn command(
     queue: &Queue,
     action: &str,
     live: Vec<Process>,
-) -> Result<Option<Command>, ApiError> {
+) -> ApiResult<Option<Command>> {
     let synchronize = |on| Command::Synchronize { queue: id, on, live };
     match action {
         "sync" => return Ok(Some(synchronize(true))),

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::Uri;
 use axum::response::Response;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, PeerError};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::peers::Peers;
 use crate::request::{Query, parse_json};
 use crate::state::Api;
@@ -68,7 +68,7 @@ impl warren_backup::Peers for Forwarder<'_> {
     }
 }
 
-pub(crate) async fn save(user: User, Shared(api): Shared<Api>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn save(user: User, api: Api, uri: Uri) -> ApiResult {
     let query = Query::parse(uri.query());
     let scope = Scope { vhost: query.text("vhost"), queue: query.text("queue") };
     let peers = Forwarder { peers: &api.peers, authorization: &user.authorization };
@@ -76,11 +76,11 @@ pub(crate) async fn save(user: User, Shared(api): Shared<Api>, uri: Uri) -> Resu
     Ok(Response::new(Body::from_stream(ReceiverStream::new(records).map(Ok::<_, Infallible>))))
 }
 
-pub(crate) async fn local(Shared(api): Shared<Api>, bytes: Bytes) -> Result<Response, ApiError> {
+pub(crate) async fn local(api: Api, bytes: Bytes) -> ApiResult {
     Ok(Response::new(Body::from_stream(api.backups.read_share(parse_json(&bytes)?))))
 }
 
-fn restore_request(query: &Query, vhost: String, name: String) -> Result<RestoreRequest, ApiError> {
+fn restore_request(query: &Query, vhost: String, name: String) -> ApiResult<RestoreRequest> {
     let number = |key: &str| match query.number(key) {
         Ok(Some(number)) => Ok(number),
         _ => Err(ApiError::bad_request(format!("`{key}` must be a number"))),
@@ -88,7 +88,7 @@ fn restore_request(query: &Query, vhost: String, name: String) -> Result<Restore
     Ok(RestoreRequest { vhost, name, cluster: number("cluster")?, queue: QueueId(number("queue")?) })
 }
 
-pub(crate) async fn restored(Shared(api): Shared<Api>, uri: Uri) -> Result<Json<RestoredRanges>, ApiError> {
+pub(crate) async fn restored(api: Api, uri: Uri) -> ApiResult<Json<RestoredRanges>> {
     let query = Query::parse(uri.query());
     let text = |name| query.raw(name).unwrap_or_default().to_owned();
     let request = restore_request(&query, text("vhost"), text("name"))?;
@@ -97,11 +97,11 @@ pub(crate) async fn restored(Shared(api): Shared<Api>, uri: Uri) -> Result<Json<
 
 pub(crate) async fn restore(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     uri: Uri,
     body: Body,
-) -> Result<Json<Restored>, ApiError> {
+) -> ApiResult<Json<Restored>> {
     let request = restore_request(&Query::parse(uri.query()), vhost, name)?;
     let peers = Forwarder { peers: &api.peers, authorization: &user.authorization };
     let mut restore = api.backups.restore(&request, &peers).await?;

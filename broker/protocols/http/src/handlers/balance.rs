@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::State as Shared;
 use axum::http::{StatusCode, Uri};
 use warren_catalog::balance::{
     Balance, Balancing, Ending, Imbalance, NodeLoad, Planner, QueueMove, Rebalance, Scope, Weights,
@@ -19,7 +18,7 @@ use warren_replication::types::{NodeId, Process};
 use warren_service::node_name;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::nodes;
 use crate::request::Query;
 use crate::state::Api;
@@ -38,7 +37,7 @@ pub(crate) const REBALANCE: &[Field] = &[VHOST, BANDWIDTH];
 /// Fields of the request to decommission.
 pub(crate) const DECOMMISSION: &[Field] = &[required("nodes", Kind::Texts, "the names of the nodes"), BANDWIDTH];
 
-pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<BalanceView> {
+pub(crate) async fn show(user: User, api: Api) -> Json<BalanceView> {
     let (weights, live) = (api.cluster.weights().await, api.cluster.live());
     let catalog = api.cluster.catalog();
     let (balancing, loads) = (catalog.balancing(), catalog.loads(&weights));
@@ -117,7 +116,7 @@ fn move_rows<'a>(
     rows.collect()
 }
 
-async fn plan(api: &Api, user: &User, vhost: Option<&str>) -> Result<(Vec<QueueMove>, Vec<MoveRow>), ApiError> {
+async fn plan(api: &Api, user: &User, vhost: Option<&str>) -> ApiResult<(Vec<QueueMove>, Vec<MoveRow>)> {
     let (weights, conditions) = (api.cluster.weights().await, api.cluster.conditions());
     let planner = {
         let catalog = api.cluster.catalog();
@@ -132,22 +131,18 @@ async fn plan(api: &Api, user: &User, vhost: Option<&str>) -> Result<(Vec<QueueM
 }
 
 /// The moves that a rebalance would make.
-pub(crate) async fn dry_run(user: User, Shared(api): Shared<Api>, uri: Uri) -> Result<Json<Vec<MoveRow>>, ApiError> {
+pub(crate) async fn dry_run(user: User, api: Api, uri: Uri) -> ApiResult<Json<Vec<MoveRow>>> {
     Ok(Json(plan(&api, &user, Query::parse(uri.query()).text("vhost")).await?.1))
 }
 
-fn bandwidth(body: &Body) -> Result<Option<u64>, ApiError> {
+fn bandwidth(body: &Body) -> ApiResult<Option<u64>> {
     let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
     let check = |number| positive(number).ok_or_else(|| ApiError::bad_request("`bandwidth` must be positive"));
     body.number("bandwidth").map(check).transpose()
 }
 
 /// Starts a rebalance, and returns its moves.
-pub(crate) async fn rebalance(
-    user: User,
-    Shared(api): Shared<Api>,
-    bytes: Bytes,
-) -> Result<Json<Vec<MoveRow>>, ApiError> {
+pub(crate) async fn rebalance(user: User, api: Api, bytes: Bytes) -> ApiResult<Json<Vec<MoveRow>>> {
     let body = Body::read(&bytes, REBALANCE)?;
     let (vhost, bandwidth) = (body.text("vhost"), bandwidth(&body)?);
     let (moves, rows) = plan(&api, &user, vhost).await?;
@@ -157,7 +152,7 @@ pub(crate) async fn rebalance(
     Ok(Json(rows))
 }
 
-pub(crate) async fn cancel(user: User, Shared(api): Shared<Api>) -> Result<StatusCode, ApiError> {
+pub(crate) async fn cancel(user: User, api: Api) -> ApiResult<StatusCode> {
     if api.cluster.catalog().balancing().running().is_none() {
         return Err(ApiError::not_found("no rebalance is running"));
     }
@@ -165,7 +160,7 @@ pub(crate) async fn cancel(user: User, Shared(api): Shared<Api>) -> Result<Statu
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn decommission(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<StatusCode, ApiError> {
+pub(crate) async fn decommission(user: User, api: Api, bytes: Bytes) -> ApiResult<StatusCode> {
     let body = Body::read(&bytes, DECOMMISSION)?;
     let nodes: BTreeSet<NodeId> = {
         let catalog = api.cluster.catalog();

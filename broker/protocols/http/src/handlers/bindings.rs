@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use warren_definitions::arguments::to_json;
 use warren_definitions::fields::{Body, Field, Kind, optional};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::exchanges::name_of;
 use crate::handlers::ids;
 use crate::handlers::queues::change::arguments_of;
@@ -86,7 +86,7 @@ fn row<'a>(catalog: &'a State, vhost: &'a str, source: &'a str, binding: &'a Bin
     Some(Row { vhost, source, destination, is_queue, routing_key: &binding.routing_key, arguments: &binding.arguments })
 }
 
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, list: Listing) -> ApiResult {
     let none = Arguments::new();
     let rows = {
         let catalog = api.cluster.catalog();
@@ -102,19 +102,11 @@ fn some(api: &Api, vhost: &str, wanted: impl Fn(&Row<'_>) -> bool) -> Vec<Value>
     of_vhost(&catalog, vhost, &none).iter().filter(|row| wanted(row)).map(Row::json).collect()
 }
 
-pub(crate) async fn list_of_vhost(
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn list_of_vhost(api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     list.answer(some(&api, &vhost, |_| true))
 }
 
-pub(crate) async fn of_queue(
-    Shared(api): Shared<Api>,
-    Path((vhost, queue)): Path<(String, String)>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_queue(api: Api, Path((vhost, queue)): Path<(String, String)>, list: Listing) -> ApiResult {
     let mut rows = some(&api, &vhost, |row| row.is_queue && row.destination == queue);
     if rows.is_empty() {
         // As in RabbitMQ, which shows this binding even if the queue does not exist.
@@ -123,20 +115,12 @@ pub(crate) async fn of_queue(
     list.answer(rows)
 }
 
-pub(crate) async fn out_of(
-    Shared(api): Shared<Api>,
-    Path((vhost, path)): Path<(String, String)>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn out_of(api: Api, Path((vhost, path)): Path<(String, String)>, list: Listing) -> ApiResult {
     let name = name_of(&path);
     list.answer(some(&api, &vhost, |row| row.source == name))
 }
 
-pub(crate) async fn into(
-    Shared(api): Shared<Api>,
-    Path((vhost, path)): Path<(String, String)>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn into(api: Api, Path((vhost, path)): Path<(String, String)>, list: Listing) -> ApiResult {
     let name = name_of(&path);
     list.answer(some(&api, &vhost, |row| !row.is_queue && row.destination == name))
 }
@@ -145,7 +129,7 @@ pub(crate) async fn into(
 type Between = (String, String, String, String);
 
 /// Whether the destination is a queue (`q`) or an exchange (`e`).
-fn is_queue(letter: &str) -> Result<bool, ApiError> {
+fn is_queue(letter: &str) -> ApiResult<bool> {
     match letter {
         "q" => Ok(true),
         "e" => Ok(false),
@@ -154,10 +138,10 @@ fn is_queue(letter: &str) -> Result<bool, ApiError> {
 }
 
 pub(crate) async fn between(
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, source, letter, destination)): Path<Between>,
     list: Listing,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     let (source, is_queue) = (name_of(&source), is_queue(&letter)?);
     let meant = |row: &Row<'_>| (row.source, row.is_queue, row.destination) == (source, is_queue, destination.as_str());
     list.answer(some(&api, &vhost, meant))
@@ -178,10 +162,10 @@ fn bind(api: &Api, vhost: &str, source: &str, is_queue: bool, destination: &str)
 
 pub(crate) async fn make(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, source, letter, destination)): Path<Between>,
     bytes: Bytes,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     let body = Body::read(&bytes, BIND)?;
     let is_queue = is_queue(&letter)?;
     let bind = Bind {
@@ -202,7 +186,7 @@ pub(crate) async fn make(
 }
 
 /// Creates a binding as the user.
-pub(crate) async fn declare(api: &Api, user: &User, bind: Bind) -> Result<(), ApiError> {
+pub(crate) async fn declare(api: &Api, user: &User, bind: Bind) -> ApiResult<()> {
     let access = user.access(&bind.vhost);
     let check =
         || Operations { catalog: &api.cluster.catalog(), access: &access, owner: bind.owner }.bind(bind.clone());
@@ -218,7 +202,7 @@ pub(crate) async fn declare(api: &Api, user: &User, bind: Bind) -> Result<(), Ap
 type One = (String, String, String, String, String);
 
 /// Finds a binding by its properties key. Returns it as it is shown, and as operations take it.
-fn find(api: &Api, (vhost, source, letter, destination, key): &One) -> Result<(Value, Bind), ApiError> {
+fn find(api: &Api, (vhost, source, letter, destination, key): &One) -> ApiResult<(Value, Bind)> {
     let (source, is_queue) = (name_of(source), is_queue(letter)?);
     let (catalog, none) = (api.cluster.catalog(), Arguments::new());
     let mut rows = of_vhost(&catalog, vhost, &none);
@@ -234,15 +218,11 @@ fn find(api: &Api, (vhost, source, letter, destination, key): &One) -> Result<(V
     Ok((row.json(), Bind { routing_key, arguments, ..bind(api, vhost, source, is_queue, destination) }))
 }
 
-pub(crate) async fn one(Shared(api): Shared<Api>, Path(path): Path<One>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn one(api: Api, Path(path): Path<One>, list: Listing) -> ApiResult {
     Ok(list.one(find(&api, &path)?.0))
 }
 
-pub(crate) async fn delete(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(path): Path<One>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete(user: User, api: Api, Path(path): Path<One>) -> ApiResult<StatusCode> {
     let bind = find(&api, &path)?.1;
     let access = user.access(&bind.vhost);
     let check =

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
-use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::arguments::from_wire;
 use warren_catalog::{Queue, State, Value as Argument};
@@ -19,7 +18,7 @@ use warren_metrics::node_metrics::message_counts;
 use warren_replication::types::QueueId;
 
 use crate::auth::User;
-use crate::error::{ApiError, refusal};
+use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::queues::reports;
 use crate::handlers::sessions;
 use crate::handlers::stats::counted;
@@ -112,7 +111,7 @@ impl Selection {
     }
 
     /// Reads the query of [`Selection::path`].
-    fn read(query: &Query) -> Result<Self, ApiError> {
+    fn read(query: &Query) -> ApiResult<Self> {
         let unknown = || ApiError::bad_request("invalid query for an internal route");
         let (kind, _) = KINDS.into_iter().find(|(_, name)| query.text("kind") == Some(name)).ok_or_else(unknown)?;
         let whose = || query.raw("whose").unwrap_or_default().to_owned();
@@ -146,7 +145,7 @@ impl Selection {
 }
 
 /// The part of a list that this node has, as far as the user may see it.
-pub(crate) async fn local(user: User, Shared(api): Shared<Api>, uri: Uri) -> Result<Json<Part>, ApiError> {
+pub(crate) async fn local(user: User, api: Api, uri: Uri) -> ApiResult<Json<Part>> {
     let wanted = Selection::read(&Query::parse(uri.query()))?;
     Ok(Json(run_here(&api, &user, &wanted).await))
 }
@@ -345,13 +344,7 @@ fn consumer(catalog: &State, vhost: &str, channel: &Value, report: &ConsumerRepo
 // Requests that read.
 
 /// A list of the clients in a vhost, or of all.
-pub(super) async fn answer(
-    api: &Api,
-    user: &User,
-    kind: Kind,
-    vhost: Option<String>,
-    list: &Listing,
-) -> Result<Response, ApiError> {
+pub(super) async fn answer(api: &Api, user: &User, kind: Kind, vhost: Option<String>, list: &Listing) -> ApiResult {
     let wanted = Selection::new(kind, vhost.map_or(Of::All, Of::Vhost), list);
     wanted.list.merge(everywhere(api, user, &wanted).await)
 }
@@ -373,66 +366,41 @@ pub(crate) async fn consumers_of(api: &Api, user: &User, queue: QueueId) -> Vec<
     all(api, user, Kind::Consumers, Of::Queue(queue)).await
 }
 
-pub(crate) async fn connections(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn connections(user: User, api: Api, list: Listing) -> ApiResult {
     answer(&api, &user, Kind::Connections, None, &list).await
 }
 
-pub(crate) async fn connections_of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn connections_of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     answer(&api, &user, Kind::Connections, Some(vhost), &list).await
 }
 
-pub(crate) async fn channels(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn channels(user: User, api: Api, list: Listing) -> ApiResult {
     answer(&api, &user, Kind::Channels, None, &list).await
 }
 
-pub(crate) async fn channels_of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn channels_of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     answer(&api, &user, Kind::Channels, Some(vhost), &list).await
 }
 
-pub(crate) async fn consumers(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn consumers(user: User, api: Api, list: Listing) -> ApiResult {
     answer(&api, &user, Kind::Consumers, None, &list).await
 }
 
-pub(crate) async fn consumers_of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn consumers_of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     answer(&api, &user, Kind::Consumers, Some(vhost), &list).await
 }
 
 /// The connection with this name, if the user may see it.
-pub(super) async fn named(api: &Api, user: &User, name: String) -> Result<Value, ApiError> {
+pub(super) async fn named(api: &Api, user: &User, name: String) -> ApiResult<Value> {
     let missing = ApiError::missing(format!("no connection '{name}'"));
     all(api, user, Kind::Connections, Of::Connection(name)).await.pop().ok_or(missing)
 }
 
-pub(crate) async fn connection(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn connection(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     Ok(list.one(named(&api, &user, name).await?))
 }
 
-pub(crate) async fn channels_of_connection(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn channels_of_connection(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     let channels = all(&api, &user, Kind::Channels, Of::Connection(name.clone())).await;
     if channels.is_empty() {
         named(&api, &user, name).await?;
@@ -440,22 +408,12 @@ pub(crate) async fn channels_of_connection(
     list.answer(channels)
 }
 
-pub(crate) async fn channel_named(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn channel_named(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     let missing = ApiError::missing(format!("no channel '{name}'"));
     Ok(list.one(all(&api, &user, Kind::Channels, Of::Channel(name)).await.pop().ok_or(missing)?))
 }
 
-pub(crate) async fn connections_of_user(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn connections_of_user(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     let keys = ["name", "node", "user", "vhost"];
     let short = |mut row: Value| {
         if let Value::Object(row) = &mut row {
@@ -473,7 +431,7 @@ pub(crate) const REASON: &[Field] =
     &[optional("reason", fields::Kind::Text, "the reason sent to the client; the header X-Reason is an alternative")];
 
 /// Closes connections of this node by their name or user.
-pub(crate) async fn close_here(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<usize> {
+pub(crate) async fn close_here(user: User, api: Api, uri: Uri) -> Json<usize> {
     let query = Query::parse(uri.query());
     Json(close(&api, &user, &query))
 }
@@ -501,11 +459,11 @@ async fn close_everywhere(api: &Api, user: &User, (headers, uri): (&HeaderMap, &
 
 pub(crate) async fn close_connection(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path(name): Path<String>,
     uri: Uri,
     headers: HeaderMap,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let found = named(&api, &user, name.clone()).await?;
     if found["user"] != user.name.as_str() && !user.is_administrator() {
         return Err(refusal("User not authorised to access object"));
@@ -516,7 +474,7 @@ pub(crate) async fn close_connection(
 
 pub(crate) async fn close_connections_of_user(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path(name): Path<String>,
     uri: Uri,
     headers: HeaderMap,

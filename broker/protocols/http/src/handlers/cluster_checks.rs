@@ -2,22 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use warren_catalog::{Pattern, Queue};
 use warren_policy::QueueType;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::health::{failed, ok};
 use crate::state::Api;
 
-pub(crate) async fn leaderless(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(path): Path<BTreeMap<String, String>>,
-) -> Result<Response, ApiError> {
+pub(crate) async fn leaderless(user: User, api: Api, Path(path): Path<BTreeMap<String, String>>) -> ApiResult {
     let pattern = path.get("pattern").map_or("", String::as_str);
     Pattern::check(pattern).map_err(|error| ApiError::bad_request(error.to_string()))?;
     let (pattern, live) = (Pattern::new(pattern), api.cluster.live());
@@ -43,7 +39,7 @@ pub(crate) async fn leaderless(
     })
 }
 
-pub(crate) async fn complete(Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn complete(api: Api) -> Response {
     let nodes = api.cluster.nodes();
     let online = nodes.iter().filter(|node| node.alive).count();
     if online == nodes.len() {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::State as Shared;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use warren_replication::types::NodeId;
@@ -27,7 +26,7 @@ pub(crate) struct PeerLink {
     millis: Option<f64>,
 }
 
-pub(crate) async fn local(Shared(api): Shared<Api>) -> Json<Vec<PeerLink>> {
+pub(crate) async fn local(api: Api) -> Json<Vec<PeerLink>> {
     Json(here(&api).await)
 }
 

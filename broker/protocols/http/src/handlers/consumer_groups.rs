@@ -2,9 +2,8 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
-use axum::response::Response;
 use serde_json::json;
 use warren_client_layer::streams::Streams;
 use warren_consumer_groups::{self as groups, Filter, Report};
@@ -13,7 +12,7 @@ use warren_http_client::model::{ConsumerGroup, GroupReset, OffsetChange};
 use warren_service::{PeerError, node_name};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
 use crate::request::{Query, parse_json};
 use crate::state::Api;
@@ -45,18 +44,13 @@ async fn here(api: &Api, filter: &Filter) -> Report {
     Report::local(&*api.cluster, &*api.queues, api.clients.registry(), filter).await
 }
 
-pub(crate) async fn local(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<Report> {
+pub(crate) async fn local(user: User, api: Api, uri: Uri) -> Json<Report> {
     let query = Query::parse(uri.query());
     Json(here(&api, &filter(&api, &user, query.raw("vhost"), query.raw("name"))).await)
 }
 
 /// Fails if a live node does not answer: a lag that silently lacks partitions would look healthy.
-async fn gather(
-    api: &Api,
-    user: &User,
-    vhost: Option<&str>,
-    name: Option<&str>,
-) -> Result<Vec<ConsumerGroup>, ApiError> {
+async fn gather(api: &Api, user: &User, vhost: Option<&str>, name: Option<&str>) -> ApiResult<Vec<ConsumerGroup>> {
     // Nodes of earlier releases store no offsets, and lack the route.
     if !api.cluster.catalog().reads_format_3() {
         return Ok(Vec::new());
@@ -79,29 +73,20 @@ async fn gather(
 }
 
 /// The group, which is empty if it has neither offsets nor members.
-async fn find(api: &Api, user: &User, vhost: String, name: String) -> Result<ConsumerGroup, ApiError> {
+async fn find(api: &Api, user: &User, vhost: String, name: String) -> ApiResult<ConsumerGroup> {
     let found = gather(api, user, Some(&vhost), Some(&name)).await?.pop();
     Ok(found.unwrap_or(ConsumerGroup { vhost, name, ..ConsumerGroup::default() }))
 }
 
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(gather(&api, &user, None, None).await?.iter().map(|group| json!(group)).collect())
 }
 
-pub(crate) async fn of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     list.answer(gather(&api, &user, Some(&vhost), None).await?.iter().map(|group| json!(group)).collect())
 }
 
-pub(crate) async fn one(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-) -> Result<Json<ConsumerGroup>, ApiError> {
+pub(crate) async fn one(user: User, api: Api, Path((vhost, name)): Named) -> ApiResult<Json<ConsumerGroup>> {
     let found = gather(&api, &user, Some(&vhost), Some(&name)).await?.pop();
     found.map(Json).ok_or_else(|| ApiError::missing(format!("no consumer group '{name}' in vhost '{vhost}'")))
 }
@@ -112,22 +97,17 @@ fn streams(api: &Api, user: &User, vhost: &str) -> Streams {
 
 pub(crate) async fn reset(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Named,
     bytes: Bytes,
-) -> Result<Json<Vec<OffsetChange>>, ApiError> {
+) -> ApiResult<Json<Vec<OffsetChange>>> {
     let GroupReset { to, topic, partition, dry_run } = parse_json(&bytes)?;
     let group = find(&api, &user, vhost, name).await?;
     let selected = groups::select(&api.cluster.catalog(), &group, topic.as_deref(), partition)?;
     Ok(Json(groups::reset(&streams(&api, &user, &group.vhost), &group, &selected, to, dry_run).await?))
 }
 
-pub(crate) async fn delete(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    uri: Uri,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete(user: User, api: Api, Path((vhost, name)): Named, uri: Uri) -> ApiResult<StatusCode> {
     let group = find(&api, &user, vhost, name).await?;
     let selected = groups::select(&api.cluster.catalog(), &group, Query::parse(uri.query()).raw("topic"), None)?;
     groups::delete(&streams(&api, &user, &group.vhost), &group, &selected).await?;

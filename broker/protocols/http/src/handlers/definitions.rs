@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{FromRequest, Multipart, Path, Request, State as Shared};
+use axum::extract::{FromRequest, Multipart, Path, Request};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use warren_definitions::Import;
@@ -12,7 +12,7 @@ use warren_service::globals;
 
 use crate::auth::User;
 use crate::dialect::wants_warrens;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listing::document;
 use crate::request::Query;
 use crate::state::Api;
@@ -44,15 +44,11 @@ fn exported(api: &Api, only: Option<&str>, uri: &Uri) -> Response {
     answer
 }
 
-pub(crate) async fn export(Shared(api): Shared<Api>, uri: Uri) -> Response {
+pub(crate) async fn export(api: Api, uri: Uri) -> Response {
     exported(&api, None, &uri)
 }
 
-pub(crate) async fn export_vhost(
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    uri: Uri,
-) -> Result<Response, ApiError> {
+pub(crate) async fn export_vhost(api: Api, Path(vhost): Path<String>, uri: Uri) -> ApiResult {
     if api.cluster.catalog().vhost(&vhost).is_err() {
         return Err(ApiError::bad_request("vhost_not_found"));
     }
@@ -65,7 +61,7 @@ pub(crate) struct Upload(String);
 impl FromRequest<Api> for Upload {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, api: &Api) -> Result<Self, ApiError> {
+    async fn from_request(request: Request, api: &Api) -> ApiResult<Self> {
         let unreadable =
             |error: &dyn std::fmt::Display| ApiError::bad_request(format!("the body cannot be read: {error}"));
         let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
@@ -95,7 +91,7 @@ async fn imported(
     uri: &Uri,
     headers: &HeaderMap,
     text: String,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     let query = Query::parse(uri.query());
     let import = Import::prepare(&*api.cluster, text, only).await?;
     if query.flag("check") {
@@ -131,24 +127,18 @@ fn warning_headers(warnings: &[Remark]) -> HeaderMap {
     values.map(|value| (header::WARNING, value)).collect()
 }
 
-pub(crate) async fn import(
-    user: User,
-    Shared(api): Shared<Api>,
-    uri: Uri,
-    headers: HeaderMap,
-    Upload(text): Upload,
-) -> Result<Response, ApiError> {
+pub(crate) async fn import(user: User, api: Api, uri: Uri, headers: HeaderMap, Upload(text): Upload) -> ApiResult {
     imported((&api, &user.name), None, &uri, &headers, text).await
 }
 
 pub(crate) async fn import_vhost(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path(vhost): Path<String>,
     uri: Uri,
     headers: HeaderMap,
     Upload(text): Upload,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     if api.cluster.catalog().vhost(&vhost).is_err() {
         return Err(ApiError::not_found("vhost_not_found"));
     }

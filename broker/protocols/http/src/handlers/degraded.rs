@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
-use axum::extract::State as Shared;
 use serde::Serialize;
 use warren_catalog::Queue;
 use warren_http_client::model::LinkRow;
@@ -62,7 +61,7 @@ impl Queues {
 }
 
 /// `GET /api/unwell`.
-pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<Degraded> {
+pub(crate) async fn show(user: User, api: Api) -> Json<Degraded> {
     let mut links = links::everywhere(&api, &user.authorization, links::is_for_others).await;
     {
         let catalog = api.cluster.catalog();

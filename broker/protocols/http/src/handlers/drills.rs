@@ -9,13 +9,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path as Named, State as Shared};
+use axum::extract::Path as Named;
 use axum::http::StatusCode;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 use warren_http_client::model::{DRILLS, DrillRecord, DrillRow, DrillRun, DrillsView};
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 
 /// The directory of the test cluster, if drills are enabled and it exists.
@@ -32,14 +32,14 @@ fn failed(what: &str) -> impl Fn(std::io::Error) -> ApiError {
 }
 
 /// This program, as the command that lists or runs drills.
-fn command(cluster: &Path) -> Result<Command, ApiError> {
+fn command(cluster: &Path) -> ApiResult<Command> {
     let mut command = Command::new(std::env::current_exe().map_err(failed("find the program"))?);
     command.arg("drill").arg("--data").arg(cluster).stdin(Stdio::null());
     Ok(command)
 }
 
 /// The drills that can run on this cluster.
-async fn catalogue(cluster: &Path) -> Result<Vec<DrillRow>, ApiError> {
+async fn catalogue(cluster: &Path) -> ApiResult<Vec<DrillRow>> {
     let told = command(cluster)?.args(["--list", "--json"]).output().await.map_err(failed("run the program"))?;
     let unknown = |error| ApiError::unavailable(format!("cannot list the drills: {error}"));
     serde_json::from_slice(&told.stdout).map_err(unknown)
@@ -69,24 +69,21 @@ fn runs(cluster: &Path) -> Vec<DrillRun> {
 }
 
 /// `GET /api/drills`.
-pub(crate) async fn list(Shared(api): Shared<Api>) -> Result<Json<DrillsView>, ApiError> {
+pub(crate) async fn list(api: Api) -> ApiResult<Json<DrillsView>> {
     let Some(cluster) = directory(&api) else { return Ok(Json(DrillsView::default())) };
     let drills = catalogue(&cluster).await?;
     Ok(Json(DrillsView { folder: Some(cluster.display().to_string()), drills, runs: runs(&cluster) }))
 }
 
 /// `GET /api/drills/{id}`.
-pub(crate) async fn one(Shared(api): Shared<Api>, Named(id): Named<String>) -> Result<Json<DrillRecord>, ApiError> {
+pub(crate) async fn one(api: Api, Named(id): Named<String>) -> ApiResult<Json<DrillRecord>> {
     let file = |id: u64| Some(directory(&api)?.join(DRILLS).join(format!("{id}.json")));
     let record = id.parse().ok().and_then(file).and_then(|file| read(&file));
     record.map(Json).ok_or_else(|| ApiError::missing(format!("no recent drill '{id}' on this node")))
 }
 
 /// `POST /api/drills/{name}`: starts a drill, and returns as soon as it has begun.
-pub(crate) async fn start(
-    Shared(api): Shared<Api>,
-    Named(name): Named<String>,
-) -> Result<(StatusCode, Json<DrillRun>), ApiError> {
+pub(crate) async fn start(api: Api, Named(name): Named<String>) -> ApiResult<(StatusCode, Json<DrillRun>)> {
     let not_here =
         || ApiError::bad_request("drills are available only on test clusters created by `warren cluster up`");
     let cluster = directory(&api).ok_or_else(not_here)?;
@@ -108,7 +105,7 @@ pub(crate) async fn start(
 }
 
 /// Waits until the drill has begun its record.
-async fn begun(mut child: Child, cluster: &Path, log: &PathBuf) -> Result<DrillRun, ApiError> {
+async fn begun(mut child: Child, cluster: &Path, log: &PathBuf) -> ApiResult<DrillRun> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(run) = runs(cluster).into_iter().find(|run| Some(run.process) == child.id()) {

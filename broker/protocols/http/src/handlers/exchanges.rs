@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
-use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::operations::{Operations, exchange_name};
@@ -15,7 +14,7 @@ use warren_definitions::arguments::to_json;
 use warren_definitions::fields::{Body, Field, Kind, optional};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::queues::change::{arguments_of, check_node};
 use crate::handlers::stats::counted;
 use crate::listing::Listing;
@@ -62,7 +61,7 @@ impl Traffic {
     }
 }
 
-pub(crate) async fn local(user: User, Shared(api): Shared<Api>) -> Json<Vec<Traffic>> {
+pub(crate) async fn local(user: User, api: Api) -> Json<Vec<Traffic>> {
     let mut traffic = here(&api);
     let catalog = api.cluster.catalog();
     traffic.retain(|exchange| user.sees(&catalog, &exchange.vhost));
@@ -123,28 +122,17 @@ async fn rows(api: &Api, user: &User, vhost: Option<&str>, with_stats: bool) -> 
     rows
 }
 
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, uri: Uri, list: Listing) -> ApiResult {
     let with_stats = !Query::parse(uri.query()).flag("disable_stats");
     list.answer(rows(&api, &user, None, with_stats).await)
 }
 
-pub(crate) async fn of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    uri: Uri,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, uri: Uri, list: Listing) -> ApiResult {
     let with_stats = !Query::parse(uri.query()).flag("disable_stats");
     list.answer(rows(&api, &user, Some(&vhost), with_stats).await)
 }
 
-pub(crate) async fn one(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, path)): Path<(String, String)>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one(user: User, api: Api, Path((vhost, path)): Path<(String, String)>, list: Listing) -> ApiResult {
     let name = name_of(&path);
     let found = rows(&api, &user, Some(&vhost), true).await.into_iter().find(|row| row["name"] == name);
     let mut row = found.ok_or_else(|| ApiError::missing(format!("no exchange '{name}' in vhost '{vhost}'")))?;
@@ -155,10 +143,10 @@ pub(crate) async fn one(
 
 pub(crate) async fn declare(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, path)): Path<(String, String)>,
     bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let body = Body::read(&bytes, DECLARE)?;
     check_node(&api, &body)?;
     let is_new = make(&api, &user, &vhost, name_of(&path), &body).await?;
@@ -166,7 +154,7 @@ pub(crate) async fn declare(
 }
 
 /// Declares an exchange as the user, and returns whether it is new.
-pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: &Body) -> Result<bool, ApiError> {
+pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: &Body) -> ApiResult<bool> {
     let wanted = body.text("type").unwrap_or("direct");
     let kind = ExchangeKind::parse(wanted).ok_or_else(|| Refusal::UnknownExchangeType(wanted.to_owned()))?;
     let (access, owner) = (user.access(vhost), User::owner(api));
@@ -195,12 +183,12 @@ pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: 
 
 pub(crate) async fn delete(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, path)): Path<(String, String)>,
     uri: Uri,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let name = name_of(&path);
-    let check = || -> Result<Option<Command>, ApiError> {
+    let check = || -> ApiResult<Option<Command>> {
         let catalog = api.cluster.catalog();
         catalog.exchange(&vhost, name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
         let access = user.access(&vhost);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use chrono::DateTime;
@@ -15,17 +15,17 @@ use warren_replication::types::NodeId;
 use warren_tls::FileExpiry;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::nodes::find_row;
 use crate::state::Api;
 
 /// Whether the node serves clients.
-pub(crate) async fn serving(Shared(api): Shared<Api>) -> Result<Json<HealthView>, ApiError> {
+pub(crate) async fn serving(api: Api) -> ApiResult<Json<HealthView>> {
     check_serving(&api).map(|()| Json(view(&api)))
 }
 
 /// Fails if a load balancer must not send clients to this node.
-pub(crate) fn check_serving(api: &Api) -> Result<(), ApiError> {
+pub(crate) fn check_serving(api: &Api) -> ApiResult<()> {
     api.cluster.health()?;
     match api.clients.is_under_maintenance() {
         true => Err(ApiError::unavailable(format!("{} is in maintenance mode", api.cluster.name()))),
@@ -47,7 +47,7 @@ pub(crate) async fn live() -> Json<Value> {
 }
 
 /// Succeeds if the node serves clients, or if an orchestrator must start more nodes before it can.
-pub(crate) async fn ready(Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn ready(api: Api) -> Response {
     match check_serving(&api) {
         Err(error) if api.cluster.is_stopping() || !api.control.awaits_peers() => failed(error.reason(), json!({})),
         _ => ok().into_response(),
@@ -65,18 +65,18 @@ pub(crate) fn failed(reason: &str, mut more: Value) -> Response {
 }
 
 /// Whether the node serves clients, in the form of RabbitMQ's checks.
-pub(crate) async fn in_service(Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn in_service(api: Api) -> Response {
     match check_serving(&api) {
         Ok(()) => ok().into_response(),
         Err(error) => failed(error.reason(), json!({})),
     }
 }
 
-pub(crate) async fn alarms(Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn alarms(api: Api) -> Response {
     alarms_of(&api.cluster.nodes())
 }
 
-pub(crate) async fn local_alarms(Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn local_alarms(api: Api) -> Response {
     let mut nodes = api.cluster.nodes();
     nodes.retain(|node| node.name == api.cluster.name());
     alarms_of(&nodes)
@@ -104,7 +104,7 @@ fn alarms_of(nodes: &[NodeRow]) -> Response {
 
 /// Virtual hosts have no processes of their own that could fail: they are available whenever the
 /// node serves clients.
-pub(crate) async fn virtual_hosts(user: User, Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn virtual_hosts(user: User, api: Api) -> Response {
     match api.cluster.health() {
         Ok(()) => ok().into_response(),
         Err(reason) => {
@@ -116,7 +116,7 @@ pub(crate) async fn virtual_hosts(user: User, Shared(api): Shared<Api>) -> Respo
     }
 }
 
-pub(crate) async fn port(Shared(api): Shared<Api>, Path(port): Path<String>) -> Response {
+pub(crate) async fn port(api: Api, Path(port): Path<String>) -> Response {
     let Ok(wanted) = port.parse::<u16>() else { return ApiError::bad_request("Invalid port").into_response() };
     let ports: Vec<u16> = api.cluster.listeners().into_iter().map(|(_, address)| address.port()).collect();
     match ports.contains(&wanted) {
@@ -125,7 +125,7 @@ pub(crate) async fn port(Shared(api): Shared<Api>, Path(port): Path<String>) -> 
     }
 }
 
-pub(crate) async fn protocol(Shared(api): Shared<Api>, Path(protocol): Path<String>) -> Response {
+pub(crate) async fn protocol(api: Api, Path(protocol): Path<String>) -> Response {
     let canonical = |name| match name {
         "amqp091" | "amqp0-9-1" | "amqp10" | "amqp1.0" => "amqp",
         "amqps" => "amqp/ssl",
@@ -150,10 +150,7 @@ pub(crate) async fn protocol(Shared(api): Shared<Api>, Path(protocol): Path<Stri
 }
 
 /// Whether the certificates of all TLS listeners stay valid for the given time.
-pub(crate) async fn certificates(
-    Shared(api): Shared<Api>,
-    Path((within, unit)): Path<(String, String)>,
-) -> Result<Response, ApiError> {
+pub(crate) async fn certificates(api: Api, Path((within, unit)): Path<(String, String)>) -> ApiResult {
     let within = within.parse::<u64>().map_err(|_| ApiError::bad_request("Invalid expiration value"))?;
     let days = match unit.as_str() {
         "days" => 1,
@@ -194,7 +191,7 @@ pub(crate) fn date(seconds: u64) -> String {
 }
 
 /// Whether this node is below its limit on client connections.
-pub(crate) async fn room(Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn room(api: Api) -> Response {
     let numbers = api.cluster.stats();
     if numbers.connections < numbers.max_connections {
         return ok().into_response();
@@ -204,25 +201,25 @@ pub(crate) async fn room(Shared(api): Shared<Api>) -> Response {
 }
 
 /// An old check of RabbitMQ's that monitoring tools still make.
-pub(crate) async fn old(Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn old(api: Api) -> Response {
     match api.cluster.health() {
-        Ok(()) => local_alarms(Shared(api)).await,
+        Ok(()) => local_alarms(api).await,
         Err(reason) => failed(&reason.to_string(), json!({})),
     }
 }
 
 /// The same check for a node by its name. Another node is judged by what this one knows of it.
-pub(crate) async fn old_of(Shared(api): Shared<Api>, Path(name): Path<String>) -> Result<Response, ApiError> {
+pub(crate) async fn old_of(api: Api, Path(name): Path<String>) -> ApiResult {
     let nodes = api.cluster.nodes();
     let node = find_row(&nodes, &name)?;
     if node.name == api.cluster.name() {
-        return Ok(old(Shared(api)).await);
+        return Ok(old(api).await);
     }
     Ok(if node.alive { alarms_of(std::slice::from_ref(node)) } else { failed("the node is down", json!({})) })
 }
 
 /// Whether the other nodes can continue without this node: they have a majority, and all of each queue.
-pub(crate) async fn critical(user: User, Shared(api): Shared<Api>) -> Response {
+pub(crate) async fn critical(user: User, api: Api) -> Response {
     let nodes = api.cluster.nodes();
     if nodes.len() == 1 {
         return Json(json!({ "status": "ok", "reason": "single node cluster" })).into_response();

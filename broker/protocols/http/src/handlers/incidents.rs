@@ -1,7 +1,7 @@
 //! Routes for integrity incidents. Each node keeps its own.
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{Method, StatusCode};
 use warren_broker::incidents::Incident;
 use warren_http_client::encode;
@@ -9,7 +9,7 @@ use warren_http_client::model::{IncidentRow, IncidentsView};
 use warren_service::node_name;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::peers::Responses;
 use crate::state::Api;
 
@@ -33,12 +33,12 @@ fn unanswered<T>(api: &Api, responses: &Responses<T>) -> Vec<String> {
     responses.iter().filter(|(_, response)| response.is_err()).map(|(node, _)| node_name(&catalog, *node)).collect()
 }
 
-pub(crate) async fn local(Shared(api): Shared<Api>) -> Json<Vec<IncidentRow>> {
+pub(crate) async fn local(api: Api) -> Json<Vec<IncidentRow>> {
     Json(rows(&api))
 }
 
 /// `GET /api/incidents`.
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<IncidentsView> {
+pub(crate) async fn list(user: User, api: Api) -> Json<IncidentsView> {
     let responses = api.peers.get_all(&user.authorization, LOCAL, async { rows(&api) }).await;
     let unanswered = unanswered(&api, &responses);
     let mut incidents: Vec<IncidentRow> = responses.into_values().flatten().flatten().collect();
@@ -46,16 +46,12 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<Incidents
     Json(IncidentsView { incidents, unanswered })
 }
 
-pub(crate) async fn acknowledge_local(Shared(api): Shared<Api>, Path(id): Path<String>) -> Json<bool> {
+pub(crate) async fn acknowledge_local(api: Api, Path(id): Path<String>) -> Json<bool> {
     Json(api.cluster.incidents().acknowledge(&id))
 }
 
 /// `DELETE /api/incidents/{id}`.
-pub(crate) async fn acknowledge(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(id): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn acknowledge(user: User, api: Api, Path(id): Path<String>) -> ApiResult<StatusCode> {
     let (path, here) = (format!("{LOCAL}/{}", encode(&id)), async { api.cluster.incidents().acknowledge(&id) });
     let responses = api.peers.send_all(&user.authorization, Method::DELETE, &path, here).await;
     if responses.values().flatten().any(|found| *found) {

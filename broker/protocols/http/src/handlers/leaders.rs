@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::Json;
-use axum::extract::{Path, Query, State as Shared};
+use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use serde::Deserialize;
 use warren_catalog::{self as catalog, Command, Move, Node, Pattern, Queue, State};
@@ -13,21 +13,17 @@ use warren_replication::types::{NodeId, QueueId};
 use warren_service::node_name;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::nodes;
 use crate::state::Api;
 
 /// The progress of a node's drain.
-pub(crate) async fn view(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<Json<DrainView>, ApiError> {
+pub(crate) async fn view(user: User, api: Api, Path(name): Path<String>) -> ApiResult<Json<DrainView>> {
     let node = node(&api, &name)?;
     Ok(Json(view_of(&api, &user, node)))
 }
 
-fn node(api: &Api, name: &str) -> Result<NodeId, ApiError> {
+fn node(api: &Api, name: &str) -> ApiResult<NodeId> {
     let node = nodes::find(&api.cluster.catalog(), name).map(Node::id);
     node.ok_or_else(|| ApiError::not_found(format!("no node '{name}' in the cluster")))
 }
@@ -56,24 +52,16 @@ fn place(catalog: &State, queue: QueueId) -> Option<(String, String)> {
 }
 
 /// Hands over all queues that the node leads to other nodes, and gives it no new ones to lead.
-pub(crate) async fn drain(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<Json<DrainView>, ApiError> {
+pub(crate) async fn drain(user: User, api: Api, Path(name): Path<String>) -> ApiResult<Json<DrainView>> {
     set(&api, &user, name, true).await
 }
 
 /// Lets the node lead queues again, and cancels its decommissioning.
-pub(crate) async fn undrain(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<Json<DrainView>, ApiError> {
+pub(crate) async fn undrain(user: User, api: Api, Path(name): Path<String>) -> ApiResult<Json<DrainView>> {
     set(&api, &user, name, false).await
 }
 
-async fn set(api: &Api, user: &User, name: String, drained: bool) -> Result<Json<DrainView>, ApiError> {
+async fn set(api: &Api, user: &User, name: String, drained: bool) -> ApiResult<Json<DrainView>> {
     let node = node(api, &name)?;
     api.cluster.propose(&user.name, Command::Drain { node, drained }).await?;
     Ok(Json(view_of(api, user, node)))
@@ -98,7 +86,7 @@ pub(crate) struct Among {
 }
 
 impl Among {
-    fn moves(&self, api: &Api, user: &User) -> Result<Vec<(Move, MoveRow)>, ApiError> {
+    fn moves(&self, api: &Api, user: &User) -> ApiResult<Vec<(Move, MoveRow)>> {
         let pattern = |source: &str| {
             Pattern::check(source)
                 .map(|()| Pattern::new(source))
@@ -130,20 +118,12 @@ impl Among {
 }
 
 /// The queues that rebalancing would hand over.
-pub(crate) async fn unbalanced(
-    user: User,
-    Shared(api): Shared<Api>,
-    Query(among): Query<Among>,
-) -> Result<Json<Vec<MoveRow>>, ApiError> {
+pub(crate) async fn unbalanced(user: User, api: Api, Query(among): Query<Among>) -> ApiResult<Json<Vec<MoveRow>>> {
     Ok(Json(among.moves(&api, &user)?.into_iter().map(|(_, row)| row).collect()))
 }
 
 /// Rebalances the leaders, and returns the queues that are going to be handed over.
-pub(crate) async fn rebalance(
-    user: User,
-    Shared(api): Shared<Api>,
-    Query(among): Query<Among>,
-) -> Result<Json<Vec<MoveRow>>, ApiError> {
+pub(crate) async fn rebalance(user: User, api: Api, Query(among): Query<Among>) -> ApiResult<Json<Vec<MoveRow>>> {
     let (moves, rows): (Vec<Move>, Vec<MoveRow>) = among.moves(&api, &user)?.into_iter().unzip();
     if !moves.is_empty() {
         let moves = moves.into_iter().map(|step| (step.queue, step.epoch, step.to)).collect();
@@ -153,6 +133,6 @@ pub(crate) async fn rebalance(
 }
 
 /// RabbitMQ's request for rebalancing, whose response is empty.
-pub(crate) async fn rebalance_quietly(administrator: User, api: Shared<Api>) -> Result<StatusCode, ApiError> {
+pub(crate) async fn rebalance_quietly(administrator: User, api: Api) -> ApiResult<StatusCode> {
     rebalance(administrator, api, Query(Among::default())).await.map(|_| StatusCode::NO_CONTENT)
 }

@@ -2,9 +2,8 @@
 //! request does not name stay as they are; a negative number removes a limit.
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
 use warren_broker::update::update;
@@ -13,7 +12,7 @@ use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_definitions::limits::{amend_user, amend_vhost, of_user, of_vhost};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
 use crate::state::Api;
 
@@ -40,7 +39,7 @@ pub(crate) const PUT_USER: &[Field] = &[
 ];
 
 /// Parses a body of limits. It keeps all keys, so that unknown ones are rejected.
-fn named(bytes: &[u8]) -> Result<Map<String, Value>, ApiError> {
+fn named(bytes: &[u8]) -> ApiResult<Map<String, Value>> {
     serde_json::from_slice(bytes).map_err(|error| ApiError::bad_request(format!("not_json: {error}")))
 }
 
@@ -56,7 +55,7 @@ fn with_usage(api: &Api, tenant: &Tenant, mut row: Value) -> Value {
     row
 }
 
-pub(crate) async fn vhosts(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn vhosts(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(vhost_rows(&api, &user, None))
 }
 
@@ -72,16 +71,11 @@ fn vhost_rows(api: &Api, user: &User, only: Option<&str>) -> Vec<Value> {
         .collect()
 }
 
-pub(crate) async fn vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn vhost(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     list.answer(vhost_rows(&api, &user, Some(&name)))
 }
 
-pub(crate) async fn users(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn users(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(user_rows(&api, (!user.is_monitor()).then_some(user.name.as_str())))
 }
 
@@ -94,12 +88,7 @@ fn user_rows(api: &Api, only: Option<&str>) -> Vec<Value> {
         .collect()
 }
 
-pub(crate) async fn user(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn user(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     if name != user.name {
         user.require(Tag::Monitoring)?;
     }
@@ -116,7 +105,7 @@ pub(crate) trait Limits {
     fn subject(name: String) -> Subject;
 
     /// The command that applies `wanted` to the current limits of `name`.
-    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError>;
+    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> ApiResult<Command>;
 
     /// The command that removes all limits.
     fn clear(name: String) -> Command;
@@ -129,7 +118,7 @@ impl Limits for VhostLimits {
         Subject::VhostLimits(name)
     }
 
-    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
+    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> ApiResult<Command> {
         let known = catalog.vhost(&name).map(|vhost| vhost.limits);
         let mut limits = known.map_err(|_| ApiError::not_found("vhost_not_found"))?;
         amend_vhost(wanted, &mut limits)?;
@@ -149,7 +138,7 @@ impl Limits for UserLimits {
         Subject::User(name)
     }
 
-    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> Result<Command, ApiError> {
+    fn amend(catalog: &State, name: String, wanted: &Map<String, Value>) -> ApiResult<Command> {
         let known = catalog.user(&name).map(|user| user.limits);
         let mut limits = known.ok_or_else(|| ApiError::bad_request(format!("no_such_user: {name}")))?;
         amend_user(wanted, &mut limits)?;
@@ -168,7 +157,7 @@ pub(crate) async fn change<L: Limits>(
     by: &str,
     name: String,
     wanted: &Map<String, Value>,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let plan = |catalog: &State| L::amend(catalog, name.clone(), wanted).map(Some);
     update(&*api.cluster, by, L::subject(name.clone()), plan).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -176,28 +165,24 @@ pub(crate) async fn change<L: Limits>(
 
 pub(crate) async fn set<L: Limits>(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path(name): Path<String>,
     bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     change::<L>(&api, &user.name, name, &named(&bytes)?).await
 }
 
 pub(crate) async fn set_one<L: Limits>(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((name, limit)): Path<(String, String)>,
     bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let value = Body::read(&bytes, PUT)?.any("value");
     change::<L>(&api, &user.name, name, &one(limit, value)).await
 }
 
-pub(crate) async fn clear<L: Limits>(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn clear<L: Limits>(user: User, api: Api, Path(name): Path<String>) -> ApiResult<StatusCode> {
     api.cluster.propose(&user.name, L::clear(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -205,25 +190,21 @@ pub(crate) async fn clear<L: Limits>(
 /// Removes one limit. The request also succeeds for an unknown limit.
 pub(crate) async fn clear_one<L: Limits>(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((name, limit)): Path<(String, String)>,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let is_known = L::FIELDS.iter().any(|field| field.name == limit);
     let wanted = if is_known { one(limit, (-1).into()) } else { Map::new() };
     change::<L>(&api, &user.name, name, &wanted).await
 }
 
 /// Like [`clear_one`], but an unknown user is status 404 here and 400 when a limit is set.
-pub(crate) async fn clear_one_of_user(
-    user: User,
-    api: Shared<Api>,
-    path: Path<(String, String)>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn clear_one_of_user(user: User, api: Api, path: Path<(String, String)>) -> ApiResult<StatusCode> {
     let Path((name, _)) = &path;
     require_user(&api, name)?;
     clear_one::<UserLimits>(user, api, path).await
 }
 
-fn require_user(api: &Api, name: &str) -> Result<(), ApiError> {
+fn require_user(api: &Api, name: &str) -> ApiResult<()> {
     api.cluster.catalog().user(name).map(|_| ()).ok_or_else(|| ApiError::missing(format!("no user '{name}'")))
 }

@@ -6,16 +6,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{Method, StatusCode};
-use axum::response::Response;
 use serde_json::Value;
 use warren_amqp::uri::Uri;
 use warren_http_client::model::LinkRow;
 use warren_links::{From, Kind, LinkKey, LinkPlan, SHOVEL, Snapshot, To};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::health::date;
 use crate::handlers::ids;
 use crate::handlers::parameters;
@@ -28,7 +27,7 @@ use crate::state::Api;
 /// The path at which a node reports the links that it runs.
 pub(crate) const LOCAL: &str = peers::LINKS;
 
-pub(crate) async fn local(user: User, Shared(api): Shared<Api>) -> Json<Vec<LinkRow>> {
+pub(crate) async fn local(user: User, api: Api) -> Json<Vec<LinkRow>> {
     let mut rows = run_here(&api);
     let catalog = api.cluster.catalog();
     rows.retain(|row| user.sees(&catalog, &row.vhost));
@@ -143,12 +142,7 @@ fn id_of(row: &LinkRow) -> String {
 }
 
 /// The links of these kinds in one virtual host, or in all that the user may see.
-async fn some(
-    api: &Api,
-    user: &User,
-    vhost: Option<&str>,
-    is_wanted: fn(&str) -> bool,
-) -> Result<Vec<Value>, ApiError> {
+async fn some(api: &Api, user: &User, vhost: Option<&str>, is_wanted: fn(&str) -> bool) -> ApiResult<Vec<Value>> {
     let rows = everywhere(api, &user.authorization, is_wanted).await;
     let catalog = api.cluster.catalog();
     let seen =
@@ -169,26 +163,21 @@ fn is_federation(kind: &str) -> bool {
     kind == Kind::ExchangeFederation.name() || kind == Kind::QueueFederation.name()
 }
 
-pub(crate) async fn shovels(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn shovels(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, None, is_shovel).await?)
 }
 
-pub(crate) async fn shovels_of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn shovels_of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, Some(&vhost), is_shovel).await?)
 }
 
 /// Returns a list with one row, as RabbitMQ does.
 pub(crate) async fn shovel(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     list: Listing,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     let mut rows = some(&api, &user, Some(&vhost), is_shovel).await?;
     rows.retain(|row| row["name"] == name.as_str());
     if rows.is_empty() {
@@ -197,16 +186,11 @@ pub(crate) async fn shovel(
     list.answer(rows)
 }
 
-pub(crate) async fn federation(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn federation(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, None, is_federation).await?)
 }
 
-pub(crate) async fn federation_of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn federation_of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, Some(&vhost), is_federation).await?)
 }
 
@@ -214,22 +198,22 @@ fn is_down(row: &Value) -> bool {
     row["status"] != "running"
 }
 
-async fn down(api: &Api, user: &User, vhost: Option<&str>, list: &Listing) -> Result<Response, ApiError> {
+async fn down(api: &Api, user: &User, vhost: Option<&str>, list: &Listing) -> ApiResult {
     let mut rows = some(api, user, vhost, is_federation).await?;
     rows.retain(is_down);
     list.answer(rows)
 }
 
-pub(crate) async fn federation_down(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn federation_down(user: User, api: Api, list: Listing) -> ApiResult {
     down(&api, &user, None, &list).await
 }
 
 pub(crate) async fn federation_down_of_vhost(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path(vhost): Path<String>,
     list: Listing,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     down(&api, &user, Some(&vhost), &list).await
 }
 
@@ -244,23 +228,23 @@ pub(crate) async fn everywhere(api: &Api, authorization: &str, wanted: impl Fn(&
 /// RabbitMQ's request to create a shovel, which is a runtime parameter.
 pub(crate) async fn put_shovel(
     user: User,
-    api: Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     parameters::set(user, api, Path((SHOVEL.to_owned(), vhost, name)), bytes).await
 }
 
 pub(crate) async fn delete_shovel(
     user: User,
-    api: Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     parameters::clear(user, api, Path((SHOVEL.to_owned(), vhost, name))).await
 }
 
 /// Restarts a link if it runs on this node: it reconnects.
-pub(crate) async fn restart_here(Shared(api): Shared<Api>, uri: axum::http::Uri) -> Json<bool> {
+pub(crate) async fn restart_here(api: Api, uri: axum::http::Uri) -> Json<bool> {
     let query = Query::parse(uri.query());
     let text = |name: &str| query.raw(name).unwrap_or_default().to_owned();
     let kinds = [Kind::Shovel, Kind::ExchangeFederation, Kind::QueueFederation];
@@ -270,7 +254,7 @@ pub(crate) async fn restart_here(Shared(api): Shared<Api>, uri: axum::http::Uri)
 }
 
 /// Restarts a link at the node that runs it.
-async fn restart(api: &Api, user: &User, key: &LinkKey) -> Result<StatusCode, ApiError> {
+async fn restart(api: &Api, user: &User, key: &LinkKey) -> ApiResult<StatusCode> {
     let pairs = [("kind", key.kind.name()), ("vhost", &key.vhost), ("name", &key.name), ("upstream", &key.upstream)];
     let path = form_urlencoded::Serializer::new(format!("{LOCAL}?")).extend_pairs(pairs).finish();
     let here = async { api.links.restart(key) };
@@ -283,18 +267,18 @@ async fn restart(api: &Api, user: &User, key: &LinkKey) -> Result<StatusCode, Ap
 
 pub(crate) async fn restart_shovel(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     restart(&api, &user, &LinkKey { kind: Kind::Shovel, vhost, name, upstream: String::new() }).await
 }
 
 /// The link's `id` identifies it, so its node does not matter.
 pub(crate) async fn restart_federation(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, id, _)): Path<(String, String, String)>,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let rows = everywhere(&api, &user.authorization, is_federation).await;
     let row = rows.into_iter().find(|row| row.vhost == vhost && id_of(row) == id);
     let row = row.ok_or_else(|| ApiError::missing(format!("no running link '{id}' in vhost '{vhost}'")))?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,7 +23,7 @@ use warren_replication::types::QueueId;
 
 use crate::auth::User;
 use crate::auth::audit::Entry;
-use crate::error::{ApiError, refusal};
+use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::exchanges::name_of;
 use crate::state::Api;
 
@@ -61,10 +61,10 @@ pub(crate) fn channel(api: &Api, user: &User, vhost: &str) -> RequestChannel {
 
 pub(crate) async fn publish(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, path)): Path<(String, String)>,
     bytes: Bytes,
-) -> Result<Json<Value>, ApiError> {
+) -> ApiResult<Json<Value>> {
     let body = Body::read(&bytes, PUBLISH)?;
     let properties = properties(&body.object("properties"))?.encode();
     let payload = payload(&body)?;
@@ -80,7 +80,7 @@ pub(crate) async fn publish(
 }
 
 /// Publishes a message as the user. Every route that publishes goes through here.
-pub(crate) async fn send(api: &Api, user: &User, vhost: &str, publish: Publish) -> Result<Published, ApiError> {
+pub(crate) async fn send(api: &Api, user: &User, vhost: &str, publish: Publish) -> ApiResult<Published> {
     channel(api, user, vhost).publish(publish).await.map_err(|error| match error {
         PublishError::Channel(ChannelError::Operation(error)) => refused(error),
         PublishError::Channel(error) => error.into(),
@@ -100,7 +100,7 @@ pub(crate) fn refused(error: OperationError) -> ApiError {
     }
 }
 
-fn payload(body: &Body) -> Result<Bytes, ApiError> {
+fn payload(body: &Body) -> ApiResult<Bytes> {
     let payload = body.any("payload");
     let payload = payload.as_str().ok_or_else(|| ApiError::bad_request("payload_not_string"))?;
     match body.text_or_empty("payload_encoding") {
@@ -114,7 +114,7 @@ fn payload(body: &Body) -> Result<Bytes, ApiError> {
 }
 
 /// Reads message properties by their names. Unknown ones are ignored.
-fn properties(fields: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError> {
+fn properties(fields: &Map<String, Value>) -> ApiResult<PropertiesBuilder> {
     let text = |key: &str| match fields.get(key) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) if text.len() <= u8::MAX.into() => Ok(Some(Bytes::from(text.clone()))),
@@ -156,7 +156,7 @@ fn properties(fields: &Map<String, Value>) -> Result<PropertiesBuilder, ApiError
 }
 
 /// Parses `ackmode`, which determines what happens to the fetched messages.
-fn disposition(mode: &str) -> Result<Disposition, ApiError> {
+fn disposition(mode: &str) -> ApiResult<Disposition> {
     match mode {
         "ack_requeue_true" | "reject_requeue_true" => Ok(Disposition::Requeue),
         "ack_requeue_false" => Ok(Disposition::Ack),
@@ -169,7 +169,7 @@ fn disposition(mode: &str) -> Result<Disposition, ApiError> {
 }
 
 /// Finds a queue and checks that the user may fetch messages from it, with the errors of RabbitMQ's API.
-pub(crate) fn queue(api: &Api, user: &User, vhost: &str, name: &str) -> Result<QueueId, ApiError> {
+pub(crate) fn queue(api: &Api, user: &User, vhost: &str, name: &str) -> ApiResult<QueueId> {
     let catalog = api.cluster.catalog();
     if let Err(missing) = catalog.queue_named(vhost, name) {
         return Err(ApiError::not_found(format!("NOT_FOUND - {missing}")));
@@ -188,10 +188,10 @@ pub(crate) fn queue(api: &Api, user: &User, vhost: &str, name: &str) -> Result<Q
 pub(crate) async fn get(
     user: User,
     Extension(audit): Extension<Entry>,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
-) -> Result<Json<Vec<Value>>, ApiError> {
+) -> ApiResult<Json<Vec<Value>>> {
     let body = Body::read(&bytes, GET)?;
     let disposition = disposition(body.text_or_empty("ackmode"))?;
     let as_text = match body.text_or_empty("encoding") {

@@ -1,12 +1,11 @@
 //! Routes for Prometheus.
 
-use axum::extract::State as Shared;
 use axum::http::{StatusCode, Uri, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_metrics::Scope;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::request::Query;
 use crate::state::Api;
 
@@ -17,22 +16,22 @@ pub(crate) const DETAILED: &[Field] = &[
 ];
 
 /// RabbitMQ's metrics, by default as sums, and Warren's metrics of the largest queues.
-pub(crate) async fn show(Shared(api): Shared<Api>) -> Result<Response, ApiError> {
+pub(crate) async fn show(api: Api) -> ApiResult {
     render(&api, if api.settings.per_object_metrics { &Scope::Everything } else { &Scope::Sums }).await
 }
 
 /// RabbitMQ's metrics, with a sample for each object.
-pub(crate) async fn per_object(Shared(api): Shared<Api>) -> Result<Response, ApiError> {
+pub(crate) async fn per_object(api: Api) -> ApiResult {
     render(&api, &Scope::Objects).await
 }
 
 /// The same for the requested families only.
-pub(crate) async fn detailed(Shared(api): Shared<Api>, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn detailed(api: Api, uri: Uri) -> ApiResult {
     let values = |name| Query::all(uri.query(), name).collect();
     render(&api, &Scope::Families(values("family"), values("vhost"))).await
 }
 
-async fn render(api: &Api, scope: &Scope) -> Result<Response, ApiError> {
+async fn render(api: &Api, scope: &Scope) -> ApiResult {
     let text = api.metrics.render(scope, api.standby.local_lag()).await;
     let text = text.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())

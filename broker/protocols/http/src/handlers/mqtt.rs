@@ -2,9 +2,8 @@
 //! The `monitoring` tag shows all of them, and administrators delete any.
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
-use axum::response::Response;
 use serde::Deserialize;
 use serde_json::json;
 use warren_definitions::fields::{Field, Kind, optional, required};
@@ -13,7 +12,7 @@ use warren_mqtt_state::Owners;
 use warren_service::{PeerError, node_name};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
 use crate::request::Query;
 use crate::state::Api;
@@ -51,17 +50,12 @@ fn owners(user: &User, includes_others: bool) -> Owners {
     if includes_others { Owners::ALL } else { Owners::only(user.principal()) }
 }
 
-fn filter(uri: &Uri) -> Result<String, ApiError> {
+fn filter(uri: &Uri) -> ApiResult<String> {
     let filter = Query::parse(uri.query()).raw("filter").map(str::to_owned);
     filter.ok_or_else(|| ApiError::bad_request("the query parameter 'filter' is required"))
 }
 
-pub(crate) async fn sessions(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(scope): Path<Scope>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn sessions(user: User, api: Api, Path(scope): Path<Scope>, list: Listing) -> ApiResult {
     let mut rows = Vec::new();
     for vhost in scope.vhosts(&api, &user) {
         rows.extend(
@@ -71,20 +65,12 @@ pub(crate) async fn sessions(
     list.answer(rows)
 }
 
-pub(crate) async fn session(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-) -> Result<Json<MqttSession>, ApiError> {
+pub(crate) async fn session(user: User, api: Api, Path((vhost, name)): Named) -> ApiResult<Json<MqttSession>> {
     let found = api.mqtt.sessions(&vhost, Some(&name), &owners(&user, user.is_monitor())).await?.pop();
     found.map(Json).ok_or_else(|| ApiError::missing(format!("no MQTT session '{name}' in vhost '{vhost}'")))
 }
 
-pub(crate) async fn delete_session(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete_session(user: User, api: Api, Path((vhost, name)): Named) -> ApiResult<StatusCode> {
     api.mqtt.delete_session(&vhost, &name, &owners(&user, user.is_administrator())).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -95,18 +81,13 @@ fn direct(api: &Api, user: &User, scope: &Scope) -> Vec<MqttSubscription> {
     scope.vhosts(api, user).into_iter().flat_map(of_vhost).collect()
 }
 
-pub(crate) async fn local(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<Vec<MqttSubscription>> {
+pub(crate) async fn local(user: User, api: Api, uri: Uri) -> Json<Vec<MqttSubscription>> {
     let query = Query::parse(uri.query());
     let [vhost, name] = ["vhost", "name"].map(|key| query.raw(key).map(str::to_owned));
     Json(direct(&api, &user, &Scope { vhost, name }))
 }
 
-pub(crate) async fn subscriptions(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(scope): Path<Scope>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn subscriptions(user: User, api: Api, Path(scope): Path<Scope>, list: Listing) -> ApiResult {
     let (vhosts, mut rows) = (scope.vhosts(&api, &user), Vec::new());
     // This includes clusters with nodes of earlier releases, which lack the route.
     if vhosts.is_empty() {
@@ -138,22 +119,16 @@ pub(crate) async fn subscriptions(
 
 pub(crate) async fn delete_subscription(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Named,
     uri: Uri,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let owners = owners(&user, user.is_administrator());
     api.mqtt.delete_subscription(&user.access(&vhost), (&name, &filter(&uri)?), &owners).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn retained(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(scope): Path<Scope>,
-    uri: Uri,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn retained(user: User, api: Api, Path(scope): Path<Scope>, uri: Uri, list: Listing) -> ApiResult {
     let (query, mut rows) = (Query::parse(uri.query()), Vec::new());
     for vhost in scope.vhosts(&api, &user) {
         rows.extend(api.mqtt.retained(&user.access(&vhost), query.text("filter")).await?.iter().map(|row| json!(row)));
@@ -161,19 +136,15 @@ pub(crate) async fn retained(
     list.answer(rows)
 }
 
-pub(crate) async fn message(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, topic)): Named,
-) -> Result<Json<MqttRetained>, ApiError> {
+pub(crate) async fn message(user: User, api: Api, Path((vhost, topic)): Named) -> ApiResult<Json<MqttRetained>> {
     Ok(Json(api.mqtt.retained_message(&user.access(&vhost), &topic).await?))
 }
 
 pub(crate) async fn delete_retained(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path(vhost): Path<String>,
     uri: Uri,
-) -> Result<Json<MqttDeleted>, ApiError> {
+) -> ApiResult<Json<MqttDeleted>> {
     Ok(Json(MqttDeleted { deleted: api.mqtt.delete_retained(&user.access(&vhost), &filter(&uri)?).await? }))
 }

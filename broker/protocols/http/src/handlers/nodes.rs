@@ -1,8 +1,8 @@
 //! The cluster's nodes, and the removal of one.
 
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
 use warren_catalog::{Node, State};
@@ -15,7 +15,7 @@ use warren_service::node_name;
 
 use crate::auth::User;
 use crate::dialect::wants_objects;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::overview::Reports;
 use crate::handlers::{connectivity, overview, spans};
 use crate::listing::Listing;
@@ -45,7 +45,7 @@ pub(crate) fn find<'a>(catalog: &'a State, given: &str) -> Option<&'a Node> {
 }
 
 /// Like [`find`], among the nodes of [`Cluster::nodes`](warren_service::Cluster::nodes).
-pub(crate) fn find_row<'a>(nodes: &'a [NodeRow], given: &str) -> Result<&'a NodeRow, ApiError> {
+pub(crate) fn find_row<'a>(nodes: &'a [NodeRow], given: &str) -> ApiResult<&'a NodeRow> {
     let name = resolve_node(nodes.iter().map(|node| node.name.as_str()), given);
     let node = nodes.iter().find(|node| Some(node.name.as_str()) == name);
     node.ok_or_else(|| ApiError::missing(format!("no node '{given}' in the cluster")))
@@ -132,13 +132,7 @@ fn extend(map: &mut Value, with: Value) {
     }
 }
 
-pub(crate) async fn list(
-    user: User,
-    Shared(api): Shared<Api>,
-    headers: HeaderMap,
-    uri: Uri,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, headers: HeaderMap, uri: Uri, list: Listing) -> ApiResult {
     if wants_objects(&headers) {
         let unowned_links = {
             let catalog = api.cluster.catalog();
@@ -168,7 +162,7 @@ pub(crate) async fn list(
 }
 
 /// A node; with samples of its levels, if a span is given.
-async fn named(api: &Api, user: &User, name: &str, span: Option<Span>) -> Result<Value, ApiError> {
+async fn named(api: &Api, user: &User, name: &str, span: Option<Span>) -> ApiResult<Value> {
     let nodes = view(api).nodes;
     let node = find_row(&nodes, name)?;
     let responses = overview::everywhere(api, user, span).await;
@@ -181,13 +175,7 @@ async fn named(api: &Api, user: &User, name: &str, span: Option<Span>) -> Result
     Ok(row)
 }
 
-pub(crate) async fn one(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    uri: Uri,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one(user: User, api: Api, Path(name): Path<String>, uri: Uri, list: Listing) -> ApiResult {
     let query = Query::parse(uri.query());
     let mut row = named(&api, &user, &name, spans::parse(&query, "node_stats")?).await?;
     if query.flag("memory") {
@@ -240,32 +228,20 @@ fn memory_of(row: &Value, relative: bool) -> Value {
     Value::Object(memory)
 }
 
-async fn memory_in(api: &Api, user: &User, name: &str, relative: bool) -> Result<axum::Json<Value>, ApiError> {
+async fn memory_in(api: &Api, user: &User, name: &str, relative: bool) -> ApiResult<axum::Json<Value>> {
     let row = named(api, user, name, None).await?;
     Ok(axum::Json(json!({"memory": memory_of(&row, relative)})))
 }
 
-pub(crate) async fn memory(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<axum::Json<Value>, ApiError> {
+pub(crate) async fn memory(user: User, api: Api, Path(name): Path<String>) -> ApiResult<axum::Json<Value>> {
     memory_in(&api, &user, &name, false).await
 }
 
-pub(crate) async fn relative_memory(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<axum::Json<Value>, ApiError> {
+pub(crate) async fn relative_memory(user: User, api: Api, Path(name): Path<String>) -> ApiResult<axum::Json<Value>> {
     memory_in(&api, &user, &name, true).await
 }
 
-pub(crate) async fn forget(
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    uri: Uri,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn forget(api: Api, Path(name): Path<String>, uri: Uri) -> ApiResult<StatusCode> {
     let node = find(&api.cluster.catalog(), &name).map(Node::id);
     let node = node.ok_or_else(|| ApiError::not_found(format!("no node '{name}' in the cluster")))?;
     api.control.forget(node, Query::parse(uri.query()).flag("force")).await?;

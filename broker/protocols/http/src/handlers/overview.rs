@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::extract::State as Shared;
 use axum::http::Uri;
-use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::descriptors;
@@ -18,7 +16,7 @@ use warren_service::PeerError;
 use warren_service::{NodeStats, globals, node_name};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::ApiResult;
 use crate::handlers::stats::counted;
 use crate::handlers::{clients, exchanges, queues, spans};
 use crate::listing::Listing;
@@ -54,7 +52,7 @@ pub(crate) struct NodeReport {
     pub(crate) ended: Vec<(Process, Samples)>,
 }
 
-pub(crate) async fn local(Shared(api): Shared<Api>, uri: Uri) -> Result<Json<NodeReport>, ApiError> {
+pub(crate) async fn local(api: Api, uri: Uri) -> ApiResult<Json<NodeReport>> {
     let span = spans::parse(&Query::parse(uri.query()), "samples")?;
     Ok(Json(here(&api, span).await))
 }
@@ -119,7 +117,7 @@ pub(crate) fn exchange_types() -> Value {
 }
 
 /// `GET /api/overview`.
-pub(crate) async fn show(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiResult {
     let query = Query::parse(uri.query());
     let spans = (spans::parse(&query, "lengths")?, spans::parse(&query, "msg_rates")?);
     // Nodes keep samples for the whole cluster only.

@@ -2,7 +2,7 @@
 //! uses the API like every other client; `sessions.rs` keeps its users logged in.
 
 use axum::Router;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -48,7 +48,7 @@ pub(crate) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
 }
 
 /// The page at `/`. It may ask the other nodes whether they are there, for when this one is gone.
-pub(crate) async fn show(Shared(api): Shared<Api>, headers: HeaderMap) -> Response {
+pub(crate) async fn show(api: Api, headers: HeaderMap) -> Response {
     index(&headers, &others(&api, &headers))
 }
 

@@ -2,7 +2,7 @@
 //! own.
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use warren_definitions::policies;
 use warren_service::globals::{self, CLUSTER_ID, CLUSTER_NAME};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::limits;
 use crate::listing::Listing;
 use crate::state::Api;
@@ -38,47 +38,37 @@ fn some(api: &Api, user: &User, component: Option<&str>, vhost: Option<&str>) ->
     rows
 }
 
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, None, None))
 }
 
-pub(crate) async fn of_component(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(component): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_component(user: User, api: Api, Path(component): Path<String>, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, Some(&component), None))
 }
 
 pub(crate) async fn of_vhost(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((component, vhost)): Path<(String, String)>,
     list: Listing,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     list.answer(some(&api, &user, Some(&component), Some(&vhost)))
 }
 
 /// Path parameters: component, vhost, name.
 type Named = Path<(String, String, String)>;
 
-pub(crate) async fn one(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((component, vhost, name)): Named,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one(user: User, api: Api, Path((component, vhost, name)): Named, list: Listing) -> ApiResult {
     let found = some(&api, &user, Some(&component), Some(&vhost)).into_iter().find(|row| row["name"] == name.as_str());
     Ok(list.one(found.ok_or_else(|| ApiError::missing(format!("no parameter '{name}'")))?))
 }
 
 pub(crate) async fn set(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((component, vhost, name)): Named,
     bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let value = Body::read(&bytes, PUT)?.any("value");
     let status = |is_new| if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
     if component == VHOST_LIMITS {
@@ -111,11 +101,7 @@ pub(crate) async fn set(
     Ok(status(is_new))
 }
 
-pub(crate) async fn clear(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((component, vhost, name)): Named,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn clear(user: User, api: Api, Path((component, vhost, name)): Named) -> ApiResult<StatusCode> {
     if component == VHOST_LIMITS {
         user.require(Tag::Administrator)?;
         let lifted = limits::PUT_VHOST.iter().map(|limit| (limit.name.to_owned(), (-1).into())).collect();
@@ -135,32 +121,23 @@ pub(crate) async fn clear(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn list_global(Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list_global(api: Api, list: Listing) -> ApiResult {
     let globals = globals::all(&api.cluster.catalog(), api.cluster.configured_name());
     list.answer(globals.into_iter().map(|(name, value)| json!({"name": name, "value": value})).collect())
 }
 
-pub(crate) async fn one_global(
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one_global(api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     let value = globals::all(&api.cluster.catalog(), api.cluster.configured_name()).remove(&name);
     let value = value.ok_or_else(|| ApiError::missing(format!("no global parameter '{name}'")))?;
     Ok(list.one(json!({"name": name, "value": value})))
 }
 
-pub(crate) async fn set_global(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn set_global(user: User, api: Api, Path(name): Path<String>, bytes: Bytes) -> ApiResult<StatusCode> {
     put_global(&api, &user.name, &name, &Body::read(&bytes, PUT)?.any("value")).await
 }
 
 /// Sets a parameter of the cluster; returns status 201 if it is new.
-pub(crate) async fn put_global(api: &Api, by: &str, name: &str, value: &Value) -> Result<StatusCode, ApiError> {
+pub(crate) async fn put_global(api: &Api, by: &str, name: &str, value: &Value) -> ApiResult<StatusCode> {
     if name == CLUSTER_ID {
         return Err(ApiError::bad_request("the cluster's id cannot be changed"));
     }
@@ -176,11 +153,7 @@ pub(crate) async fn put_global(api: &Api, by: &str, name: &str, value: &Value) -
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
 
-pub(crate) async fn clear_global(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn clear_global(user: User, api: Api, Path(name): Path<String>) -> ApiResult<StatusCode> {
     let key = globals::key(&name);
     let is_set = api.cluster.catalog().parameters().get(&key).is_some();
     if !is_set && name != CLUSTER_NAME {
@@ -192,11 +165,11 @@ pub(crate) async fn clear_global(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn name(Shared(api): Shared<Api>, list: Listing) -> Response {
+pub(crate) async fn name(api: Api, list: Listing) -> Response {
     list.one(json!({"name": globals::cluster_name(&*api.cluster)}))
 }
 
-pub(crate) async fn rename(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<StatusCode, ApiError> {
+pub(crate) async fn rename(user: User, api: Api, bytes: Bytes) -> ApiResult<StatusCode> {
     let body = Body::read(&bytes, RENAME)?;
     put_global(&api, &user.name, CLUSTER_NAME, &body.text_or_empty("name").into()).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -2,9 +2,8 @@
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::response::Response;
 use serde_json::Value;
 use warren_definitions::fields::Body;
 use warren_definitions::policies::{self, FIELDS, read, rows};
@@ -12,7 +11,7 @@ use warren_http_client::model::PolicyDiff;
 use warren_policy::Policy;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
 use crate::state::Api;
 
@@ -22,83 +21,51 @@ fn some(api: &Api, user: &User, operators: bool, vhost: Option<&str>) -> Vec<Val
     rows.filter(|row| user.sees(&catalog, row["vhost"].as_str().unwrap_or_default())).collect()
 }
 
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, false, None))
 }
 
-pub(crate) async fn of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, false, Some(&vhost)))
 }
 
-pub(crate) async fn operators(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn operators(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, true, None))
 }
 
-pub(crate) async fn operators_of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn operators_of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     list.answer(some(&api, &user, true, Some(&vhost)))
 }
 
-fn named(api: &Api, user: &User, operators: bool, vhost: &str, name: &str) -> Result<Value, ApiError> {
+fn named(api: &Api, user: &User, operators: bool, vhost: &str, name: &str) -> ApiResult<Value> {
     let found = some(api, user, operators, Some(vhost)).into_iter().find(|row| row["name"] == name);
     found.ok_or_else(|| ApiError::missing(format!("no policy '{name}' in vhost '{vhost}'")))
 }
 
 type Named = Path<(String, String)>;
 
-pub(crate) async fn one(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one(user: User, api: Api, Path((vhost, name)): Named, list: Listing) -> ApiResult {
     Ok(list.one(named(&api, &user, false, &vhost, &name)?))
 }
 
-pub(crate) async fn one_operators(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one_operators(user: User, api: Api, Path((vhost, name)): Named, list: Listing) -> ApiResult {
     Ok(list.one(named(&api, &user, true, &vhost, &name)?))
 }
 
-pub(crate) async fn put(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn put(user: User, api: Api, Path((vhost, name)): Named, bytes: Bytes) -> ApiResult<StatusCode> {
     set(&api, &user.name, vhost, name, false, &Body::read(&bytes, FIELDS)?).await
 }
 
 pub(crate) async fn put_operators(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Named,
     bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     set(&api, &user.name, vhost, name, true, &Body::read(&bytes, FIELDS)?).await
 }
 
-async fn set(
-    api: &Api,
-    by: &str,
-    vhost: String,
-    name: String,
-    operator: bool,
-    body: &Body,
-) -> Result<StatusCode, ApiError> {
+async fn set(api: &Api, by: &str, vhost: String, name: String, operator: bool, body: &Body) -> ApiResult<StatusCode> {
     let is_new = policies::set(&*api.cluster, by, vhost, name, operator, body).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
@@ -106,19 +73,19 @@ async fn set(
 /// The changes that the policy in the body would make; without a body, those of its removal.
 pub(crate) async fn diff(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Named,
     bytes: Bytes,
-) -> Result<Json<PolicyDiff>, ApiError> {
+) -> ApiResult<Json<PolicyDiff>> {
     difference(&api, &user, &vhost, &name, false, &bytes)
 }
 
 pub(crate) async fn diff_operators(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Named,
     bytes: Bytes,
-) -> Result<Json<PolicyDiff>, ApiError> {
+) -> ApiResult<Json<PolicyDiff>> {
     difference(&api, &user, &vhost, &name, true, &bytes)
 }
 
@@ -129,7 +96,7 @@ fn difference(
     name: &str,
     operator: bool,
     bytes: &[u8],
-) -> Result<Json<PolicyDiff>, ApiError> {
+) -> ApiResult<Json<PolicyDiff>> {
     let catalog = api.cluster.catalog();
     let is = |other: &Policy| (other.vhost.as_str(), other.name.as_str(), other.operator) == (vhost, name, operator);
     let mut policies: Vec<Policy> = catalog.policies().iter().filter(|other| !is(other)).cloned().collect();
@@ -139,25 +106,17 @@ fn difference(
     Ok(Json(warren_policy_file::diff(&catalog, policies, &|vhost| user.sees(&catalog, vhost))))
 }
 
-async fn remove(api: &Api, by: &str, vhost: &str, name: &str, operator: bool) -> Result<StatusCode, ApiError> {
+async fn remove(api: &Api, by: &str, vhost: &str, name: &str, operator: bool) -> ApiResult<StatusCode> {
     match policies::remove(&*api.cluster, by, vhost, name, operator).await? {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::missing(format!("no policy '{name}' in vhost '{vhost}'"))),
     }
 }
 
-pub(crate) async fn delete(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete(user: User, api: Api, Path((vhost, name)): Named) -> ApiResult<StatusCode> {
     remove(&api, &user.name, &vhost, &name, false).await
 }
 
-pub(crate) async fn delete_operators(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete_operators(user: User, api: Api, Path((vhost, name)): Named) -> ApiResult<StatusCode> {
     remove(&api, &user.name, &vhost, &name, true).await
 }

@@ -5,9 +5,9 @@ use std::path::Path as FilePath;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Query, State as Shared};
+use axum::extract::Query;
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use serde::Deserialize;
 use warren_broker::sites;
 use warren_catalog::links::LinkConflict;
@@ -22,7 +22,7 @@ use warren_service::node_name;
 
 use crate::auth::User;
 use crate::dialect::wants_objects;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::{health, nodes, policies, queues};
 use crate::listing::Listing;
 use crate::request::parse_json;
@@ -30,16 +30,11 @@ use crate::state::Api;
 
 /// `GET /api/policies`: RabbitMQ's list, or the set with its revision for clients that ask for
 /// Warren's form.
-pub(crate) async fn list(
-    user: User,
-    api: Shared<Api>,
-    headers: HeaderMap,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, headers: HeaderMap, list: Listing) -> ApiResult {
     if !wants_objects(&headers) {
         return policies::list(user, api, list).await;
     }
-    let catalog = api.0.cluster.catalog();
+    let catalog = api.cluster.catalog();
     let policies = catalog.policies();
     let seen = policies.iter().filter(|policy| user.sees(&catalog, &policy.vhost));
     let view = PoliciesView { revision: policies.revision(), policies: seen.map(warren_policy_file::row).collect() };
@@ -58,10 +53,7 @@ fn default_vhost() -> String {
 
 /// For load balancers: whether this node serves AMQP clients of a vhost. Backups do not, nor does
 /// any node of a drained site.
-pub(crate) async fn is_primary(
-    Shared(api): Shared<Api>,
-    Query(Vhost { vhost }): Query<Vhost>,
-) -> Result<Json<HealthView>, ApiError> {
+pub(crate) async fn is_primary(api: Api, Query(Vhost { vhost }): Query<Vhost>) -> ApiResult<Json<HealthView>> {
     let unavailable = |reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason);
     health::check_serving(&api)?;
     // A node that is cut off does not learn that another node has become the primary (§6.7).
@@ -90,7 +82,7 @@ pub(crate) async fn is_primary(
 }
 
 /// The changes that a policy file would make.
-pub(crate) async fn diff(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<PolicyDiff>, ApiError> {
+pub(crate) async fn diff(user: User, api: Api, body: Bytes) -> ApiResult<Json<PolicyDiff>> {
     let PolicyText { file, text } = parse_json(&body)?;
     let wanted = parse(&file, text)?;
     let catalog = api.cluster.catalog();
@@ -98,7 +90,7 @@ pub(crate) async fn diff(user: User, Shared(api): Shared<Api>, body: Bytes) -> R
 }
 
 /// Makes another node the primary of a primary-backup policy.
-pub(crate) async fn move_primary(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
+pub(crate) async fn move_primary(user: User, api: Api, body: Bytes) -> ApiResult<Json<()>> {
     let MovePrimary { vhost, policy, node } = parse_json(&body)?;
     let to = nodes::find(&api.cluster.catalog(), &node).map(Node::id);
     let to = to.ok_or_else(|| ApiError::not_found(format!("no node '{node}'")))?;
@@ -107,11 +99,7 @@ pub(crate) async fn move_primary(user: User, Shared(api): Shared<Api>, body: Byt
     Ok(Json(()))
 }
 
-pub(crate) async fn apply(
-    user: User,
-    Shared(api): Shared<Api>,
-    body: Bytes,
-) -> Result<Json<PoliciesApplied>, ApiError> {
+pub(crate) async fn apply(user: User, api: Api, body: Bytes) -> ApiResult<Json<PoliciesApplied>> {
     let PolicyText { file, text } = parse_json(&body)?;
     let policies = parse(&file, text)?;
     if let Some(conflict) = new_conflict(&api.cluster.catalog(), &policies) {
@@ -131,7 +119,7 @@ fn new_conflict(catalog: &State, policies: &[Policy]) -> Option<LinkConflict> {
 }
 
 /// Parses the text of a policy file that a client has read.
-fn parse(file: &str, text: String) -> Result<Vec<Policy>, ApiError> {
+fn parse(file: &str, text: String) -> ApiResult<Vec<Policy>> {
     let parsed = warren_policy_file::parse(FilePath::new(file), text)
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
     Ok(parsed.policies)
@@ -143,11 +131,7 @@ pub(crate) struct Which {
     queue: String,
 }
 
-pub(crate) async fn explain(
-    user: User,
-    Shared(api): Shared<Api>,
-    Query(which): Query<Which>,
-) -> Result<Json<Explanation>, ApiError> {
+pub(crate) async fn explain(user: User, api: Api, Query(which): Query<Which>) -> ApiResult<Json<Explanation>> {
     let catalog = api.cluster.catalog();
     user.check(&catalog, &which.vhost)?;
     // An explanation names every policy that it is given, including those of other virtual hosts.

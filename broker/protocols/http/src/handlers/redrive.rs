@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use warren_broker::redrive::{Redrive, RedriveError, Redriven, run};
 use warren_catalog::Refusal;
 use warren_definitions::fields::{Body, Field, Kind, optional};
 use warren_http_client::model::RedriveRow;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::messages::{queue, refused};
 use crate::state::Api;
 
@@ -28,10 +28,10 @@ const REST: Duration = Duration::from_secs(35);
 
 pub(crate) async fn redrive(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
-) -> Result<Json<RedriveRow>, ApiError> {
+) -> ApiResult<Json<RedriveRow>> {
     let body = Body::read(&bytes, REDRIVE)?;
     let max_messages = match body.number("count") {
         None => u64::MAX,

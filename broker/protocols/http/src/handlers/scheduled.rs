@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
 use warren_broker::shard::ScheduledMessage;
@@ -19,7 +19,7 @@ use warren_replication::types::{NodeId, QueueId};
 use warren_service::PeerError;
 
 use crate::auth::User;
-use crate::error::{ApiError, refusal};
+use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::messages;
 use crate::request::{Query, parse_json};
 use crate::state::Api;
@@ -46,7 +46,7 @@ type Named = Path<(String, String)>;
 type Single = Path<(String, String, String)>;
 
 /// Finds the delay queue of an exchange and its leader's node, for a user who may read from it.
-fn room(api: &Api, user: &User, vhost: &str, exchange: &str) -> Result<(QueueId, Option<NodeId>), ApiError> {
+fn room(api: &Api, user: &User, vhost: &str, exchange: &str) -> ApiResult<(QueueId, Option<NodeId>)> {
     let catalog = api.cluster.catalog();
     let found = catalog.exchange(vhost, exchange).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
     let room = found.delay_queue().ok_or_else(|| not_delayed(exchange))?;
@@ -72,7 +72,7 @@ struct Page {
 }
 
 impl Page {
-    fn read(uri: &Uri) -> Result<Self, ApiError> {
+    fn read(uri: &Uri) -> ApiResult<Self> {
         let query = Query::parse(uri.query());
         let after = match query.text("after") {
             None => (0, 0),
@@ -106,11 +106,7 @@ fn row(message: ScheduledMessage) -> ScheduledRow {
 }
 
 /// This node's answer to another one; `null` unless it leads the delay queue.
-pub(crate) async fn local(
-    user: User,
-    Shared(api): Shared<Api>,
-    uri: Uri,
-) -> Result<Json<Option<ScheduledPage>>, ApiError> {
+pub(crate) async fn local(user: User, api: Api, uri: Uri) -> ApiResult<Json<Option<ScheduledPage>>> {
     let query = Query::parse(uri.query());
     let (vhost, exchange) = (query.raw("vhost").unwrap_or_default(), query.raw("exchange").unwrap_or_default());
     let (room, _) = user.resolve(|| room(&api, &user, vhost, exchange)).await?;
@@ -119,10 +115,10 @@ pub(crate) async fn local(
 
 pub(crate) async fn list(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, exchange)): Named,
     uri: Uri,
-) -> Result<Json<ScheduledPage>, ApiError> {
+) -> ApiResult<Json<ScheduledPage>> {
     let page = Page::read(&uri)?;
     let (room, leader) = user.resolve(|| room(&api, &user, &vhost, &exchange)).await?;
     let silent = |why: &str| {
@@ -142,20 +138,16 @@ pub(crate) async fn list(
     }
 }
 
-pub(crate) async fn cancel(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, exchange, id)): Single,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn cancel(user: User, api: Api, Path((vhost, exchange, id)): Single) -> ApiResult<StatusCode> {
     change(&api, &user, &vhost, &exchange, &id, [(schedule::HEADER, Value::from("cancel"))].into()).await
 }
 
 pub(crate) async fn reschedule(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, exchange, id)): Single,
     bytes: axum::body::Bytes,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let pause = match parse_json::<Rescheduling>(&bytes)? {
         Rescheduling { delay: Some(delay), at: None } => delay,
@@ -181,7 +173,7 @@ async fn change(
     exchange: &str,
     id: &str,
     headers: FieldTable,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     {
         let catalog = api.cluster.catalog();
         let found = catalog.exchange(vhost, exchange).map_err(|refusal| ApiError::missing(refusal.to_string()))?;

@@ -1,24 +1,18 @@
 //! The sessions and links of an AMQP 1.0 connection, with RabbitMQ's fields.
 
-use axum::extract::{Path, State as Shared};
-use axum::response::Response;
+use axum::extract::Path;
 use serde_json::{Value, json};
 use warren_broker::arguments::from_wire;
 use warren_client_layer::report::{LinkReport, SessionReport};
 use warren_definitions::arguments::to_json;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::clients::{Kind, Of, all, named};
 use crate::listing::Listing;
 use crate::state::Api;
 
-pub(crate) async fn of_connection(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_connection(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     let sessions = all(&api, &user, Kind::Sessions, Of::Connection(name.clone())).await;
     if sessions.is_empty()
         && !named(&api, &user, name).await?["protocol"].as_str().is_some_and(|it| it.ends_with("AMQP 1-0"))

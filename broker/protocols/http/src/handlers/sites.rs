@@ -2,7 +2,7 @@
 //! this site, and giving up another one for lost.
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use warren_amqp::uri::Uri;
 use warren_broker::sites;
 use warren_catalog::Command;
@@ -11,12 +11,12 @@ use warren_links::Kind;
 use warren_policy::{Link, Scope};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::{links, queues};
 use crate::state::Api;
 
 /// All other sites, with links and waiting messages in both directions.
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>) -> Json<SitesView> {
+pub(crate) async fn list(user: User, api: Api) -> Json<SitesView> {
     let links = links::everywhere(&api, &user.authorization, is_of_site).await;
     let responses = queues::reports::ask_led(&api, &user.authorization, None).await;
     let here = api.cluster.configured_name().to_owned();
@@ -112,11 +112,7 @@ fn is_of_site(kind: &str) -> bool {
 
 /// Gives up a site for lost: messages reserved for it are available to all consumers again, and its
 /// links are refused.
-pub(crate) async fn give_up(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(site): Path<String>,
-) -> Result<Json<()>, ApiError> {
+pub(crate) async fn give_up(user: User, api: Api, Path(site): Path<String>) -> ApiResult<Json<()>> {
     let given = sites::lost_marker(&api.cluster.catalog(), &site);
     if let Some((key, value)) = given {
         api.cluster.propose(&user.name, Command::SetParameter { key, value }).await?;
@@ -125,11 +121,7 @@ pub(crate) async fn give_up(
 }
 
 /// Accepts a site's links again.
-pub(crate) async fn admit(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(site): Path<String>,
-) -> Result<Json<()>, ApiError> {
+pub(crate) async fn admit(user: User, api: Api, Path(site): Path<String>) -> ApiResult<Json<()>> {
     let given = sites::lost_marker_keys(&api.cluster.catalog(), &site);
     if given.is_empty() {
         return Err(ApiError::not_found(format!("site '{site}' is not marked as lost")));
@@ -142,7 +134,7 @@ pub(crate) async fn admit(
 
 /// Turns away this site's clients until [`undrain`], while messages that wait for the other sites
 /// are still transferred.
-pub(crate) async fn drain(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(crate) async fn drain(user: User, api: Api) -> ApiResult<Json<()>> {
     let wanted = sites::drains(&api.cluster.catalog());
     if wanted.is_empty() {
         return Err(ApiError::bad_request("no policy of mode \"multi-active\" is in force".to_owned()));
@@ -154,7 +146,7 @@ pub(crate) async fn drain(user: User, Shared(api): Shared<Api>) -> Result<Json<(
 }
 
 /// Accepts clients again.
-pub(crate) async fn undrain(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(crate) async fn undrain(user: User, api: Api) -> ApiResult<Json<()>> {
     let drained = sites::drained(&api.cluster.catalog());
     for key in drained {
         api.cluster.propose(&user.name, Command::ClearParameter { key }).await?;

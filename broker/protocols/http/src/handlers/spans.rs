@@ -3,7 +3,7 @@
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_metrics::history::Span;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::request::Query;
 
 /// Query parameters of responses that can include samples.
@@ -15,7 +15,7 @@ pub(crate) const AGES: &[Field] = &[
 ];
 
 /// Reads `{name}_age` and `{name}_incr`; `None` if the request lacks one of them.
-pub(crate) fn parse(query: &Query, name: &str) -> Result<Option<Span>, ApiError> {
+pub(crate) fn parse(query: &Query, name: &str) -> ApiResult<Option<Span>> {
     let number = |part: &str| {
         let key = format!("{name}_{part}");
         query.number(&key).map_err(|()| ApiError::bad_request(format!("{key} is not a number")))

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::State as Shared;
 use bytes::Bytes;
 use warren_definitions::fields::{Field, Kind, optional, required};
 use warren_http_client::model::{StandbyLag, StandbyView};
@@ -12,7 +11,7 @@ use warren_service::{BoxFuture, PeerError};
 use warren_standby::{Report, TakeOver};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::ApiResult;
 use crate::request::parse_json;
 use crate::state::Api;
 
@@ -64,51 +63,47 @@ impl warren_standby::Peers for Forwarder {
     }
 }
 
-pub(crate) async fn show(user: User, Shared(api): Shared<Api>) -> Json<StandbyView> {
+pub(crate) async fn show(user: User, api: Api) -> Json<StandbyView> {
     Json(api.standby.status(&*Forwarder::new(&api, &user)).await)
 }
 
-pub(crate) async fn local(Shared(api): Shared<Api>) -> Json<Report> {
+pub(crate) async fn local(api: Api) -> Json<Report> {
     Json(api.standby.report())
 }
 
-pub(crate) async fn follow(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
+pub(crate) async fn follow(user: User, api: Api, body: Bytes) -> ApiResult<Json<()>> {
     Ok(Json(api.standby.follow(parse_json(&body)?, &user.name).await?))
 }
 
-pub(crate) async fn detach(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(crate) async fn detach(user: User, api: Api) -> ApiResult<Json<()>> {
     Ok(Json(api.standby.detach(&user.name).await?))
 }
 
-pub(crate) async fn step_down(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Json<()>, ApiError> {
+pub(crate) async fn step_down(user: User, api: Api, body: Bytes) -> ApiResult<Json<()>> {
     Ok(Json(api.standby.step_down(parse_json(&body)?, &user.name).await?))
 }
 
-pub(crate) async fn resume(user: User, Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(crate) async fn resume(user: User, api: Api) -> ApiResult<Json<()>> {
     Ok(Json(api.standby.resume(&user.name).await?))
 }
 
-pub(crate) async fn take_over(
-    user: User,
-    Shared(api): Shared<Api>,
-    body: Bytes,
-) -> Result<Json<Option<StandbyLag>>, ApiError> {
+pub(crate) async fn take_over(user: User, api: Api, body: Bytes) -> ApiResult<Json<Option<StandbyLag>>> {
     let request = if body.is_empty() { TakeOver::default() } else { parse_json(&body)? };
     Ok(Json(api.standby.take_over(request, &user.name, Forwarder::new(&api, &user)).await?))
 }
 
-pub(crate) async fn give_back(Shared(api): Shared<Api>) -> Result<Json<()>, ApiError> {
+pub(crate) async fn give_back(api: Api) -> ApiResult<Json<()>> {
     Ok(Json(api.standby.give_back().await?))
 }
 
-pub(crate) async fn definitions(Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+pub(crate) async fn definitions(api: Api, body: Bytes) -> ApiResult<Vec<u8>> {
     Ok(api.standby.definitions(&body)?)
 }
 
-pub(crate) async fn changes(user: User, Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+pub(crate) async fn changes(user: User, api: Api, body: Bytes) -> ApiResult<Vec<u8>> {
     Ok(api.standby.changes(&body, Forwarder::new(&api, &user)).await?)
 }
 
-pub(crate) async fn local_changes(Shared(api): Shared<Api>, body: Bytes) -> Result<Vec<u8>, ApiError> {
+pub(crate) async fn local_changes(api: Api, body: Bytes) -> ApiResult<Vec<u8>> {
     Ok(api.standby.local_changes(&body).await?)
 }

@@ -6,9 +6,8 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_client_layer::report::{ConnectionInfo, ConnectionReport};
 use warren_client_layer::streams::{Fetch, Start, Stream, StreamError, Streams, Verb};
@@ -17,7 +16,7 @@ use warren_message::Producer;
 use super::clients::{self, Kind, Of, all, answer};
 use super::messages::PROTOCOL;
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
 use crate::state::Api;
 
@@ -26,8 +25,7 @@ const LEADERS: Duration = Duration::from_secs(1);
 
 /// A virtual host and a name in it.
 type Named = Path<(String, String)>;
-type Answer = Result<Response, ApiError>;
-type Answering = Pin<Box<dyn Future<Output = Answer> + Send>>;
+type Answering = Pin<Box<dyn Future<Output = ApiResult> + Send>>;
 
 fn connection_details(api: &Api, info: &ConnectionInfo) -> Value {
     let (host, port) = clients::peer(info);
@@ -100,41 +98,31 @@ pub(super) async fn consumer_rows(api: &Api, reports: &[ConnectionReport]) -> Ve
 }
 
 /// The handler that lists the objects of one kind, in one virtual host or in all.
-pub(crate) fn list(kind: Kind) -> impl Fn(User, Shared<Api>, Option<Path<String>>, Listing) -> Answering + Copy {
-    move |user, Shared(api), vhost, list| {
+pub(crate) fn list(kind: Kind) -> impl Fn(User, Api, Option<Path<String>>, Listing) -> Answering + Copy {
+    move |user, api, vhost, list| {
         Box::pin(async move { answer(&api, &user, kind, vhost.map(|vhost| vhost.0), &list).await })
     }
 }
 
-pub(crate) async fn publishers_of_stream(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    list: Listing,
-) -> Answer {
+pub(crate) async fn publishers_of_stream(user: User, api: Api, Path((vhost, name)): Named, list: Listing) -> ApiResult {
     api.cluster.catalog().queue_named(&vhost, &name)?;
     let rows = all(&api, &user, Kind::StreamPublishers, Of::Vhost(vhost)).await;
     list.answer(rows.into_iter().filter(|row| row["queue"]["name"] == name.as_str()).collect())
 }
 
 /// The stream connection with this name, if the user may see it.
-async fn named(api: &Api, user: &User, vhost: &str, name: &str) -> Result<Value, ApiError> {
+async fn named(api: &Api, user: &User, vhost: &str, name: &str) -> ApiResult<Value> {
     let found = all(api, user, Kind::StreamConnections, Of::Connection(name.to_owned())).await.pop();
     found.filter(|row| row["vhost"] == vhost).ok_or_else(|| ApiError::missing(format!("no stream connection '{name}'")))
 }
 
-pub(crate) async fn connection(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    list: Listing,
-) -> Answer {
+pub(crate) async fn connection(user: User, api: Api, Path((vhost, name)): Named, list: Listing) -> ApiResult {
     Ok(list.one(named(&api, &user, &vhost, &name).await?))
 }
 
 /// The handler that lists a connection's publishers or consumers.
-pub(crate) fn of_connection(kind: Kind) -> impl Fn(User, Shared<Api>, Named, Listing) -> Answering + Copy {
-    move |user, Shared(api), Path((vhost, name)), list| {
+pub(crate) fn of_connection(kind: Kind) -> impl Fn(User, Api, Named, Listing) -> Answering + Copy {
+    move |user, api, Path((vhost, name)), list| {
         Box::pin(async move {
             named(&api, &user, &vhost, &name).await?;
             list.answer(all(&api, &user, kind, Of::Connection(name)).await)
@@ -144,13 +132,13 @@ pub(crate) fn of_connection(kind: Kind) -> impl Fn(User, Shared<Api>, Named, Lis
 
 pub(crate) async fn close_connection(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Named,
     uri: Uri,
     headers: HeaderMap,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     named(&api, &user, &vhost, &name).await?;
-    clients::close_connection(user, Shared(api), Path(name), uri, headers).await
+    clients::close_connection(user, api, Path(name), uri, headers).await
 }
 
 fn failed(error: StreamError) -> ApiError {
@@ -160,7 +148,7 @@ fn failed(error: StreamError) -> ApiError {
     }
 }
 
-async fn open(api: &Api, vhost: &str, name: &str) -> Result<Stream, ApiError> {
+async fn open(api: &Api, vhost: &str, name: &str) -> ApiResult<Stream> {
     if !api.cluster.catalog().queue_named(vhost, name)?.1.is_stream() {
         return Err(ApiError::missing(format!("no stream '{name}'")));
     }
@@ -168,13 +156,13 @@ async fn open(api: &Api, vhost: &str, name: &str) -> Result<Stream, ApiError> {
 }
 
 /// The offsets of the oldest and the newest committed message. The latter is one below the former in an empty stream.
-pub(crate) async fn offsets(Shared(api): Shared<Api>, Path((vhost, name)): Named) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn offsets(api: Api, Path((vhost, name)): Named) -> ApiResult<Json<Value>> {
     let bounds = open(&api, &vhost, &name).await?.bounds().await.map_err(failed)?;
     Ok(Json(json!({"first_offset": bounds.first.0, "committed_offset": bounds.end.0.cast_signed() - 1})))
 }
 
 /// The last offset that each consumer has stored, and the last publishing ID of each named publisher.
-pub(crate) async fn tracking(Shared(api): Shared<Api>, Path((vhost, name)): Named) -> Result<Json<Value>, ApiError> {
+pub(crate) async fn tracking(api: Api, Path((vhost, name)): Named) -> ApiResult<Json<Value>> {
     let stream = open(&api, &vhost, &name).await?;
     let (positions, producers) =
         tokio::try_join!(stream.positions(Default::default()), stream.producers()).map_err(failed)?;

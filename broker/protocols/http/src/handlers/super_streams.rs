@@ -1,9 +1,8 @@
 //! Lists, creates and deletes super streams.
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::response::Response;
 use serde_json::{Value, json};
 use warren_broker::operations::{MAX_TOPIC_PARTITIONS, NewPartition, Operations, TopicError};
 use warren_catalog::Command;
@@ -11,7 +10,7 @@ use warren_definitions::fields::{Body, Field, Kind, optional};
 use warren_http_client::model::SuperStreamRow;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::queues::change::{arguments_of, check_node};
 use crate::listing::Listing;
 use crate::state::Api;
@@ -39,20 +38,15 @@ fn rows(api: &Api, user: &User, only: Option<&str>) -> Vec<Value> {
     rows
 }
 
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, list: Listing) -> ApiResult {
     list.answer(rows(&api, &user, None))
 }
 
-pub(crate) async fn of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, list: Listing) -> ApiResult {
     list.answer(rows(&api, &user, Some(&vhost)))
 }
 
-fn new_partitions(name: &str, body: &Body) -> Result<Vec<NewPartition>, ApiError> {
+fn new_partitions(name: &str, body: &Body) -> ApiResult<Vec<NewPartition>> {
     match (body.number("partitions").map(usize::try_from), body.texts("binding-keys")) {
         (Some(Ok(count @ 1..=MAX_TOPIC_PARTITIONS)), None) => {
             Ok((0..count).map(|index| NewPartition::with_key(name, index)).collect())
@@ -68,7 +62,7 @@ async fn change(
     user: &User,
     vhost: &str,
     command: impl Fn(&Operations<'_>) -> Result<Command, TopicError>,
-) -> Result<StatusCode, ApiError> {
+) -> ApiResult<StatusCode> {
     let check = || {
         let (catalog, access) = (api.cluster.catalog(), user.access(vhost));
         command(&Operations { catalog: &catalog, access: &access, owner: User::owner(api) })
@@ -77,12 +71,7 @@ async fn change(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn create(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn create(user: User, api: Api, Path((vhost, name)): Named, bytes: Bytes) -> ApiResult<StatusCode> {
     let body = Body::read(&bytes, CREATE)?;
     check_node(&api, &body)?;
     let (partitions, arguments, live) = (new_partitions(&name, &body)?, arguments_of(&body)?, api.cluster.live());
@@ -90,10 +79,6 @@ pub(crate) async fn create(
         .await
 }
 
-pub(crate) async fn delete(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete(user: User, api: Api, Path((vhost, name)): Named) -> ApiResult<StatusCode> {
     change(&api, &user, &vhost, |operations| operations.delete_super_stream(&name)).await
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::UNIX_EPOCH;
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -17,7 +17,7 @@ use warren_replication::types::NodeId;
 use warren_shard::step::TraceEvent;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::ApiResult;
 use crate::request::Query;
 use crate::state::Api;
 
@@ -36,7 +36,7 @@ pub(crate) struct Row {
 }
 
 /// This node's trace events for a message in a virtual host.
-pub(crate) async fn local(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<Vec<Row>> {
+pub(crate) async fn local(user: User, api: Api, uri: Uri) -> Json<Vec<Row>> {
     let query = Query::parse(uri.query());
     let (vhost, id) = (query.text("vhost").unwrap_or_default(), query.text("id").unwrap_or_default());
     Json(if user.sees(&api.cluster.catalog(), vhost) { noted(&api, vhost, id) } else { Vec::new() })
@@ -98,7 +98,7 @@ fn left(reason: SettleReason) -> &'static str {
 type Name = (u64, String, String);
 
 /// Names and users of connections of this node, by their numbers.
-pub(crate) async fn names(user: User, Shared(api): Shared<Api>, uri: Uri) -> Json<Vec<Name>> {
+pub(crate) async fn names(user: User, api: Api, uri: Uri) -> Json<Vec<Name>> {
     let query = Query::parse(uri.query());
     let numbers = query.text("numbers").unwrap_or_default().split(',').filter_map(|number| number.parse().ok());
     Json(named(&api, &user, numbers))
@@ -113,9 +113,9 @@ fn named(api: &Api, user: &User, numbers: impl Iterator<Item = u64>) -> Vec<Name
 /// All recorded events of a message, sorted by time.
 pub(crate) async fn of_message(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, id)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> ApiResult<Json<Value>> {
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs([("vhost", &vhost), ("id", &id)]).finish();
     let here = async { noted(&api, &vhost, &id) };
     let responses = api.peers.get_all(&user.authorization, &format!("{LOCAL}?{query}"), here).await;

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::response::Response;
 use serde_json::{Value, json};
 use warren_broker::passwords::hash;
 use warren_broker::update::update;
@@ -17,7 +16,7 @@ use warren_definitions::{limits, permissions, users};
 use warren_http_client::model::{PermissionsView, TopicsView, UserRow};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
 use crate::state::Api;
 
@@ -59,7 +58,7 @@ fn rows(api: &Api, wanted: impl Fn(&Known) -> bool) -> Vec<Value> {
 
 /// Users with the tag `monitoring` see the list without password hashes. RabbitMQ does not show it
 /// to them.
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, list: Listing) -> ApiResult {
     let mut rows = rows(&api, |_| true);
     // The dialect of 0.1.0 admits every management user.
     rows.retain(|row| user.is_monitor() || row["name"] == user.name.as_str());
@@ -70,15 +69,11 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>, list: Listing) ->
     list.answer(rows)
 }
 
-pub(crate) async fn without_permissions(Shared(api): Shared<Api>, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn without_permissions(api: Api, list: Listing) -> ApiResult {
     list.answer(rows(&api, |user| user.permissions.is_empty()))
 }
 
-pub(crate) async fn one(
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one(api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     let catalog = api.cluster.catalog();
     let user = catalog.user(&name).ok_or_else(|| ApiError::missing(format!("no user '{name}'")))?;
     Ok(list.one(row(&name, user)))
@@ -88,12 +83,7 @@ pub(crate) async fn whoami(user: User) -> Json<Value> {
     Json(json!({"name": user.name, "tags": user.tags, "is_internal_user": user.is_internal()}))
 }
 
-pub(crate) async fn put(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn put(user: User, api: Api, Path(name): Path<String>, bytes: Bytes) -> ApiResult<StatusCode> {
     let body = Body::read(&bytes, users::FIELDS)?;
     if !body.has("create") && body.texts("tags").is_none() {
         return Err(ApiError::bad_request("tags_not_present"));
@@ -103,7 +93,7 @@ pub(crate) async fn put(
 }
 
 /// Creates or changes a user, and returns whether it is new.
-pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> Result<bool, ApiError> {
+pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> ApiResult<bool> {
     let given = match (body.text("password"), body.text("password_hash")) {
         (Some(_), Some(_)) => return Err(ApiError::bad_request("both_password_and_password_hash_are_provided")),
         (Some(password), None) => {
@@ -152,7 +142,7 @@ pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> Result
 }
 
 /// The command for a request, which keeps what the request leaves out. `given` is the hash of its password.
-fn put_user(name: &str, known: Option<&Known>, body: &Body, given: Option<&str>) -> Result<Command, ApiError> {
+fn put_user(name: &str, known: Option<&Known>, body: &Body, given: Option<&str>) -> ApiResult<Command> {
     // A request without a password keeps the old one in Warren's form, and removes it in RabbitMQ's.
     let creates = body.has("create").then(|| body.flag("create"));
     let password_hash = match (creates, known) {
@@ -171,16 +161,12 @@ fn put_user(name: &str, known: Option<&Known>, body: &Body, given: Option<&str>)
     Ok(Command::PutUser { name: name.to_owned(), password_hash: password_hash.to_owned(), tags })
 }
 
-async fn permit(api: &Api, by: &str, user: &str, vhost: String, permissions: Permissions) -> Result<(), ApiError> {
+async fn permit(api: &Api, by: &str, user: &str, vhost: String, permissions: Permissions) -> ApiResult<()> {
     api.cluster.propose(by, Command::SetPermissions { user: user.to_owned(), vhost, permissions }).await?;
     Ok(())
 }
 
-pub(crate) async fn delete(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete(user: User, api: Api, Path(name): Path<String>) -> ApiResult<StatusCode> {
     if api.cluster.catalog().user(&name).is_none() {
         return Err(ApiError::missing(format!("no user '{name}'")));
     }
@@ -188,7 +174,7 @@ pub(crate) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn remove(api: &Api, by: &str, name: &str) -> Result<(), ApiError> {
+async fn remove(api: &Api, by: &str, name: &str) -> ApiResult<()> {
     api.cluster.propose(by, Command::DeleteUser { name: name.to_owned() }).await?;
     // The user is gone either way, and creating one with this name repeats the attempt.
     if let Err(error) = api.mqtt.delete_orphaned_sessions(name).await {
@@ -198,7 +184,7 @@ async fn remove(api: &Api, by: &str, name: &str) -> Result<(), ApiError> {
 }
 
 /// Deletes all of these users, or none if one of them does not exist.
-pub(crate) async fn delete_several(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete_several(user: User, api: Api, bytes: Bytes) -> ApiResult<StatusCode> {
     let users = Body::read(&bytes, DELETE)?.texts("users").unwrap_or_default();
     let unknown = users.iter().find(|name| api.cluster.catalog().user(name).is_none());
     if let Some(unknown) = unknown {

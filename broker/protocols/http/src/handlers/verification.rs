@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State as Shared;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -19,7 +18,7 @@ use warren_service::{BoxFuture, PeerError};
 use warren_verification::{Reply, Request};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::peers::Peers;
 use crate::request::parse_json;
 use crate::state::Api;
@@ -58,7 +57,7 @@ impl warren_verification::Peers for Forwarder {
 }
 
 /// Responds with an array that grows by one element per verified queue.
-pub(crate) async fn verify(user: User, Shared(api): Shared<Api>, bytes: Bytes) -> Result<Response, ApiError> {
+pub(crate) async fn verify(user: User, api: Api, bytes: Bytes) -> ApiResult {
     let request = if bytes.is_empty() { VerifyRequest::default() } else { parse_json(&bytes)? };
     let queues = api.verification.select(&request).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
     let peers = Forwarder { peers: Arc::clone(&api.peers), authorization: user.authorization };
@@ -74,7 +73,7 @@ pub(crate) async fn verify(user: User, Shared(api): Shared<Api>, bytes: Bytes) -
     }))
 }
 
-pub(crate) async fn local(Shared(api): Shared<Api>, bytes: Bytes) -> Result<Response, ApiError> {
+pub(crate) async fn local(api: Api, bytes: Bytes) -> ApiResult {
     let reply = api.verification.inspect(parse_json(&bytes)?);
     Ok(streamed(|to| async move { to.send(serde_json::to_vec(&reply.await).ok()?.into()).await.ok() }))
 }

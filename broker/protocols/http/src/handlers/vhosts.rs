@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
-use axum::response::Response;
 use serde_json::{Map, Value, json};
 use warren_broker::update::update;
 use warren_broker::vhosts::Metadata;
@@ -14,7 +13,7 @@ use warren_definitions::fields::Body;
 use warren_definitions::{limits, vhosts};
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::{nodes, overview};
 use crate::listing::Listing;
 use crate::request::Query;
@@ -50,34 +49,24 @@ async fn rows(api: &Api, user: &User, only: Option<&str>, with_stats: bool) -> V
     rows.collect()
 }
 
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, uri: Uri, list: Listing) -> ApiResult {
     let with_stats = !Query::parse(uri.query()).flag("disable_stats");
     list.answer(rows(&api, &user, None, with_stats).await)
 }
 
-pub(crate) async fn one(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn one(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
     let row = rows(&api, &user, Some(&name), true).await.pop();
     Ok(list.one(row.ok_or_else(|| ApiError::missing(format!("vhost {name} not found")))?))
 }
 
-pub(crate) async fn put(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn put(user: User, api: Api, Path(name): Path<String>, bytes: Bytes) -> ApiResult<StatusCode> {
     let is_new = make(&api, &user, &name, &Body::read(&bytes, vhosts::FIELDS)?).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
 
 /// Creates a virtual host or changes its metadata, and returns whether it is new. The creator of a
 /// new one gets all permissions there.
-pub(crate) async fn make(api: &Api, user: &User, name: &str, body: &Body) -> Result<bool, ApiError> {
+pub(crate) async fn make(api: &Api, user: &User, name: &str, body: &Body) -> ApiResult<bool> {
     let is_new = api.cluster.catalog().vhost(name).is_err();
     // An invalid request must not create the virtual host.
     vhosts::read(body, &Metadata::default())?;
@@ -97,11 +86,7 @@ pub(crate) async fn make(api: &Api, user: &User, name: &str, body: &Body) -> Res
     Ok(is_new)
 }
 
-pub(crate) async fn delete(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete(user: User, api: Api, Path(name): Path<String>) -> ApiResult<StatusCode> {
     let plan = |catalog: &State| {
         catalog.vhost(&name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
         if Metadata::of(catalog, &name).protected {
@@ -114,7 +99,7 @@ pub(crate) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn protect(api: &Api, by: &str, name: &str, protected: bool) -> Result<StatusCode, ApiError> {
+async fn protect(api: &Api, by: &str, name: &str, protected: bool) -> ApiResult<StatusCode> {
     let plan = |catalog: &State| {
         catalog.vhost(name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
         Ok::<_, ApiError>(Some(Metadata { protected, ..Metadata::of(catalog, name) }.keep(name)))
@@ -123,27 +108,16 @@ async fn protect(api: &Api, by: &str, name: &str, protected: bool) -> Result<Sta
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn guard(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn guard(user: User, api: Api, Path(name): Path<String>) -> ApiResult<StatusCode> {
     protect(&api, &user.name, &name, true).await
 }
 
-pub(crate) async fn release(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(name): Path<String>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn release(user: User, api: Api, Path(name): Path<String>) -> ApiResult<StatusCode> {
     protect(&api, &user.name, &name, false).await
 }
 
 /// Only checks that the vhost and the node exist: virtual hosts run whenever their node does.
-pub(crate) async fn start(
-    Shared(api): Shared<Api>,
-    Path((name, node)): Path<(String, String)>,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn start(api: Api, Path((name, node)): Path<(String, String)>) -> ApiResult<StatusCode> {
     let catalog = api.cluster.catalog();
     let is_there = catalog.vhost(&name).is_ok() && nodes::find(&catalog, &node).is_some();
     match is_there {

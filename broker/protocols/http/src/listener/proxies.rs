@@ -10,7 +10,7 @@ use axum::http::HeaderMap;
 use axum::middleware::map_request_with_state;
 use warren_config::Network;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::listener;
 use crate::listener::{Caller, Encryption};
 
@@ -35,7 +35,7 @@ impl Proxies {
     }
 
     /// The client of a request that `peer` has sent.
-    fn caller(&self, peer: Caller, headers: &HeaderMap) -> Result<Caller, ApiError> {
+    fn caller(&self, peer: Caller, headers: &HeaderMap) -> ApiResult<Caller> {
         let client = self.client(peer.address.ip(), headers)?;
         if client == peer.address.ip() {
             return Ok(peer);
@@ -47,7 +47,7 @@ impl Proxies {
     }
 
     /// The rightmost untrusted hop. Entries to its left are chosen by the client and never read.
-    fn client(&self, peer: IpAddr, headers: &HeaderMap) -> Result<IpAddr, ApiError> {
+    fn client(&self, peer: IpAddr, headers: &HeaderMap) -> ApiResult<IpAddr> {
         let lines = headers.get_all(FORWARDED_FOR).iter().rev();
         let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
         let mut client = peer;
@@ -71,7 +71,7 @@ async fn replace_caller(
     State(proxies): State<Proxies>,
     ConnectInfo(peer): ConnectInfo<Caller>,
     mut request: Request,
-) -> Result<Request, ApiError> {
+) -> ApiResult<Request> {
     let caller = proxies.caller(peer, request.headers())?;
     request.extensions_mut().insert(ConnectInfo(caller));
     Ok(request)
@@ -89,7 +89,7 @@ fn parse(entry: &[u8]) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn caller(peer: Caller, lines: &[(&'static str, &str)]) -> Result<Caller, ApiError> {
+    fn caller(peer: Caller, lines: &[(&'static str, &str)]) -> ApiResult<Caller> {
         let trusted = ["127.0.0.1", "10.0.0.0/24"].map(|network| network.parse::<Network>().unwrap());
         let mut headers = HeaderMap::new();
         for (name, value) in lines {

@@ -1,7 +1,7 @@
 //! Declares, deletes and purges queues through the same operations as AMQP channels.
 
 use axum::body::Bytes;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
 use warren_broker::local_channel::Gone;
 use warren_broker::operations::{Operations, Present, queue_name};
@@ -12,7 +12,7 @@ use warren_definitions::arguments::from_json;
 use warren_definitions::fields::{Body, Field, Kind, optional};
 
 use crate::auth::User;
-use crate::error::{ApiError, refusal};
+use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::{messages, nodes};
 use crate::request::Query;
 use crate::state::Api;
@@ -34,12 +34,12 @@ pub(crate) const DELETE: &[Field] = &[
 type Named = Path<(String, String)>;
 
 /// The `arguments` of a body; empty if it has none.
-pub(crate) fn arguments_of(body: &Body) -> Result<Arguments, ApiError> {
+pub(crate) fn arguments_of(body: &Body) -> ApiResult<Arguments> {
     Ok(from_json(&body.object("arguments"))?)
 }
 
 /// Checks that the node that a request names, if any, exists.
-pub(crate) fn check_node(api: &Api, body: &Body) -> Result<(), ApiError> {
+pub(crate) fn check_node(api: &Api, body: &Body) -> ApiResult<()> {
     let is_there = |name: &str| nodes::find(&api.cluster.catalog(), name).is_some();
     match body.text("node").filter(|name| !name.is_empty() && !is_there(name)) {
         Some(name) => Err(ApiError::bad_request(format!("Node {name} could not be contacted"))),
@@ -47,12 +47,7 @@ pub(crate) fn check_node(api: &Api, body: &Body) -> Result<(), ApiError> {
     }
 }
 
-pub(crate) async fn declare(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    bytes: Bytes,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn declare(user: User, api: Api, Path((vhost, name)): Named, bytes: Bytes) -> ApiResult<StatusCode> {
     let body = Body::read(&bytes, DECLARE)?;
     check_node(&api, &body)?;
     let declared = make(&api, &user, &vhost, &name, &body).await?;
@@ -60,7 +55,7 @@ pub(crate) async fn declare(
 }
 
 /// Declares a queue as the user, and returns whether it is new.
-pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: &Body) -> Result<bool, ApiError> {
+pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: &Body) -> ApiResult<bool> {
     let (access, owner) = (user.access(vhost), User::owner(api));
     let declare = DeclareQueue {
         vhost: vhost.to_owned(),
@@ -83,16 +78,11 @@ pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: 
 }
 
 /// Fails with the API's usual error if a queue does not exist.
-fn check_exists(api: &Api, vhost: &str, name: &str) -> Result<(), ApiError> {
+fn check_exists(api: &Api, vhost: &str, name: &str) -> ApiResult<()> {
     api.cluster.catalog().queue_named(vhost, name).map(drop).map_err(|refusal| ApiError::missing(refusal.to_string()))
 }
 
-pub(crate) async fn delete(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-    uri: Uri,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn delete(user: User, api: Api, Path((vhost, name)): Named, uri: Uri) -> ApiResult<StatusCode> {
     check_exists(&api, &vhost, &name)?;
     let query = Query::parse(uri.query());
     let (if_unused, if_empty) = (query.flag("if-unused"), query.flag("if-empty"));
@@ -102,11 +92,7 @@ pub(crate) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) async fn purge(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path((vhost, name)): Named,
-) -> Result<StatusCode, ApiError> {
+pub(crate) async fn purge(user: User, api: Api, Path((vhost, name)): Named) -> ApiResult<StatusCode> {
     check_exists(&api, &vhost, &name)?;
     match messages::channel(&api, &user, &vhost).purge_queue(&name).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT),

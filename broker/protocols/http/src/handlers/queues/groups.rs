@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::Uri;
 use warren_catalog::Verb;
 use warren_definitions::fields::{Field, Kind, optional};
@@ -13,7 +13,7 @@ use warren_replication::types::{NodeId, QueueId};
 use warren_shard::step::{GroupSummary, TopGroups};
 
 use crate::auth::User;
-use crate::error::{ApiError, refusal};
+use crate::error::{ApiError, ApiResult, refusal};
 use crate::request::Query;
 use crate::state::Api;
 
@@ -25,13 +25,13 @@ pub(crate) const QUERY: &[Field] = &[optional("count", Kind::Number, "groups per
 const DEFAULT_COUNT: usize = 10;
 const MAX_COUNT: usize = 100;
 
-fn count(query: &Query) -> Result<usize, ApiError> {
+fn count(query: &Query) -> ApiResult<usize> {
     let count = query.number("count").map_err(|()| ApiError::bad_request("not_integer: `count`"))?;
     Ok(count.map_or(DEFAULT_COUNT, |count| usize::try_from(count).unwrap_or(MAX_COUNT)).clamp(1, MAX_COUNT))
 }
 
 /// The replicated queues that hold the messages of this queue, with the nodes of their leaders.
-fn parts(api: &Api, user: &User, vhost: &str, name: &str) -> Result<Vec<(QueueId, Option<NodeId>)>, ApiError> {
+fn parts(api: &Api, user: &User, vhost: &str, name: &str) -> ApiResult<Vec<(QueueId, Option<NodeId>)>> {
     let catalog = api.cluster.catalog();
     let (id, queue) = catalog.queue_named(vhost, name).map_err(|refusal| ApiError::missing(refusal.to_string()))?;
     let access = user.access(vhost);
@@ -61,11 +61,7 @@ async fn led_here(api: &Api, parts: &[(QueueId, Option<NodeId>)], count: usize) 
 }
 
 /// This node's response to another node.
-pub(crate) async fn local(
-    user: User,
-    Shared(api): Shared<Api>,
-    uri: Uri,
-) -> Result<Json<Vec<MessageGroups>>, ApiError> {
+pub(crate) async fn local(user: User, api: Api, uri: Uri) -> ApiResult<Json<Vec<MessageGroups>>> {
     let query = Query::parse(uri.query());
     let parts = user
         .resolve(|| parts(&api, &user, query.raw("vhost").unwrap_or_default(), query.raw("name").unwrap_or_default()))
@@ -75,10 +71,10 @@ pub(crate) async fn local(
 
 pub(crate) async fn list(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     uri: Uri,
-) -> Result<Json<MessageGroups>, ApiError> {
+) -> ApiResult<Json<MessageGroups>> {
     let count = count(&Query::parse(uri.query()))?;
     let parts = user.resolve(|| parts(&api, &user, &vhost, &name)).await?;
     let unavailable = |why: &str| ApiError::unavailable(format!("cannot list the groups of queue '{name}': {why}"));

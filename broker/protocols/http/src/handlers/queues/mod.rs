@@ -17,9 +17,9 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use axum::extract::{Path, State as Shared};
+use axum::extract::Path;
 use axum::http::Uri;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use warren_catalog::{Queue, State};
@@ -31,7 +31,7 @@ use warren_replication::types::{Process, QueueId};
 use warren_service::node_name;
 
 use crate::auth::User;
-use crate::error::ApiError;
+use crate::error::{ApiError, ApiResult};
 use crate::handlers::queues::reports::{LOCAL, Measures, PART, ask_led, measured_here, statuses};
 use crate::handlers::{clients, spans};
 use crate::listing::{Extent, Listing, Page, document};
@@ -138,7 +138,7 @@ fn extend(map: &mut Map<String, Value>, with: Value) {
 
 /// `GET /api/queues`. With `name` and without `page`, returns the queue of that name in each vhost,
 /// including delay queues: the internal queues that hold delayed messages.
-pub(crate) async fn list(user: User, Shared(api): Shared<Api>, uri: Uri, list: Listing) -> Result<Response, ApiError> {
+pub(crate) async fn list(user: User, api: Api, uri: Uri, list: Listing) -> ApiResult {
     let query = Query::parse(uri.query());
     let vhost = query.text("vhost").map(str::to_owned);
     if let (Some(name), None) = (query.text("name"), &list.page) {
@@ -157,23 +157,11 @@ pub(crate) async fn list(user: User, Shared(api): Shared<Api>, uri: Uri, list: L
 }
 
 /// `GET /api/queues/{vhost}`.
-pub(crate) async fn of_vhost(
-    user: User,
-    Shared(api): Shared<Api>,
-    Path(vhost): Path<String>,
-    uri: Uri,
-    list: Listing,
-) -> Result<Response, ApiError> {
+pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, uri: Uri, list: Listing) -> ApiResult {
     answer(&api, &user, Some(&vhost), &Query::parse(uri.query()), &list).await
 }
 
-async fn answer(
-    api: &Api,
-    user: &User,
-    vhost: Option<&str>,
-    query: &Query,
-    list: &Listing,
-) -> Result<Response, ApiError> {
+async fn answer(api: &Api, user: &User, vhost: Option<&str>, query: &Query, list: &Listing) -> ApiResult {
     let detail = Detail::of(query);
     match &list.page {
         Some(page) => on_page(api, user, vhost, detail, list, page).await,
@@ -211,7 +199,7 @@ async fn on_page(
     detail: Detail,
     list: &Listing,
     page: &Page,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     let total = seen(api, user, vhost, |_| true).len();
     let mut ids = seen(api, user, vhost, |name| page.is_for(name));
     let is_natural = |key: &str| ["name", "vhost"].contains(&key);
@@ -320,11 +308,11 @@ fn sampled(row: &mut Map<String, Value>, samples: &Samples, is_lengths: bool) {
 /// `GET /api/queues/{vhost}/{name}`: a queue with its consumers.
 pub(crate) async fn one(
     user: User,
-    Shared(api): Shared<Api>,
+    api: Api,
     Path((vhost, name)): Path<(String, String)>,
     uri: Uri,
     list: Listing,
-) -> Result<Response, ApiError> {
+) -> ApiResult {
     let id = {
         let catalog = api.cluster.catalog();
         catalog.queue_named(&vhost, &name).map_err(|refusal| ApiError::missing(refusal.to_string()))?.0

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::State as Shared;
 use axum::http::Uri;
 use axum::response::Response;
 use bytes::Bytes;
@@ -30,7 +29,7 @@ pub(crate) const PART: usize = 1_000;
 /// One value for each queue, by its id. Zeros are left out.
 pub(crate) type Measures = BTreeMap<u64, f64>;
 
-pub(crate) async fn local(Shared(api): Shared<Api>, uri: Uri) -> Response {
+pub(crate) async fn local(api: Api, uri: Uri) -> Response {
     let query = Query::parse(uri.query());
     if let Some(measure) = query.text("measure").and_then(rabbitmq::measure) {
         return document(json_of(measured_here(&api, measure).await).await);
