@@ -6,7 +6,6 @@ mod attached;
 mod codec;
 mod leading;
 mod rules;
-mod scheduled;
 mod streams;
 
 use std::sync::Arc;

@@ -134,7 +134,7 @@ fn transfers_are_bounded_and_arrive_in_order() {
     node.publish_all(&bodies);
     node.pass(200);
     assert_eq!(node.moved.len(), 4, "as many as the settings say");
-    let first = node.moved.iter().map(|(_, offset, _)| *offset).collect();
+    let first = node.moved.iter().map(|moved| moved.offset).collect();
     node.mover = true;
     node.turn([Input::Transferred(QUEUE, Epoch(1), first)]);
     node.run_until_idle();
@@ -156,7 +156,7 @@ fn a_full_target_delays_only_its_own_messages_also_after_a_failover() {
     assert_eq!((node.moved(), node.status().deferred), (moves(Reason::Expired, &["later"]), 20));
     node.obstacle = None;
     node.pass(8_100);
-    assert!(node.moved.is_sorted_by_key(|(_, offset, _)| *offset));
+    assert!(node.moved.is_sorted_by_key(|moved| moved.offset));
     assert_eq!((node.moved().len(), node.status().deferred, node.live()), (20, 0, 0));
 }
 

@@ -7,6 +7,7 @@ mod deliveries;
 mod groups;
 mod messages;
 mod publishes;
+mod scheduled;
 mod selectors;
 
 use bytes::Bytes;
@@ -27,6 +28,15 @@ use warren_shard::step::{
 use warren_shard::{Settings, Shard};
 
 use crate::{ME, QUEUE, queue_info};
+
+/// A message that was handed to the mover.
+struct Moved {
+    reason: Reason,
+    offset: Offset,
+    body: String,
+    /// The wall clock's time, in milliseconds.
+    at: u64,
+}
 
 /// A node that leads a queue with some rules, and a disk that always syncs immediately.
 struct Node {
@@ -49,7 +59,7 @@ struct Node {
     exchange: Bytes,
     numbers: u64,
     replies: Vec<ToChannel>,
-    moved: Vec<(Reason, Offset, Bytes)>,
+    moved: Vec<Moved>,
     /// Whether the mover answers immediately.
     mover: bool,
     /// The mover defers messages with this body.
@@ -127,7 +137,7 @@ impl Node {
 
     fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let mut effects = Effects::default();
-        self.shard.turn(Clock { now: self.now, wall: self.now.0 / 1_000 }, inputs, &mut effects);
+        self.shard.turn(Clock { now: self.now, wall: self.wall() }, inputs, &mut effects);
         self.ticket = self.ticket.max(effects.ticket);
         for (_, write) in effects.writes {
             if let Some(Write::Append { entries, .. }) = write {
@@ -150,11 +160,21 @@ impl Node {
                 deferrals.extend(transfers.extract_if(.., |t| t.message.body == body).map(|t| deferral(t.offset)));
             }
             let offsets = transfers.iter().map(|transfer| transfer.offset).collect();
-            self.moved.extend(transfers.into_iter().map(|t| (t.reason, t.offset, t.message.body)));
+            let at = self.wall();
+            self.moved.extend(transfers.iter().map(|t| Moved {
+                reason: t.reason,
+                offset: t.offset,
+                body: body_text(&t.message),
+                at,
+            }));
             if self.mover {
                 self.turn([Input::Transferred(QUEUE, epoch, offsets), Input::Deferred(QUEUE, epoch, deferrals)]);
             }
         }
+    }
+
+    fn wall(&self) -> u64 {
+        self.now.0 / 1_000
     }
 
     fn run_until_idle(&mut self) {
@@ -228,9 +248,7 @@ impl Node {
         let key = self.key();
         let replies = self.request(Local::Get(key));
         replies.into_iter().find_map(|event| match event {
-            ToChannel::Got { found, .. } => {
-                Some(found.map(|found| (found.0, String::from_utf8(found.2.body.to_vec()).unwrap())))
-            }
+            ToChannel::Got { found, .. } => Some(found.map(|found| (found.0, body_text(&found.2)))),
             _ => None,
         })?
     }
@@ -258,8 +276,7 @@ impl Node {
     }
 
     fn moved(&mut self) -> Vec<(Reason, String)> {
-        let text = |body: Bytes| String::from_utf8(body.to_vec()).unwrap();
-        std::mem::take(&mut self.moved).into_iter().map(|(reason, _, body)| (reason, text(body))).collect()
+        std::mem::take(&mut self.moved).into_iter().map(|moved| (moved.reason, moved.body)).collect()
     }
 
     fn status(&mut self) -> QueueStatus {
@@ -275,6 +292,10 @@ impl Node {
     fn live(&self) -> u64 {
         self.shard.replica(QUEUE).unwrap().queue_state().live().len()
     }
+}
+
+fn body_text(message: &Message) -> String {
+    String::from_utf8_lossy(&message.body).into_owned()
 }
 
 fn plain() -> Bytes {

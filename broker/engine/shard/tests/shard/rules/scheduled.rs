@@ -3,123 +3,22 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use proptest::prelude::*;
-use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-use warren_message::Message;
-use warren_queue::{DeadLetter, Kind, Reason, Retry, Rules};
-use warren_queue_messages::{ConsumerKey, QueueMessage, ToLeader};
-use warren_replication::step::Write;
-use warren_replication::types::{Boot, Clock, Epoch, Incarnation, Moment, NodeId, Offset, Process, Session};
-use warren_shard::step::{Effects, Input, Local, ReadRequest, ToChannel, Transfers};
-use warren_shard::{Settings, Shard};
+use warren_queue::Retry;
+use warren_queue_messages::{QueueMessage, ToLeader};
 
-use crate::{ME, QUEUE, queue_info};
+use super::*;
+use crate::PEER;
 
 const SESSION: Session = Session::new(ME, 1, 1, 0);
 
-/// A node that leads the queue, with a disk that syncs immediately and a mover that answers immediately.
-struct Node {
-    shard: Shard,
-    rules: Rules,
-    epoch: u64,
-    now: Moment,
-    log: Vec<Bytes>,
-    ticket: u64,
-    reads: Vec<ReadRequest>,
-    published: u64,
-    numbers: u64,
-    replies: Vec<ToChannel>,
-    /// The transferred messages, with their times.
-    moved: Vec<(Reason, String, u64)>,
-}
-
 impl Node {
-    fn new(rules: Rules) -> Self {
-        let mut settings = Settings { read_bytes: 64, ..crate::settings() };
-        // The clock does not advance during a turn.
-        settings.replica.gather_delay = 0;
-        let mut node = Self {
-            shard: Shard::new(ME, settings),
-            rules,
-            epoch: 0,
-            now: Moment(1_000_000),
-            log: Vec::new(),
-            ticket: 0,
-            reads: Vec::new(),
-            published: 0,
-            numbers: 0,
-            replies: Vec::new(),
-            moved: Vec::new(),
-        };
-        let lease = Input::Lease(node.now.plus_micros(360_000_000_000));
-        node.turn([lease, Input::Registered(ME.node, ME.boot), Input::Live([ME].into())]);
-        node.elect();
-        node
-    }
-
     fn delay_queue() -> Self {
         Self::new(Rules { kind: Kind::Delayed, reschedules: true, ..Rules::default() })
     }
 
-    /// The catalog elects this node again: a new leader, which knows only the log.
-    fn elect(&mut self) {
-        self.epoch += 1;
-        self.turn([Input::Queue(queue_info(ME, self.epoch, self.epoch, &self.rules))]);
-        self.run_until_idle();
-    }
-
-    fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) {
-        let mut effects = Effects::default();
-        self.shard.turn(Clock { now: self.now, wall: self.wall() }, inputs, &mut effects);
-        self.ticket = self.ticket.max(effects.ticket);
-        for (_, write) in effects.writes {
-            if let Some(Write::Append { entries, .. }) = write {
-                self.log.extend(entries);
-            }
-        }
-        self.reads.append(&mut effects.reads);
-        self.replies.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));
-        for (_, transfers) in effects.transfers {
-            let Transfers::Move(epoch, transfers) = transfers else { continue };
-            let offsets = transfers.iter().map(|transfer| transfer.offset).collect();
-            let text = |body: Bytes| String::from_utf8(body.to_vec()).unwrap();
-            let wall = self.wall();
-            self.moved.extend(transfers.into_iter().map(|moved| (moved.reason, text(moved.message.body), wall)));
-            self.turn([Input::Transferred(QUEUE, epoch, offsets)]);
-        }
-    }
-
-    fn wall(&self) -> u64 {
-        self.now.0 / 1_000
-    }
-
-    fn run_until_idle(&mut self) {
-        let mut synced = 0;
-        while synced < self.ticket || !self.reads.is_empty() {
-            synced = self.ticket;
-            let mut inputs = vec![Input::Persisted(synced)];
-            for ReadRequest { request, first, .. } in self.reads.split_off(0) {
-                let entries = self.log.iter().skip(first.0 as usize - 1).take(2).cloned().collect();
-                inputs.push(Input::Read { request, entries });
-            }
-            self.turn(inputs);
-        }
-        self.turn([Input::Tick]);
-        if synced < self.ticket || !self.reads.is_empty() {
-            self.run_until_idle();
-        }
-    }
-
-    fn request(&mut self, local: Local) -> Vec<ToChannel> {
-        self.replies.clear();
-        self.turn([Input::Local(QUEUE, local)]);
-        self.run_until_idle();
-        std::mem::take(&mut self.replies)
-    }
-
     /// Publishes messages together; each has an id and headers.
-    fn publish(&mut self, messages: &[(&str, &str, FieldTable)]) -> Vec<ToChannel> {
+    fn publish_batch(&mut self, messages: &[(&str, &str, FieldTable)]) -> Vec<ToChannel> {
         let messages = messages.iter().map(|(id, body, headers)| {
             self.published += 1;
             let message_id = (!id.is_empty()).then(|| (*id).to_owned().into());
@@ -133,7 +32,7 @@ impl Node {
 
     /// Publishes a schedule command. Returns whether it found a message.
     fn command(&mut self, id: &str, headers: FieldTable) -> bool {
-        let replies = self.publish(&[(id, "", headers)]);
+        let replies = self.publish_batch(&[(id, "", headers)]);
         let answer = (self.published, self.published);
         match &replies[..] {
             [ToChannel::Confirmed(QUEUE, confirms)] if confirms.iter().map(|confirm| confirm.range()).eq([answer]) => {
@@ -144,31 +43,8 @@ impl Node {
         }
     }
 
-    fn get(&mut self) -> Option<(Offset, String)> {
-        self.numbers += 1;
-        let key = ConsumerKey { process: ME, connection: 1, channel: 1, number: self.numbers };
-        self.request(Local::Get(key)).into_iter().find_map(|event| match event {
-            ToChannel::Got { found, .. } => {
-                Some(found.map(|found| (found.0, String::from_utf8(found.2.body.to_vec()).unwrap())))
-            }
-            _ => None,
-        })?
-    }
-
-    fn pass(&mut self, millis: u64) {
-        let until = self.now.plus_micros(millis * 1_000);
-        while self.now < until {
-            self.now = until.min(self.now.plus_micros(50_000));
-            self.run_until_idle();
-        }
-    }
-
-    fn moved(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.moved).into_iter().map(|(_, body, _)| body).collect()
-    }
-
-    fn live(&self) -> u64 {
-        self.shard.replica(QUEUE).unwrap().queue_state().live().len()
+    fn moved_bodies(&mut self) -> Vec<String> {
+        self.moved().into_iter().map(|(_, body)| body).collect()
     }
 
     /// When messages are due, relative to now, in the order in which they are.
@@ -195,7 +71,7 @@ fn the_retry_delay_grows_and_the_message_keeps_its_position() {
     let retry = Some(Retry { min: 1_000, max: None, multiplier: Some(2) });
     let dead_letter = Some(DeadLetter { exchange: "dlx".into(), routing_key: None, at_least_once: false });
     let mut node = Node::new(Rules { retry, dead_letter, delivery_limit: Some(2), ..Rules::default() });
-    node.publish(&[("", "a", FieldTable::default()), ("", "b", FieldTable::default())]);
+    node.publish_batch(&[("", "a", FieldTable::default()), ("", "b", FieldTable::default())]);
     for pause in [1_000, 2_000] {
         let (a, body) = node.get().unwrap();
         assert_eq!(body, "a");
@@ -208,7 +84,7 @@ fn the_retry_delay_grows_and_the_message_keeps_its_position() {
     }
     let (a, _) = node.get().unwrap();
     node.request(Local::Return(vec![a]));
-    assert_eq!(node.moved(), ["a"], "it was returned too often");
+    assert_eq!(node.moved_bodies(), ["a"], "it was returned too often");
     assert_eq!(node.get().unwrap().1, "b", "a message that the broker returns is not delayed");
 }
 
@@ -216,7 +92,7 @@ fn the_retry_delay_grows_and_the_message_keeps_its_position() {
 fn the_next_leader_delivers_messages_in_a_retry_delay() {
     let retry = Some(Retry { min: 3_600_000, max: None, multiplier: None });
     let mut node = Node::new(Rules { retry, ..Rules::default() });
-    node.publish(&[("", "a", FieldTable::default())]);
+    node.publish_batch(&[("", "a", FieldTable::default())]);
     let (a, _) = node.get().unwrap();
     node.request(Local::Return(vec![a]));
     node.pass(1_000);
@@ -228,7 +104,7 @@ fn the_next_leader_delivers_messages_in_a_retry_delay() {
 #[test]
 fn schedule_commands_survive_failovers() {
     let mut node = Node::delay_queue();
-    node.publish(&[("a", "a", delay(1_000)), ("b", "b", delay(1_000)), ("c", "c", delay(5_000))]);
+    node.publish_batch(&[("a", "a", delay(1_000)), ("b", "b", delay(1_000)), ("c", "c", delay(5_000))]);
     assert!(node.command("a", cancel()) && node.command("b", move_by(3_000)) && node.command("c", move_by(500)));
     assert!(!node.command("a", cancel()) && !node.command("nobody", move_by(1)));
     for _ in 0..2 {
@@ -237,10 +113,10 @@ fn schedule_commands_survive_failovers() {
     }
     assert!(node.command("b", move_by(2_000)));
     node.pass(1_900);
-    assert_eq!(node.moved(), ["c"]);
+    assert_eq!(node.moved_bodies(), ["c"]);
     node.elect();
     node.pass(200);
-    assert_eq!(node.moved(), ["b"]);
+    assert_eq!(node.moved_bodies(), ["b"]);
     assert_eq!((node.live(), node.scheduled()), (0, vec![]), "no command is left");
     assert!(!node.command("b", cancel()), "it was delivered");
 }
@@ -248,7 +124,7 @@ fn schedule_commands_survive_failovers() {
 #[test]
 fn a_schedule_command_applies_in_the_publish_order_of_its_channel() {
     let mut node = Node::delay_queue();
-    let replies = node.publish(&[
+    let replies = node.publish_batch(&[
         ("a", "first", delay(500)),
         ("a", "", cancel()),
         ("a", "second", delay(500)),
@@ -259,7 +135,7 @@ fn a_schedule_command_applies_in_the_publish_order_of_its_channel() {
     let missed = replies.iter().any(|event| *event == ToChannel::Missed(QUEUE, vec![(4, 4)]));
     assert!(missed, "{replies:?}");
     node.pass(1_000);
-    assert_eq!(node.moved(), ["third", "second"]);
+    assert_eq!(node.moved_bodies(), ["third", "second"]);
     assert_eq!(node.live(), 0);
 }
 
@@ -267,25 +143,24 @@ fn a_schedule_command_applies_in_the_publish_order_of_its_channel() {
 #[test]
 fn a_repeated_schedule_command_applies_once() {
     let mut node = Node::delay_queue();
-    let other = Process { node: NodeId(2), incarnation: Incarnation(2), boot: Boot(1) };
-    node.turn([Input::Registered(other.node, other.boot), Input::Live([ME, other].into()), Input::LinkUp(other)]);
+    node.turn([Input::Registered(PEER.node, PEER.boot), Input::Live([ME, PEER].into()), Input::LinkUp(PEER)]);
     let command = |node: &mut Node| {
         let properties =
             PropertiesBuilder { message_id: Some("a".into()), headers: Some(cancel()), ..Default::default() };
         let message = Message { exchange: "later".into(), properties: properties.encode(), ..Message::default() };
-        let session = Session { process: other, ..SESSION };
+        let session = Session { process: PEER, ..SESSION };
         let publish = ToLeader::Publish { session, floor: 1, prev: 0, messages: vec![(1, message)] };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(node.epoch), publish))];
-        node.turn([Input::Peer { from: other, messages }]);
+        node.turn([Input::Peer { from: PEER, messages }]);
         node.run_until_idle();
     };
-    node.publish(&[("a", "old", delay(500))]);
+    node.publish_batch(&[("a", "old", delay(500))]);
     command(&mut node);
     assert_eq!(node.scheduled(), []);
-    node.publish(&[("a", "new", delay(500))]);
+    node.publish_batch(&[("a", "new", delay(500))]);
     command(&mut node);
     node.pass(1_000);
-    assert_eq!(node.moved(), ["new"]);
+    assert_eq!(node.moved_bodies(), ["new"]);
 }
 
 #[derive(Clone, Debug)]
@@ -322,7 +197,7 @@ proptest! {
             match step {
                 Step::Publish(id, pause) => {
                     let body = format!("{id}-{nth}");
-                    node.publish(&[(&format!("m{id}"), &body, delay(pause.into()))]);
+                    node.publish_batch(&[(&format!("m{id}"), &body, delay(pause.into()))]);
                     waits.insert(body, (id, node.wall() + u64::from(pause)));
                 }
                 Step::Cancel(id) => {
@@ -339,7 +214,7 @@ proptest! {
                 Step::Pass(millis) => node.pass(millis.into()),
                 Step::Elect => node.elect(),
             }
-            for (reason, body, at) in std::mem::take(&mut node.moved) {
+            for Moved { reason, body, at, .. } in std::mem::take(&mut node.moved) {
                 let due = waits.remove(&body).map(|(_, due)| due);
                 prop_assert!(due.is_some_and(|due| due <= at), "{body} moved at {at}, and was due at {due:?}");
                 prop_assert_eq!(reason, Reason::Due);
