@@ -2,17 +2,15 @@
 
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
-use warren_tests::processes::{Cluster, Node, eventually, warren};
+use warren_tests::processes::{Cluster, Node, eventually};
 
 const QUEUES: u64 = 8;
 const MESSAGES: u64 = 3_200;
 
 /// Declares the queues and leaves 400 KiB of messages in each.
 fn fill(cluster: &Cluster) {
-    let (uri, queues, messages) = (cluster.amqp(Node(1)), QUEUES.to_string(), MESSAGES.to_string());
-    let load =
-        ["--publishers", &queues, "--queues", &queues, "--messages", &messages, "--size", "1024", "--window", "50"];
-    let output = warren(&[&["bench", "--uri", &uri, "--consumers", "0", "--keep"][..], &load].concat());
+    let load = format!("--publishers {QUEUES} --queues {QUEUES} --messages {MESSAGES} --size 1024 --window 50");
+    let output = cluster.bench(Node(1), &format!("--consumers 0 --keep {load}"));
     assert!(output.status.success(), "{output:?}");
 }
 

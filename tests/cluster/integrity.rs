@@ -10,7 +10,7 @@ use warren_replication::record::{self, Edit};
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
 use warren_store::{LogStore, Options, open};
-use warren_tests::processes::{Cluster, Node, eventually, warren};
+use warren_tests::processes::{Cluster, Node, eventually};
 
 const QUEUE: &str = "orders";
 /// Each message has an entry of its own, which is large enough for a segment.
@@ -169,23 +169,9 @@ fn verify_repairs_damage_skips_a_stopped_node_and_reports_a_difference() {
 #[test]
 fn verify_raises_no_false_alarm_under_load_and_during_a_failover() {
     let cluster = Cluster::start(3);
-    let uri = cluster.amqp(Node(1));
-    let options = [
-        "bench",
-        "--uri",
-        &uri,
-        "--size",
-        "20000",
-        "--queue-prefix",
-        "busy",
-        "--keep",
-        "--warm-up",
-        "0s",
-        "--duration",
-        "6s",
-    ];
+    let options = "--size 20000 --queue-prefix busy --keep --warm-up 0s --duration 6s";
     std::thread::scope(|scope| {
-        let load = scope.spawn(|| warren(&options));
+        let load = scope.spawn(|| cluster.bench(Node(1), options));
         let name = eventually("the queue", || {
             cluster.json(Node(1), "/api/queues")?[0]["name"].as_str().map(str::to_owned).ok_or_else(String::new)
         });

@@ -8,22 +8,7 @@ use warren_tests::processes::{Cluster, Node, eventually, warren};
 #[test]
 fn operators_are_told_of_nodes_queues_and_numbers() {
     let cluster = Cluster::start(3);
-    let uri = cluster.amqp(Node(1));
-    let bench = [
-        "bench",
-        "--uri",
-        &uri,
-        "--publishers",
-        "3",
-        "--consumers",
-        "0",
-        "--messages",
-        "300",
-        "--queues",
-        "3",
-        "--keep",
-    ];
-    let output = warren(&bench);
+    let output = cluster.bench(Node(1), "--publishers 3 --consumers 0 --messages 300 --queues 3 --keep");
     assert!(output.status.success(), "{output:?}");
 
     let output = cluster.ask(Node(2), &["queues", "--json"]);

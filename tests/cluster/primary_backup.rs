@@ -3,13 +3,12 @@
 
 use std::path::Path;
 
-use warren_tests::processes::{Cluster, Node, eventually, warren};
+use warren_tests::processes::{Cluster, Node, eventually};
 
 /// Publishes this many messages to two queues, which are emptied first.
 fn publish(cluster: &Cluster, node: Node, messages: &str) -> Result<(), String> {
-    let uri = cluster.amqp(node);
-    let what = ["bench", "--uri", &uri, "--publishers", "2", "--consumers", "0", "--queues", "2", "--keep"];
-    let output = warren(&[&what[..], &["--queue-prefix", "kept", "--size", "100", "--messages", messages]].concat());
+    let options = "--publishers 2 --consumers 0 --queues 2 --keep --queue-prefix kept --size 100";
+    let output = cluster.bench(node, &format!("{options} --messages {messages}"));
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
 

@@ -1,26 +1,11 @@
 //! Nodes that are killed, alone or all at once, find their role and their data again.
 
-use warren_tests::processes::{Cluster, Node, eventually, warren};
+use warren_tests::processes::{Cluster, Node, eventually};
 
 /// Publishes this many messages with confirms to the queue `kept-0`, through a node.
 pub(crate) fn fill(cluster: &Cluster, node: Node, messages: &str) {
-    let uri = cluster.amqp(node);
-    let output = warren(&[
-        "bench",
-        "--uri",
-        &uri,
-        "--publishers",
-        "1",
-        "--consumers",
-        "0",
-        "--messages",
-        messages,
-        "--size",
-        "256",
-        "--queue-prefix",
-        "kept",
-        "--keep",
-    ]);
+    let options = format!("--publishers 1 --consumers 0 --messages {messages} --size 256 --queue-prefix kept --keep");
+    let output = cluster.bench(node, &options);
     assert!(output.status.success(), "{output:?}");
 }
 

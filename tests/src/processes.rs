@@ -162,10 +162,7 @@ impl Cluster {
     pub fn restart(&mut self, node: Node) {
         let child = or_fail("run the node", self.server(node).spawn());
         self.restarted.push(child);
-        eventually("serving", || match self.text(node, "/health") {
-            Ok(_) => Ok(()),
-            Err(error) => Err(error),
-        });
+        eventually("serving", || self.text(node, "/health"));
     }
 
     /// The `warren server` command for a node.
@@ -186,6 +183,15 @@ impl Cluster {
         let mut all = args.to_vec();
         all.extend(["--node", &url]);
         warren(&all)
+    }
+
+    /// Runs `warren bench` against this node, with options that are separated by spaces.
+    #[must_use]
+    pub fn bench(&self, node: Node, options: &str) -> Output {
+        let uri = self.amqp(node);
+        let mut args = vec!["bench", "--uri", &uri];
+        args.extend(options.split(' '));
+        warren(&args)
     }
 
     /// Sends a `GET` request as `guest`.

@@ -16,7 +16,7 @@ use warren_membership::{
 };
 use warren_peer::catalog::catalog_client::CatalogClient;
 use warren_peer::catalog::{Header, Payload};
-use warren_replication::types::Moment;
+use warren_replication::types::{Moment, QueueId};
 use warren_trust::Trust;
 
 use crate::cluster::{Cluster, Node, config, eventually, vhost};
@@ -80,6 +80,19 @@ async fn oversized_values_do_not_block_gossip() {
     eventually("the cleared usage", || other.usage_elsewhere() == Usage::default()).await;
 }
 
+/// Kills the node that leads a queue, and reports it as suspect. Returns the time until all others know a new leader.
+async fn fail_over(cluster: &mut Cluster, node: usize, queue: QueueId) -> Duration {
+    let victim = cluster.nodes[node].membership().process();
+    let killed = Instant::now();
+    cluster.nodes[node].kill();
+    for survivor in cluster.running() {
+        survivor.membership().suspect(victim);
+    }
+    let has_new_leader = |node: &Node| node.leader_of(queue).is_some_and(|leader| leader != victim);
+    eventually("another leader of the queue", || cluster.running().all(has_new_leader)).await;
+    killed.elapsed()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_of_a_killed_raft_leader_fail_over() {
     let mut cluster = Cluster::of(3).await;
@@ -88,18 +101,9 @@ async fn queues_of_a_killed_raft_leader_fail_over() {
     let victim = cluster.nodes[leader].membership().process();
     assert_eq!(cluster.nodes[leader].leader_of(queue), Some(victim), "the first queue is led where it was declared");
 
-    let killed = Instant::now();
-    cluster.nodes[leader].kill();
+    let elapsed = fail_over(&mut cluster, leader, queue).await;
+    println!("kill of the Raft leader's node to the queue's election: {elapsed:?}");
     for survivor in cluster.running() {
-        survivor.membership().suspect(victim);
-    }
-    let survivors: Vec<&Node> = cluster.running().collect();
-    eventually("another leader of the queue", || {
-        survivors.iter().all(|node| node.leader_of(queue).is_some_and(|leader| leader != victim))
-    })
-    .await;
-    println!("kill of the Raft leader's node to the queue's election: {:?}", killed.elapsed());
-    for survivor in survivors {
         assert!(!survivor.membership().live().borrow().contains(&victim));
         survivor.propose(vhost("after")).await.unwrap();
     }
@@ -111,19 +115,8 @@ async fn queues_of_a_killed_follower_fail_over_immediately() {
     let raft_leader = cluster.raft_leader().await;
     let follower = (raft_leader + 1) % 3;
     let queue = cluster.nodes[follower].declare_queue_led_here().await;
-    let victim = cluster.nodes[follower].membership().process();
-
-    let killed = Instant::now();
-    cluster.nodes[follower].kill();
-    for survivor in cluster.running() {
-        survivor.membership().suspect(victim);
-    }
-    let survivors: Vec<&Node> = cluster.running().collect();
-    eventually("another leader of the queue", || {
-        survivors.iter().all(|node| node.leader_of(queue).is_some_and(|leader| leader != victim))
-    })
-    .await;
-    println!("kill of a follower's node to the queue's election: {:?}", killed.elapsed());
+    let elapsed = fail_over(&mut cluster, follower, queue).await;
+    println!("kill of a follower's node to the queue's election: {elapsed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
