@@ -16,81 +16,41 @@ pub(super) struct Protocol {
     usual_port: u16,
     /// The path in its URIs.
     path: fn(&Config) -> &str,
-    pub(super) listen: fn(&Config) -> Option<SocketAddr>,
+    pub(super) listen: Listen,
     /// Whether its URIs carry a login.
     has_login: bool,
     /// Further options, as TOML values, so that its usual tools work without configuration.
     options: &'static [(&'static str, &'static str)],
 }
 
+type Listen = fn(&Config) -> Option<SocketAddr>;
+
+impl Protocol {
+    const fn tcp(section: &'static str, scheme: &'static str, usual_port: u16, listen: Listen) -> Self {
+        Self { section, scheme, usual_port, path: |_| "", listen, has_login: true, options: &[] }
+    }
+
+    const fn websocket(section: &'static str, usual_port: u16, listen: Listen, path: fn(&Config) -> &str) -> Self {
+        Self { path, has_login: false, ..Self::tcp(section, "ws", usual_port, listen) }
+    }
+}
+
 pub(super) const PROTOCOLS: [Protocol; 7] = [
     Protocol {
-        section: "kafka",
-        scheme: "kafka",
-        usual_port: 9092,
-        path: |_| "",
-        listen: |config| config.kafka.listen,
         has_login: false,
         options: &[
             ("auto-create-topics", "true"),
             ("mechanisms", r#"["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "EXTERNAL", "ANONYMOUS"]"#),
         ],
+        ..Protocol::tcp("kafka", "kafka", 9092, |config| config.kafka.listen)
     },
-    Protocol {
-        section: "stream",
-        scheme: "rabbitmq-stream",
-        usual_port: 5552,
-        path: |_| "",
-        listen: |config| config.stream.listen,
-        has_login: true,
-        options: &[],
-    },
-    Protocol {
-        section: "stomp",
-        scheme: "stomp",
-        usual_port: 61613,
-        path: |_| "",
-        listen: |config| config.stomp.listen,
-        has_login: true,
-        options: &[],
-    },
-    Protocol {
-        section: "web-stomp",
-        scheme: "ws",
-        // RabbitMQ's port, 15674, is the HTTP port of the third node.
-        usual_port: 15684,
-        path: |config| &config.web_stomp.path,
-        listen: |config| config.web_stomp.listen,
-        has_login: false,
-        options: &[],
-    },
-    Protocol {
-        section: "web-amqp",
-        scheme: "ws",
-        usual_port: 15694,
-        path: |config| &config.web_amqp.path,
-        listen: |config| config.web_amqp.listen,
-        has_login: false,
-        options: &[],
-    },
-    Protocol {
-        section: "mqtt",
-        scheme: "mqtt",
-        usual_port: 1883,
-        path: |_| "",
-        listen: |config| config.mqtt.listen,
-        has_login: true,
-        options: &[],
-    },
-    Protocol {
-        section: "web-mqtt",
-        scheme: "ws",
-        usual_port: 15704,
-        path: |config| &config.web_mqtt.path,
-        listen: |config| config.web_mqtt.listen,
-        has_login: false,
-        options: &[],
-    },
+    Protocol::tcp("stream", "rabbitmq-stream", 5552, |config| config.stream.listen),
+    Protocol::tcp("stomp", "stomp", 61613, |config| config.stomp.listen),
+    // RabbitMQ's port, 15674, is the HTTP port of the third node.
+    Protocol::websocket("web-stomp", 15684, |config| config.web_stomp.listen, |config| &config.web_stomp.path),
+    Protocol::websocket("web-amqp", 15694, |config| config.web_amqp.listen, |config| &config.web_amqp.path),
+    Protocol::tcp("mqtt", "mqtt", 1883, |config| config.mqtt.listen),
+    Protocol::websocket("web-mqtt", 15704, |config| config.web_mqtt.listen, |config| &config.web_mqtt.path),
 ];
 
 impl Node {
