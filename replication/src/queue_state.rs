@@ -391,25 +391,6 @@ mod tests {
         Record::Settle { reason: SettleReason::Acked, ranges: ranges.to_vec() }
     }
 
-    fn effects() -> Committed {
-        Committed {
-            index: Index(0),
-            time: 0,
-            expiring: false,
-            first_offset: Offset(0),
-            weights: Vec::new(),
-            entry: None,
-            confirmed: Vec::new(),
-            refused: Vec::new(),
-            settled: Vec::new(),
-            returned: Vec::new(),
-            ignored: Vec::new(),
-            reserved: Vec::new(),
-            reclaimed: Vec::new(),
-            watermark: Offset(0),
-        }
-    }
-
     /// §3, §6.8: settles and returns are idempotent.
     #[test]
     fn a_second_settle_and_a_stale_return_are_reported_as_ignored() {
@@ -418,12 +399,12 @@ mod tests {
         let returns = |offsets: &[(u64, u32)]| Record::Return {
             offsets: offsets.iter().map(|&(offset, count)| (Offset(offset), count)).collect(),
         };
-        let mut first = effects();
+        let mut first = Committed::default();
         queue_state.apply(&entry(2, 4, 0, vec![settle(&[(0, 1)]), returns(&[(2, 1), (0, 1)])]), Some(&mut first));
         assert_eq!(first.settled.into_iter().flatten().collect::<Vec<_>>(), [0, 1]);
         assert_eq!(first.returned, [(Offset(2), 1)]);
         assert_eq!(first.ignored, [0..1]);
-        let mut second = effects();
+        let mut second = Committed::default();
         queue_state.apply(&entry(3, 4, 0, vec![settle(&[(1, 3), (9, 9)]), returns(&[(2, 1)])]), Some(&mut second));
         assert_eq!(second.settled.into_iter().flatten().collect::<Vec<_>>(), [2, 3]);
         assert_eq!(second.returned, []);
@@ -440,7 +421,7 @@ mod tests {
         let mut queue_state = QueueState::default();
         queue_state.apply(&publish(1, 0, 2), None);
         queue_state.apply(&publish(2, gap, 2), None);
-        let mut effects = effects();
+        let mut effects = Committed::default();
         queue_state.apply(&entry(3, gap + 2, 0, vec![settle(&[(0, gap)])]), Some(&mut effects));
         assert_eq!(effects.settled, [0..2, gap..gap + 1]);
         assert_eq!(effects.ignored, [2..gap]);
@@ -463,10 +444,10 @@ mod tests {
         let reserve = |name, first, runs| Record::Reserve { site: site(name), first, runs };
         let mut queue_state = QueueState::default();
         queue_state.apply(&publish(1, 0, 5), None);
-        let mut first = effects();
+        let mut first = Committed::default();
         queue_state.apply(&entry(2, 5, 0, vec![reserve("a", 70, vec![(3, 4), (1, 1)])]), Some(&mut first));
         assert_eq!(first.reserved, [(site("a"), vec![3, 4, 1])]);
-        let mut second = effects();
+        let mut second = Committed::default();
         let records = vec![settle(&[(4, 4)]), reserve("b", 80, vec![(0, 4)]), Record::Reclaim { ranges: vec![(0, 1)] }];
         queue_state.apply(&entry(3, 5, 0, records), Some(&mut second));
         assert_eq!(second.reserved, [(site("b"), vec![0, 2])]);

@@ -289,13 +289,6 @@ fn committed(pending: &Pending) -> Committed {
         first_offset: pending.entry.first_offset,
         weights: pending.weights(),
         entry: pending.bytes().cloned(),
-        confirmed: Vec::new(),
-        refused: Vec::new(),
-        settled: Vec::new(),
-        returned: Vec::new(),
-        ignored: Vec::new(),
-        reserved: Vec::new(),
-        reclaimed: Vec::new(),
-        watermark: Offset(0),
+        ..Committed::default()
     }
 }

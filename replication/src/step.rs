@@ -274,7 +274,7 @@ pub enum Conflict {
 }
 
 /// The effects of a committed entry, for deliveries and confirms.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Committed {
     /// The entry's index.
     pub index: Index,

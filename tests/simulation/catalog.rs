@@ -10,10 +10,10 @@ use warren_catalog::balance::{Conditions, next_steps};
 use warren_catalog::controller::{View, decide};
 use warren_catalog::startup::Registration;
 use warren_catalog::{
-    Addresses, Arguments, Change, Command, DeclareQueue, Outcome, Owner, PartitionCommand, Queue, Refusal, State,
-    Takeover, VERSION, snapshot,
+    Addresses, Change, Command, DeclareQueue, Outcome, Owner, PartitionCommand, Queue, Refusal, State, Takeover,
+    VERSION, snapshot,
 };
-use warren_policy::{ApplyTo, Distribution, Limits, Mode, Policy};
+use warren_policy::{Distribution, Mode, Policy};
 use warren_queue::partition::Partition;
 use warren_queue::{Kind, Rules};
 use warren_replication::types::{Assignment, Damage, NodeId, Process, QueueId};
@@ -21,7 +21,7 @@ use warren_shard::step::{CatalogRequest, Input, QueueInfo};
 
 const VHOST: &str = "/";
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Catalog {
     pub(crate) state: State,
     /// Raft's log: each command, with the length of `log` after it.
@@ -77,26 +77,7 @@ pub(crate) fn command(queue: QueueId, request: CatalogRequest, process: Process,
 
 /// A policy for all queues.
 fn policy(mode: Option<Mode>) -> Policy {
-    Policy {
-        name: "all".to_owned(),
-        vhost: VHOST.to_owned(),
-        pattern: String::new(),
-        priority: 0,
-        apply_to: ApplyTo::All,
-        mode,
-        limits: Limits::default(),
-        link: None,
-        operator: false,
-        alternate_exchange: None,
-        max_age: None,
-        consumer_timeout: None,
-        delayed_retry: Default::default(),
-        keeps_dead_letters: false,
-        allows_single_copy: false,
-        distribution: Default::default(),
-        trace: false,
-        prepared: None,
-    }
+    Policy { name: "all".to_owned(), vhost: VHOST.to_owned(), mode, ..Policy::default() }
 }
 
 fn queue_name(queue: QueueId) -> String {
@@ -110,21 +91,8 @@ pub(crate) fn name(node: NodeId) -> String {
 
 impl Catalog {
     pub(crate) fn new(snapshot_interval: usize) -> Self {
-        let mut catalog = Self {
-            state: State::default(),
-            commands: Vec::new(),
-            snapshots: vec![snapshot::encode(&State::default()).unwrap()],
-            snapshot_interval,
-            log: Vec::new(),
-            queues: BTreeMap::new(),
-            deleted: BTreeSet::new(),
-            rules: BTreeMap::new(),
-            auto_delete: false,
-            lost: Vec::new(),
-            down: BTreeMap::new(),
-            dead: BTreeMap::new(),
-            nonce: 0,
-        };
+        let snapshots = vec![snapshot::encode(&State::default()).unwrap()];
+        let mut catalog = Self { snapshots, snapshot_interval, ..Self::default() };
         // Nothing in an empty catalog can refuse these.
         let _ = catalog.commit(&Command::RaiseVersion { to: VERSION });
         let _ = catalog.commit(&Command::PutVhost { name: VHOST.to_owned() });
@@ -255,17 +223,8 @@ impl Catalog {
     }
 
     pub(crate) fn declare(&mut self, queue: QueueId, by: Process, live: Vec<Process>) -> Result<Outcome, Refusal> {
-        self.commit(&Command::DeclareQueue(DeclareQueue {
-            vhost: VHOST.to_owned(),
-            name: queue_name(queue),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            arguments: Arguments::new(),
-            owner: Owner { process: by, connection: 1 },
-            live,
-        }))
+        let declare = DeclareQueue::durable(VHOST, &queue_name(queue), Owner { process: by, connection: 1 });
+        self.commit(&Command::DeclareQueue(DeclareQueue { live, ..declare }))
     }
 
     /// What the controller decides to do, given the live nodes (§6.1, §6.2, §6.3, §6.6).

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use warren_history::Rng;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
@@ -11,7 +12,6 @@ use warren_shard::step::{Local, ToChannel};
 
 use crate::history::Role;
 use crate::oracle::{Holder, Oracle};
-use crate::rng::Rng;
 use crate::sites::{Link, Reach, SITES};
 use crate::streams::Reader;
 

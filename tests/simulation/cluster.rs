@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_catalog::Command;
+use warren_history::Rng;
 use warren_queue::{Reason, Rules};
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;
@@ -17,7 +18,6 @@ use warren_shard::{Settings, Shard};
 
 use crate::catalog::{Catalog, command};
 use crate::disk::Disk;
-use crate::rng::Rng;
 use crate::startup;
 
 pub(crate) const QUEUE: QueueId = QueueId(1);

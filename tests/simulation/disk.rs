@@ -5,12 +5,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use warren_history::Rng;
 use warren_replication::record;
 use warren_replication::recovery::Recovery;
 use warren_replication::step::Write;
 use warren_replication::types::{Boot, Epoch, Index, Position, QueueId};
-
-use crate::rng::Rng;
 
 type Batch = Vec<(QueueId, Option<Write>)>;
 

@@ -23,7 +23,6 @@ mod net;
 mod oracle;
 mod partitions;
 mod proof;
-mod rng;
 mod rules;
 mod runner;
 mod sites;

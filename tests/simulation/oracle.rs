@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_catalog::Takeover;
-use warren_history::violation;
+use warren_history::{Rng, violation};
 use warren_message::Message;
 use warren_queue::{Kind as QueueKind, Reason, Rules};
 use warren_replication::message::SettleReason;
@@ -25,7 +25,6 @@ use history::{Around, History, Known};
 use leases::Leases;
 use partings::Parting;
 
-use crate::rng::Rng;
 use crate::rules;
 use crate::sites::Sites;
 use crate::violation::{Kind, Violation};

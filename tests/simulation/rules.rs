@@ -3,11 +3,10 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
+use warren_history::Rng;
 use warren_message::{GROUP_HEADER, GroupKey, Message};
 use warren_queue::{DeadLetter, Deduplicate, Kind, Overflow, Retry, Rules};
 use warren_replication::message::SettleReason;
-
-use crate::rng::Rng;
 
 const TENANT: &str = "tenant";
 

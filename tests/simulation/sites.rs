@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
-use warren_history::violation;
+use warren_history::{Rng, violation};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
 use warren_replication::reserved::Reservation;
@@ -14,7 +14,6 @@ use warren_shard::step::{Local, ToChannel};
 
 use crate::clients::Wants;
 use crate::oracle::{Holder, Oracle};
-use crate::rng::Rng;
 use crate::violation::{Kind, Violation};
 
 /// The other sites.

@@ -1,7 +1,7 @@
 //! Readers of streams. Each gets everything from where it begins, whoever leads, and the oracle
 //! checks that nothing is missing, duplicated or out of order (§6.8).
 
-use warren_history::violation;
+use warren_history::{Rng, violation};
 use warren_message::Message;
 use warren_queue::Rules;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading};
@@ -10,7 +10,6 @@ use warren_shard::step::{Local, ToChannel};
 
 use crate::clients::Wants;
 use crate::oracle::Oracle;
-use crate::rng::Rng;
 use crate::violation::Kind;
 
 /// A consumer of a stream.

@@ -16,6 +16,7 @@ mod turns;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
+use warren_history::Rng;
 use warren_policy::Policy;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Epoch, NodeId, Offset, Process, QueueId};
@@ -31,7 +32,6 @@ use crate::disk::Disk;
 use crate::history::{Fault, History};
 use crate::net::Net;
 use crate::oracle::Oracle;
-use crate::rng::Rng;
 use crate::sites::Reach;
 
 const MS: u64 = 1_000;

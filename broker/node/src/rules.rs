@@ -147,19 +147,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
             tombstone_retention: number(streams::DELETE_RETENTION).unwrap_or(TOMBSTONE_RETENTION),
             min_lag: number(streams::MIN_COMPACTION_LAG).unwrap_or(0),
         }),
-        history_length: None,
-        once: Vec::new(),
-        groups: None,
-        selector: None,
-        hold_groups: false,
-        partition: Partition::default(),
-        traced: false,
-        standby: false,
-        retry: None,
-        reschedules: false,
-        format_3: false,
-        format_4: false,
-        is_link_buffer: false,
+        ..Rules::default()
     }
 }
 

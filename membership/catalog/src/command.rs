@@ -50,6 +50,24 @@ pub struct DeclareQueue {
     pub live: Vec<Process>,
 }
 
+impl DeclareQueue {
+    /// Declares a durable, shared queue without arguments. Only the owner's process is considered alive.
+    #[must_use]
+    pub fn durable(vhost: &str, name: &str, owner: Owner) -> Self {
+        Self {
+            vhost: vhost.to_owned(),
+            name: name.to_owned(),
+            server_named: false,
+            durable: true,
+            exclusive: false,
+            auto_delete: false,
+            arguments: Arguments::new(),
+            owner,
+            live: vec![owner.process],
+        }
+    }
+}
+
 /// `exchange.declare`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeclareExchange {
@@ -74,6 +92,24 @@ pub struct DeclareExchange {
     pub live: Vec<Process>,
 }
 
+impl DeclareExchange {
+    /// Declares a durable exchange without arguments. Only the owner's process is considered alive.
+    #[must_use]
+    pub fn durable(vhost: &str, name: &str, kind: ExchangeKind, owner: Owner) -> Self {
+        Self {
+            vhost: vhost.to_owned(),
+            name: name.to_owned(),
+            kind,
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: Arguments::new(),
+            owner,
+            live: vec![owner.process],
+        }
+    }
+}
+
 /// `queue.bind` and `queue.unbind`, or `exchange.bind` and `exchange.unbind` if the destination is
 /// an exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +126,16 @@ pub struct Bind {
     pub arguments: Arguments,
     /// The requesting connection: only its owner may bind an exclusive queue.
     pub owner: Owner,
+}
+
+impl Bind {
+    /// Binds a queue to an exchange, without arguments.
+    #[must_use]
+    pub fn queue(vhost: &str, exchange: &str, queue: &str, routing_key: &str, owner: Owner) -> Self {
+        let (vhost, exchange, routing_key) = (vhost.to_owned(), exchange.to_owned(), routing_key.to_owned());
+        let destination = DestinationName::Queue(queue.to_owned());
+        Self { vhost, exchange, destination, routing_key, arguments: Arguments::new(), owner }
+    }
 }
 
 /// A binding's destination, by the name that clients use.

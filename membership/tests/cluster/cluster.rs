@@ -1,6 +1,5 @@
 //! Test nodes that run membership only, with temporary directories and ephemeral ports.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -121,17 +120,8 @@ impl Node {
 
     pub(crate) fn declare(&self, name: &str) -> Command {
         let live: Vec<Process> = self.membership().live().borrow().iter().copied().collect();
-        Command::DeclareQueue(DeclareQueue {
-            vhost: "/".to_owned(),
-            name: name.to_owned(),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            arguments: BTreeMap::new(),
-            owner: Owner { process: self.membership().process(), connection: 1 },
-            live,
-        })
+        let owner = Owner { process: self.membership().process(), connection: 1 };
+        Command::DeclareQueue(DeclareQueue { live, ..DeclareQueue::durable("/", name, owner) })
     }
 
     pub(crate) async fn declare_queue(&self, name: &str) -> QueueId {

@@ -35,8 +35,8 @@ pub use stored::looks_around;
 pub use validate::PolicyError;
 pub use warren_message::GroupKey;
 
-/// A valid `[[policy]]` of the policy file.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// A valid `[[policy]]` of the policy file. The default has no name and no settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "stored::Stored", into = "stored::Stored")]
 pub struct Policy {
     /// Its name, unique in its vhost.

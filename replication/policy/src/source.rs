@@ -12,7 +12,7 @@ use super::sites::MultiActiveSource;
 use super::{ApplyTo, Synchronization};
 
 /// One `[[policy]]` table, with the key names of the file.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct PolicySource {
     /// Unique in its vhost.

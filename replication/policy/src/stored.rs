@@ -107,15 +107,7 @@ impl From<Stored> for Policy {
             limits: stored.limits,
             link,
             operator: stored.operator,
-            alternate_exchange: None,
-            max_age: None,
-            consumer_timeout: None,
-            trace: false,
-            prepared: None,
-            delayed_retry: DelayedRetry::default(),
-            keeps_dead_letters: false,
-            allows_single_copy: false,
-            distribution: Distribution::default(),
+            ..Self::default()
         };
         for setting in further {
             match setting {

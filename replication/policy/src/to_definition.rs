@@ -111,27 +111,8 @@ mod tests {
     use crate::PolicySource;
 
     fn policy(definition: &Definition) -> Policy {
-        let source = PolicySource {
-            trace: false,
-            name: "a".to_owned(),
-            vhost: "/".to_owned(),
-            pattern: String::new(),
-            priority: 0,
-            apply_to: Default::default(),
-            mode: None,
-            mirror: None,
-            primary_backup: None,
-            limits: None,
-            definition: Some(definition.clone()),
-            operator: false,
-            remote: None,
-            multi_active: None,
-            alternate_exchange: None,
-            prepared: None,
-            message_groups: None,
-            message_group_key: None,
-            partitions: None,
-        };
+        let (name, vhost) = ("a".to_owned(), "/".to_owned());
+        let source = PolicySource { name, vhost, definition: Some(definition.clone()), ..PolicySource::default() };
         Policy::try_from(source).unwrap()
     }
 

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use warren_history::violation;
+use warren_history::{Rng, violation};
 
 use super::QUEUE;
-use super::rng::Rng;
 use super::violation::{Kind, Violation};
 use crate::message::MirrorMessage;
 use crate::ranges::RangeSet;
@@ -111,8 +110,8 @@ impl Disk {
             return self.flipped.insert(0);
         }
         // Damage to the last entries has the most consequences.
-        let index = if rng.permille(250) { entries.last() } else { rng.pick(&entries) };
-        let Some((index, entry)) = index.and_then(|index| Some((*index, self.entries.get_mut(index)?))) else {
+        let index = if rng.permille(250) { entries.last().copied() } else { rng.pick(&entries) };
+        let Some((index, entry)) = index.and_then(|index| Some((index, self.entries.get_mut(&index)?))) else {
             return false;
         };
         damage(entry, rng);

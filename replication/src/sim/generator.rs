@@ -1,7 +1,8 @@
 //! Derives random histories from seeds.
 
+use warren_history::Rng;
+
 use super::history::{Fault, History, Plan};
-use super::rng::Rng;
 use crate::types::{Durability, Lag};
 
 /// The plans that a test draws its histories from.

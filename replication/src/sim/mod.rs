@@ -10,7 +10,6 @@ pub(crate) mod generator;
 pub(crate) mod history;
 pub(crate) mod oracle;
 pub(crate) mod publisher;
-mod rng;
 pub(crate) mod violation;
 mod world;
 

@@ -322,14 +322,7 @@ impl Oracle {
             first_offset: entry.first_offset,
             weights: record::weights(&bytes).map_err(malformed)?,
             entry: effects.and_then(|effects| effects.entry.clone()),
-            confirmed: Vec::new(),
-            refused: Vec::new(),
-            settled: Vec::new(),
-            returned: Vec::new(),
-            ignored: Vec::new(),
-            reserved: Vec::new(),
-            reclaimed: Vec::new(),
-            watermark: Offset(0),
+            ..Committed::default()
         };
         self.queue_state.apply(&entry, Some(&mut expected));
         let effects = effects.unwrap_or(&expected);

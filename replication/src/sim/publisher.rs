@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use warren_history::Rng;
 
-use super::rng::Rng;
 use crate::step::Proposal;
 use crate::types::{Boot, Epoch, Incarnation, NodeId, Process, Session};
 use warren_message::Message;

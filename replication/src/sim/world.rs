@@ -9,7 +9,7 @@ mod faults;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use warren_history::violation;
+use warren_history::{Rng, violation};
 
 use super::QUEUE;
 use super::catalog::Catalog;
@@ -17,7 +17,6 @@ use super::disk::Disk;
 use super::history::{Fault, History, Plan};
 use super::oracle::{Allowed, Oracle};
 use super::publisher::SimulatedPublisher;
-use super::rng::Rng;
 use super::violation::{Kind, Violation};
 use crate::message::{MirrorMessage, SettleReason};
 use crate::replica::Replica;

@@ -71,17 +71,8 @@ impl Node {
 impl FakeBroker {
     /// Declares a durable queue in `/`.
     pub fn declare(&self, name: &str, arguments: Arguments) {
-        self.agree(Command::DeclareQueue(DeclareQueue {
-            vhost: "/".to_owned(),
-            name: name.to_owned(),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            arguments,
-            owner: Owner { process: PROCESS, connection: 0 },
-            live: vec![PROCESS],
-        }));
+        let owner = Owner { process: PROCESS, connection: 0 };
+        self.agree(Command::DeclareQueue(DeclareQueue { arguments, ..DeclareQueue::durable("/", name, owner) }));
     }
 }
 

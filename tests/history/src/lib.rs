@@ -5,6 +5,7 @@
 //! seed, but takes no part in running it.
 //!
 //! - `file.rs`: the JSON form of a history
+//! - `rng.rs`: the random generator
 //! - `shrink.rs`: removes the parts that a failure does not need
 //! - `proof.rs`: checks that a stored history exposes a mutation, and records such histories
 //! - `table.rs`: writes the tables of docs/PROOF.md
@@ -13,6 +14,7 @@
 
 mod file;
 mod proof;
+mod rng;
 mod shrink;
 mod table;
 
@@ -23,6 +25,7 @@ use serde::de::DeserializeOwned;
 
 pub use file::{Sparse, from_environment, from_text, to_text};
 pub use proof::{Proof, check_declarations};
+pub use rng::Rng;
 pub use shrink::shrink;
 pub use table::{list, replace_table};
 

@@ -4,10 +4,9 @@
 //! timer fires in its own part of that minute, further from the others than a failover takes.
 
 use bytes::Bytes;
+use warren_history::Rng;
 use warren_message::GroupKey;
 use warren_queue::{DeadLetter, Deduplicate, Overflow, Retry, Rules};
-
-use crate::rng::Rng;
 
 /// The length of a step, in milliseconds. Its operation starts at 0.
 pub(super) const STEP: u64 = 60_000;

@@ -1,11 +1,11 @@
 //! Random timelines. Failures, changes of leader, moves and disk damage occur independently, so they overlap.
 
+use warren_history::Rng;
 use warren_policy::Mode;
 use warren_replication::types::{NodeId, QueueId};
 
 use super::{Family, policies};
 use crate::history::{Fault, History};
-use crate::rng::Rng;
 use crate::sites::SITES;
 
 struct Timeline<'a> {

@@ -3,12 +3,11 @@
 mod faults;
 mod policies;
 
-use warren_history::Sparse;
+use warren_history::{Rng, Sparse};
 use warren_queue::{Kind, Rules};
 use warren_replication::types::{NodeId, QueueId};
 
 use crate::history::{History, Role, Setting};
-use crate::rng::Rng;
 use crate::sites::SITES;
 use crate::{rules, streams};
 

@@ -1,11 +1,11 @@
 //! Random policies.
 
+use warren_history::Rng;
 use warren_policy::{Clients, FailBack, Leaders, MinInSync, Mirror, Mode, PrimaryBackup, Replicas, Synchronization};
 use warren_replication::types::{Durability, Lag, NodeId};
 
 use super::Family;
 use crate::catalog::name;
-use crate::rng::Rng;
 
 /// A policy for a cluster of this many nodes.
 pub(super) fn any(family: Family, nodes: u64, rng: &mut Rng) -> Mode {

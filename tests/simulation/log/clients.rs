@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_history::Rng;
 use warren_message::{Envelope, Message, Part, Producer, Transactional};
 use warren_queue_messages::{
     ConsumerKey, ConsumerSpec, Expected, Fetch, Fetched, Isolation, NamedAnswer, NamedRequest, ReadFrom, Reading,
@@ -13,7 +14,6 @@ use warren_shard::step::{Local, ToChannel};
 
 use super::batch::{self, Record};
 use crate::cluster::{MS, NODES, QUEUE, Requests};
-use crate::rng::Rng;
 
 /// Producer 0 has no transactions.
 const PRODUCERS: usize = 3;

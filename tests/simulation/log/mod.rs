@@ -9,12 +9,12 @@ mod clients;
 
 use std::collections::BTreeMap;
 
+use warren_history::Rng;
 use warren_queue::{KeyCompaction, Kind, Rules};
 use warren_queue_messages::{Fetch, Isolation, NamedRequest, Start};
 use warren_replication::types::Offset;
 
 use crate::cluster::{Cluster, MS, NODES, QUEUE};
-use crate::rng::Rng;
 use crate::runner::Seeds;
 use batch::Record;
 use clients::{ACTORS, Clients, Probe};

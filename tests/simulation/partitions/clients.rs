@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-use warren_history::violation;
+use warren_history::{Rng, violation};
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
@@ -13,7 +13,6 @@ use warren_shard::step::{Local, ToChannel};
 
 use super::{Kind, Violation};
 use crate::cluster::{NODES, QUEUE, Requests};
-use crate::rng::Rng;
 
 /// Client `n` is connected to node `n % NODES`.
 pub(super) const CLIENTS: usize = 6;

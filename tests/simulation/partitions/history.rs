@@ -1,10 +1,10 @@
 //! The input of a run, and its generator. Nodes and clients count from 0.
 
 use serde::{Deserialize, Serialize};
+use warren_history::Rng;
 
 use super::clients::CLIENTS;
 use crate::cluster::{MS, NODES};
-use crate::rng::Rng;
 
 const ROUNDS: u64 = 150;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
+use warren_history::Rng;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::QueueId;
 use warren_shard::Settings;
@@ -13,7 +14,6 @@ use crate::disk::Disk;
 use crate::history::{History, Setting};
 use crate::net::Net;
 use crate::oracle::Oracle;
-use crate::rng::Rng;
 
 fn settings(history: &History) -> Settings {
     let mut settings = Settings {

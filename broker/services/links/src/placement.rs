@@ -91,17 +91,8 @@ mod tests {
 
     fn declare(state: &mut State, name: &str, on: u64) -> Process {
         let live = (1..=3).map(process).collect();
-        let declare = DeclareQueue {
-            vhost: "/".into(),
-            name: name.into(),
-            server_named: false,
-            durable: false,
-            exclusive: false,
-            auto_delete: false,
-            arguments: Default::default(),
-            owner: Owner { process: process(on), connection: 1 },
-            live,
-        };
+        let owner = Owner { process: process(on), connection: 1 };
+        let declare = DeclareQueue { durable: false, live, ..DeclareQueue::durable("/", name, owner) };
         state.apply(&Command::DeclareQueue(declare)).0.unwrap();
         state.queue_named("/", name).unwrap().1.assignment.leader.unwrap()
     }

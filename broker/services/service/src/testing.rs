@@ -22,7 +22,7 @@ use warren_http_client::model::{NodeRow, Resources};
 use warren_membership::Usage;
 use warren_replication::positions::StoredPosition;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId};
-use warren_shard::step::{Local, QueueStatus, Totals};
+use warren_shard::step::{Local, QueueStatus};
 use warren_store::CommitStats;
 
 use crate::{BoxFuture, Cluster, NodeStats, Queues};
@@ -48,31 +48,7 @@ pub fn process() -> Process {
 
 /// The status of a running queue that is led here.
 pub fn status(queue: QueueId) -> QueueStatus {
-    QueueStatus {
-        queue,
-        leading: true,
-        state: ("running", String::new()),
-        ready: 0,
-        unacked: 0,
-        bytes: 0,
-        stored: 0,
-        tables: Default::default(),
-        consumers: 0,
-        wanting: false,
-        sole_consumer: None,
-        head_timestamp: None,
-        sites: Vec::new(),
-        log: (0, 0, 0),
-        checkpoint: 0,
-        damage: None,
-        is_retained: false,
-        lagging: Vec::new(),
-        lags: Vec::new(),
-        deferred: 0,
-        groups: 0,
-        totals: Totals::default(),
-        inherited: Totals::default(),
-    }
+    QueueStatus { queue, leading: true, state: ("running", String::new()), ..QueueStatus::default() }
 }
 
 impl FakeCluster {

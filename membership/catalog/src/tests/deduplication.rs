@@ -5,40 +5,15 @@ use super::*;
 
 fn exchange(name: &str, kind: ExchangeKind, arguments: &[(&str, Value)]) -> DeclareExchange {
     let arguments = arguments.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
-    DeclareExchange {
-        vhost: "/".into(),
-        name: name.into(),
-        kind,
-        durable: true,
-        auto_delete: false,
-        internal: false,
-        arguments,
-        owner: owner(1, 7),
-        live: live(&[1]),
-    }
+    DeclareExchange { arguments, ..super::exchange(name, kind) }
 }
 
 fn once(name: &str) -> DeclareExchange {
     exchange(name, ExchangeKind::Deduplicating, &[("x-cache-size", Value::I32(10)), ("x-cache-ttl", Value::text("50"))])
 }
 
-fn bind(exchange: &str, destination: DestinationName) -> Bind {
-    Bind {
-        vhost: "/".into(),
-        exchange: exchange.into(),
-        destination,
-        routing_key: "k".into(),
-        arguments: Arguments::new(),
-        owner: owner(1, 7),
-    }
-}
-
 fn to_queue(exchange: &str, queue: &str) -> Bind {
-    bind(exchange, DestinationName::Queue(queue.into()))
-}
-
-fn to_exchange(source: &str, destination: &str) -> Bind {
-    bind(source, DestinationName::Exchange(destination.into()))
+    bind(exchange, queue, "k")
 }
 
 impl World {

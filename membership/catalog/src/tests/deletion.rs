@@ -63,15 +63,9 @@ fn bound_exchange(world: &mut World, vhost: &str, kind: ExchangeKind, argument: 
     let name = kind.name();
     world.declare(DeclareQueue { vhost: vhost.into(), ..durable(name) });
     world.ok(Command::DeclareExchange(DeclareExchange {
-        vhost: vhost.into(),
-        name: name.into(),
-        kind,
-        durable: true,
-        auto_delete: false,
-        internal: false,
         arguments: Arguments::from([(argument.0.to_owned(), argument.1)]),
-        owner: owner(1, 7),
         live: live(&[1, 2, 3]),
+        ..DeclareExchange::durable(vhost, name, kind, owner(1, 7))
     }));
     for destination in [DestinationName::Queue(name.into()), DestinationName::Exchange("amq.fanout".into())] {
         let (vhost, exchange, routing_key) = (vhost.into(), name.into(), "key".into());

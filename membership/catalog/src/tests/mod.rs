@@ -58,17 +58,19 @@ pub(super) fn register(process: Process, nonce: u64) -> Command {
 
 /// A durable queue of vhost `/`, declared on node 1 with nodes 1 to 3 live.
 pub(super) fn durable(name: &str) -> DeclareQueue {
-    DeclareQueue {
-        vhost: "/".into(),
-        name: name.into(),
-        server_named: false,
-        durable: true,
-        exclusive: false,
-        auto_delete: false,
-        arguments: Arguments::new(),
-        owner: owner(1, 7),
-        live: live(&[1, 2, 3]),
-    }
+    DeclareQueue { live: live(&[1, 2, 3]), ..DeclareQueue::durable("/", name, owner(1, 7)) }
+}
+
+fn exchange(name: &str, kind: ExchangeKind) -> DeclareExchange {
+    DeclareExchange::durable("/", name, kind, owner(1, 7))
+}
+
+fn bind(exchange: &str, queue: &str, key: &str) -> Bind {
+    Bind::queue("/", exchange, queue, key, owner(1, 7))
+}
+
+fn to_exchange(source: &str, destination: &str) -> Bind {
+    Bind { destination: DestinationName::Exchange(destination.into()), ..bind(source, "", "k") }
 }
 
 pub(super) fn policy(name: &str, pattern: &str, priority: i64, replicas: Replicas, min_in_sync: MinInSync) -> Policy {
@@ -77,20 +79,8 @@ pub(super) fn policy(name: &str, pattern: &str, priority: i64, replicas: Replica
         vhost: "/".into(),
         pattern: pattern.into(),
         priority,
-        apply_to: ApplyTo::All,
-        link: None,
         mode: Some(Mode::Mirror(Mirror { replicas, min_in_sync, ..Mirror::default() })),
-        limits: Limits::default(),
-        operator: false,
-        alternate_exchange: None,
-        max_age: None,
-        consumer_timeout: None,
-        delayed_retry: Default::default(),
-        keeps_dead_letters: false,
-        allows_single_copy: false,
-        distribution: Default::default(),
-        trace: false,
-        prepared: None,
+        ..Policy::default()
     }
 }
 

@@ -1,36 +1,7 @@
 use super::*;
 
-fn exchange(name: &str, kind: ExchangeKind) -> DeclareExchange {
-    DeclareExchange {
-        vhost: "/".into(),
-        name: name.into(),
-        kind,
-        durable: true,
-        auto_delete: false,
-        internal: false,
-        arguments: Arguments::new(),
-        owner: owner(1, 7),
-        live: vec![process(1, 1)],
-    }
-}
-
 fn text(name: &str, value: &str) -> (String, Value) {
     (name.to_owned(), Value::text(value))
-}
-
-fn bind(exchange: &str, queue: &str, key: &str) -> Bind {
-    Bind {
-        vhost: "/".into(),
-        exchange: exchange.into(),
-        destination: DestinationName::Queue(queue.into()),
-        routing_key: key.into(),
-        arguments: Arguments::new(),
-        owner: owner(1, 7),
-    }
-}
-
-fn to_exchange(source: &str, destination: &str) -> Bind {
-    Bind { destination: DestinationName::Exchange(destination.into()), ..bind(source, "", "k") }
 }
 
 fn delete(name: &str, if_unused: bool) -> Command {

@@ -112,7 +112,7 @@ impl World {
             return;
         }
         (self.shortened, self.shortened_from) = (Some(node), last);
-        self.nodes[node].disk.shorten(self.rng.pick(&[1, 2, 5, u64::MAX]).copied().unwrap_or(1));
+        self.nodes[node].disk.shorten(self.rng.one_of([1, 2, 5, u64::MAX]));
         self.log(|| format!("the disk of {node} loses entries"));
     }
 

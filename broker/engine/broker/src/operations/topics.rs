@@ -342,15 +342,9 @@ impl Operations<'_> {
         let mut arguments = arguments.clone();
         arguments.insert("x-queue-type".to_owned(), Value::text("stream"));
         let declare = DeclareQueue {
-            vhost: self.access.vhost.clone(),
-            name: name.to_owned(),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
             arguments,
-            owner: self.owner,
             live: live.to_vec(),
+            ..DeclareQueue::durable(&self.access.vhost, name, self.owner)
         };
         self.catalog.check_declare_queue(&declare).map_err(OperationError::from)?;
         super::topology::refuse(self.catalog.policies().declaration_conflict(&declare))?;

@@ -185,14 +185,7 @@ impl Operations<'_> {
         self.access.check(self.catalog, Verb::Configure, &resource)?;
         if let Some((exchange, key)) = source {
             self.access.check(self.catalog, Verb::Write, &resource)?;
-            self.check_source(&Bind {
-                vhost: self.access.vhost.clone(),
-                exchange: exchange.to_owned(),
-                destination: DestinationName::Queue(queue.to_owned()),
-                routing_key: key.to_owned(),
-                arguments: Default::default(),
-                owner: self.owner,
-            })?;
+            self.check_source(&Bind::queue(&self.access.vhost, exchange, queue, key, self.owner))?;
             self.catalog.exchange(&self.access.vhost, exchange)?;
             if self.catalog.queue_named(&self.access.vhost, queue).is_err() {
                 self.catalog.check_room_for_binding(&self.access.vhost, exchange)?;

@@ -60,46 +60,19 @@ impl World {
 }
 
 fn queue(name: &str) -> Command {
-    Command::DeclareQueue(DeclareQueue {
-        vhost: "/".into(),
-        name: name.into(),
-        server_named: false,
-        durable: true,
-        exclusive: false,
-        auto_delete: false,
-        arguments: Arguments::new(),
-        owner: OWNER,
-        live: vec![ME],
-    })
+    Command::DeclareQueue(DeclareQueue::durable("/", name, OWNER))
 }
 
 fn exchange(name: &str, kind: ExchangeKind) -> Command {
-    Command::DeclareExchange(DeclareExchange {
-        vhost: "/".into(),
-        name: name.into(),
-        kind,
-        durable: true,
-        auto_delete: false,
-        internal: false,
-        arguments: Arguments::new(),
-        owner: OWNER,
-        live: vec![ME],
-    })
+    Command::DeclareExchange(DeclareExchange::durable("/", name, kind, OWNER))
 }
 
 fn binding(source: &str, destination: DestinationName, key: &str) -> Bind {
-    Bind {
-        vhost: "/".into(),
-        exchange: source.into(),
-        destination,
-        routing_key: key.into(),
-        arguments: Arguments::new(),
-        owner: OWNER,
-    }
+    Bind { destination, ..to_queue(source, "", key) }
 }
 
 fn to_queue(source: &str, queue: &str, key: &str) -> Bind {
-    binding(source, DestinationName::Queue(queue.into()), key)
+    Bind::queue("/", source, queue, key, OWNER)
 }
 
 #[test]

@@ -6,8 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value as Wire};
 use warren_catalog::{
-    Addresses, Arguments, Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Owner, State,
-    Value,
+    Addresses, Arguments, Bind, Command, DeclareExchange, DeclareQueue, ExchangeKind, Owner, State, Value,
 };
 use warren_convert::amqp091::mark;
 use warren_message::Message;
@@ -74,29 +73,12 @@ impl World {
     }
 
     fn queue_with(&mut self, name: &str, arguments: Arguments) -> QueueId {
-        self.apply(Command::DeclareQueue(DeclareQueue {
-            vhost: "/".into(),
-            name: name.into(),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            arguments,
-            owner: OWNER,
-            live: vec![ME],
-        }));
+        self.apply(Command::DeclareQueue(DeclareQueue { arguments, ..DeclareQueue::durable("/", name, OWNER) }));
         self.state.queue_named("/", name).unwrap().0
     }
 
     fn bind(&mut self, exchange: &str, queue: &str, key: &str) {
-        self.apply(Command::Bind(Bind {
-            vhost: "/".into(),
-            exchange: exchange.into(),
-            destination: DestinationName::Queue(queue.into()),
-            routing_key: key.into(),
-            arguments: Arguments::new(),
-            owner: OWNER,
-        }));
+        self.apply(Command::Bind(Bind::queue("/", exchange, queue, key, OWNER)));
     }
 
     fn moves(&mut self, queue: QueueId, to: Option<DeadLetter>, transfers: Vec<Transfer>) {
@@ -358,15 +340,8 @@ fn a_due_message_is_routed_by_its_exchange_and_not_delayed_again() {
     let mut world = World::new();
     let queue = world.queue("q");
     world.apply(Command::DeclareExchange(DeclareExchange {
-        vhost: "/".into(),
-        name: "later".into(),
-        kind: ExchangeKind::Delayed,
-        durable: true,
-        auto_delete: false,
-        internal: false,
         arguments: Arguments::from([("x-delayed-type".to_owned(), Value::text("direct"))]),
-        owner: OWNER,
-        live: vec![ME],
+        ..DeclareExchange::durable("/", "later", ExchangeKind::Delayed, OWNER)
     }));
     world.bind("later", "q", "k");
     let room = world.state.exchange("/", "later").unwrap().hidden_queue.unwrap();

@@ -3,7 +3,7 @@
 use warren_amqp::{FieldTable, Value};
 use warren_amqp10::Sections;
 use warren_broker::operations::OperationError;
-use warren_catalog::{Arguments, Bind, DestinationName, Pattern, Permissions};
+use warren_catalog::{Arguments, Bind, Pattern, Permissions};
 use warren_convert::amqp10::Amqp10Publish;
 use warren_convert::amqp091::mark;
 use warren_convert::mqtt::{MqttPublish, Publication};
@@ -53,12 +53,8 @@ impl Client {
 async fn restricted_client(node: &Node, name: &str, value: &str) -> Client {
     let text = warren_catalog::Value::text;
     node.broker.agree(Command::Bind(Bind {
-        vhost: "/".to_owned(),
-        exchange: EXCHANGE.to_owned(),
-        destination: DestinationName::Queue("q".to_owned()),
-        routing_key: String::new(),
         arguments: Arguments::from([("x-match".to_owned(), text("all-with-x")), (name.to_owned(), text(value))]),
-        owner: Owner { process: PROCESS, connection: 0 },
+        ..Bind::queue("/", EXCHANGE, "q", "", Owner { process: PROCESS, connection: 0 })
     }));
     let permissions = Permissions { write: Pattern::new(EXCHANGE), ..Permissions::all() };
     node.broker.agree(Command::SetPermissions { user: "guest".into(), vhost: "/".into(), permissions });

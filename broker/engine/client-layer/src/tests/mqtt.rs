@@ -2,7 +2,7 @@
 
 use warren_broker::mqtt::{Subscriber, Subscription};
 use warren_broker::ports::Broker;
-use warren_catalog::{Arguments, Bind, DestinationName, TopicPermissions};
+use warren_catalog::{Arguments, Bind, TopicPermissions};
 use warren_convert::mqtt::{MqttPublish, Publication};
 
 use super::*;
@@ -10,14 +10,7 @@ use super::*;
 const TOPIC: ShortStr = ShortStr::from_static("amq.topic");
 
 fn bind(key: &str, arguments: Arguments) -> Bind {
-    Bind {
-        vhost: "/".to_owned(),
-        exchange: TOPIC.to_string(),
-        destination: DestinationName::Queue("q".to_owned()),
-        routing_key: key.to_owned(),
-        arguments,
-        owner: Owner { process: PROCESS, connection: 0 },
-    }
+    Bind { arguments, ..Bind::queue("/", TOPIC.as_str(), "q", key, Owner { process: PROCESS, connection: 0 }) }
 }
 
 fn subscription(filter: &str) -> Bind {

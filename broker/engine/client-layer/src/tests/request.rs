@@ -10,7 +10,7 @@ use warren_broker::direct::Inbox;
 use warren_broker::operations::{Access, OperationError};
 use warren_broker::ports::Broker;
 use warren_broker::vhosts::Metadata;
-use warren_catalog::{Bind, Command, DestinationName, Owner};
+use warren_catalog::{Bind, Command, Owner};
 use warren_fake_broker::PROCESS;
 
 use super::{Node, ONE, TWO, message};
@@ -29,14 +29,8 @@ impl Node {
         self.declare("trace");
         self.broker.agree(Metadata { tracing: true, ..Metadata::default() }.keep("/"));
         for key in ["publish.", "deliver.q"] {
-            self.broker.agree(Command::Bind(Bind {
-                vhost: "/".to_owned(),
-                exchange: "amq.rabbitmq.trace".to_owned(),
-                destination: DestinationName::Queue("trace".to_owned()),
-                routing_key: key.to_owned(),
-                arguments: Default::default(),
-                owner: Owner { process: PROCESS, connection: 0 },
-            }));
+            let owner = Owner { process: PROCESS, connection: 0 };
+            self.broker.agree(Command::Bind(Bind::queue("/", "amq.rabbitmq.trace", "trace", key, owner)));
         }
     }
 }

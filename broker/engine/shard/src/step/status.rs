@@ -8,7 +8,7 @@ use warren_replication::replica::Replica;
 use warren_replication::types::{Damage, Lag, NodeId, QueueId};
 
 /// A queue as one shard sees it, for status.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueStatus {
     /// The queue.
     pub queue: QueueId,

@@ -2,7 +2,7 @@
 
 use warren_amqp10::condition;
 use warren_broker::direct;
-use warren_catalog::{Arguments, Bind, DestinationName, Verb};
+use warren_catalog::{Bind, Verb};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Consume, Declare, Delete};
 use warren_fields::{FieldTable, ShortStr};
@@ -105,14 +105,7 @@ impl Link {
                 Step::CheckUnused => channel.declare_queue(ctx, Declare { name, passive: true, ..Declare::default() }),
                 Step::Declare(declare) => channel.declare_queue(ctx, declare),
                 Step::Bind { exchange, key } => {
-                    let bind = Bind {
-                        vhost: ctx.info().vhost.clone(),
-                        exchange: exchange.to_string(),
-                        destination: DestinationName::Queue(name),
-                        routing_key: key.to_string(),
-                        arguments: Arguments::new(),
-                        owner: ctx.owner(),
-                    };
+                    let bind = Bind::queue(&ctx.info().vhost, exchange.as_str(), &name, key.as_str(), ctx.owner());
                     channel.change_topology(ctx, sink, |operations| operations.bind(bind))
                 }
                 Step::Consume { arguments, exclusive } => {

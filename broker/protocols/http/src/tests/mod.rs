@@ -172,17 +172,7 @@ impl Served {
 
     fn queue_with(&self, name: &str, arguments: warren_catalog::Arguments) -> QueueId {
         let owner = Owner { process: fake::process(), connection: 1 };
-        let declare = DeclareQueue {
-            vhost: "/".to_owned(),
-            name: name.to_owned(),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            arguments,
-            owner,
-            live: vec![fake::process()],
-        };
+        let declare = DeclareQueue { arguments, ..DeclareQueue::durable("/", name, owner) };
         match self.cluster.agree(&Command::DeclareQueue(declare)) {
             Outcome::Queue { queue, .. } => queue,
             other => panic!("{other:?}"),

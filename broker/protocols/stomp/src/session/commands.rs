@@ -1,7 +1,7 @@
 //! Translates frames into steps. A frame is checked completely before its first step is added.
 
 use warren_broker::arguments::from_wire;
-use warren_catalog::{Arguments, Bind, DestinationName};
+use warren_catalog::Bind;
 use warren_client_layer::channel::{Consume, Disposition};
 use warren_convert::stomp::number;
 use warren_stomp::{Command, Destination, Frame};
@@ -70,14 +70,7 @@ impl Session {
         let bound = |exchange: &str, key: &str| {
             let declare = headers::subscription_queue(frame, &destination, key)?;
             let ctx = &self.connection.context;
-            let bind = Bind {
-                vhost: ctx.info().vhost.clone(),
-                exchange: exchange.to_owned(),
-                destination: DestinationName::Queue(declare.name.clone()),
-                routing_key: key.to_owned(),
-                arguments: Arguments::new(),
-                owner: ctx.owner(),
-            };
+            let bind = Bind::queue(&ctx.info().vhost, exchange, &declare.name, key, ctx.owner());
             Ok::<_, Fault>((declare.name.clone(), Some(declare), Some(bind)))
         };
         let (queue, declare, bind) = match &destination {
