@@ -175,7 +175,8 @@ impl Run<'_> {
     /// Stops the next node that runs the earlier release, and starts it with the current one.
     pub(super) fn upgrade(&mut self, index: usize) -> Result<bool, DrillError> {
         // A standby is upgraded before its active site.
-        let order = if self.schedule.topology == Topology::Standby { [1, 0] } else { [index, 0] };
+        let order =
+            if self.schedule.topology == Topology::Standby { [1, 0] } else { [index, self.sites.len() - 1 - index] };
         let current = &self.chaos.program;
         for index in order {
             let site = &mut self.sites[index];

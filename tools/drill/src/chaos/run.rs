@@ -171,7 +171,7 @@ impl<'a> Run<'a> {
             }
             self.check_safety()?;
         }
-        while self.upgrade(0)? || self.upgrade(self.sites.len() - 1)? {
+        while self.upgrade(0)? {
             self.settle()?;
         }
         self.finish(&baseline)

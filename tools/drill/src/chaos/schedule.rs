@@ -140,6 +140,14 @@ impl Action {
         }
     }
 
+    /// Whether it may occur before all nodes are upgraded. The other actions would find the faults of the earlier release
+    /// that the changelog lists, instead of those of the upgrade.
+    const fn suits_earlier_releases(self) -> bool {
+        let ends_process = matches!(self, Self::Stop | Self::StopAll | Self::Kill | Self::KillAll);
+        let interrupts = matches!(self, Self::Freeze | Self::Isolate | Self::Cut | Self::CutSites | Self::JumpClock);
+        ends_process || interrupts || matches!(self, Self::Partitions | Self::Drain | Self::Upgrade)
+    }
+
     /// Whether it is the purpose of its topology or option, and so belongs to every such schedule.
     const fn is_essential(self) -> bool {
         matches!(self, Self::SiteMode | Self::Switchover | Self::Upgrade)
@@ -189,9 +197,21 @@ impl Schedule {
             let (site, node) = (random.random_range(0..topology.sites().len()), random.random_range(0..60));
             step.push(Step { action, site, node, choice: random.random_range(0..1_000_000), pause_ms });
         };
+        let while_upgrading: Vec<Action> = actions.iter().copied().filter(|it| it.suits_earlier_releases()).collect();
+        actions.retain(|it| *it != Action::Upgrade);
+        let mut old_nodes = if upgrades { topology.sites().len() * topology.nodes() } else { 0 };
         for _ in 0..steps {
-            let action = actions[random.random_range(0..actions.len())];
+            let choices = if old_nodes > 0 { &while_upgrading } else { &actions };
+            let action = choices[random.random_range(0..choices.len())];
             push(action, random);
+            if action == Action::Upgrade {
+                old_nodes -= 1;
+                if old_nodes == 0 {
+                    // The new catalog version takes effect only when all nodes are back.
+                    push(Action::Settle, random);
+                    open_faults = 0;
+                }
+            }
             open_faults += usize::from(Action::FAULTS.contains(&action));
             if open_faults == MAX_OPEN_FAULTS || (open_faults > 0 && random.random()) {
                 push(if random.random() { Action::Heal } else { Action::Settle }, random);
@@ -276,6 +296,15 @@ mod tests {
         let steps: Vec<Step> = (0..60).flat_map(|seed| Schedule::generate(seed, 100, None, &[], true).step).collect();
         for action in [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat() {
             assert!(steps.iter().any(|step| step.action == action), "{action}");
+        }
+    }
+
+    #[test]
+    fn disks_are_damaged_only_after_the_last_upgrade() {
+        for seed in 0..50 {
+            let steps = Schedule::generate(seed, 100, Some(Topology::FiveNodes), &[], true).step;
+            let before_damage = steps.iter().take_while(|step| !Action::DAMAGE.contains(&step.action));
+            assert_eq!(before_damage.filter(|step| step.action == Action::Upgrade).count(), 5, "seed {seed}");
         }
     }
 
