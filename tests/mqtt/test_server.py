@@ -268,6 +268,17 @@ class Configured(OnOneNode):
     def test_anonymous_clients_are_rejected(self):
         self.assertIn(self.t.open().login("anonymous").reason, (0x86, 0x87))
 
+    def test_a_subscription_beyond_the_binding_limit_leaves_no_queue(self):
+        limit = "/api/vhost-limits/%2F/max-bindings"
+        self.addCleanup(self.api.http, "DELETE", limit)
+        client = self.t.connect()
+        for room, text in ((0, "a"), (1, "$share/limited/a")):
+            bindings = sum(1 for binding in self.node.get("/api/bindings") if binding["source"])
+            self.api.http("PUT", limit, {"value": room and bindings + room})
+            self.assertEqual(client.try_subscribe({text: 1}), [0x97])
+            names = [urllib.parse.unquote(queue["name"]) for queue in self.node.get("/api/queues")]
+            self.assertEqual([name for name in names if self.t.name in name or "limited" in name], [])
+
     def test_forbidden_requests_get_error_codes(self):
         self.api.add_user("idle", "^$")
         client = self.t.connect(login=("idle", "idle"))

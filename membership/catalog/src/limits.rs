@@ -244,14 +244,15 @@ impl State {
         Err(Refusal::Limit(text))
     }
 
-    /// Checks that the vhost has room for another binding from an exchange. A standby site is exempt, as above.
+    /// Checks that the vhost has room for `count` more bindings from an exchange. A standby site is exempt, as above.
     ///
     /// # Errors
     /// The vhost does not exist, or has reached the limit.
-    pub fn check_room_for_binding(&self, vhost: &str, exchange: &str) -> Result<(), Refusal> {
+    pub fn check_room_for_bindings(&self, vhost: &str, exchange: &str, count: u64) -> Result<(), Refusal> {
         let known = self.vhost(vhost)?;
         let Some(limit) = known.limits.quota.max_bindings else { return Ok(()) };
-        if is_passive(self) || known.exchanges.values().map(|it| it.bindings.len() as u64).sum::<u64>() < limit {
+        if is_passive(self) || known.exchanges.values().map(|it| it.bindings.len() as u64).sum::<u64>() + count <= limit
+        {
             return Ok(());
         }
         let source = Resource::exchange(vhost, exchange);
@@ -263,7 +264,7 @@ impl State {
     pub(super) fn bind_within_limit(&mut self, bind: &Bind, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
         let (_, binding) = self.check_bind(bind)?;
         if !self.exchange(&bind.vhost, &bind.exchange)?.bindings.contains(&binding) {
-            self.check_room_for_binding(&bind.vhost, &bind.exchange)?;
+            self.check_room_for_bindings(&bind.vhost, &bind.exchange, 1)?;
         }
         self.bind(bind, changes)
     }

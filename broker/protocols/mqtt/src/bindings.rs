@@ -36,18 +36,27 @@ impl Bindings {
         self.topology.check(check).await
     }
 
-    /// Like [`Self::authorize`], and also checks the permissions to store the subscription, so that a refusal leaves no
-    /// queue behind.
+    /// Like [`Self::authorize`], and also checks the permissions and the room to store the subscription, so that a refusal
+    /// leaves no queue behind.
     pub(crate) async fn authorize_new(&self, filter: &str, path: Path) -> Result<(), OperationError> {
         self.authorize(filter, path).await?;
-        if path == Path::Queue {
-            self.check_queue(&self.queue, Verb::Write).await?;
+        if path != Path::Queue {
+            return Ok(());
         }
-        if is_shared(filter) {
-            self.check_queue(&queues::group_queue(filter), Verb::Configure).await?;
-            self.check_queue(&queues::group_queue(filter), Verb::Write).await?;
+        self.check_queue(&self.queue, Verb::Write).await?;
+        let group = is_shared(filter).then(|| queues::group_queue(filter));
+        if let Some(group) = &group {
+            self.check_queue(group, Verb::Configure).await?;
+            self.check_queue(group, Verb::Write).await?;
         }
-        Ok(())
+        let check_room = |Operations { access, catalog, .. }: Operations<'_>| {
+            let is_new = |queue: &&String| catalog.queue_named(&access.vhost, queue).is_err();
+            match group.iter().chain([&self.queue]).filter(is_new).count() as u64 {
+                0 => Ok(()),
+                count => Ok(catalog.check_room_for_bindings(&access.vhost, &self.exchange, count)?),
+            }
+        };
+        self.topology.check(check_room).await
     }
 
     async fn check_queue(&self, queue: &str, verb: Verb) -> Result<(), OperationError> {

@@ -171,7 +171,7 @@ impl Operations<'_> {
             return Ok(None);
         }
         self.check_partition_change(&bind.exchange, &binding)?;
-        self.catalog.check_room_for_binding(&bind.vhost, &bind.exchange)?;
+        self.catalog.check_room_for_bindings(&bind.vhost, &bind.exchange, 1)?;
         Ok(Some(Command::Bind(bind)))
     }
 
@@ -188,7 +188,7 @@ impl Operations<'_> {
             self.check_source(&Bind::queue(&self.access.vhost, exchange, queue, key, self.owner))?;
             self.catalog.exchange(&self.access.vhost, exchange)?;
             if self.catalog.queue_named(&self.access.vhost, queue).is_err() {
-                self.catalog.check_room_for_binding(&self.access.vhost, exchange)?;
+                self.catalog.check_room_for_bindings(&self.access.vhost, exchange, 1)?;
             }
         }
         self.access.check(self.catalog, Verb::Read, &resource)
