@@ -176,6 +176,7 @@ impl Core {
                 "a node named `{name}` is already running with another data directory"
             )));
         }
+        self.check_release(process, name)?;
         let _guard = self.membership_lock.lock().await;
         let membership = raft.server_metrics().borrow().membership_config.clone();
         let id = process.node.0;
@@ -195,6 +196,20 @@ impl Core {
         raft.add_learner(id, BasicNode::new(address), false).await?;
         tracing::info!(node = name, %address, "a node is joining the cluster");
         Ok(cluster)
+    }
+
+    /// Refuses a node whose release is older than the cluster version. It would be given replicas and leaders, but could
+    /// not read their entries or the catalog's later commands.
+    fn check_release(&self, process: Process, name: &str) -> Result<(), Denied> {
+        let required = self.catalog.state().version();
+        match self.gossip().and_then(|gossip| Some(gossip.roster().borrow().get(&process)?.record.reads)) {
+            Some(supported) if supported < required => Err(Denied::Refused(format!(
+                "node `{name}` runs an earlier release: it supports catalog version {supported}, but the cluster uses \
+                 version {required}; install the release of the other nodes"
+            ))),
+            None if required > 0 => Err(Denied::Unavailable(format!("gossip has not announced node `{name}` yet"))),
+            _ => Ok(()),
+        }
     }
 
     /// Adds a running node as a learner again if it was admitted, but Raft no longer lists it. Until it has registered,

@@ -262,6 +262,14 @@ def upgrade(program: str) -> None:
         link_runs(one, is_unowned=predates_format_3(program))
         for words in OLD_COMMANDS:
             subprocess.run([program, *words.split(), "--node", one.http], check=True, stdout=subprocess.DEVNULL)
+        # All releases before 0.4.0 report this version.
+        if "0.1.0" in subprocess.check_output([program, "--version"], text=True):
+            three.stop()
+            shutil.rmtree(three.folder / "data")
+            three.program = program
+            cluster.run(three)
+            assert cluster.processes[-1].wait(timeout=60) != 0
+            assert "runs an earlier release" in three.log(), "an upgraded cluster has admitted the earlier release"
     print(f"{len(steps)} restarts, forth and back: {len(confirmed)} confirmed, none lost, {twice} twice, at most "
           f"{max(client.gap for client in clients):.2f} s for a confirm; no client of another node has noticed; "
           "all that was kept is there, and the earlier commands work")

@@ -73,6 +73,8 @@ impl Run<'_> {
                 site.drained.insert(node);
             }
             Action::Join if count < MAX_NODES && !site.is_shrinking => {
+                // An upgraded cluster refuses the earlier release.
+                site.local.install(&format!("node-{}", count + 1), &self.chaos.program);
                 site.local.add_nodes(count + 1)?;
                 self.publish_endpoints();
             }
