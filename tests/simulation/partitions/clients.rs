@@ -26,6 +26,8 @@ struct Published {
     is_confirmed: bool,
     /// The node through which it was acknowledged.
     acknowledged_at: Option<usize>,
+    /// The consumer that acknowledged it.
+    acknowledged_by: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +59,8 @@ pub(super) struct Clients {
     clients: Vec<Client>,
     numbers: u64,
     messages: Vec<Published>,
+    /// The consumers that a failover has cancelled. That returns their messages, and can overtake acknowledgements.
+    cancelled: BTreeSet<u64>,
     /// The latest message that was delivered of each publisher and group.
     latest: BTreeMap<(Session, u64), usize>,
     crashed: BTreeSet<usize>,
@@ -72,6 +76,7 @@ impl Clients {
             messages: Vec::new(),
             latest: BTreeMap::new(),
             crashed: BTreeSet::new(),
+            cancelled: BTreeSet::new(),
             failure: None,
         }
     }
@@ -165,7 +170,13 @@ impl Clients {
             client.unconfirmed.insert(client.sequence, id);
             messages
                 .push((client.sequence, Message::bare(Bytes::new(), id.to_string().into(), properties, Bytes::new())));
-            self.messages.push(Published { session, group, is_confirmed: false, acknowledged_at: None });
+            self.messages.push(Published {
+                session,
+                group,
+                is_confirmed: false,
+                acknowledged_at: None,
+                acknowledged_by: None,
+            });
         }
         Local::Publish { session, messages }
     }
@@ -176,6 +187,7 @@ impl Clients {
             match if is_draining { 0 } else { self.rng.below(10) } {
                 0..8 => {
                     self.messages[held.message].acknowledged_at = Some(index % NODES);
+                    self.messages[held.message].acknowledged_by = held.consumer;
                     requests.push((held.partition, Local::Settle(vec![held.offset], SettleReason::Acked)));
                 }
                 8 => requests.push((held.partition, Local::Return(vec![held.offset]))),
@@ -187,9 +199,11 @@ impl Clients {
 
     /// Checks a delivery against the order, the exclusivity of its group, and the consumer's prefetch.
     fn receive(&mut self, index: usize, held: UnackedDelivery) {
-        let (id, Published { session, group, acknowledged_at, .. }) = (held.message, &self.messages[held.message]);
+        let (id, Published { session, group, acknowledged_at, acknowledged_by, .. }) =
+            (held.message, &self.messages[held.message]);
         let (session, group) = (*session, *group);
-        let may_repeat = acknowledged_at.is_none_or(|node| self.crashed.contains(&node));
+        let may_repeat = acknowledged_by.is_some_and(|consumer| self.cancelled.contains(&consumer))
+            || acknowledged_at.is_none_or(|node| self.crashed.contains(&node));
         self.check(may_repeat, |_| violation!(Redelivered, "message {id} was delivered after its acknowledgement"));
         let mut all_held = self.clients.iter().flat_map(|client| &client.held);
         let rival = all_held
@@ -235,6 +249,7 @@ impl crate::cluster::Clients for Clients {
             ToChannel::Cancelled { consumer } => {
                 client.consumer = client.consumer.filter(|(own, _)| *own != consumer);
                 client.held.retain(|held| held.consumer != Some(consumer));
+                self.cancelled.insert(consumer);
             }
             ToChannel::Deliver { queue, consumer, offset, message, .. } if is_own(consumer) => {
                 let is_attached = client.is_attached;
