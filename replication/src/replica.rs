@@ -103,7 +103,7 @@ impl Replica {
         }
     }
 
-    /// Replaces applied entries, each given with its previous size, by the results of [`record::edit`] (§4.14). `over` is
+    /// Replaces applied entries, each given with its previous size, by the results of [`crate::record::edit`] (§4.14). `over` is
     /// the range of a pass that has ended.
     pub fn rewrite(
         &mut self,

@@ -52,7 +52,7 @@ enum Unreadable {
     Repairing(String),
 }
 
-/// Reads the messages of queues that this node leads from one snapshot; see [`Database::moment`] for `hold`. Passes
+/// Reads the messages of queues that this node leads from one snapshot; see [`Database::snapshot`] for `hold`. Passes
 /// chunks of whole records to `send` until it returns `false`. Each chunk begins with its queue's ID, so chunks from
 /// several nodes can be interleaved. Blocks until it has finished.
 ///
