@@ -76,7 +76,7 @@ pub use crate::probe::{NodeInfo, ProbeError, probe};
 pub use crate::propose::ProposeError;
 pub use crate::recover::{Recovery, recovery};
 pub use crate::usage::{QuotaReport, QuotaUse, Usage};
-pub use crate::view::{NodeView, RaftRole};
+pub use crate::view::{NodeView, Quorum, RaftRole};
 
 /// Receives catalog changes. The methods are called in log order, from one task, under a read lock of the state: use
 /// the `state` argument instead of [`Membership::state`], return quickly, and never block.
@@ -323,6 +323,12 @@ impl Membership {
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeView> {
         view::nodes(&self.inner.core)
+    }
+
+    /// The catalog's Raft group; `None` while this node knows no leader.
+    #[must_use]
+    pub fn quorum(&self) -> Option<Quorum> {
+        view::quorum(&self.inner.core)
     }
 
     /// The advertised addresses of the live nodes that have this listener, ordered by node.

@@ -45,6 +45,38 @@ pub struct NodeView {
     pub alarms: Vec<String>,
 }
 
+/// The catalog's Raft group, as one node sees it.
+#[derive(Clone, Debug)]
+pub struct Quorum {
+    /// The Raft leader.
+    pub leader: NodeId,
+    /// The current term.
+    pub term: u64,
+    /// The number of entries that this node has applied. All of them are committed.
+    pub applied: u64,
+    /// The voters, each with the length of its log. Only the leader knows that of other nodes.
+    pub voters: Vec<(NodeId, Option<u64>)>,
+    /// The same for the nodes that do not vote.
+    pub learners: Vec<(NodeId, Option<u64>)>,
+}
+
+pub(crate) fn quorum(core: &Core) -> Option<Quorum> {
+    let metrics = core.raft()?.metrics().borrow().clone();
+    let with_length = |node: u64| {
+        let matched = || Some(metrics.replication.as_ref()?.get(&node)?.as_ref()?.index);
+        let last = if node == metrics.id { metrics.last_log_index } else { matched() };
+        (NodeId(node), last.map(|index| index + 1))
+    };
+    let membership = metrics.membership_config.membership();
+    Some(Quorum {
+        leader: NodeId(metrics.current_leader?),
+        term: metrics.current_term,
+        applied: metrics.last_applied.map_or(0, |last| last.index + 1),
+        voters: membership.voter_ids().map(with_length).collect(),
+        learners: membership.learner_ids().map(with_length).collect(),
+    })
+}
+
 /// How much of their limits the clients of the other live nodes use.
 pub(crate) fn usage_elsewhere(core: &Core) -> Usage {
     let roster = core.gossip().map(Gossip::roster).map(|roster| roster.borrow().clone()).unwrap_or_default();

@@ -71,6 +71,8 @@ pub enum KafkaMechanism {
     /// SASL SCRAM-SHA-512.
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
+    /// SASL OAUTHBEARER, with an access token.
+    OauthBearer,
     /// No SASL: the user is that of the client's TLS certificate.
     External,
     /// No SASL: the user is `users.anonymous-user`.

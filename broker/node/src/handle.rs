@@ -34,7 +34,7 @@ use warren_oauth::Tokens;
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_service::{BoxFuture, CertificateExpiry, Cluster, NodeStats};
 use warren_shard::step::Local;
-use warren_store::Database;
+use warren_store::{Database, DiskSpace};
 
 /// A node that has had no lease for this many microseconds is out of touch with its cluster. The
 /// catalog elects another leader in less time.
@@ -177,6 +177,21 @@ impl Broker for Node {
 
     fn endpoints(&self, listener: &str) -> Vec<ports::Endpoint> {
         self.membership.endpoints(listener)
+    }
+
+    fn quorum(&self) -> Option<ports::Quorum> {
+        self.membership.quorum()
+    }
+
+    fn storage(&self, queues: Vec<QueueId>) -> BoxFuture<'_, ports::Storage> {
+        Box::pin(async move {
+            let (data, statuses) = (&self.config.node.data, self.shards.statuses_of(queues).await);
+            ports::Storage {
+                directory: std::path::absolute(data).unwrap_or_else(|_| data.clone()),
+                space: DiskSpace::of(data),
+                logs: statuses.iter().map(|status| (status.queue, status.log_bytes)).collect(),
+            }
+        })
     }
 
     fn catalog_changes(&self) -> watch::Receiver<u64> {

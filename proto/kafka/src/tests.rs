@@ -85,4 +85,7 @@ fn random_requests_never_panic_and_survive_a_round_trip() {
     check_random_input::<offset_fetch::Request>();
     check_random_input::<consumer_group_heartbeat::Request>();
     check_random_input::<txn_offset_commit::Request>();
+    check_random_input::<describe_log_dirs::Request>();
+    check_random_input::<describe_client_quotas::Request>();
+    check_random_input::<delete_acls::Request>();
 }

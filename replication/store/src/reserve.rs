@@ -22,6 +22,8 @@ pub(crate) const MAX_RESERVE: u64 = 128 << 20;
 pub struct DiskSpace {
     /// The free bytes.
     pub free: u64,
+    /// The size of the disk, in bytes.
+    pub total: u64,
     /// The size that the reserve has on this disk, in bytes.
     reserve: u64,
     /// Whether the reserve is allocated, and therefore not part of `free`.
@@ -34,7 +36,7 @@ impl DiskSpace {
     pub fn of(data: &Path) -> Option<Self> {
         let disk = rustix::fs::statvfs(data).ok().filter(|disk| disk.f_blocks > 0)?;
         let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        Some(Self { free, reserve: MAX_RESERVE.min(total / 4), has_reserve: data.join(FILE).exists() })
+        Some(Self { free, total, reserve: MAX_RESERVE.min(total / 4), has_reserve: data.join(FILE).exists() })
     }
 
     /// The free bytes that new messages may use. A released reserve is not among them.

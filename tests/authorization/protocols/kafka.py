@@ -30,7 +30,7 @@ from tests.authorization.protocols.row import (
     topic,
     write,
 )
-from tests.authorization.protocols.tenant import PAYLOAD
+from tests.authorization.protocols.tenant import PAYLOAD, USER
 
 FORBIDDEN_TOPIC, UNKNOWN_TOPIC = "TOPIC_AUTHORIZATION_FAILED", "UNKNOWN_TOPIC_OR_PARTITION"
 UNKNOWN_ID, UNKNOWN_MEMBER = "UNKNOWN_TOPIC_ID", "UNKNOWN_MEMBER_ID"
@@ -38,6 +38,8 @@ UNKNOWN_GROUP, UNKNOWN_PRODUCER = "GROUP_ID_NOT_FOUND", "INVALID_PRODUCER_ID_MAP
 GROUP = read("g", error="GROUP_AUTHORIZATION_FAILED")
 GROUP_ADMIN = configure("g", error="GROUP_AUTHORIZATION_FAILED")
 TRANSACTION = write("t", error="TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
+ACL = b"\2" + S + b"\3" + string("User:app") + string("*") + b"\3\3"
+NO_BYTE_RATE = array(string("producer_byte_rate") + pack("d?", 0, True))
 
 row = functools.partial(Row, refused=FORBIDDEN_TOPIC)
 
@@ -129,6 +131,26 @@ ROWS = [
         changes="queues"),
     row("IncrementalAlterConfigs", configure("s"), k.alter("IncrementalAlterConfigs", "s", b"\0"), UNKNOWN_TOPIC,
         changes="queues"),
+
+    row("ListConfigResources", anything("s"), call("ListConfigResources", 1, END + ONE + b"\2" + END, 5, shows=compact(b"s") + b"\2"),
+        HIDDEN, refused=HIDDEN),
+    row("DescribeQuorum", [], call("DescribeQuorum", 0, END + compact(b"") + END, 1), OK),
+    row("DescribeLogDirs", anything("s"), call("DescribeLogDirs", 1, pack("i", -1), 8, shows=S + pack("i", 1)), HIDDEN,
+        refused=HIDDEN),
+    row("AlterReplicaLogDirs", configure("s"), k.on_partition("AlterReplicaLogDirs", 1, array(string("/other") + partition())),
+        "LOG_DIR_NOT_FOUND", allowed="LOG_DIR_NOT_FOUND"),
+    row("DescribeProducers", read("s"),
+        call("DescribeProducers", 0, END + ONE + compact(b"s") + ONE + pack("i", 0) + END + END, 5, compact(b"s")), UNKNOWN_TOPIC),
+    row("DescribeClientQuotas", [], call("DescribeClientQuotas", 0, array() + b"\0", 4), OK),
+    # No permission replaces the tags that these need.
+    *(row(name, [], request, "CLUSTER_AUTHORIZATION_FAILED", allowed="CLUSTER_AUTHORIZATION_FAILED") for name, request in {
+        "DescribeClientQuotas (of another user)":
+            call("DescribeClientQuotas", 0, array(string("user") + b"\0" + string("guest")) + b"\0", 4),
+        "AlterClientQuotas": call("AlterClientQuotas", 0, array(array(string("user") + string(USER)) + NO_BYTE_RATE) + b"\0", 8),
+        "DescribeUserScramCredentials": call("DescribeUserScramCredentials", 0, END * 3, 5),
+    }.items()),
+    *(row(name, [], call(name, 1, body, at), "SECURITY_DISABLED", allowed="SECURITY_DISABLED") for name, body, at in (
+        ("DescribeAcls", ACL, 4), ("CreateAcls", array(ACL), 8), ("DeleteAcls", array(ACL), 8))),
 
     # Those who may delete a group must find its coordinator too.
     row("FindCoordinator (of a group)", [GROUP[0]._replace(verbs=("configure", "read"))],

@@ -1,7 +1,9 @@
 //! The traits through which components use their node: the catalog, the cluster's queues, and the other services that
 //! client connections need. Tests implement them with an in-memory broker.
 
+use std::collections::BTreeMap;
 use std::future::Future;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -10,11 +12,12 @@ use tokio::sync::{mpsc, watch};
 use warren_auth::Backends;
 use warren_catalog::{Command, Outcome, Refusal, State};
 use warren_convert::Metadata;
-pub use warren_membership::Endpoint;
 use warren_membership::Usage;
+pub use warren_membership::{Endpoint, Quorum};
 use warren_oauth::Tokens;
 use warren_replication::types::{Process, QueueId};
 use warren_shard::step::{Local, ToChannel};
+use warren_store::DiskSpace;
 
 use crate::counters::ExchangeStats;
 use crate::direct::Direct;
@@ -40,6 +43,17 @@ pub enum ProposalError {
     /// There was no answer, so the command may or may not have been applied.
     #[error("the cluster could not agree: {0}")]
     Unavailable(String),
+}
+
+/// A node's data directory.
+#[derive(Clone, Debug, Default)]
+pub struct Storage {
+    /// The absolute path.
+    pub directory: PathBuf,
+    /// The space on its disk, if that can be measured.
+    pub space: Option<DiskSpace>,
+    /// The sizes of the requested logs in bytes.
+    pub logs: BTreeMap<QueueId, u64>,
 }
 
 /// Read and write access to the catalog.
@@ -82,6 +96,16 @@ pub trait Broker: QueueAccess {
     /// The advertised addresses of the live nodes that have this listener, including this node, ordered by node.
     fn endpoints(&self, _listener: &str) -> Vec<Endpoint> {
         Vec::new()
+    }
+
+    /// The catalog's Raft group; `None` while this node knows no leader.
+    fn quorum(&self) -> Option<Quorum> {
+        None
+    }
+
+    /// Measures this node's data directory, and its replicas of these queues.
+    fn storage(&self, _queues: Vec<QueueId>) -> Pin<Box<dyn Future<Output = Storage> + Send + '_>> {
+        Box::pin(std::future::ready(Storage::default()))
     }
 
     /// Notifies of every change of the catalog.

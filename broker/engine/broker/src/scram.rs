@@ -84,6 +84,12 @@ pub fn has_verifiers(stored: &str) -> bool {
     Verifier::find(stored, Mechanism::Sha256).is_some()
 }
 
+/// The iterations of a stored hash's verifier for this mechanism; `None` if it has no such verifier.
+#[must_use]
+pub fn iterations(stored: &str, mechanism: Mechanism) -> Option<u32> {
+    Verifier::find(stored, mechanism)?.iterations.parse().ok()
+}
+
 struct Verifier<'a> {
     iterations: &'a str,
     /// In base64.

@@ -20,6 +20,7 @@ use crate::stream::Stream;
 pub(crate) struct Summary {
     counts: Counts,
     live_log: u64,
+    log_bytes: u64,
     tables: Tables,
     deferred: u64,
     groups: u64,
@@ -46,6 +47,7 @@ impl Summary {
         Self {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
             live_log: replica.map_or(0, live_log),
+            log_bytes: replica.map_or(0, log_bytes),
             tables: replica.and_then(|replica| replica.queue_state().notes()).map(tables).unwrap_or_default(),
             deferred: leader.map_or(0, |leader| leader.deferred_count()),
             groups: leader.and_then(|leader| leader.queue()).map_or(0, Queue::group_count),
@@ -159,6 +161,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
         unacked,
         bytes,
         stored: bytes.max(summary.live_log),
+        log_bytes: summary.log_bytes,
         tables: summary.tables,
         deferred: summary.deferred,
         groups: summary.groups,
@@ -191,6 +194,12 @@ fn tables(notes: &Notes) -> Tables {
     Tables { positions, producers, aborted }
 }
 
+/// See [`QueueStatus::log_bytes`].
+fn log_bytes(replica: &Replica) -> u64 {
+    let first = replica.queue_state().live().first();
+    first.and_then(|first| replica.parts(Offset(first)).next()).map_or(0, |(_, bytes, _)| bytes)
+}
+
 /// Estimates the bytes of log that the live messages occupy, assuming that they are as large as the settled ones.
 fn live_log(replica: &Replica) -> u64 {
     let (live, next) = (replica.queue_state().live(), replica.queue_state().next_offset());
@@ -201,8 +210,7 @@ fn live_log(replica: &Replica) -> u64 {
 /// All messages of a stream count as ready, also those that are delivered and not acknowledged.
 fn stream_counts(stream: &Stream, copy: Option<&LocalReplica>) -> Option<Counts> {
     let (consumers, unacked) = stream.counts()?;
-    let live = copy?.replica.queue_state().live();
-    let bytes =
-        live.first().and_then(|first| copy?.replica.parts(Offset(first)).next()).map_or(0, |(_, bytes, _)| bytes);
-    Some(Counts { ready: live.len(), unacked, consumers, bytes, wanting: false })
+    let replica = &copy?.replica;
+    let (ready, bytes) = (replica.queue_state().live().len(), log_bytes(replica));
+    Some(Counts { ready, unacked, consumers, bytes, wanting: false })
 }

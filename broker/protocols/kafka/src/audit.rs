@@ -1,4 +1,4 @@
-//! The audit log's entries for requests that delete or reconfigure topics and groups.
+//! The audit log's entries for requests that delete or reconfigure topics, groups and quotas.
 
 use std::fmt::Display;
 
@@ -24,7 +24,7 @@ impl<'a> Audit<'a> {
         Self { session, api, unsuccessful: 0 }
     }
 
-    /// Records the outcome for one topic, partition or group.
+    /// Records the outcome for one topic, partition, group or quota.
     pub(crate) fn record(&mut self, resource: impl Display, code: ErrorCode) {
         let (outcome, key) = match code {
             ErrorCode::NONE => ("done", "audit.done"),

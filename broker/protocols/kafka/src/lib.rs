@@ -5,7 +5,7 @@
 //! - `metadata.rs`, `produce.rs`, `fetch.rs` and `offsets.rs` serve producers and consumers
 //! - `exchange.rs` routes records through exchanges
 //! - `coordinator/` serves groups and transactions
-//! - `admin/` manages topics and their configuration; `audit.rs` logs the changes
+//! - `admin/` manages topics and their configuration, and serves tools; `audit.rs` logs the changes
 
 mod admin;
 mod audit;

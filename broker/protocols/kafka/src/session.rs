@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::task::coop::consume_budget;
+use warren_broker::authorization::Tag;
 use warren_broker::operations::{Access, Operations, Topic};
 use warren_broker::ports::{Broker, Endpoint};
 use warren_catalog::{Command, Outcome, Owner, State, Verb};
@@ -69,6 +70,15 @@ impl Session {
     pub(crate) async fn operate<T>(&self, operation: impl Fn(Operations<'_>) -> T) -> T {
         consume_budget().await;
         self.access.principal().resolve(|| self.look_up(&operation)).await
+    }
+
+    /// Checks that the user has a tag, which requests about users and nodes need as they do in the HTTP API.
+    pub(crate) fn require(&self, tag: Tag) -> Result<(), Failure> {
+        if self.access.principal().has(&self.broker().catalog(), tag) {
+            return Ok(());
+        }
+        let message = format_args!("user '{}' lacks the tag '{}'", self.access.user, tag.granted_by()[0]);
+        Err(Failure::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, message))
     }
 
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {

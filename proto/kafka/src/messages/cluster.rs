@@ -120,3 +120,52 @@ pub mod describe_cluster {
         Broker { broker_id: i32, host: String, port: i32, rack: Option<String>, is_fenced: bool [2..] }
     }
 }
+
+/// Describes the Raft group that replicates the cluster's metadata.
+pub mod describe_quorum {
+    use crate::prelude::*;
+
+    api!(DescribeQuorum = 55, versions 0..=2, flexible 0);
+    message! {
+        Request { topics: Vec<Topic> }
+        Topic { topic_name: String, partitions: Vec<Partition> }
+        Partition { partition_index: i32 }
+        Response { error_code: ErrorCode, error_message: Option<String> [2..], topics: Vec<TopicResult>, nodes: Vec<Node> [2..] }
+        TopicResult { topic_name: String, partitions: Vec<PartitionResult> }
+        PartitionResult {
+            partition_index: i32,
+            error_code: ErrorCode,
+            error_message: Option<String> [2..],
+            leader_id: i32,
+            leader_epoch: i32,
+            high_watermark: i64,
+            current_voters: Vec<Replica>,
+            observers: Vec<Replica>,
+        }
+        Replica {
+            replica_id: i32,
+            replica_directory_id: Uuid [2..],
+            /// -1 if it is not known.
+            log_end_offset: i64,
+            last_fetch_timestamp: i64 [1..] = -1,
+            last_caught_up_timestamp: i64 [1..] = -1,
+        }
+        Node { node_id: i32, listeners: Vec<Listener> }
+        Listener { name: String, host: String, port: u16 }
+    }
+}
+
+/// Lists the resources that have a configuration. Version 0 lists only subscriptions to client metrics.
+pub mod list_config_resources {
+    use crate::prelude::*;
+
+    api!(ListConfigResources = 74, versions 0..=1, flexible 0);
+    message! {
+        Request {
+            /// An empty list means all types.
+            resource_types: Vec<i8> [1..],
+        }
+        Response { throttle_time_ms: i32, error_code: ErrorCode, config_resources: Vec<Resource> }
+        Resource { resource_name: String, resource_type: i8 [1..] }
+    }
+}

@@ -106,3 +106,30 @@ pub mod list_transactions {
         Transaction { transactional_id: String, producer_id: i64, transaction_state: String }
     }
 }
+
+/// Lists the idempotent and transactional producers that partitions remember.
+pub mod describe_producers {
+    use crate::prelude::*;
+
+    api!(DescribeProducers = 61, versions 0..=0, flexible 0);
+    message! {
+        Request { topics: Vec<Topic> }
+        Topic { name: String, partition_indexes: Vec<i32> }
+        Response { throttle_time_ms: i32, topics: Vec<TopicResult> }
+        TopicResult { name: String, partitions: Vec<PartitionResult> }
+        PartitionResult {
+            partition_index: i32,
+            error_code: ErrorCode,
+            error_message: Option<String>,
+            active_producers: Vec<Producer>,
+        }
+        Producer {
+            producer_id: i64,
+            producer_epoch: i32,
+            last_sequence: i32 = -1,
+            last_timestamp: i64 = -1,
+            coordinator_epoch: i32 = -1,
+            current_txn_start_offset: i64 = -1,
+        }
+    }
+}

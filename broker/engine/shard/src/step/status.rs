@@ -24,6 +24,8 @@ pub struct QueueStatus {
     pub bytes: u64,
     /// The bytes that count against a quota: an estimate that also includes properties, and is at least `bytes`.
     pub stored: u64,
+    /// The bytes of the log here, from the section that holds the oldest message.
+    pub log_bytes: u64,
     /// Leader only: dead letters, due messages and notifications that wait for a target queue or a route.
     pub deferred: u64,
     /// Leader only: the message groups that have messages in the queue.

@@ -1,6 +1,11 @@
-//! The administration of topics and their configuration.
+//! The administration of topics and their configuration, and the other requests of tools.
 
+pub(crate) mod cluster;
 mod configs;
+pub(crate) mod log_dirs;
+pub(crate) mod producers;
+pub(crate) mod quotas;
+pub(crate) mod security;
 mod settings;
 mod topics;
 

@@ -16,6 +16,7 @@ use warren_kafka::frame::{self, Header};
 use warren_kafka::messages::{api_versions, sasl_authenticate, sasl_handshake};
 use warren_kafka::{Api, ErrorCode};
 
+use super::token;
 use super::wire::Wire;
 use crate::error::Fault;
 use crate::{PROTOCOL, Server, dispatch};
@@ -48,7 +49,16 @@ fn sasl_name(mechanism: Mechanism) -> Option<&'static str> {
         Mechanism::Plain => Some("PLAIN"),
         Mechanism::ScramSha256 => Some(scram::Mechanism::Sha256.name()),
         Mechanism::ScramSha512 => Some(scram::Mechanism::Sha512.name()),
+        Mechanism::OauthBearer => Some(token::MECHANISM),
         Mechanism::External | Mechanism::Anonymous => None,
+    }
+}
+
+/// Parses the only message of PLAIN or OAUTHBEARER. The user's name may begin with a virtual host.
+pub(super) fn single_step_credentials(mechanism: &str, message: &[u8]) -> Option<Credentials> {
+    match mechanism {
+        token::MECHANISM => token::credentials(message),
+        _ => sasl::credentials(mechanism, message, None).ok(),
     }
 }
 
@@ -156,7 +166,7 @@ impl<'a> Login<'a> {
         let claim = match mechanism {
             Mechanism::ScramSha256 => self.scram(scram::Mechanism::Sha256, &first).await?,
             Mechanism::ScramSha512 => self.scram(scram::Mechanism::Sha512, &first).await?,
-            _ => sasl::credentials(name, &first, None).ok().map(|credentials| (credentials, String::new())),
+            _ => single_step_credentials(name, &first).map(|credentials| (credentials, String::new())),
         };
         let (credentials, last) = claim.unzip();
         let claimed = credentials.as_ref().map(|credentials| credentials.user.clone()).unwrap_or_default();
@@ -165,7 +175,7 @@ impl<'a> Login<'a> {
         match self.open(name, vhost, credentials.ok_or(SaslError::Malformed(name))).await {
             Ok(connection) => {
                 // The session writes this, because an open connection must be closed in order even if the write fails.
-                self.wire.send(self.sasl_response(last.unwrap_or_default()));
+                self.wire.send(self.sasl_response(last.unwrap_or_default(), token::session_lifetime(&connection)));
                 Ok(connection)
             }
             Err(Refused { fault, text }) => {
@@ -198,7 +208,7 @@ impl<'a> Login<'a> {
         let Some(first) = scram::ClientFirst::parse(first) else { return Ok(None) };
         let name = first.name.clone();
         let challenge = first.challenge(mechanism, self.server.clients.broker(), self.split_name(&name).1);
-        self.send(self.sasl_response(challenge.message.clone())).await?;
+        self.send(self.sasl_response(challenge.message.clone(), 0)).await?;
         let finished = challenge.finish(&self.sasl_message().await?);
         Ok(finished.map(|(key, last)| (Credentials { user: name, proof: Proof::Scram(key) }, last)))
     }
@@ -215,11 +225,12 @@ impl<'a> Login<'a> {
         Ok(dispatch::decode::<sasl_authenticate::Request>(&self.unanswered, rest)?.auth_bytes)
     }
 
-    fn sasl_response(&self, message: String) -> Vec<Bytes> {
+    fn sasl_response(&self, message: String, session_lifetime_ms: i64) -> Vec<Bytes> {
         if self.is_bare {
             return vec![Bytes::copy_from_slice(&(message.len() as u32).to_be_bytes()), message.into()];
         }
-        let response = sasl_authenticate::Response { auth_bytes: message.into(), ..Default::default() };
+        let response =
+            sasl_authenticate::Response { auth_bytes: message.into(), session_lifetime_ms, ..Default::default() };
         self.unanswered.response::<sasl_authenticate::Request>(&response)
     }
 

@@ -1,6 +1,7 @@
 //! One connection. Responses keep the order of their requests, and only produce requests overlap.
 
 mod login;
+mod token;
 mod wire;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use crate::dispatch::{self, Boxed, Job, Reply};
 use crate::error::Fault;
 use crate::session::Session;
 use login::Login;
+use token::Reauthentication;
 use wire::Wire;
 
 /// The maximum number of produce requests that wait for their commit. The publish budget limits their size.
@@ -35,7 +37,8 @@ pub(crate) async fn open(server: Arc<Server>, mut driver: Driver, handshake: Han
         Ok(mut connection) => {
             connection.expect_retries();
             let session = Arc::new(Session::new(server, &mut connection.context));
-            Some((driver, Box::new(Open { connection, session, wire, requests: Requests::default() })))
+            let (requests, reauthentication) = Default::default();
+            Some((driver, Box::new(Open { connection, session, wire, requests, reauthentication })))
         }
         Err(fault) => {
             log(&fault);
@@ -102,6 +105,7 @@ pub(crate) struct Open {
     session: Arc<Session>,
     wire: Wire,
     requests: Requests,
+    reauthentication: Reauthentication,
 }
 
 impl Open {
@@ -136,7 +140,12 @@ impl StateMachine for Open {
             Input::Event(Event::Close(reason)) => return Err(reason.into()),
             Input::Event(Event::Report(request)) => self.connection.send_report(request, std::iter::empty()),
             Input::Event(Event::Idle) => self.wire.shrink(),
-            // The connection has no channels, heartbeats or token renewals.
+            Input::Event(Event::TokenRenewed(result)) => {
+                self.reauthentication.on_verified(result, &self.connection, &mut self.wire)?;
+                // A session has a copy of the token's permissions.
+                self.session = Arc::new(Session::new(Arc::clone(&self.session.server), &mut self.connection.context));
+            }
+            // The connection has no channels or heartbeats.
             _ => {}
         }
         Ok(())
@@ -147,8 +156,15 @@ impl StateMachine for Open {
         if !self.requests.has_room() || !self.connection.may_read() {
             return Ok(());
         }
+        let reauthenticates = self.reauthentication.is_next(&self.connection, &self.wire);
+        if reauthenticates && !self.requests.replies.is_empty() {
+            return Ok(());
+        }
         let limit = self.max_request_size();
         let Some(frame) = frame::split(&mut self.wire.requests, limit)? else { return Ok(()) };
+        if reauthenticates {
+            return self.reauthentication.on_request(frame, &mut self.connection, &mut self.wire);
+        }
         match dispatch::job(&self.session, frame)? {
             Job::Exclusive(reply) => {
                 self.requests.replies.push_back(reply);
@@ -166,7 +182,7 @@ impl StateMachine for Open {
     /// `acks=0` may disconnect immediately after its last request.
     async fn finish(self: Box<Self>, driver: Driver, fault: Fault) {
         log(&fault);
-        let Self { connection, mut requests, mut wire, session } = *self;
+        let Self { connection, mut requests, mut wire, session, .. } = *self;
         if std::mem::take(&mut requests.is_exclusive) {
             requests.replies.pop_back();
         }
