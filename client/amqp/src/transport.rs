@@ -29,7 +29,10 @@ pub enum Transport {
 
 impl Transport {
     /// Connects to the address of the URI.
-    pub(super) async fn connect(uri: &Uri) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// The connection or its TLS handshake has failed.
+    pub async fn connect(uri: &Uri) -> io::Result<Self> {
         if uri.is_local() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the URI has no host"));
         }

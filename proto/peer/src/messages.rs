@@ -51,6 +51,7 @@ pub fn weight(message: &QueueMessage) -> usize {
                 | NamedRequest::StorePositionAs { name, position, .. } => {
                     name.len() + position.as_ref().map_or(0, |(_, metadata)| metadata.len())
                 }
+                NamedRequest::Import(import) => import.messages.iter().map(|(_, it)| it.weight() + ROW).sum(),
                 NamedRequest::RestoreKeys(keys) => size_of_val(&keys[..]),
                 _ => MESSAGE,
             },

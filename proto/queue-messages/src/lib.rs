@@ -4,6 +4,7 @@
 
 mod consumer;
 mod fetch;
+mod import;
 mod named;
 mod to_entry;
 mod to_leader;
@@ -15,6 +16,7 @@ pub use consumer::{
     ClaimedMessage, ConsumerKey, ConsumerSpec, Flow, ReadFrom, Reading, Share, Standing, StreamFilter, Subscriber,
 };
 pub use fetch::{Bounds, Fetch, Fetched, Isolation, Start, Stored};
+pub use import::Import;
 pub use named::{Expected, NamedAnswer, NamedRequest, ProducerInfo, TransactionId};
 pub use to_entry::{Closing, ConsumeOutcome, Delivery, ToEntry};
 pub use to_leader::{ONLY_WAITS, ToLeader};

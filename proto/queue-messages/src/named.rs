@@ -9,6 +9,7 @@ use warren_replication::producers::Verdict;
 use warren_replication::types::Offset;
 
 use crate::fetch::Bounds;
+use crate::import::Import;
 
 /// A request. Leaders of releases before storage format 3 do not support these.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -62,6 +63,9 @@ pub enum NamedRequest {
     GroupPosition(Bytes),
     /// Asks for the size of the table of positions. Requires storage format 4.
     PositionTotals,
+    /// Appends a part of another system's log to a stream. The answer is `Bounds`, or `Conflict` if the stream has other
+    /// messages. Requires storage format 4.
+    Import(Box<Import>),
 }
 
 /// The condition for storing a position.

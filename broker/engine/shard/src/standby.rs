@@ -1,8 +1,8 @@
 //! Queues of a standby site. Each is a copy of a queue of the active site, and has its messages at the same offsets.
 //! Two sets of offsets therefore describe all that the copy lacks, and the active site keeps nothing for its standby.
 
-use warren_message::{Codec, History, Message, Origin, RemoteQueue, Sender};
-use warren_queue::{Kind, Rules};
+use warren_message::{Codec, Message, RemoteQueue};
+use warren_queue::Rules;
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
@@ -10,10 +10,10 @@ use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::saved_state::SavedState;
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Index, Offset, Position, Process, QueueId, Session, SessionKind};
+use warren_replication::types::{Index, Offset, Position, Process, QueueId};
 
 use crate::dedup_keys;
-use crate::leading::Log;
+use crate::leading::{Log, copies};
 
 /// The committed contents of a queue on its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +105,6 @@ impl Update {
     pub(crate) fn propose(self, me: Process, rules: &Rules, codec: &dyn Codec, log: &mut Log<'_>) {
         let Self { source, messages, settled, state, saved } = self;
         log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), reason: SettleReason::Dropped });
-        let session = Session { kind: SessionKind::Restore, ..Session::new(me, 0, 0, 0) };
         let end = log.replica.next_offset();
         let sealed = |message: Message| match message.envelope.is_missing() {
             true => Message { envelope: codec.envelope_of(&message).encode(), ..message },
@@ -113,25 +112,13 @@ impl Update {
         };
         let new = &messages[messages.partition_point(|(offset, ..)| *offset < end)..];
         for run in new.chunk_by(|(before, _, message), (after, ..)| before.0 + message.span() == after.0) {
-            // Sequences count from 1.
-            let (first, floor) = (run[0].0, run[0].0.0 + 1);
-            let messages: Vec<_> =
-                run.iter().map(|(offset, _, message)| (offset.0 + 1, sealed(message.clone()))).collect();
-            let mut terms = Terms { copies_stream: matches!(rules.kind, Kind::Stream { .. }), ..Terms::default() };
-            if dedup_keys::is_enabled(rules) {
-                dedup_keys::terms(rules, &messages, &mut terms);
-            }
-            // The origins let a site that returns after a takeover hand over only the messages that the copy never had.
-            let sender = |&(offset, time, _): &(Offset, Option<u64>, Message)| Sender {
-                origin: Some(Origin { queue: source, sequence: offset.0 + 1, floor }),
-                producer: None,
-                history: time.map(|time| Box::new(History { time, ..History::default() })),
-            };
-            terms.senders = run.iter().map(sender).collect();
+            let first = run[0].0;
             log.propose(Proposal::SkipTo(first));
             // Consumers of the active site may have had them. In a stream, the watermark marks the end of the copy.
             log.propose(Proposal::Watermark(Offset(first.0 + run.iter().map(|(.., it)| it.span()).sum::<u64>())));
-            log.propose(Proposal::Publish { session, floor, prev: 0, messages, terms: Some(Box::new(terms)) });
+            let run = run.iter().map(|(offset, time, message)| (*offset, *time, sealed(message.clone()))).collect();
+            // The origins let a site that returns after a takeover hand over only the messages that the copy never had.
+            copies::propose_run((me, source, None), run, rules, log);
         }
         if let Some(saved) = saved.filter(|_| rules.format_4) {
             for proposal in saved.replace(log.queue_state(), dedup_keys::max_keys(rules)) {

@@ -125,6 +125,10 @@ pub(crate) fn job(session: &Arc<Session>, frame: Bytes) -> Result<Job, Fault> {
             let request = decode(&header, rest)?;
             Job::Pipelined(Box::pin(produce::produce(call, header, request)))
         }
+        m::import_records::Request::KEY => {
+            let request = decode(&header, rest)?;
+            Job::Pipelined(Box::pin(crate::import::import_records(call, header, request)))
+        }
         m::api_versions::Request::KEY => Job::Exclusive(Box::pin(std::future::ready(Ok(api_versions(header))))),
         _ => Job::Exclusive(exclusive(call, header, rest)?),
     })

@@ -3,6 +3,7 @@
 //! - `connection/` logs a client in, and runs its requests in order
 //! - `dispatch.rs` lists the APIs; `session.rs` is the state that their handlers share
 //! - `metadata.rs`, `produce.rs`, `fetch.rs` and `offsets.rs` serve producers and consumers
+//! - `import.rs` appends the records of a migration
 //! - `exchange.rs` routes records through exchanges
 //! - `coordinator/` serves groups and transactions
 //! - `admin/` manages topics and their configuration, and serves tools; `audit.rs` logs the changes
@@ -16,6 +17,7 @@ mod distinct;
 mod error;
 mod exchange;
 mod fetch;
+mod import;
 mod metadata;
 mod offsets;
 mod produce;

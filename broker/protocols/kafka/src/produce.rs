@@ -22,7 +22,7 @@ use crate::exchange;
 use crate::session::Call;
 
 /// The maximum number of records in a batch. It bounds the memory for converting a batch to other protocols.
-const MAX_RECORDS: i32 = 1 << 18;
+pub(crate) const MAX_RECORDS: i32 = 1 << 18;
 /// The first version whose clients may use zstd.
 const ZSTD_VERSION: i16 = 7;
 /// Clients pause for the throttle time of a response, even if the quota is raised meanwhile.

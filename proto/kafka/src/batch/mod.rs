@@ -14,6 +14,7 @@
 //! both when it is served.
 
 mod build;
+mod copy;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -199,9 +200,7 @@ impl Batch {
 
     fn validate_within(&self, limit: usize) -> Result<Summary, BatchError> {
         let require = |holds: bool, problem| if holds { Ok(()) } else { Err(BatchError::Invalid(problem)) };
-        if crc_fast::crc32_iscsi(&self.0[at::ATTRIBUTES..]) != u32::from_be_bytes(self.field(at::CRC)) {
-            return Err(BatchError::Corrupt("the checksum does not match"));
-        }
+        self.check_crc()?;
         require(!self.is_control(), "clients may not write control records")?;
         require(self.attributes() & LOG_APPEND_TIME == 0, "clients may not set the timestamp type LogAppendTime")?;
         require(self.count() > 0, "the batch is empty")?;

@@ -8,7 +8,7 @@ use warren_queue_messages::{NamedAnswer, NamedRequest};
 use warren_replication::producers::Verdict;
 
 use super::port::Appended;
-use super::{Offset, Stream, StreamError, TransactionId, Verb};
+use super::{Bounds, Import, Offset, Stream, StreamError, TransactionId, Verb};
 
 /// The longest name of a producer, in bytes.
 const MAX_NAME: usize = 512;
@@ -71,6 +71,37 @@ impl Stream {
         envelope.annotations.sender.producer = Some(Producer::numbered(producer, epoch, number));
         let appended = self.append(vec![Message { envelope: envelope.encode(), ..marker }]);
         async move { appended.await.map(drop) }
+    }
+
+    /// Appends a part of another system's log at its original offsets, and returns the new bounds. Nothing changes unless
+    /// the import is valid and the stream ends at the expected offset. It needs the permissions `Write` and `Configure`,
+    /// because it also removes messages.
+    ///
+    /// # Errors
+    /// The stream has messages that were not imported from this source (`Conflict`), or a size limit is exceeded.
+    pub async fn import(&self, import: Import) -> Result<Bounds, StreamError> {
+        self.check(Verb::Configure)?;
+        let clients = &self.0.streams.0.clients;
+        if !clients.broker.catalog().reads_format_4() {
+            return Err(StreamError::Unsupported);
+        }
+        let too_large = |error: OperationError| StreamError::TooLarge(error.to_string());
+        OperationError::check_size("source name", import.source.len() as u64, MAX_NAME as u64).map_err(too_large)?;
+        let (mut span, mut bytes) = (0, 0);
+        for (_, message) in &import.messages {
+            let max_size = clients.settings.max_message_size;
+            OperationError::check_size("message", message.body.len() as u64, max_size).map_err(too_large)?;
+            (span, bytes) = (span + message.span(), bytes + message.weight());
+        }
+        self.0.streams.account().charge(span, bytes);
+        let bounds = self.ask(Verb::Write, NamedRequest::Import(Box::new(import)), |answer| match answer {
+            NamedAnswer::Bounds(bounds) => Ok(bounds),
+            _ => Err(StreamError::Conflict),
+        });
+        let bounds = bounds.await?;
+        let counters = Counters { published: span, to_confirm: span, routed: span, ..Counters::default() };
+        self.0.streams.count(Counters { confirmed: span, ..counters });
+        Ok(bounds)
     }
 
     fn start_append(&self, messages: Vec<Message>) -> Result<Option<Appending>, StreamError> {

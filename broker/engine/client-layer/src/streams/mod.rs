@@ -22,7 +22,7 @@ use warren_broker::operations::Access;
 use warren_catalog::Resource;
 pub use warren_catalog::Verb;
 pub use warren_queue_messages::{
-    Bounds, Expected, Fetch, Fetched, Isolation, ProducerInfo, Start, Stored, StreamFilter, TransactionId,
+    Bounds, Expected, Fetch, Fetched, Import, Isolation, ProducerInfo, Start, Stored, StreamFilter, TransactionId,
 };
 pub use warren_replication::positions::{Author, Role, StoredPosition};
 pub use warren_replication::types::{Offset, QueueId};

@@ -90,7 +90,12 @@ impl Common {
 
     /// Handles a request about named producers or positions, given with its sender and number.
     pub(crate) fn named_request(&mut self, request: (Process, u64, NamedRequest), rules: &Rules, log: &mut Log<'_>) {
+        let import_from = matches!(request.2, NamedRequest::Import(_)).then(|| log.replica.next_offset());
         self.named.request(request, rules, log, &mut self.outboxes);
+        if import_from.is_some_and(|from| from < log.replica.next_offset()) {
+            // The original log may exceed its size limit, and its readers may still need the oldest messages.
+            self.limits.exempt(log.replica.next_offset(), rules, log);
+        }
     }
 
     /// Ends the sessions of processes that have exited or are long gone, and those of silent publishers (§4.8).

@@ -2,6 +2,7 @@
 //! both use.
 
 mod common;
+pub(crate) mod copies;
 mod drains;
 mod exemption;
 mod log;

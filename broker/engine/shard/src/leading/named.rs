@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Producer;
 use warren_queue::{Kind, Rules};
-use warren_queue_messages::{Expected, NamedAnswer, NamedRequest, ProducerInfo, ToEntry, TransactionId};
+use warren_queue_messages::{Expected, Import, NamedAnswer, NamedRequest, ProducerInfo, ToEntry, TransactionId};
 use warren_replication::keys::Key;
 use warren_replication::message::SettleReason;
 use warren_replication::notes::{Note, Notes};
@@ -22,7 +22,7 @@ use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Index, NodeId, Offset, Process};
 
 use crate::dedup_keys;
-use crate::leading::{Log, Outboxes};
+use crate::leading::{Log, Outboxes, copies};
 use crate::stream::bounds;
 
 /// The maximum number of positions in a queue. A user may create half of those that the other users leave.
@@ -74,6 +74,7 @@ impl NamedRequests {
                 rules.format_3 && !rules.standby && is_stream
             }
             NamedRequest::RestoreKeys(_) => rules.format_4 && !rules.standby,
+            NamedRequest::Import(_) => rules.format_4 && !rules.standby && is_stream,
             _ => true,
         };
         if !is_supported {
@@ -94,6 +95,11 @@ impl NamedRequests {
             NamedRequest::Truncate(before) => (truncate(before, log.queue_state()), Outcome::Query(request)),
             NamedRequest::Restore(state) => (Proposal::Flush, Outcome::Decided(restore(&state, log))),
             NamedRequest::RestoreKeys(keys) => (restore_keys(keys, rules, log), Outcome::Decided(NamedAnswer::Stored)),
+            NamedRequest::Import(import) => {
+                let query = Import { source: import.source.clone(), ..Import::default() };
+                copies::import(from, *import, rules, log);
+                (Proposal::Flush, Outcome::Query(NamedRequest::Import(Box::new(query))))
+            }
             query => (Proposal::Flush, Outcome::Query(query)),
         };
         let metadata = match &proposal {
@@ -226,7 +232,12 @@ fn answer(query: NamedRequest, state: &QueueState) -> NamedAnswer {
         NamedRequest::Judge { producer, span, part } => {
             NamedAnswer::Verdict(producers.judge(&producer, span.max(1).into(), part))
         }
-        NamedRequest::Bounds | NamedRequest::Truncate(_) => NamedAnswer::Bounds(bounds(state)),
+        NamedRequest::Import(import) if !copies::is_copy_of(&import.source, producers, state.next_offset()) => {
+            NamedAnswer::Conflict
+        }
+        NamedRequest::Bounds | NamedRequest::Truncate(_) | NamedRequest::Import(_) => {
+            NamedAnswer::Bounds(bounds(state))
+        }
         NamedRequest::StorePosition { .. }
         | NamedRequest::StorePositionAs { .. }
         | NamedRequest::Begin(_)

@@ -2,6 +2,7 @@
 //! than memory.
 
 mod copies;
+mod imports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use warren_convert::amqp091::origin;
 use warren_message::Message;
 use warren_queue::{KeyCompaction, Kind, Rules};
-use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Fetched, ReadFrom, Reading, Start};
+use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Fetched, NamedAnswer, ReadFrom, Reading, Start};
 use warren_replication::record;
 use warren_replication::step::Write;
 use warren_replication::types::{Clock, Moment, Offset, Session, SessionKind};
@@ -37,6 +38,7 @@ struct Node {
     read: BTreeMap<u64, Vec<u64>>,
     reads: usize,
     fetched: Vec<Fetched>,
+    answers: Vec<NamedAnswer>,
     /// Readers that neither write nor acknowledge.
     idle: BTreeSet<u64>,
 }
@@ -56,6 +58,7 @@ impl Node {
             read: BTreeMap::new(),
             reads: 0,
             fetched: Vec::new(),
+            answers: Vec::new(),
             idle: BTreeSet::new(),
         };
         let lease = Input::Lease(Moment(u64::MAX));
@@ -96,6 +99,9 @@ impl Node {
             for (_, _, reply) in effects.replies {
                 if let ToChannel::Fetched { fetched, .. } = &reply {
                     self.fetched.push((**fetched).clone());
+                }
+                if let ToChannel::Named { answer, .. } = &reply {
+                    self.answers.push(answer.clone());
                 }
                 let ToChannel::Read { consumer, messages, .. } = reply else { continue };
                 let all = self.read.entry(consumer).or_default();
