@@ -143,6 +143,7 @@ WARREN_OBJECTS = [
     schedule("$scheduled-message"),
     publish("$traced-queue", message_id="$traced-message"),
     put("stream/super-streams/$vhost/$super-stream", {"partitions": 1}),
+    Request("POST", "exchanges/$vhost/$super-stream/publish", message("0")),
     Request("POST", "consumer-groups/$vhost/$group/reset", RESET),
 ]
 

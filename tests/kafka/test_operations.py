@@ -33,9 +33,9 @@ class Groups(unittest.TestCase):
             poll(consumer, 30)
             consumer.commit(offsets=[TopicPartition("orders", 0, 10), TopicPartition("orders", 1, 4)], asynchronous=False)
             for node in cluster.nodes:
-                self.assertEqual(partitions(node, "billing", "lag"), [0, 6, None])
+                self.assertEqual(partitions(node, "billing", "lag"), [0, 6, 10])
             [group] = three.report("groups", "list")
-            self.assertEqual((group["lag"], [len(member["streams"]) for member in group["members"]]), (6, [3]))
+            self.assertEqual((group["lag"], [len(member["streams"]) for member in group["members"]]), (16, [3]))
             series = 'warren_consumer_group_lag{vhost="/",group="billing",topic="orders",stream="orders-1"} 6\n'
             self.assertEqual(sum(series in node.text("/metrics") for node in cluster.nodes), 1)
             for words in (("reset", "billing", "--to", "earliest"), ("delete", "billing")):

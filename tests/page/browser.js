@@ -88,7 +88,8 @@ export async function accessibilityViolations(page) {
   );
 }
 
-const NOUNS = 'binding|change|channel|connection|consumer|exchange|leader|link|message|node|problem|queue|replica';
+const NOUNS =
+  'binding|change|channel|connection|consumer|exchange|leader|link|message|node|partition|problem|queue|record|replica';
 
 /** The phrases on the page in which a number disagrees with its noun, such as "1 queues" or "2 queue". */
 export async function wrongPlurals(page) {

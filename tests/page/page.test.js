@@ -89,6 +89,97 @@ test('a consumer group shows its lag, and can be reset and deleted', async () =>
   await cluster.api('DELETE', 'stream/super-streams/%2F/events');
 });
 
+/** Publishes a record to a partition of a super stream. */
+const append = (topic, partition, key, payload, encoding = 'string') =>
+  cluster.api('POST', `exchanges/%2F/${encodeURIComponent(topic)}/publish`, {
+    routing_key: String(partition),
+    properties: { headers: { 'x-kafka-key': key, [HOSTILE]: HOSTILE } },
+    payload,
+    payload_encoding: encoding,
+  });
+
+test('a super stream is one row under Streams, and its records are no backlog', async (t) => {
+  await cluster.api('PUT', 'stream/super-streams/%2F/clicks', { partitions: 60, arguments: { 'x-max-age': '7D' } });
+  t.after(() => cluster.api('DELETE', 'stream/super-streams/%2F/clicks'));
+  await cluster.api('POST', 'consumer-groups/%2F/audit/reset', { to: 'earliest', topic: 'clicks', partition: 0 });
+  for (const partition of [0, 59, 59]) await append('clicks', partition, 'k', 'v');
+  await until('they are counted', async () => (await cluster.api('GET', 'overview')).queue_totals.messages_ready === 3);
+  await view(page, base(), '');
+  const tile = async (name) => (await page.locator('.tile').filter({ hasText: name }).innerText()).split('\n');
+  assert.deepEqual(await tile('awaiting delivery'), ['Ready', '0', 'awaiting delivery']);
+  assert.deepEqual(await tile('Streams'), ['Streams', '1', '60 partitions']);
+  assert.equal(await page.getByText('Longest queues').count(), 0);
+  await view(page, base(), 'queues');
+  await page.getByText('No queues.').waitFor();
+  await page.getByLabel('Include streams').check();
+  await page.getByText('1–50 of 60').waitFor();
+
+  await view(page, base(), 'streams');
+  const cells = await page.locator('tbody tr > *').allInnerTexts();
+  assert.deepEqual([cells[0], cells[1], cells[3], cells[5], cells[8]], ['clicks', '60', '3', '7\u202fd', 'audit\n3']);
+  await page.getByRole('link', { name: 'clicks' }).click();
+  await page.getByRole('link', { name: 'Next page' }).click();
+  await page.getByText('51–60 of 60').waitFor();
+  assert.deepEqual(await accessibilityViolations(page), []);
+  await page.getByRole('link', { name: 'Browse partition 59' }).click();
+  await page.getByText('2 records found').waitFor();
+});
+
+test('records are browsed by offset, time and key, and shown as text or in hexadecimal', async (t) => {
+  const name = encodeURIComponent(HOSTILE);
+  await cluster.api('PUT', `stream/super-streams/%2F/${name}`, { partitions: 2 });
+  t.after(() => cluster.api('DELETE', `stream/super-streams/%2F/${name}`));
+  const json = '{"id": 12345678901234567890}';
+  for (let nth = 0; nth < 21; nth += 1) await append(HOSTILE, 0, `k${nth}`, json);
+  await append(HOSTILE, 1, HOSTILE, HOSTILE);
+  await append(HOSTILE, 1, '\0\x01', btoa('\0<b>\xff'), 'base64');
+  await append(HOSTILE, 1, 'long', 'x'.repeat(5000));
+  for (const place of ['streams', `stream/%2F/${name}`, `records/%2F/${name}`]) {
+    await view(page, base(), place);
+    assert.ok((await page.locator('#main').innerText()).includes(HOSTILE), place);
+  }
+  const shows = (expected) =>
+    until(`${expected} is shown`, async () => {
+      const shown = await page.locator('.records pre').allTextContents();
+      return JSON.stringify(shown) === JSON.stringify(expected);
+    });
+  const search = async (fields) => {
+    for (const [label, value] of Object.entries(fields)) {
+      const control = page.getByLabel(label, { exact: true });
+      await (['Start at', 'Key format'].includes(label) ? control.selectOption(value) : control.fill(value));
+    }
+    await button('Search').click();
+  };
+  const binary = `000000  ${'00 3c 62 3e ff'.padEnd(47)}  .<b>.`;
+  await shows(Array(20).fill(json));
+  await page.getByRole('link', { name: 'Next records' }).click();
+  await shows([json, HOSTILE, binary, 'x'.repeat(4096)]);
+  assert.equal(await page.locator('img[src="x"], .records b').count(), 0);
+  assert.deepEqual(await accessibilityViolations(page), []);
+  await page.getByRole('link', { name: 'Show more' }).click();
+  await shows(['x'.repeat(5000)]);
+  await search({ Partition: '', 'Start at': 'oldest', Key: HOSTILE });
+  await shows([HOSTILE]);
+  await search({ Key: '00 01', 'Key format': 'hex' });
+  await shows([binary]);
+  await search({ Key: '', Partition: '0', 'Start at': 'offset', 'Offset or time': '19' });
+  await shows([json, json]);
+  await search({ 'Start at': 'time' });
+  await page.getByRole('alert').getByText('Enter a time such as').waitFor();
+  await search({ 'Offset or time': '2999-01-01T00:00:00Z' });
+  await page.getByText('No records found, 0 examined. The search has reached the end.').waitFor();
+
+  // The API's tests reach the limits with real data.
+  const partial = { records: [], scanned: 9, stopped: 'scan_limit', next: '1:1', unavailable: [0] };
+  const result = { ...partial, open_transactions: [], unreadable: [] };
+  await page.route('**/records?*', (route) => route.fulfill({ json: result }), { times: 1 });
+  await search({ Partition: '', 'Start at': 'oldest' });
+  await page.getByText('The search stopped early in partition 1').waitFor();
+  await page.getByText('The search skipped the unavailable partition 0.').waitFor();
+  await page.getByRole('link', { name: 'Continue the search' }).click();
+  await shows([binary, 'x'.repeat(4096)]);
+});
+
 test('MQTT sessions, subscriptions and retained messages are listed and deleted', async () => {
   await cluster.api('PUT', 'vhosts/devices', {});
   await cluster.api('PUT', 'permissions/devices/guest', { configure: '.*', write: '.*', read: '.*' });
@@ -798,10 +889,17 @@ test('every view is accessible, fits a phone and has correct plurals, in both th
   cluster.busy('orders', { queues: 4, consumers: 4, rate: 600 });
   // One of these queues has no consumer.
   cluster.busy('invoices', { queues: 2, consumers: 1, rate: 40 });
+  await cluster.api('PUT', 'stream/super-streams/%2F/payments', { partitions: 3, arguments: { 'x-max-age': '7D' } });
+  await cluster.api('POST', 'consumer-groups/%2F/billing/reset', { to: 'earliest', topic: 'payments' });
+  await append('payments', 0, 'customer-7', '{"amount": 1250, "currency": "EUR"}');
+  await append('payments', 1, 'customer-9', btoa('\0\0\0\0\x07 a record in a binary format'), 'base64');
   const places = [
     '',
     'queues',
     'queue/%2F/orders-0',
+    'streams',
+    'stream/%2F/payments',
+    'records/%2F/payments',
     'exchanges',
     'exchange/%2F/amq.topic',
     'connections',

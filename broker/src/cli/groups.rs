@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_http_client::model::{ConsumerGroup, GroupPartition, GroupReset, OffsetChange, ResetTarget};
+use warren_replication::plural;
 
 use super::client::{Ask, encode};
 use super::{CliError, output, parse_time};
@@ -126,5 +127,9 @@ fn show(group: &ConsumerGroup) -> Result<(), CliError> {
         [row.topic.clone(), row.partition.to_string(), offset, start, end, lag, member]
     };
     output::table(["topic", "partition", "offset", "start", "end", "lag", "member"], group.partitions.iter().map(row))?;
-    output::say(&format!("total lag {}, {}", group.lag, warren_replication::plural(group.members.len(), "member")))
+    let unknown = match group.partitions.iter().filter(|row| row.lag.is_none()).count() {
+        0 => String::new(),
+        count => format!(" without {}", plural(count, "unavailable partition")),
+    };
+    output::say(&format!("total lag {}{unknown}, {}", group.lag, plural(group.members.len(), "member")))
 }

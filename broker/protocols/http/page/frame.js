@@ -24,6 +24,7 @@ const menu = () => [
     'Messaging',
     [
       ['Queues', 'queues', ['queue']],
+      ['Streams', 'streams', ['stream', 'records']],
       ['Exchanges', 'exchanges', ['exchange']],
       ['Connections', 'connections', ['connection']],
       ['Channels', 'channels', ['channel']],

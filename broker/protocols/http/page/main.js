@@ -24,6 +24,9 @@ const VIEWS = {
   '': 'overview',
   queues: 'queues',
   queue: 'queue',
+  streams: 'streams',
+  stream: 'stream',
+  records: 'records',
   exchanges: 'exchanges',
   exchange: 'exchange',
   connections: 'connections',
@@ -74,7 +77,9 @@ async function refresh() {
   try {
     const [route = '', vhost] = here().parts;
     await checkPermissions(
-      ['queue', 'exchange', 'group'].includes(route) ? vhost : (here().query.get('vhost') ?? undefined),
+      ['queue', 'stream', 'records', 'exchange', 'group'].includes(route)
+        ? vhost
+        : (here().query.get('vhost') ?? undefined),
     );
     const data = await now.load((part) => isNew && render(part));
     if (mine !== turn) return;
@@ -286,6 +291,7 @@ document.addEventListener('visibilitychange', refresh);
 const KEYS = {
   o: ['', 'Overview'],
   q: ['queues', 'Queues'],
+  s: ['streams', 'Streams'],
   e: ['exchanges', 'Exchanges'],
   c: ['connections', 'Connections'],
   n: ['cluster', 'Nodes'],

@@ -19,6 +19,7 @@ use warren_definitions::policies::ChangeError;
 use warren_definitions::{ImportError, InputError};
 use warren_http_client::model::ErrorBody;
 use warren_mqtt_state::StateError;
+use warren_records::SearchError;
 use warren_service::NotServing;
 use warren_standby::StandbyError;
 
@@ -218,11 +219,26 @@ impl From<GroupError> for ApiError {
         match error {
             E::NoOffsets(_) | E::UnknownTopic(_) | E::UnknownPartition { .. } => Self::not_found(reason),
             E::Active { .. } => Self::conflict(reason),
-            E::Stream(_, StreamError::NotFound(_)) => Self::not_found(reason),
-            E::Stream(_, StreamError::AccessRefused(text)) => OperationError::AccessRefused(text).into(),
-            E::Stream(_, StreamError::Unavailable | StreamError::Unsupported) => Self::unavailable(reason),
-            E::Stream(..) | E::PartitionWithoutTopic => Self::bad_request(reason),
+            E::Stream(_, cause) => of_stream(cause, reason),
+            E::PartitionWithoutTopic => Self::bad_request(reason),
         }
+    }
+}
+
+impl From<SearchError> for ApiError {
+    fn from(error: SearchError) -> Self {
+        let reason = error.to_string();
+        of_stream(error.cause, reason)
+    }
+}
+
+/// The response for a failed operation on a stream. `reason` also names the stream.
+fn of_stream(cause: StreamError, reason: String) -> ApiError {
+    match cause {
+        StreamError::NotFound(_) => ApiError::not_found(reason),
+        StreamError::AccessRefused(text) => OperationError::AccessRefused(text).into(),
+        StreamError::Unavailable | StreamError::Unsupported => ApiError::unavailable(reason),
+        _ => ApiError::bad_request(reason),
     }
 }
 

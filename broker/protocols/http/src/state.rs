@@ -1,5 +1,6 @@
 //! The services and settings that handlers use.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use warren_backup::Backups;
 use warren_broker::ports::ProposalError;
@@ -15,7 +17,7 @@ use warren_client_layer::Clients;
 use warren_config::{Dialect, Network};
 use warren_http_client::model::LocalQueues;
 use warren_links::Links;
-use warren_metrics::Metrics;
+use warren_metrics::{GroupTopics, Metrics};
 use warren_mqtt_state::MqttState;
 use warren_replication::types::NodeId;
 use warren_service::{BoxFuture, Cluster, Queues};
@@ -155,7 +157,7 @@ impl Api {
     }
 }
 
-/// Queue listings that concurrent requests share.
+/// Listings that concurrent requests share.
 #[derive(Debug, Default)]
 pub(crate) struct Listings {
     /// All queues, as JSON.
@@ -164,4 +166,8 @@ pub(crate) struct Listings {
     pub(crate) led_here: Coalesced<Bytes>,
     /// The reports of all nodes about the queues that they lead.
     pub(crate) led: Coalesced<Arc<Responses<LocalQueues>>>,
+    /// The topics that consumer groups read.
+    pub(crate) group_topics: Coalesced<GroupTopics>,
+    /// Each node's last part of them.
+    pub(crate) last_group_topics: Mutex<BTreeMap<NodeId, GroupTopics>>,
 }

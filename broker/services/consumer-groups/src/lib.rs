@@ -8,4 +8,4 @@ mod offsets;
 mod report;
 
 pub use offsets::{GroupError, delete, reset, select};
-pub use report::{Filter, Report, assemble};
+pub use report::{Filter, Report, assemble, bounds};

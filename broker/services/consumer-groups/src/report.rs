@@ -1,6 +1,7 @@
 //! Lists groups. Each node reports the streams that it leads, and the node that handles the request merges the reports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use warren_broker::shard::StreamPositions;
@@ -79,6 +80,21 @@ impl Report {
         report
     }
 
+    /// The virtual host, topic and group for each topic in which a group has an offset or an assigned partition.
+    #[must_use]
+    pub fn topics(&self, catalog: &State) -> BTreeSet<(String, String, String)> {
+        let stored = self.streams.iter().flat_map(|it| it.offsets.keys().map(|group| (it.stream, group)));
+        let assigned = self.members.iter().flat_map(|(vhost, group, member)| {
+            member.streams.iter().filter_map(move |stream| Some((catalog.queue_named(vhost, stream).ok()?.0, group)))
+        });
+        let topics = stored.chain(assigned).filter_map(|(id, group)| {
+            let queue = catalog.queue(id)?;
+            Some((queue.vhost.as_str(), catalog.super_stream_of(id).unwrap_or(&queue.name), group))
+        });
+        let topics: BTreeSet<_> = topics.collect();
+        topics.into_iter().map(|(vhost, topic, group)| (vhost.to_owned(), topic.to_owned(), group.clone())).collect()
+    }
+
     /// A stream consumer is a member of the group with its name.
     fn add_stream_members(&mut self, connection: &ConnectionReport, filter: &Filter) {
         for subscription in connection.streams.iter().flat_map(|streams| &streams.subscriptions) {
@@ -128,40 +144,48 @@ pub(crate) fn partitions<'a>(catalog: &'a State, vhost: &str, topic: &str) -> Ve
 
 /// A group while the reports are merged.
 #[derive(Default)]
-struct Found<'a> {
+struct Found {
     members: Vec<GroupMember>,
-    topics: BTreeSet<&'a str>,
+    topics: BTreeSet<String>,
+}
+
+/// The best report about each stream. Of several replicas, the one with the longest log knows most.
+fn best(reports: &[Report]) -> BTreeMap<QueueId, &StreamReport> {
+    let mut streams = BTreeMap::<QueueId, &StreamReport>::new();
+    for stream in reports.iter().flat_map(|report| &report.streams) {
+        if streams.get(&stream.stream).is_none_or(|known| known.end < stream.end) {
+            streams.insert(stream.stream, stream);
+        }
+    }
+    streams
+}
+
+/// The retained offsets of each stream that a node has reported.
+#[must_use]
+pub fn bounds(reports: &[Report]) -> BTreeMap<QueueId, Range<u64>> {
+    best(reports).into_iter().map(|(id, stream)| (id, stream.start..stream.end)).collect()
 }
 
 /// Merges the reports of all nodes into groups, ordered by virtual host and name.
-pub fn assemble(catalog: &State, reports: impl IntoIterator<Item = Report>) -> Vec<ConsumerGroup> {
-    let mut streams = BTreeMap::<QueueId, StreamReport>::new();
-    let mut groups = BTreeMap::<(String, String), Found<'_>>::new();
+#[must_use]
+pub fn assemble(catalog: &State, reports: &[Report]) -> Vec<ConsumerGroup> {
+    let streams = best(reports);
+    let mut groups = BTreeMap::<(String, String), Found>::new();
     for report in reports {
-        for stream in report.streams {
-            // Of several replicas, the one with the longest log knows most.
-            if streams.get(&stream.stream).is_none_or(|known| known.end < stream.end) {
-                streams.insert(stream.stream, stream);
-            }
-        }
-        for (vhost, name, member) in report.members {
+        for (vhost, name, member) in report.members.iter().cloned() {
             let members = &mut groups.entry((vhost, name)).or_default().members;
             match members.iter_mut().find(|known| (&known.protocol, &known.id) == (&member.protocol, &member.id)) {
                 Some(known) => known.streams.extend(member.streams),
                 None => members.push(member),
             }
         }
-    }
-    for (id, stream) in &streams {
-        let Some(queue) = catalog.queue(*id) else { continue };
-        let topic = catalog.super_stream_of(*id).unwrap_or(&queue.name);
-        for name in stream.offsets.keys() {
-            groups.entry((queue.vhost.clone(), name.clone())).or_default().topics.insert(topic);
+        for (vhost, topic, name) in report.topics(catalog) {
+            groups.entry((vhost, name)).or_default().topics.insert(topic);
         }
     }
-    let group = |((vhost, name), Found { mut members, topics }): ((String, String), Found<'_>)| {
+    let group = |((vhost, name), Found { mut members, topics }): ((String, String), Found)| {
         let mut rows = Vec::new();
-        for topic in topics {
+        for topic in &topics {
             for (partition, (id, queue)) in partitions(catalog, &vhost, topic).into_iter().enumerate() {
                 let stream = streams.get(&id);
                 let stored = stream.and_then(|stream| stream.offsets.get(&name));
@@ -173,7 +197,8 @@ pub fn assemble(catalog: &State, reports: impl IntoIterator<Item = Report>) -> V
                     stored_at: stored.map(|stored| stored.time),
                     start: stream.map(|stream| stream.start),
                     end: stream.map(|stream| stream.end),
-                    lag: stored.map(|stored| stored.lag),
+                    // Without a commit, all retained records are unread. A negative commit leaves no position either.
+                    lag: stream.map(|it| stored.map_or(it.end.saturating_sub(it.start), |stored| stored.lag)),
                 });
             }
         }

@@ -92,7 +92,9 @@ pub fn sum(processes: &[&Samples], until: u64, is_counter: impl Fn(usize) -> boo
         for at in &times {
             let now = samples.get(at);
             last = now.unwrap_or(last);
-            let sums = sum.entry(*at).or_insert_with(|| vec![0; last.len()]);
+            // Nodes of earlier releases have fewer metrics.
+            let sums = sum.entry(*at).or_default();
+            sums.resize(sums.len().max(last.len()), 0);
             for (nth, sum) in sums.iter_mut().enumerate() {
                 let counts = if is_counter(nth) { Some(last) } else { now };
                 *sum += counts.and_then(|counts| counts.get(nth)).copied().unwrap_or_default();

@@ -14,7 +14,7 @@ use warren_membership::Membership;
 use warren_mqtt_state::MqttState;
 use warren_service::{Cluster, Queues};
 
-pub use prometheus::Scope;
+pub use prometheus::{GroupTopics, Scope};
 pub use sampler::Sampler;
 use timeline::Timeline;
 

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::counters::Counters;
 use warren_broker::descriptors;
-use warren_service::NodeStats;
+use warren_replication::types::QueueId;
+use warren_service::{Cluster, NodeStats};
 use warren_shard::step::QueueStatus;
 
 // The metrics by their names in RabbitMQ's API. Nodes send each other the values in the order of
@@ -30,6 +31,9 @@ pub const CHURN: [&str; 7] = [
 
 /// Writes to the disk, and the microseconds that they took.
 pub const COMMITS: [&str; 2] = ["io_sync_count", "io_sync_time"];
+
+/// The part of `messages_ready` that is in streams, where reading does not remove it.
+pub const RETAINED: &str = "messages_retained";
 
 /// Message counters, with RabbitMQ's names.
 #[must_use]
@@ -56,12 +60,12 @@ pub fn messages() -> [&'static str; 12] {
 }
 
 fn names() -> impl Iterator<Item = &'static str> {
-    LENGTHS.into_iter().chain(GAUGES).chain(messages()).chain(CHURN).chain(COMMITS)
+    LENGTHS.into_iter().chain(GAUGES).chain(messages()).chain(CHURN).chain(COMMITS).chain([RETAINED])
 }
 
 /// Whether the metric at this index is a counter.
 pub fn is_counter(index: usize) -> bool {
-    index >= LENGTHS.len() + GAUGES.len()
+    index >= LENGTHS.len() + GAUGES.len() && index != index_of(RETAINED)
 }
 
 /// The index of a metric among the values; out of range if the name is unknown.
@@ -69,8 +73,13 @@ pub fn index_of(name: &str) -> usize {
     names().position(|known| known == name).unwrap_or(usize::MAX)
 }
 
+/// Whether the catalog has a stream with this ID.
+pub fn is_stream(cluster: &dyn Cluster, queue: QueueId) -> bool {
+    cluster.catalog().queue(queue).is_some_and(|queue| queue.is_stream())
+}
+
 /// The present values, in the order of [`index_of`]. `statuses` are those of the queues on this node.
-pub fn measure(stats: &NodeStats, statuses: &[QueueStatus]) -> Vec<u64> {
+pub fn measure(stats: &NodeStats, statuses: &[QueueStatus], is_stream: impl Fn(QueueId) -> bool) -> Vec<u64> {
     let NodeStats { connections, channels, consumers, counters, commits, resources, .. } = stats;
     let led = || statuses.iter().filter(|status| status.leading);
     let gauges = [
@@ -92,7 +101,8 @@ pub fn measure(stats: &NodeStats, statuses: &[QueueStatus]) -> Vec<u64> {
         counters.queues_deleted,
     ];
     let messages = message_counts(counters).map(|(_, count)| count);
-    [&gauges[..], &messages, &churn, &[commits.commits, commits.total]].concat()
+    let retained = led().filter(|status| status.ready > 0 && is_stream(status.queue)).map(|status| status.ready).sum();
+    [&gauges[..], &messages, &churn, &[commits.commits, commits.total, retained]].concat()
 }
 
 /// Values with the rates per second at which they change, of one node or added up.
@@ -134,8 +144,6 @@ impl NodeMetrics {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::QueueId;
-
     use super::*;
     use warren_service::testing::status;
 
@@ -146,11 +154,13 @@ mod tests {
         let counters = Counters { acked: 5, connections: 6, queues_deleted: 7, ..Counters::default() };
         let mut stats = NodeStats { connections: 8, counters, ..NodeStats::default() };
         (stats.commits.commits, stats.commits.total) = (9, 10);
-        let values = measure(&stats, &[led, copy]);
+        let stream = QueueStatus { ready: 20, unacked: 0, ..status(QueueId(2)) };
+        let values = measure(&stats, &[led, copy, stream], |id| id == QueueId(2));
         assert_eq!(values.len(), names().count());
         let metrics = NodeMetrics { values, rates: Vec::new() };
         let known = [
-            ("messages_ready", 3),
+            ("messages_ready", 23),
+            (RETAINED, 20),
             ("messages_unacknowledged", 4),
             ("ack", 5),
             ("connection_created", 6),
@@ -164,6 +174,6 @@ mod tests {
         }
         assert_eq!(metrics.of("nothing"), (0, 0.0));
         assert!(messages().iter().chain(&CHURN).all(|name| is_counter(index_of(name))));
-        assert!(!GAUGES.iter().any(|name| is_counter(index_of(name))));
+        assert!(!GAUGES.iter().chain([&RETAINED]).any(|name| is_counter(index_of(name))));
     }
 }

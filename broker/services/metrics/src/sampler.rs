@@ -141,7 +141,7 @@ impl Sampler {
     ) -> (Instant, NodeSample) {
         let mut statuses = queues.statuses().await;
         let (at, read) = (now(), Instant::now());
-        let values = node_metrics::measure(&cluster.stats(), &statuses);
+        let values = node_metrics::measure(&cluster.stats(), &statuses, |id| node_metrics::is_stream(cluster, id));
         let exchanges = {
             let (stats, catalog) = (cluster.exchange_stats(), cluster.catalog());
             stats.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())

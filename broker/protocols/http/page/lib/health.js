@@ -40,7 +40,11 @@ const named = ({ count: all, queues }, order) => [
     ]),
   all > 3 && [
     ' and ',
-    h('a', { href: to(['queues'], { sort: order, desc: order !== 'leader' || null }) }, count(all - 3, 'other')),
+    h(
+      'a',
+      { href: to(['queues'], { sort: order, desc: order !== 'leader' || null, streams: true }) },
+      count(all - 3, 'other'),
+    ),
   ],
   '. ',
 ];

@@ -56,8 +56,9 @@ export const charts = (title, charts) => [
 /**
  * @param {any} lengths an object with `messages_ready_details`
  * @param {any} stats its `message_stats`
+ * @param {boolean} [isStream] whether messages stay after they are read
  */
-export function messages(lengths, stats) {
+export function messages(lengths, stats, isStream) {
   const length = (/** @type {string} */ name, /** @type {string} */ key, /** @type {number} */ color) => ({
     name,
     color,
@@ -71,7 +72,12 @@ export function messages(lengths, stats) {
     show: perSecond,
   });
   return charts('Messages', [
-    chart('Queued messages', [length('Ready', 'messages_ready', 1), length('Unacked', 'messages_unacknowledged', 2)]),
+    isStream
+      ? chart('Retained messages', [length('Retained', 'messages_ready', 1)])
+      : chart('Queued messages', [
+          length('Ready', 'messages_ready', 1),
+          length('Unacked', 'messages_unacknowledged', 2),
+        ]),
     chart('Message rates', [
       flow('Publish', 'publish', 3),
       flow('Deliver / get', 'deliver_get', 4),

@@ -40,9 +40,10 @@ function wanted(order) {
  * @param {string} where
  * @param {Order} order
  * @param {string[]} [columns] the fields to request
+ * @param {import('./api.js').Query} [more] further query parameters
  * @returns {Promise<Answer>}
  */
-export async function paged(where, order, columns) {
+export async function paged(where, order, columns, more) {
   const { page, sort, desc, name, regex } = wanted(order);
   const query = {
     page_size: SIZE,
@@ -51,6 +52,7 @@ export async function paged(where, order, columns) {
     name,
     use_regex: regex,
     columns: columns?.join(',') ?? '',
+    ...more,
   };
   try {
     return await get(where, { page, ...query });
@@ -348,6 +350,9 @@ export const facts = (...rows) =>
     { class: 'facts' },
     rows.flatMap((row) => (row ? [h('div', null, h('dt', null, row[0]), h('dd', null, row[1]))] : [])),
   );
+
+/** A figure in a row of `tiles`. @param {string} name @param {string} value */
+export const tile = (name, value) => h('div', { class: 'tile' }, h('span', null, name), h('b', null, value));
 
 /**
  * A short table without search or pagination.

@@ -7,7 +7,7 @@ import { count, moment, number } from '../lib/format.js';
 import { facts, table } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { may, readOnly } from '../lib/who.js';
-import { topics } from './groups.js';
+import { topics, totalLag } from './groups.js';
 
 /** @type {import('../lib/list.js').Column[]} */
 const MEMBERS = [
@@ -19,7 +19,7 @@ const MEMBERS = [
 /** @param {string} vhost @returns {import('../lib/list.js').Column[]} */
 const partitionColumns = (vhost) => [
   { name: 'Stream', small: true, show: (row) => h('a', { href: to(['queue', vhost, row.stream]) }, row.stream) },
-  { name: 'Topic', show: (row) => row.topic },
+  { name: 'Topic', show: (row) => h('a', { href: to(['stream', vhost, row.topic]) }, row.topic) },
   { name: 'Partition', number: true, show: (row) => number(row.partition) },
   { name: 'Offset', number: true, small: true, show: (row) => number(row.offset) },
   { name: 'Start', number: true, show: (row) => number(row.start) },
@@ -99,7 +99,7 @@ export default function group(vhost, name) {
       h(
         'div',
         { class: 'card' },
-        facts(['Virtual host', vhost], ['Lag', number(one.lag)], ['Members', number(one.members.length)]),
+        facts(['Virtual host', vhost], ['Lag', totalLag(one)], ['Members', number(one.members.length)]),
       ),
       h('h2', null, 'Partitions'),
       table('Partitions', partitionColumns(vhost), one.partitions, 'No stored offsets.'),

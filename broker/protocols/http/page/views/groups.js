@@ -2,13 +2,26 @@
 
 import { path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
+import { count, number } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { who } from '../lib/who.js';
 import { quiet } from './queues.js';
 
-/** The names of the topics in which a group has offsets. @param {any} group @returns {string[]} */
+/** The names of the topics that a group reads. @param {any} group @returns {string[]} */
 export const topics = (group) => [...new Set(group.partitions.map((/** @type {any} */ row) => row.topic))];
+
+/**
+ * A sum of lags, marked as a lower bound if it lacks some partitions.
+ * @param {number} sum
+ * @param {number} unknown the number of those partitions
+ */
+export const lag = (sum, unknown) =>
+  unknown ? h('span', { title: `Without ${count(unknown, 'unavailable partition')}` }, `≥ ${number(sum)}`) : quiet(sum);
+
+/** @param {any} group */
+export const totalLag = (group) =>
+  lag(group.lag, group.partitions.filter((/** @type {any} */ row) => row.lag === null).length);
 
 /** @type {import('../lib/list.js').Column[]} */
 const COLUMNS = [
@@ -27,7 +40,7 @@ const COLUMNS = [
     number: true,
     small: true,
     hint: 'Offsets that the group has yet to read, in all partitions',
-    show: (row) => quiet(row.lag),
+    show: totalLag,
   },
 ];
 const ORDER = { sort: 'lag', desc: true };

@@ -84,6 +84,7 @@ export default () => ({
       part(
         get('overview', {
           ...samples('lengths', 'msg_rates'),
+          exclude_streams: true,
           columns: 'queue_totals,message_stats,object_totals,churn_rates',
         }).then((overview) => ({ overview })),
       ),
@@ -93,6 +94,7 @@ export default () => ({
           page_size: 5,
           sort: 'messages_ready',
           sort_reverse: true,
+          exclude_streams: true,
           columns: FIELDS.join(','),
         }).then(({ items }) => ({ longest: items.filter((/** @type {any} */ queue) => queue.messages_ready) })),
       ),
@@ -156,6 +158,8 @@ function numbers({ queue_totals: totals, message_stats: stats, object_totals: ob
       tile('Publish rate', now('publish'), `${number(stats.publish)} published`),
       tile('Delivery rate', now('deliver_get'), `${number(stats.deliver_get)} delivered`),
       tile('Queues', number(objects.queues), count(objects.exchanges, 'exchange'), to(['queues'])),
+      objects.streams > 0 &&
+        tile('Streams', number(objects.streams), count(objects.stream_partitions, 'partition'), to(['streams'])),
       tile(
         'Connections',
         number(objects.connections),

@@ -7,7 +7,7 @@ import { h } from '../lib/dom.js';
 import { bytes, count, moment, number, perSecond, plural } from '../lib/format.js';
 import { cluster } from '../lib/health.js';
 import { messages, samples } from '../lib/history.js';
-import { facts, table } from '../lib/list.js';
+import { facts, table, tile } from '../lib/list.js';
 import { fetchFrom, publish } from '../lib/messages.js';
 import { partitionTable } from '../lib/partitions.js';
 import { to } from '../lib/place.js';
@@ -51,6 +51,7 @@ export default function queue(vhost, name) {
           one.durable ? '' : ' · transient',
           one.auto_delete ? ' · auto-delete' : '',
           one.exclusive ? ' · exclusive' : '',
+          isStream && topicLink(vhost, one),
         ),
         may.use(vhost) ? actions(where, vhost, one) : readOnly(),
         h(
@@ -68,7 +69,7 @@ export default function queue(vhost, name) {
           ...Object.keys(discarded).map((reason) => tile(`Discarded: ${reason}`, number(discarded[reason]))),
         ),
         replicaSection(where, name, one, down),
-        messages(one, stats),
+        messages(one, stats, isStream),
         groups && groupSection('Deepest groups', groups.deepest),
         groups && groupSection('Oldest groups', groups.oldest),
         h(
@@ -103,12 +104,13 @@ export default function queue(vhost, name) {
   };
 }
 
+/** @param {string} vhost @param {any} one */
+const topicLink = (vhost, { name, super_stream: parent }) =>
+  h('a', { href: to(['stream', vhost, parent ?? name]) }, parent ? `Partition of ${parent}` : 'Offsets and records');
+
 /** @param {string} vhost @returns {Promise<string[]>} */
 const exchangesOf = async (vhost) =>
   (await get(path`exchanges/${vhost}`, { columns: 'name' })).map((/** @type {any} */ row) => row.name).filter(Boolean);
-
-/** @param {string} name @param {string} value */
-const tile = (name, value) => h('div', { class: 'tile' }, h('span', null, name), h('b', null, value));
 
 /** @param {string} title @param {any[]} rows */
 const groupSection = (title, rows) =>
@@ -161,7 +163,7 @@ function actions(where, vhost, one) {
       done: `Queue ${name} deleted`,
       act: async () => {
         await ask('DELETE', where);
-        location.hash = to(['queues']);
+        location.hash = to([one.type === 'stream' ? 'streams' : 'queues']);
       },
     });
   return h(

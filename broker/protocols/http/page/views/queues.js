@@ -1,4 +1,4 @@
-// The list of queues and streams. The server sorts, filters and paginates it, so the response size
+// The list of queues, and on request of streams. The server sorts, filters and paginates it, so the response size
 // does not grow with the number of queues.
 
 import { ask, get, path } from '../lib/api.js';
@@ -6,7 +6,7 @@ import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
 import { bytes, count, number, perSecond } from '../lib/format.js';
 import { Selection, list, paged } from '../lib/list.js';
-import { to } from '../lib/place.js';
+import { changed, here, replace, to } from '../lib/place.js';
 import { replicaDots } from '../lib/replicas.js';
 import { may, vhostField, vhostForNew, who } from '../lib/who.js';
 
@@ -77,7 +77,7 @@ export const COLUMNS = [
     number: true,
     small: true,
     hint: 'Messages available for delivery',
-    show: (row) => quiet(row.messages_ready),
+    show: (row) => (row.type === 'stream' ? h('span', { class: 'zero' }, '–') : quiet(row.messages_ready)),
   },
   {
     name: 'Unacked',
@@ -90,7 +90,7 @@ export const COLUMNS = [
     name: 'Total',
     sort: 'messages',
     number: true,
-    hint: 'Ready and unacked messages',
+    hint: 'Ready and unacked messages, or the retained messages of a stream',
     show: (row) => quiet(row.messages),
   },
   { name: 'Size', sort: 'message_bytes', number: true, show: (row) => quiet(row.message_bytes, bytes) },
@@ -260,9 +260,24 @@ export function add() {
   });
 }
 
+const showsStreams = () => here().query.has('streams');
+
+const streamSwitch = () =>
+  h(
+    'label',
+    { class: 'check', title: 'List each stream and each partition of a super stream' },
+    h('input', {
+      type: 'checkbox',
+      checked: showsStreams(),
+      onchange: (/** @type {any} */ event) => replace(changed({ streams: event.target.checked, page: null })),
+    }),
+    'Include streams',
+  );
+
 export default () => ({
   title: 'Queues',
-  load: () => paged(who.vhost ? path`queues/${who.vhost}` : 'queues', ORDER, FIELDS),
+  load: () =>
+    paged(who.vhost ? path`queues/${who.vhost}` : 'queues', ORDER, FIELDS, { exclude_streams: !showsStreams() }),
   show: (/** @type {any} */ answer) =>
     list({
       of: 'queues',
@@ -271,7 +286,7 @@ export default () => ({
       order: ORDER,
       key: (row) => `${row.vhost}/${row.name}`,
       selection,
-      tools: may.create() && h('button', { class: 'main', onclick: add }, 'Add queue…'),
+      tools: [streamSwitch(), may.create() && h('button', { class: 'main', onclick: add }, 'Add queue…')],
       empty: [
         h('p', null, 'No queues. Applications usually declare their queues when they connect.'),
         may.create() && h('button', { class: 'main', onclick: add }, 'Add queue…'),

@@ -49,7 +49,7 @@ export const edit = (one) =>
 
 export default () => ({
   title: 'Virtual hosts',
-  load: () => paged('vhosts', ORDER),
+  load: () => paged('vhosts', ORDER, [], { exclude_streams: true }),
   show: (/** @type {any} */ answer) =>
     list({
       of: 'virtual hosts',

@@ -77,6 +77,9 @@ pub(crate) const SET_OPERATOR_POLICY: Rule = Rule::of(Tag::Administrator, Scope:
 pub(crate) const PEER: Rule = Rule::of(Tag::Management, Scope::Peers);
 pub(crate) const PEER_MONITORING: Rule = Rule::of(Tag::Monitoring, Scope::Peers);
 pub(crate) const PEER_ADMINISTRATOR: Rule = Rule::of(Tag::Administrator, Scope::Peers);
+/// Requests that another node makes for no user, because a scrape of its metrics may have none. The response contains only
+/// names that replication sends over the same port.
+pub(crate) const NODE: Rule = Rule { tag: None, scope: Scope::Peers };
 
 impl Rule {
     const fn of(tag: Tag, scope: Scope) -> Self {
@@ -219,6 +222,10 @@ pub(crate) async fn guard(api: Api, route: &str, rule: Rule, request: Request, n
 }
 
 async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> ApiResult<()> {
+    let nodes_only = || refusal("User not authorised to access object").detailed("only nodes may use this route");
+    if rule == NODE && !peers::is_from_node(&*api.cluster, route, parts) {
+        return Err(nodes_only());
+    }
     let is_public = rule.scope == Scope::Metrics && api.settings.public_metrics;
     let Some(mut tag) = rule.tag.filter(|_| !is_public) else { return Ok(()) };
     // Release 0.1.0 had no routes for `monitoring` only. Their handlers list what the user may see.
@@ -237,9 +244,7 @@ async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> ApiResu
         Scope::Cluster if rule == ANY_USER => {}
         Scope::Cluster | Scope::Metrics => user.prefetch(api, None).await?,
         Scope::Peers if peers::is_from_node(&*api.cluster, route, parts) => user.prefetch(api, None).await?,
-        Scope::Peers => {
-            return Err(refusal("User not authorised to access object").detailed("only nodes may use this route"));
-        }
+        Scope::Peers => return Err(nodes_only()),
         Scope::Vhosts(_) | Scope::NewInVhost => {
             let vhost = vhost_in_path(api, route, parts).await?;
             user.prefetch(api, vhost.as_deref()).await?;

@@ -1,5 +1,7 @@
 //! Consumer groups of streams: their offsets and lag, resets and deletion.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::Path;
@@ -9,16 +11,20 @@ use warren_client_layer::streams::Streams;
 use warren_consumer_groups::{self as groups, Filter, Report};
 use warren_definitions::fields::{Field, Kind, optional, required};
 use warren_http_client::model::{ConsumerGroup, GroupReset, OffsetChange};
+use warren_metrics::GroupTopics;
 use warren_service::{PeerError, node_name};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
+use crate::peers::Responses;
 use crate::request::{Query, parse_json};
 use crate::state::Api;
 
 /// The path at which a node reports its part of the groups.
 pub(crate) const LOCAL: &str = "/api/local/consumer-groups";
+/// The path at which a node reports the topics that those groups read.
+pub(crate) const LOCAL_TOPICS: &str = "/api/local/consumer-group-topics";
 
 /// Fields of the body that resets a group.
 pub(crate) const RESET: &[Field] = &[
@@ -49,15 +55,55 @@ pub(crate) async fn local(user: User, api: Api, uri: Uri) -> Json<Report> {
     Json(here(&api, &filter(&api, &user, query.raw("vhost"), query.raw("name"))).await)
 }
 
-/// Fails if a live node does not answer: a lag that silently lacks partitions would look healthy.
-async fn gather(api: &Api, user: &User, vhost: Option<&str>, name: Option<&str>) -> ApiResult<Vec<ConsumerGroup>> {
+async fn topics_here(api: &Api) -> GroupTopics {
+    let vhosts = api.cluster.catalog().vhosts().map(|(name, _)| name.to_owned()).collect();
+    let report = here(api, &Filter { vhosts, name: None }).await;
+    report.topics(&api.cluster.catalog())
+}
+
+pub(crate) async fn local_topics(api: Api) -> Json<GroupTopics> {
+    Json(topics_here(&api).await)
+}
+
+/// The topics that groups read anywhere in the cluster. The leader of a partition without a commit cannot know them
+/// from its own streams. The previous answer stands in for a live node that does not answer, so that lag does not vanish.
+pub(crate) async fn topics(api: &Api) -> GroupTopics {
+    let is_needed = {
+        let (me, catalog) = (Some(api.cluster.process()), api.cluster.catalog());
+        catalog.reads_format_3() && catalog.queues().any(|(_, it)| it.assignment.leader == me && it.is_stream())
+    };
+    if !is_needed {
+        return GroupTopics::new();
+    }
+    let ask = async {
+        let responses = api.peers.get_all("", LOCAL_TOPICS, topics_here(api)).await;
+        let mut last = api.listings.last_group_topics.lock();
+        let current = responses.into_iter().filter_map(|(node, response)| match response {
+            Ok(topics) => Some((node, topics)),
+            Err(PeerError::Down) => None,
+            Err(_) => last.remove_entry(&node),
+        });
+        let current: BTreeMap<_, _> = current.collect();
+        *last = current;
+        last.values().flatten().cloned().collect()
+    };
+    api.listings.group_topics.get(ask).await
+}
+
+/// Asks every node for its part of the groups.
+pub(crate) async fn ask(api: &Api, user: &User, vhost: Option<&str>, name: Option<&str>) -> Responses<Report> {
     // Nodes of earlier releases store no offsets, and lack the route.
     if !api.cluster.catalog().reads_format_3() {
-        return Ok(Vec::new());
+        return Responses::new();
     }
     let fields = [("vhost", vhost), ("name", name)].into_iter().filter_map(|(key, value)| Some((key, value?)));
     let path = format!("{LOCAL}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish());
-    let responses = api.peers.get_all(&user.authorization, &path, here(api, &filter(api, user, vhost, name))).await;
+    api.peers.get_all(&user.authorization, &path, here(api, &filter(api, user, vhost, name))).await
+}
+
+/// Fails if a live node does not answer: a lag that silently lacks partitions would look healthy.
+async fn gather(api: &Api, user: &User, vhost: Option<&str>, name: Option<&str>) -> ApiResult<Vec<ConsumerGroup>> {
+    let responses = ask(api, user, vhost, name).await;
     let (catalog, mut reports) = (api.cluster.catalog(), Vec::new());
     for (node, response) in responses {
         match response {
@@ -69,7 +115,7 @@ async fn gather(api: &Api, user: &User, vhost: Option<&str>, name: Option<&str>)
             }
         }
     }
-    Ok(groups::assemble(&catalog, reports))
+    Ok(groups::assemble(&catalog, &reports))
 }
 
 /// The group, which is empty if it has neither offsets nor members.

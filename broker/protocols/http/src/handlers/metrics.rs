@@ -3,9 +3,10 @@
 use axum::http::{StatusCode, Uri, header};
 use axum::response::IntoResponse;
 use warren_definitions::fields::{Field, Kind, optional};
-use warren_metrics::Scope;
+use warren_metrics::{GroupTopics, Scope};
 
 use crate::error::{ApiError, ApiResult};
+use crate::handlers::consumer_groups;
 use crate::request::Query;
 use crate::state::Api;
 
@@ -32,7 +33,8 @@ pub(crate) async fn detailed(api: Api, uri: Uri) -> ApiResult {
 }
 
 async fn render(api: &Api, scope: &Scope) -> ApiResult {
-    let text = api.metrics.render(scope, api.standby.local_lag()).await;
+    let topics = if scope.has_own_metrics() { consumer_groups::topics(api).await } else { GroupTopics::new() };
+    let text = api.metrics.render(scope, api.standby.local_lag(), &topics).await;
     let text = text.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())
 }

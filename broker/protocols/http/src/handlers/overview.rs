@@ -7,9 +7,11 @@ use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::descriptors;
+use warren_catalog::State;
+use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{LocalQueue, QueueStats, Resources};
 use warren_metrics::history::{Samples, Span};
-use warren_metrics::node_metrics::NodeMetrics;
+use warren_metrics::node_metrics::{NodeMetrics, RETAINED};
 use warren_metrics::{history, node_metrics};
 use warren_replication::types::{Process, QueueId};
 use warren_service::PeerError;
@@ -17,6 +19,7 @@ use warren_service::{NodeStats, globals, node_name};
 
 use crate::auth::User;
 use crate::error::ApiResult;
+use crate::handlers::queues::EXCLUDE_STREAMS;
 use crate::handlers::stats::counted;
 use crate::handlers::{clients, exchanges, queues, spans};
 use crate::listing::Listing;
@@ -25,6 +28,10 @@ use crate::state::Api;
 
 /// The path at which a node reports on itself.
 pub(crate) const LOCAL: &str = "/api/local/node";
+
+/// The query parameter of responses with sums of ready messages.
+pub(crate) const BACKLOG: &[Field] =
+    &[optional(EXCLUDE_STREAMS, Kind::Flag, "do not count streams as queues, or their records as ready messages")];
 
 /// A node's report on itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -60,8 +67,8 @@ pub(crate) async fn local(api: Api, uri: Uri) -> ApiResult<Json<NodeReport>> {
 async fn here(api: &Api, span: Option<Span>) -> NodeReport {
     let numbers = api.cluster.stats();
     let statuses = api.metrics.sampler.fresh_or_cached(api.queues.statuses(), None).await;
-    let figures =
-        NodeMetrics { values: node_metrics::measure(&numbers, &statuses), rates: api.metrics.sampler.node_rates() };
+    let values = node_metrics::measure(&numbers, &statuses, |id| node_metrics::is_stream(&*api.cluster, id));
+    let figures = NodeMetrics { values, rates: api.metrics.sampler.node_rates() };
     let NodeStats { connections, channels, consumers, max_connections, resources, uptime, .. } = numbers;
     let listeners = api.cluster.listeners().into_iter();
     let live = api.cluster.live();
@@ -129,9 +136,13 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
         open.iter_mut().zip(report.open).for_each(|(sum, count)| *sum += count);
     }
     let mut message_stats = Value::Object(sum.to_json(&node_metrics::messages()));
-    let mut queue_totals = lengths(sum.of("messages_ready"), sum.of("messages_unacknowledged"));
+    let excludes_streams = query.flag(EXCLUDE_STREAMS);
+    let (ready, excluded) = (sum.of("messages_ready"), if excludes_streams { sum.of(RETAINED) } else { (0, 0.0) });
+    let mut queue_totals =
+        lengths((ready.0.saturating_sub(excluded.0), ready.1 - excluded.1), sum.of("messages_unacknowledged"));
     if !user.is_monitor() {
-        let seen = per_vhost(&api, &user).await.into_values().fold(OfQueues::default(), OfQueues::plus);
+        let seen =
+            per_vhost(&api, &user, excludes_streams).await.into_values().fold(OfQueues::default(), OfQueues::plus);
         let mut stats = NodeMetrics::default().to_json(&node_metrics::messages());
         stats.extend(seen.message_stats().as_object().cloned().unwrap_or_default());
         let (connections, channels) = clients::count(&api, &user).await;
@@ -139,7 +150,11 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
         open = [connections, channels, seen.consumers];
     }
     if let Some(span) = lengths_span {
-        let samples = sampled(&responses, span);
+        let mut samples = sampled(&responses, span);
+        let retained = node_metrics::index_of(RETAINED);
+        for values in samples.values_mut().filter(|values| excludes_streams && values.len() > retained) {
+            values[0] = values[0].saturating_sub(values[retained]);
+        }
         history::add_details(&mut queue_totals["messages_ready_details"], &samples, 0);
         history::add_details(&mut queue_totals["messages_unacknowledged_details"], &samples, 1);
         let whole = samples.iter().map(|(at, counts)| (*at, vec![counts.iter().take(2).sum()])).collect();
@@ -159,7 +174,7 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
     let (exchanges, queues) = {
         let catalog = api.cluster.catalog();
         let seen = catalog.vhosts().filter(|(name, _)| user.sees(&catalog, name));
-        seen.fold((0, 0), |(exchanges, queues), (_, vhost)| {
+        seen.fold((0, 0usize), |(exchanges, queues), (_, vhost)| {
             (exchanges + vhost.exchanges.len(), queues + vhost.queues.len())
         })
     };
@@ -176,6 +191,12 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
         "queue_totals": queue_totals,
         "object_totals": {"connections": connections, "channels": channels, "consumers": consumers, "exchanges": exchanges, "queues": queues},
     });
+    if excludes_streams {
+        let (topics, partitions) = count_streams(&api.cluster.catalog(), &user);
+        overview["object_totals"]["queues"] = queues.saturating_sub(partitions).into();
+        overview["object_totals"]["streams"] = topics.into();
+        overview["object_totals"]["stream_partitions"] = partitions.into();
+    }
     let silent: Vec<Value> = responses
         .iter()
         .filter_map(|(node, responses)| Some(json!({"node": node, "reason": responses.as_ref().err()?.to_string()})))
@@ -203,6 +224,15 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
         overview["contexts"] = contexts.into();
     }
     Ok(list.one(overview))
+}
+
+/// The numbers of topics and of their partitions in the virtual hosts that the user may see.
+fn count_streams(catalog: &State, user: &User) -> (usize, usize) {
+    let seen = catalog.vhosts().filter(|(name, _)| user.sees(catalog, name));
+    seen.fold((0, 0), |(topics, partitions), (name, vhost)| {
+        let streams = vhost.queues.values().filter(|id| catalog.queue(**id).is_some_and(|queue| queue.is_stream()));
+        (topics + catalog.topic_names(name).len(), partitions + streams.count())
+    })
 }
 
 /// The metrics of the whole cluster over time. Processes that have ended are remembered by the others.
@@ -273,7 +303,7 @@ impl OfQueues {
 }
 
 /// The sums of each virtual host that the user may see.
-async fn per_vhost(api: &Api, user: &User) -> BTreeMap<String, OfQueues> {
+async fn per_vhost(api: &Api, user: &User, excludes_streams: bool) -> BTreeMap<String, OfQueues> {
     let led = queues::reports::ask_led(api, &user.authorization, None).await;
     let published = exchanges::published(api, user).await;
     let catalog = api.cluster.catalog();
@@ -284,19 +314,25 @@ async fn per_vhost(api: &Api, user: &User) -> BTreeMap<String, OfQueues> {
         sums.insert(vhost.to_owned(), sum);
     }
     for (id, local) in led.values().flatten().flatten() {
-        if let Some(sum) = catalog.queue(QueueId(*id)).and_then(|queue| sums.get_mut(&queue.vhost)) {
-            *sum = sum.plus(OfQueues::of(local));
+        if let Some(queue) = catalog.queue(QueueId(*id))
+            && let Some(sum) = sums.get_mut(&queue.vhost)
+        {
+            let mut one = OfQueues::of(local);
+            if excludes_streams && queue.is_stream() {
+                one.lengths[0] = (0, 0.0);
+            }
+            *sum = sum.plus(one);
         }
     }
     sums
 }
 
 /// Numbers and rates of messages in each virtual host that the user may see.
-pub(crate) async fn vhosts(api: &Api, user: &User) -> BTreeMap<String, Map<String, Value>> {
+pub(crate) async fn vhosts(api: &Api, user: &User, excludes_streams: bool) -> BTreeMap<String, Map<String, Value>> {
     let row = |(vhost, sum): (String, OfQueues)| {
         let mut row = lengths(sum.lengths[0], sum.lengths[1]);
         row["message_stats"] = sum.message_stats();
         (vhost, if let Value::Object(row) = row { row } else { Map::new() })
     };
-    per_vhost(api, user).await.into_iter().map(row).collect()
+    per_vhost(api, user, excludes_streams).await.into_iter().map(row).collect()
 }

@@ -14,6 +14,7 @@ use warren_definitions::{limits, vhosts};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};
+use crate::handlers::queues::EXCLUDE_STREAMS;
 use crate::handlers::{nodes, overview};
 use crate::listing::Listing;
 use crate::request::Query;
@@ -32,8 +33,8 @@ fn declared(catalog: &State, name: &str, nodes: &Value) -> Map<String, Value> {
     if let Value::Object(row) = row { row } else { Map::new() }
 }
 
-async fn rows(api: &Api, user: &User, only: Option<&str>, with_stats: bool) -> Vec<Value> {
-    let counted = if with_stats { overview::vhosts(api, user).await } else { BTreeMap::new() };
+async fn rows(api: &Api, user: &User, only: Option<&str>, with_stats: bool, excludes_streams: bool) -> Vec<Value> {
+    let counted = if with_stats { overview::vhosts(api, user, excludes_streams).await } else { BTreeMap::new() };
     let nodes = api.cluster.nodes();
     let state = |alive| if alive { "running" } else { "nodedown" };
     let nodes: Map<String, Value> = nodes.into_iter().map(|node| (node.name, state(node.alive).into())).collect();
@@ -50,12 +51,12 @@ async fn rows(api: &Api, user: &User, only: Option<&str>, with_stats: bool) -> V
 }
 
 pub(crate) async fn list(user: User, api: Api, uri: Uri, list: Listing) -> ApiResult {
-    let with_stats = !Query::parse(uri.query()).flag("disable_stats");
-    list.answer(rows(&api, &user, None, with_stats).await)
+    let query = Query::parse(uri.query());
+    list.answer(rows(&api, &user, None, !query.flag("disable_stats"), query.flag(EXCLUDE_STREAMS)).await)
 }
 
 pub(crate) async fn one(user: User, api: Api, Path(name): Path<String>, list: Listing) -> ApiResult {
-    let row = rows(&api, &user, Some(&name), true).await.pop();
+    let row = rows(&api, &user, Some(&name), true, false).await.pop();
     Ok(list.one(row.ok_or_else(|| ApiError::missing(format!("vhost {name} not found")))?))
 }
 

@@ -15,7 +15,7 @@ use crate::routes::operations::Operations;
 pub(super) fn add(operations: Operations) -> Operations {
     operations
         .get("/api/overview", OBSERVE, "An overview of the cluster", overview::show)
-        .query(&[spans::AGES])
+        .query(&[spans::AGES, overview::BACKLOG])
         .get("/api/cluster-name", ANY_USER, "The cluster's name", parameters::name)
         .put("/api/cluster-name", ADMINISTRATOR, "Renames the cluster", parameters::rename)
         .body(parameters::RENAME)

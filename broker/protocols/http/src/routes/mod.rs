@@ -2,13 +2,13 @@
 
 mod clients;
 mod cluster;
-mod consumer_groups;
 mod health;
 mod links;
 mod mqtt;
 mod operations;
 mod resources;
 mod standby;
+mod streams;
 mod users;
 
 use axum::Router;
@@ -34,7 +34,7 @@ fn table() -> Operations {
         users::add,
         clients::add,
         resources::add,
-        consumer_groups::add,
+        streams::add,
         mqtt::add,
         cluster::add,
         links::add,

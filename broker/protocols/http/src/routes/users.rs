@@ -3,7 +3,7 @@
 use warren_catalog::{UserLimits, VhostLimits};
 
 use crate::auth::access::{ADMINISTRATOR, ANY_USER, MONITORING, OBSERVE};
-use crate::handlers::{clients, limits, permissions, users, vhosts};
+use crate::handlers::{clients, limits, overview, permissions, users, vhosts};
 use crate::listing::{LIST, PAGES};
 use crate::routes::operations::Operations;
 
@@ -99,7 +99,7 @@ pub(super) fn add(operations: Operations) -> Operations {
             permissions::forbid_topics_at,
         )
         .get("/api/vhosts", OBSERVE, "Lists virtual hosts", vhosts::list)
-        .query(&[PAGES])
+        .query(&[PAGES, overview::BACKLOG])
         .get("/api/vhosts/{name}", OBSERVE, "A virtual host", vhosts::one)
         .put("/api/vhosts/{name}", ADMINISTRATOR, "Creates or updates a virtual host", vhosts::put)
         .body(warren_definitions::vhosts::FIELDS)

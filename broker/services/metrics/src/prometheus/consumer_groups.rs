@@ -1,6 +1,7 @@
 //! Offsets and lag of consumer groups. Each stream's leader reports them.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use warren_broker::shard::StreamPositions;
 use warren_shard::step::QueueStatus;
@@ -11,8 +12,11 @@ use super::{Gauges, Metrics, Registry, gauge};
 /// groups, so their number has no useful bound.
 const MAX_SERIES: usize = 1000;
 
+/// The virtual host, topic and group for each topic that a group reads.
+pub type GroupTopics = BTreeSet<(String, String, String)>;
+
 /// `led` are the queues that the node leads.
-pub(super) async fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus]) {
+pub(super) async fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus], topics: &GroupTopics) {
     let streams = {
         let catalog = service.cluster.catalog();
         // The positions of a hidden stream belong to the broker.
@@ -20,9 +24,18 @@ pub(super) async fn register(registry: &mut Registry, service: &Metrics, led: &[
         led.iter().map(|status| status.queue).filter(is_stream).collect()
     };
     let streams = service.queues.positions(streams).await;
-    let (count, most_lagging) = most_lagging(&streams);
     let (catalog, lags, offsets) = (service.cluster.catalog(), Gauges::default(), Gauges::default());
-    for (stream, group, offset) in most_lagging {
+    let mut groups = BTreeMap::<(&str, &str), Vec<&[u8]>>::new();
+    for (vhost, topic, group) in topics {
+        groups.entry((vhost, topic)).or_default().push(group.as_bytes());
+    }
+    let groups_of = |stream: &StreamPositions| {
+        let queue = catalog.queue(stream.stream)?;
+        let topic = catalog.super_stream_of(stream.stream).unwrap_or(&queue.name);
+        groups.get(&(queue.vhost.as_str(), topic)).cloned()
+    };
+    let count: usize = streams.iter().map(|stream| stream.positions.len()).sum();
+    for (stream, group, offset) in most_lagging(&streams, |stream| groups_of(stream).unwrap_or_default()) {
         let Some(queue) = catalog.queue(stream.stream) else { continue };
         let topic = catalog.super_stream_of(stream.stream).unwrap_or(&queue.name);
         let labels = vec![
@@ -31,27 +44,36 @@ pub(super) async fn register(registry: &mut Registry, service: &Metrics, led: &[
             ("topic", topic.to_owned()),
             ("stream", queue.name.clone()),
         ];
-        lags.get_or_create(&labels).set(i64::try_from(stream.lag(offset)).unwrap_or(i64::MAX));
-        offsets.get_or_create(&labels).set(i64::try_from(offset).unwrap_or(i64::MAX));
+        lags.get_or_create(&labels).set(i64::try_from(stream.lag(offset.unwrap_or(0))).unwrap_or(i64::MAX));
+        if let Some(offset) = offset {
+            offsets.get_or_create(&labels).set(i64::try_from(offset).unwrap_or(i64::MAX));
+        }
     }
     gauge(registry, "consumer_group_stored_offsets", "Offsets of groups in the streams led by this node", count as u64);
     registry.register("consumer_group_lag", "Retained offsets of the stream that the group has yet to read", lags);
     registry.register("consumer_group_offset", "The next offset that the group reads in the stream", offsets);
 }
 
-/// A stream, a group's name, and its offset there.
-type GroupOffset<'a> = (&'a StreamPositions, &'a [u8], u64);
+/// A stream, a group's name, and its offset there if it has committed one.
+type GroupOffset<'a> = (&'a StreamPositions, &'a [u8], Option<u64>);
 
-/// The number of all offsets, and those that get series.
-fn most_lagging(streams: &[StreamPositions]) -> (usize, Vec<GroupOffset<'_>>) {
-    let all = streams.iter().flat_map(|it| it.positions.iter().map(move |(name, at)| (it, &name[..], at.offset.0)));
-    let mut all: Vec<GroupOffset<'_>> = all.collect();
-    let count = all.len();
-    if count > MAX_SERIES {
-        all.select_nth_unstable_by_key(MAX_SERIES, |(it, name, offset)| (Reverse(it.lag(*offset)), it.stream, *name));
+/// The offsets that get series. `groups_of` returns the groups that read a stream's topic.
+fn most_lagging<'a>(
+    streams: &'a [StreamPositions],
+    groups_of: impl Fn(&StreamPositions) -> Vec<&'a [u8]>,
+) -> Vec<GroupOffset<'a>> {
+    let mut all: Vec<GroupOffset<'a>> = Vec::new();
+    for stream in streams {
+        let mut offsets: BTreeMap<&[u8], Option<u64>> = groups_of(stream).into_iter().map(|it| (it, None)).collect();
+        offsets.extend(stream.positions.iter().map(|(name, position)| (&name[..], Some(position.offset.0))));
+        all.extend(offsets.into_iter().map(|(name, offset)| (stream, name, offset)));
+    }
+    if all.len() > MAX_SERIES {
+        let order = |(it, name, offset): &GroupOffset<'a>| (Reverse(it.lag(offset.unwrap_or(0))), it.stream, *name);
+        all.select_nth_unstable_by_key(MAX_SERIES, order);
         all.truncate(MAX_SERIES);
     }
-    (count, all)
+    all
 }
 
 #[cfg(test)]
@@ -67,8 +89,17 @@ mod tests {
             |offset: u64| (offset.to_string().into(), StoredPosition { offset: Offset(offset), ..Default::default() });
         let positions = (0..1_500).rev().map(position).collect();
         let streams = [StreamPositions { stream: QueueId(1), start: 10, end: 1_400, positions }];
-        let (count, chosen) = most_lagging(&streams);
-        assert_eq!((count, chosen.len(), chosen.iter().map(|(.., offset)| *offset).max()), (1_500, 1_000, Some(999)));
+        let chosen = most_lagging(&streams, |_| Vec::new());
+        assert_eq!((chosen.len(), chosen.iter().filter_map(|(.., offset)| *offset).max()), (1_000, Some(999)));
         assert_eq!([0, 10, 1_399, 1_499].map(|offset| streams[0].lag(offset)), [1_390, 1_390, 1, 0]);
+    }
+
+    #[test]
+    fn a_group_without_a_commit_has_a_series_without_an_offset() {
+        let positions = vec![("committed".into(), StoredPosition { offset: Offset(12), ..Default::default() })];
+        let streams = [StreamPositions { stream: QueueId(1), start: 10, end: 30, positions }];
+        let chosen = most_lagging(&streams, |_| vec![&b"committed"[..], &b"elsewhere"[..]]);
+        let chosen: Vec<_> = chosen.into_iter().map(|(_, name, offset)| (name, offset)).collect();
+        assert_eq!(chosen, [(&b"committed"[..], Some(12)), (&b"elsewhere"[..], None)]);
     }
 }

@@ -32,6 +32,7 @@ use warren_service::{NodeStats, node_name};
 use warren_shard::step::{QueueStatus, Totals};
 use warren_store::{COMMIT_BOUNDS, CommitStats};
 
+pub use self::consumer_groups::GroupTopics;
 pub use self::rabbitmq::Scope;
 use crate::Metrics;
 
@@ -44,15 +45,28 @@ type Gauges = Family<Labels, Gauge<i64, AtomicI64>>;
 type Levels = Family<Labels, Gauge<f64, AtomicU64>>;
 type CounterFamily = Family<Labels, Counter>;
 
+impl Scope {
+    /// Whether it includes Warren's own metrics.
+    #[must_use]
+    pub const fn has_own_metrics(&self) -> bool {
+        matches!(self, Self::Sums | Self::Everything)
+    }
+}
+
 impl Metrics {
-    /// Renders metrics in the OpenMetrics text format. [`Scope::Sums`] and [`Scope::Everything`] include
-    /// Warren's own metrics, with `standby_lag` if this site is a standby.
+    /// Renders metrics in the OpenMetrics text format. Warren's own metrics include `standby_lag` if this site is a
+    /// standby, and the lag of each of `group_topics` in the partitions that this node leads.
     ///
     /// # Errors
     /// A metric cannot be encoded.
-    pub async fn render(&self, scope: &Scope, standby_lag: Option<StandbyLag>) -> Result<String, std::fmt::Error> {
+    pub async fn render(
+        &self,
+        scope: &Scope,
+        standby_lag: Option<StandbyLag>,
+        group_topics: &GroupTopics,
+    ) -> Result<String, std::fmt::Error> {
         let statuses = self.queues.statuses().await;
-        let has_own = matches!(scope, Scope::Sums | Scope::Everything);
+        let has_own = scope.has_own_metrics();
         if has_own {
             self.sampler.observe_if_stale(&*self.cluster, &statuses, Instant::now());
         }
@@ -69,7 +83,7 @@ impl Metrics {
             discards::register(own, self, &led);
             groups::register(own, self, &led);
             tables::register(own, self, &led);
-            consumer_groups::register(own, self, &led).await;
+            consumer_groups::register(own, self, &led, group_topics).await;
             if let Some(state) = &self.mqtt {
                 mqtt::register(own, &state.statistics(), self.cluster.routing().subscribers().statistics());
             }

@@ -8,7 +8,7 @@
 
 pub(crate) mod change;
 pub(crate) mod groups;
-mod partitions;
+pub(crate) mod partitions;
 mod rabbitmq;
 pub(crate) mod reports;
 mod row;
@@ -25,7 +25,7 @@ use serde_json::{Map, Value, json};
 use warren_catalog::{Queue, State};
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_definitions::policies::PolicyIndex;
-use warren_http_client::model::LocalQueues;
+use warren_http_client::model::{LocalQueues, QueueRow};
 use warren_metrics::history::{self, Samples, Span};
 use warren_replication::types::{Process, QueueId};
 use warren_service::node_name;
@@ -46,7 +46,28 @@ pub(crate) const FILTER: &[Field] = &[
     optional("vhost", Kind::Text, "only queues of this virtual host"),
     optional("disable_stats", Kind::Flag, "omit statistics"),
     optional("enable_queue_totals", Kind::Flag, "with disable_stats: include message counts"),
+    optional(EXCLUDE_STREAMS, Kind::Flag, "omit streams, including the partitions of super streams"),
 ];
+
+/// The query parameter that leaves streams out of lists and backlogs.
+pub(crate) const EXCLUDE_STREAMS: &str = "exclude_streams";
+
+/// The queues that a list is about.
+#[derive(Clone, Copy, Debug, Default)]
+struct Selection<'a> {
+    vhost: Option<&'a str>,
+    excludes_streams: bool,
+}
+
+impl<'a> Selection<'a> {
+    fn of(vhost: Option<&'a str>, query: &Query) -> Self {
+        Self { vhost, excludes_streams: query.flag(EXCLUDE_STREAMS) }
+    }
+
+    fn has_type_of(self, catalog: &State, id: QueueId) -> bool {
+        !self.excludes_streams || catalog.queue(id).is_some_and(|queue| !queue.is_stream())
+    }
+}
 
 /// How much is shown of each queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,7 +86,7 @@ impl Detail {
 }
 
 /// Everything that is needed to show queues.
-struct Shown {
+pub(crate) struct Shown {
     responses: Arc<Responses<LocalQueues>>,
     /// Ready messages in this node's copies, by queue id, for queues whose leader does not answer.
     copies: BTreeMap<u64, u64>,
@@ -94,13 +115,21 @@ impl Shown {
         Self { responses, copies, outage, live: api.cluster.live(), policies, detail }
     }
 
-    /// One queue with Warren's own fields and RabbitMQ's.
-    fn show(&self, catalog: &State, id: QueueId, queue: &Queue) -> Map<String, Value> {
+    /// Asks the leaders of these queues.
+    pub(crate) async fn of(api: &Api, user: &User, queues: &[QueueId]) -> Self {
+        Self::new(api, user, Some(queues), Detail::default()).await
+    }
+
+    /// One separately replicated queue or partition, with Warren's own fields.
+    pub(crate) fn replicated(&self, catalog: &State, id: QueueId, queue: &Queue) -> QueueRow {
         let down = self.responses.iter().filter(|(_, responses)| responses.is_err());
         let down: BTreeSet<String> = down.map(|(node, _)| node_name(catalog, *node)).collect();
-        let rows = catalog.partitions(id).map(|(id, partition)| {
-            row::unserved(row(catalog, id, partition, &self.responses), &self.copies, self.outage.as_deref(), &down)
-        });
+        row::unserved(row(catalog, id, queue, &self.responses), &self.copies, self.outage.as_deref(), &down)
+    }
+
+    /// One queue with Warren's own fields and RabbitMQ's.
+    fn show(&self, catalog: &State, id: QueueId, queue: &Queue) -> Map<String, Value> {
+        let rows = catalog.partitions(id).map(|(id, partition)| self.replicated(catalog, id, partition));
         let Some(row) = partitions::combine_rows(catalog, id, rows.collect()) else { return Map::new() };
         let mut shown = rabbitmq::declared(catalog, queue, &row, &self.live, &self.policies);
         if self.detail.no_stats {
@@ -141,49 +170,53 @@ fn extend(map: &mut Map<String, Value>, with: Value) {
 pub(crate) async fn list(user: User, api: Api, uri: Uri, list: Listing) -> ApiResult {
     let query = Query::parse(uri.query());
     let vhost = query.text("vhost").map(str::to_owned);
+    let selection = Selection::of(vhost.as_deref(), &query);
     if let (Some(name), None) = (query.text("name"), &list.page) {
         let ids: Vec<QueueId> = {
             let catalog = api.cluster.catalog();
             let seen = |id: &QueueId| catalog.queue(*id).is_some_and(|queue| user.sees(&catalog, &queue.vhost));
-            named(&catalog, vhost.as_ref(), name).into_iter().filter(seen).collect()
+            let named = named(&catalog, vhost.as_ref(), name).into_iter();
+            named.filter(seen).filter(|id| selection.has_type_of(&catalog, *id)).collect()
         };
         return Ok(list.whole(rows(&api, &user, &ids, Detail::of(&query)).await));
     }
     if uri.query().is_none() && user.is_monitor() {
-        let whole = async { everything(&api, &user, None, Detail::default(), &list).await };
+        let whole = async { everything(&api, &user, selection, Detail::default(), &list).await };
         return Ok(document(api.listings.all.get(whole).await));
     }
-    answer(&api, &user, vhost.as_deref(), &query, &list).await
+    answer(&api, &user, selection, &query, &list).await
 }
 
 /// `GET /api/queues/{vhost}`.
 pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, uri: Uri, list: Listing) -> ApiResult {
-    answer(&api, &user, Some(&vhost), &Query::parse(uri.query()), &list).await
+    let query = Query::parse(uri.query());
+    answer(&api, &user, Selection::of(Some(&vhost), &query), &query, &list).await
 }
 
-async fn answer(api: &Api, user: &User, vhost: Option<&str>, query: &Query, list: &Listing) -> ApiResult {
+async fn answer(api: &Api, user: &User, selection: Selection<'_>, query: &Query, list: &Listing) -> ApiResult {
     let detail = Detail::of(query);
     match &list.page {
-        Some(page) => on_page(api, user, vhost, detail, list, page).await,
+        Some(page) => on_page(api, user, selection, detail, list, page).await,
         None if list.sort.is_some() || list.reverse => {
-            let ids = seen(api, user, vhost, |_| true);
+            let ids = seen(api, user, selection, |_| true);
             list.answer(rows(api, user, &ids, detail).await)
         }
-        None => Ok(document(everything(api, user, vhost, detail, list).await)),
+        None => Ok(document(everything(api, user, selection, detail, list).await)),
     }
 }
 
 /// The queues that the user may see, sorted by vhost and name, including delay queues of delayed
 /// messages.
-fn seen(api: &Api, user: &User, vhost: Option<&str>, is_wanted: impl Fn(&str) -> bool) -> Vec<QueueId> {
+fn seen(api: &Api, user: &User, selection: Selection<'_>, is_wanted: impl Fn(&str) -> bool) -> Vec<QueueId> {
     let catalog = api.cluster.catalog();
-    let vhosts = catalog.vhosts().filter(|(name, _)| vhost.is_none_or(|vhost| vhost == *name));
+    let vhosts = catalog.vhosts().filter(|(name, _)| selection.vhost.is_none_or(|vhost| vhost == *name));
     let mut ids = Vec::new();
     for (_, vhost) in vhosts.filter(|(name, _)| user.sees(&catalog, name)) {
         let rooms = vhost.exchanges.values().filter_map(|exchange| exchange.hidden_queue);
         let rooms = rooms.filter_map(|id| Some((catalog.queue(id)?.name.as_str(), id)));
         let queues = vhost.queues.iter().map(|(name, id)| (name.as_str(), *id)).chain(rooms);
-        let mut found: Vec<(&str, QueueId)> = queues.filter(|(name, _)| is_wanted(name)).collect();
+        let found = queues.filter(|(name, id)| is_wanted(name) && selection.has_type_of(&catalog, *id));
+        let mut found: Vec<(&str, QueueId)> = found.collect();
         found.sort_unstable();
         ids.extend(found.into_iter().map(|(_, id)| id));
     }
@@ -195,13 +228,13 @@ fn seen(api: &Api, user: &User, vhost: Option<&str>, is_wanted: impl Fn(&str) ->
 async fn on_page(
     api: &Api,
     user: &User,
-    vhost: Option<&str>,
+    selection: Selection<'_>,
     detail: Detail,
     list: &Listing,
     page: &Page,
 ) -> ApiResult {
-    let total = seen(api, user, vhost, |_| true).len();
-    let mut ids = seen(api, user, vhost, |name| page.is_for(name));
+    let total = seen(api, user, selection, |_| true).len();
+    let mut ids = seen(api, user, selection, |name| page.is_for(name));
     let is_natural = |key: &str| ["name", "vhost"].contains(&key);
     if let Some(key) = list.sort.as_deref().filter(|key| !is_natural(key)) {
         // Sorting by any other key needs the full details of all queues.
@@ -238,9 +271,9 @@ async fn rows(api: &Api, user: &User, ids: &[QueueId], detail: Detail) -> Vec<Va
 
 /// All queues that the user may see, sorted by vhost and name, as JSON. The catalog is locked for
 /// [`PART`] queues at a time.
-async fn everything(api: &Api, user: &User, vhost: Option<&str>, detail: Detail, list: &Listing) -> Bytes {
+async fn everything(api: &Api, user: &User, selection: Selection<'_>, detail: Detail, list: &Listing) -> Bytes {
     let shown = Shown::new(api, user, None, detail).await;
-    let ids = seen(api, user, vhost, |_| true);
+    let ids = seen(api, user, selection, |_| true);
     let mut text = b"[".to_vec();
     for part in ids.chunks(PART) {
         {

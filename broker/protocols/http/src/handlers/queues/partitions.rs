@@ -8,7 +8,7 @@ use warren_metrics::history::Samples;
 use warren_replication::types::QueueId;
 
 /// Orders the states of partitions. The highest is shown for the whole queue.
-fn severity(state: &str) -> u8 {
+pub(crate) fn severity(state: &str) -> u8 {
     match state {
         "running" => 0,
         "short" => 2,
@@ -90,7 +90,8 @@ pub(super) fn combine_samples(partitions: Vec<Samples>) -> Samples {
     times.into_iter().map(sum_at).collect()
 }
 
-fn add_rates(one: Rates, other: Rates) -> Rates {
+/// The sums of two partitions' rates.
+pub(crate) fn add_rates(one: Rates, other: Rates) -> Rates {
     Rates {
         publish: one.publish + other.publish,
         deliver: one.deliver + other.deliver,

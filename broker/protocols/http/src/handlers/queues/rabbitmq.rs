@@ -38,6 +38,9 @@ pub(crate) fn declared(
     if let Some(key) = catalog.message_groups(QueueId(row.id)) {
         say("message_group_key", key.to_string().into());
     }
+    if let Some(super_stream) = catalog.super_stream_of(QueueId(row.id)) {
+        say("super_stream", super_stream.into());
+    }
     if kind == QueueType::Classic {
         if !matches!(queue.plan.placement, Placement::Local) {
             let synchronised: Vec<&String> = row.mirrors.iter().filter(|node| row.in_sync.contains(node)).collect();

@@ -1,7 +1,7 @@
-//! Consumer groups and super streams.
+//! Streams, super streams and consumer groups.
 
-use crate::auth::access::{DECLARE, MANAGE, OBSERVE, PEER};
-use crate::handlers::{consumer_groups as groups, super_streams};
+use crate::auth::access::{DECLARE, MANAGE, NODE, OBSERVE, PEER};
+use crate::handlers::{consumer_groups as groups, records, streams, super_streams};
 use crate::listing::PAGES;
 use crate::routes::operations::Operations;
 
@@ -10,6 +10,14 @@ const SUPER_STREAM: &str = "/api/stream/super-streams/{vhost}/{name}";
 
 pub(super) fn add(operations: Operations) -> Operations {
     operations
+        .get("/api/streams", OBSERVE, "Lists streams and super streams with the lag of their groups", streams::list)
+        .query(&[PAGES])
+        .get("/api/streams/{vhost}", OBSERVE, "Streams and super streams in a virtual host", streams::of_vhost)
+        .query(&[PAGES])
+        .get("/api/streams/{vhost}/{name}", OBSERVE, "A stream or super stream with its partitions", streams::one)
+        .get("/api/streams/{vhost}/{name}/records", MANAGE, "Finds records by offset, time and key", records::search)
+        .query(&[records::SEARCH])
+        .get(groups::LOCAL_TOPICS, NODE, "Internal: the topics that groups read, for metrics", groups::local_topics)
         .get(groups::LOCAL, PEER, "Internal: offsets and group members on this node", groups::local)
         .get("/api/consumer-groups", OBSERVE, "Lists consumer groups with their offsets and lag", groups::list)
         .query(&[PAGES])
