@@ -73,6 +73,7 @@ pub(super) fn spawn(
     mqtt_state: &MqttState,
     stop: &CancellationToken,
 ) -> Vec<JoinHandle<()>> {
+    warren_kafka_server::index_offsets(clients);
     let mut kafka = None;
     let stomp = |transport| {
         let product = format!("{}/{}", config.amqp.product, config.amqp.version);

@@ -1,10 +1,10 @@
 //! The state that all client connections of a node share.
 
-use std::sync::Arc;
 use std::sync::atomic::{
     AtomicBool, AtomicU64,
     Ordering::{Relaxed, SeqCst},
 };
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use warren_broker::operations::Access;
@@ -12,12 +12,14 @@ use warren_broker::ports::Broker;
 
 use crate::registry::Registry;
 use crate::settings::Settings;
+use crate::streams::PositionIndex;
 
 /// The client layer of one node.
 pub struct Clients {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) settings: Settings,
+    pub(crate) position_index: OnceLock<Box<dyn PositionIndex>>,
     last_connection_id: AtomicU64,
     last_request_id: AtomicU64,
     sockets: Arc<Semaphore>,
@@ -34,6 +36,7 @@ impl Clients {
             broker,
             registry,
             settings,
+            position_index: OnceLock::new(),
             last_connection_id,
             last_request_id,
             sockets,

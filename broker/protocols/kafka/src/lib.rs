@@ -38,6 +38,7 @@ use warren_config::{Config, KafkaConfig, UserConfig};
 use warren_coordinator::Coordinator;
 
 pub use coordinator::cluster::HasLease;
+pub use coordinator::index::index_offsets;
 
 /// The name of the listener without TLS, in the HTTP API and in gossip.
 pub const LISTENER: &str = "kafka";

@@ -93,6 +93,7 @@ pub async fn reset(
     }
     let offsets = each(&streams, |_, stream| resolve(stream, to)).await?;
     if !dry_run {
+        settle(&streams, &by.0).await?;
         each(&streams, |nth, stream| stream.store_position(by.clone(), offsets[nth])).await?;
     }
     let change = |(stream, offset): (&String, Offset)| {
@@ -113,7 +114,17 @@ pub async fn delete(access: &Streams, group: &ConsumerGroup, selected: &[String]
     if !group.partitions.iter().any(|row| selected.contains(&row.stream)) {
         return Err(GroupError::NoOffsets(group.name.clone()));
     }
+    settle(&streams, &by.0).await?;
     each(&streams, |_, stream| stream.delete_position(by.clone())).await.map(drop)
+}
+
+/// Reads the positions, which gives the streams the commits that they missed without a leader. Those would otherwise
+/// overwrite the change.
+async fn settle(streams: &[Stream], name: &Bytes) -> Result<(), GroupError> {
+    let reads = streams.iter().map(|stream| async move {
+        stream.position(name.clone()).await.map_err(|error| GroupError::Stream(stream.name().to_owned(), error))
+    });
+    futures_util::future::try_join_all(reads).await.map(drop)
 }
 
 /// Asks all streams before any is changed, so that a refused request changes nothing.

@@ -97,6 +97,18 @@ impl GroupHandle<'_> {
         self.call(move |active| active.group.classic()?.heartbeat(&caller, active.now)).await
     }
 
+    /// Extends a member's session without any other effect, in a group of either protocol.
+    ///
+    /// # Errors
+    /// This node is not the coordinator.
+    pub async fn renew(self, member_id: String) -> Result<(), ErrorCode> {
+        self.call(move |active| {
+            active.group.renew(&member_id, active.now);
+            Ok(())
+        })
+        .await
+    }
+
     /// Removes members from a group of either protocol, and returns the result for each.
     ///
     /// # Errors
@@ -147,7 +159,7 @@ impl GroupHandle<'_> {
     pub async fn delete(self, streams: &[QueueId]) -> Result<bool, ErrorCode> {
         let is_empty = |group: &Group| if group.is_empty() { Ok(()) } else { Err(ErrorCode::NON_EMPTY_GROUP) };
         let deletions = streams.iter().map(|stream| (*stream, None)).collect();
-        self.write(deletions, is_empty).await?.into_iter().collect::<Result<(), _>>()?;
+        self.write(deletions, move |active| is_empty(&active.group)).await?.into_iter().collect::<Result<(), _>>()?;
         self.call(move |active| {
             is_empty(&active.group)?;
             active.is_deleted = true;

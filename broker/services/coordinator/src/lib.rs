@@ -7,6 +7,7 @@
 //! - `group`, `transaction/state.rs`: the pure state machines
 //! - `ports.rs`: what the coordinator needs from its node; `records.rs`: the table in the coordinator stream
 //! - `active.rs`: one task per group with members; `groups.rs`: requests of members; `offsets.rs`: their offsets
+//! - `index`: the copy of all offsets in the coordinator stream
 //! - `transaction/mod.rs`: requests of producers, and the completion of decided transactions
 //! - `staging.rs`: which transactions hold offsets of a group
 //! - `sweeper.rs`: takeovers, timeouts and retention; `limits.rs`: their values
@@ -14,6 +15,7 @@
 mod active;
 pub mod group;
 mod groups;
+mod index;
 pub mod limits;
 mod offsets;
 pub mod ports;
@@ -31,6 +33,8 @@ use tokio::time::Instant;
 
 pub use group::{GroupSummary, MemberSummary};
 pub use groups::GroupHandle;
+pub use index::{Committed, OffsetIndex};
+pub use offsets::Offsets;
 pub use records::stored_group;
 
 /// How many streams one request addresses at a time.
@@ -42,6 +46,7 @@ pub struct Coordinator {
     cluster: Arc<dyn ports::Cluster>,
     active: Arc<active::Mailboxes>,
     staging: Arc<staging::Indexes>,
+    index: Arc<OffsetIndex>,
     started: Instant,
 }
 
@@ -49,7 +54,8 @@ impl Coordinator {
     /// Creates the coordinator. The node must also spawn [`Coordinator::run`].
     #[must_use]
     pub fn new(cluster: Arc<dyn ports::Cluster>) -> Self {
-        Self { cluster, active: Arc::default(), staging: Arc::default(), started: Instant::now() }
+        let index = OffsetIndex::new(Arc::clone(&cluster));
+        Self { cluster, index, active: Arc::default(), staging: Arc::default(), started: Instant::now() }
     }
 
     /// The monotonic time of groups, in milliseconds.

@@ -19,6 +19,10 @@ pub(crate) const MAX_TRANSACTION_PARTITIONS: usize = 10_000;
 pub(crate) const MAX_TRANSACTION_OFFSET_BYTES: usize = 800 << 10;
 /// The longest metadata of a committed offset, in bytes.
 pub const MAX_OFFSET_METADATA_BYTES: usize = 4096;
+/// The longest metadata of an offset that the index accepts at any size of its table, in bytes.
+pub(crate) const SMALL_METADATA_BYTES: usize = 128;
+/// The size of a virtual host's stored state from which longer metadata is refused.
+pub(crate) const MAX_TABLE_BYTES_FOR_METADATA: u64 = 32 << 20;
 
 /// The session timeouts that members of classic groups may choose.
 pub(crate) const CLASSIC_SESSION_TIMEOUTS: RangeInclusive<i32> = 6000..=1_800_000;

@@ -1,35 +1,52 @@
-//! The offsets of groups, which are named positions in the streams that the groups read.
+//! The offsets of groups. They are named positions in the streams that the groups read, with a copy in the `index`.
 //!
-//! A write to a stream can be delayed past a rebalance or a failover. Each commit therefore reads the position, then
-//! checks the member against the group's durable state, and then writes on the condition that the position is
-//! unchanged. A late write cannot replace the commit of a partition's next owner.
+//! A write can be delayed past a rebalance or a failover. Each commit therefore reads the entry, then checks the member
+//! against the group's durable state, and then writes on the condition that the entry is unchanged. A late write cannot
+//! replace the commit of a partition's next owner. Without an index, or without room in it, the stream's position is
+//! written in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use warren_kafka::ErrorCode;
 use warren_replication::types::QueueId;
 
+use crate::active::Active;
 use crate::group::{Caller, Group};
-use crate::ports::Position;
+use crate::index::{Entry, Key, agrees};
+use crate::ports::{Failure, Position};
 use crate::records::Records;
 use crate::transaction::{Producer, Transaction};
-use crate::{Coordinator, GroupHandle, concurrently};
+use crate::{Committed, Coordinator, GroupHandle, concurrently};
 
-/// How often a write is attempted while other clients change the same position.
+/// How often a write is attempted while other clients change the same offset.
 const MAX_ATTEMPTS: usize = 5;
 
 /// The result for each of a request's streams, in order.
-type Results<T> = Vec<Result<T, ErrorCode>>;
+type Results = Vec<Result<(), ErrorCode>>;
+/// A stream with its new offset, or with `None` for a deletion.
+type Write = (QueueId, Option<Committed>);
+
+/// A group's offsets by stream. A stream that is not listed has none, and one with an error may have one.
+pub type Offsets = BTreeMap<QueueId, Result<Committed, ErrorCode>>;
 
 impl Coordinator {
-    /// The names that have an offset in any of these streams. Streams that are unavailable are skipped.
-    pub async fn names_with_offsets(&self, streams: &[QueueId]) -> BTreeSet<String> {
-        let names = |stream| async move {
-            let positions = self.cluster.positions(stream, Bytes::new()).await.unwrap_or_default();
-            positions.into_iter().filter_map(|(name, _)| String::from_utf8(name.to_vec()).ok()).collect::<Vec<_>>()
-        };
-        concurrently(streams.iter().copied().map(names).collect()).await.into_iter().flatten().collect()
+    /// The names that have an offset, each with its streams. Unavailable streams that the index lacks are skipped.
+    ///
+    /// # Errors
+    /// The coordinator stream is missing or unavailable.
+    pub async fn names_with_offsets(&self, vhost: &str) -> Result<BTreeMap<String, Vec<QueueId>>, ErrorCode> {
+        let table = self.cluster.coordinator_stream(vhost).ok_or(ErrorCode::NOT_COORDINATOR)?;
+        let gaps = self.index.gaps(vhost).await?;
+        let entries = self.index.list(table, None).await?;
+        let listed = concurrently(gaps.into_iter().map(|stream| self.index.keys_in(table, stream)).collect()).await;
+        let indexed = entries.into_iter().filter(|(_, entry)| !matches!(entry, Ok(Entry { offset: None, .. })));
+        let mut names: BTreeMap<String, Vec<QueueId>> = BTreeMap::new();
+        for key in indexed.map(|(key, _)| key).chain(listed.into_iter().flatten().flatten()) {
+            names.entry(String::from_utf8_lossy(&key.group).into_owned()).or_default().push(key.stream);
+        }
+        Ok(names)
     }
 }
 
@@ -41,11 +58,11 @@ impl GroupHandle<'_> {
     /// Checks a condition on the group, with proof that no later coordinator has changed the group.
     async fn check(
         self,
-        check: impl FnOnce(&Group) -> Result<(), ErrorCode> + Send + 'static,
+        check: impl FnOnce(&mut Active) -> Result<(), ErrorCode> + Send + 'static,
     ) -> Result<(), ErrorCode> {
         self.call(|active| {
             active.needs_proof = true;
-            check(&active.group)
+            check(active)
         })
         .await
     }
@@ -62,25 +79,42 @@ impl GroupHandle<'_> {
         .await
     }
 
-    /// Reads the group's offsets. Any node can do so.
-    pub async fn fetch_offsets(self, streams: &[QueueId]) -> Results<Option<Position>> {
-        let (cluster, name) = (&self.coordinator.cluster, &self.name());
-        let read = |stream| async move { Ok(cluster.position(stream, name.clone()).await?) };
-        concurrently(streams.iter().copied().map(read).collect()).await
+    /// Reads the group's offsets in these streams, or in all. Any node can do so.
+    ///
+    /// # Errors
+    /// The coordinator stream is unavailable.
+    pub async fn fetch_offsets(self, wanted: Option<&BTreeSet<QueueId>>) -> Result<Offsets, ErrorCode> {
+        let (index, mut offsets) = (&self.coordinator.index, Offsets::new());
+        let is_wanted = |stream: &QueueId| wanted.is_none_or(|wanted| wanted.contains(stream));
+        let mut gaps = index.gaps(self.vhost).await?;
+        gaps.retain(is_wanted);
+        if let Some(table) = index.table(self.vhost) {
+            let entries = index.list(table, Some(self.id)).await?;
+            for (Key { stream, .. }, entry) in entries.into_iter().filter(|(key, _)| is_wanted(&key.stream)) {
+                gaps.remove(&stream);
+                let offset = entry.map(|entry| entry.offset).map_err(ErrorCode::from);
+                offsets.extend(offset.transpose().map(|offset| (stream, offset)));
+            }
+        }
+        let found = concurrently(gaps.iter().map(|stream| index.ask_stream(*stream, self.name())).collect()).await;
+        for (stream, found) in gaps.into_iter().zip(found).filter(|(_, found)| *found != Err(Failure::Deleted)) {
+            offsets.extend(found.transpose().map(|found| (stream, found.map(Committed::of).map_err(ErrorCode::from))));
+        }
+        Ok(offsets)
     }
 
-    /// Reads the group's offsets, with `UNSTABLE_OFFSET_COMMIT` for those that an unfinished transaction may change.
+    /// Like [`Self::fetch_offsets`], with `UNSTABLE_OFFSET_COMMIT` for those that an unfinished transaction may change.
     ///
     /// # Errors
     /// The coordinator stream is unavailable, or this node has just ceased to be the coordinator.
-    pub async fn fetch_stable_offsets(self, streams: &[QueueId]) -> Result<Results<Option<Position>>, ErrorCode> {
+    pub async fn fetch_stable_offsets(self, wanted: Option<&BTreeSet<QueueId>>) -> Result<Offsets, ErrorCode> {
         // Read first: a transaction lists its offsets until it has written them.
         let transactions = self.staging_transactions().await?;
+        let mut offsets = self.fetch_offsets(wanted).await?;
         let staged = transactions.iter().filter_map(|transaction| transaction.offsets.get(self.id));
-        let unstable: BTreeSet<&QueueId> = staged.flat_map(BTreeMap::keys).collect();
-        let found = streams.iter().zip(self.fetch_offsets(streams).await);
-        let error = ErrorCode::UNSTABLE_OFFSET_COMMIT;
-        Ok(found.map(|(stream, found)| if unstable.contains(stream) { Err(error) } else { found }).collect())
+        let unstable = staged.flat_map(BTreeMap::keys).filter(|stream| wanted.is_none_or(|it| it.contains(stream)));
+        offsets.extend(unstable.map(|stream| (*stream, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT))));
+        Ok(offsets)
     }
 
     /// The transactions that may hold offsets of this group. Only the coordinator can avoid reading all of them.
@@ -96,17 +130,38 @@ impl GroupHandle<'_> {
         found.into_iter().filter_map(Result::transpose).map(|stored| Ok(stored?.state)).collect()
     }
 
-    /// Commits offsets.
+    /// Checks that the cluster can store an offset.
+    ///
+    /// # Errors
+    /// `OFFSET_OUT_OF_RANGE` for a negative offset until all nodes are upgraded, or `INVALID_COMMIT_OFFSET_SIZE` for long
+    /// metadata in a large table.
+    async fn admit(self, offset: &Committed) -> Result<(), ErrorCode> {
+        match self.coordinator.index.table(self.vhost) {
+            None if offset.offset < 0 => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
+            Some(table) if !self.coordinator.index.has_room_for(table, offset.metadata.len()).await? => {
+                Err(ErrorCode::INVALID_COMMIT_OFFSET_SIZE)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Commits offsets, and extends the caller's session.
     ///
     /// # Errors
     /// The caller is fenced, or this node is not the coordinator.
     pub async fn commit_offsets(
         self,
         caller: Caller,
-        offsets: Vec<(QueueId, Position)>,
-    ) -> Result<Results<()>, ErrorCode> {
-        let writes = offsets.into_iter().map(|(stream, position)| (stream, Some(position))).collect();
-        self.write(writes, move |group| group.check_commit(&caller, false)).await
+        offsets: Vec<(QueueId, Committed)>,
+    ) -> Result<Results, ErrorCode> {
+        let admitted = concurrently(offsets.iter().map(|(_, offset)| self.admit(offset)).collect()).await;
+        let accepted = offsets.into_iter().zip(&admitted).filter(|(_, result)| result.is_ok());
+        let writes = accepted.map(|((stream, offset), _)| (stream, Some(offset))).collect();
+        let check = move |active: &mut Active| {
+            active.group.check_commit(&caller, false).map(|()| active.group.renew(&caller.member_id, active.now))
+        };
+        let mut written = self.write(writes, check).await?.into_iter();
+        Ok(admitted.into_iter().map(|result| result.and_then(|()| written.next().unwrap_or(Ok(())))).collect())
     }
 
     /// Deletes the group's offsets in streams of these topics.
@@ -114,9 +169,9 @@ impl GroupHandle<'_> {
     /// # Errors
     /// `GROUP_SUBSCRIBED_TO_TOPIC`, `NON_EMPTY_GROUP` if the members are not consumers, or this node is not the
     /// coordinator.
-    pub async fn delete_offsets(self, topics: Vec<String>, streams: &[QueueId]) -> Result<Results<()>, ErrorCode> {
-        let check = move |group: &Group| {
-            topics.iter().try_for_each(|topic| match group.subscribes_to(topic) {
+    pub async fn delete_offsets(self, topics: Vec<String>, streams: &[QueueId]) -> Result<Results, ErrorCode> {
+        let check = move |active: &mut Active| {
+            topics.iter().try_for_each(|topic| match active.group.subscribes_to(topic) {
                 Some(false) => Ok(()),
                 Some(true) => Err(ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC),
                 None => Err(ErrorCode::NON_EMPTY_GROUP),
@@ -127,68 +182,156 @@ impl GroupHandle<'_> {
 
     pub(crate) async fn write(
         self,
-        writes: Vec<(QueueId, Option<Position>)>,
-        check: impl Fn(&Group) -> Result<(), ErrorCode> + Clone + Send + 'static,
-    ) -> Result<Results<()>, ErrorCode> {
+        writes: Vec<Write>,
+        check: impl Fn(&mut Active) -> Result<(), ErrorCode> + Clone + Send + 'static,
+    ) -> Result<Results, ErrorCode> {
         self.coordinator.cluster.term(self.vhost).ok_or(ErrorCode::NOT_COORDINATOR)?;
         self.write_if(&writes, || self.check(check.clone())).await
     }
 
-    /// Writes positions, each only if it has not changed since before `check` succeeded.
+    /// Writes offsets, each only if it has not changed since before `check` succeeded. The last write to a stream counts.
     pub(crate) async fn write_if<F: Future<Output = Result<(), ErrorCode>>>(
         self,
-        writes: &[(QueueId, Option<Position>)],
+        writes: &[Write],
         check: impl Fn() -> F,
-    ) -> Result<Results<()>, ErrorCode> {
-        let (cluster, name) = (&self.coordinator.cluster, &self.name());
-        let mut results = vec![Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS); writes.len()];
-        let mut remaining: Vec<usize> = (0..writes.len()).collect();
+    ) -> Result<Results, ErrorCode> {
+        let last: BTreeMap<QueueId, &Option<Committed>> = writes.iter().map(|(stream, new)| (*stream, new)).collect();
+        let table = self.coordinator.index.table(self.vhost);
+        let mut remaining: Vec<Step<'_>> = last.into_iter().map(|(stream, new)| Step { stream, new, table }).collect();
+        let mut results = BTreeMap::new();
         for _ in 0..MAX_ATTEMPTS {
-            let streams: Vec<QueueId> = remaining.iter().map(|nth| writes[*nth].0).collect();
-            let found = self.fetch_offsets(&streams).await;
+            let found = concurrently(remaining.iter().map(|step| self.read_before(*step)).collect()).await;
             check().await?;
-            let swap = |(nth, found): (usize, Result<Option<Position>, ErrorCode>)| async move {
-                let ((stream, new), old) = (&writes[nth], found?);
-                if old.as_ref().map(Position::content) == new.as_ref().map(Position::content) {
-                    return Ok(true);
-                }
-                Ok(cluster.swap(*stream, name.clone(), old.map(|old| old.offset), new.clone()).await?)
-            };
-            let swapped = concurrently(remaining.iter().copied().zip(found).map(swap).collect()).await;
-            for (nth, swapped) in std::mem::take(&mut remaining).into_iter().zip(swapped) {
+            let swaps = remaining.iter().zip(found).map(|(step, found)| self.swap(*step, found));
+            let swapped = concurrently(swaps.collect()).await;
+            let (since, mut streams, mut copies) = (Instant::now(), Vec::new(), Vec::new());
+            for (step, swapped) in std::mem::take(&mut remaining).into_iter().zip(swapped) {
                 match swapped {
-                    Ok(false) => remaining.push(nth),
-                    other => results[nth] = other.map(drop),
+                    Ok(Swapped::Conflict) => remaining.push(step),
+                    Ok(Swapped::NoRoom) => remaining.push(Step { table: None, ..step }),
+                    Ok(Swapped::Done) => _ = results.insert(step.stream, Ok(())),
+                    Ok(Swapped::Pending(key, old, new)) => {
+                        streams.push(step.stream);
+                        copies.push(self.coordinator.index.write_through(key, old, new, since));
+                    }
+                    Err(failure) => _ = results.insert(step.stream, Err(failure)),
                 }
             }
+            results.extend(streams.into_iter().zip(concurrently(copies).await));
             if remaining.is_empty() {
                 break;
             }
         }
-        Ok(results)
+        let result = |(stream, _): &Write| match results.get(stream) {
+            Some(result) => result.map_err(ErrorCode::from),
+            None => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+        };
+        Ok(writes.iter().map(result).collect())
+    }
+
+    async fn read_before(self, Step { stream, table, .. }: Step<'_>) -> Result<Before, Failure> {
+        let index = &self.coordinator.index;
+        let Some(table) = table else { return index.ask_stream(stream, self.name()).await.map(Before::Position) };
+        let key = Key { table, group: self.name(), stream };
+        let entry = index.read(&key).await?;
+        Ok(Before::Entry(key, entry))
+    }
+
+    async fn swap(self, step: Step<'_>, before: Result<Before, Failure>) -> Result<Swapped, Failure> {
+        let (key, old) = match before? {
+            Before::Entry(key, old) => (key, old),
+            Before::Position(old) => return self.swap_position(step, old).await,
+        };
+        // An unchanged offset gets a new version too, which fences the delayed commits of earlier owners.
+        let is_in_stream = old.as_ref().is_some_and(|old| {
+            let position = old.offset.as_ref().and_then(Committed::position);
+            !old.is_pending && agrees(step.new.as_ref(), position.as_ref())
+        });
+        let new = Entry::new(step.new.clone(), !is_in_stream);
+        match self.coordinator.index.replace(&key, old.as_ref(), &new).await {
+            Ok(true) if is_in_stream => Ok(Swapped::Done),
+            Ok(true) => Ok(Swapped::Pending(key, old, new)),
+            Ok(false) => Ok(Swapped::Conflict),
+            Err(Failure::Full) if old.is_none() => Ok(Swapped::NoRoom),
+            Err(failure) => {
+                // The write may have taken effect.
+                self.coordinator.index.retry(key);
+                Err(failure)
+            }
+        }
+    }
+
+    async fn swap_position(
+        self,
+        Step { stream, new, .. }: Step<'_>,
+        old: Option<Position>,
+    ) -> Result<Swapped, Failure> {
+        let Coordinator { cluster, index, .. } = self.coordinator;
+        if !agrees(new.as_ref(), old.as_ref()) {
+            let position = new.as_ref().and_then(Committed::position);
+            if !cluster.swap(stream, self.name(), old.map(|old| old.offset), position).await? {
+                return Ok(Swapped::Conflict);
+            }
+        }
+        // The index needs a gap if it is full, and an entry if the cluster has been upgraded meanwhile.
+        let is_found = index.follow(self.vhost, stream, self.id.as_bytes()).await;
+        if is_found { Ok(Swapped::Done) } else { Err(Failure::Unavailable) }
     }
 
     /// Adds offsets to a transaction. They are pending until the transaction ends.
     ///
     /// # Errors
-    /// The caller or the producer is fenced, this node is not the coordinator, or the outcome is unknown.
+    /// The caller or the producer is fenced, an offset cannot be stored, this node is not the coordinator, or the outcome
+    /// is unknown.
     pub async fn stage_offsets(
         self,
         caller: Caller,
         (transactional_id, producer): (&str, Producer),
-        offsets: &[(QueueId, Position)],
+        offsets: &[(QueueId, Committed)],
     ) -> Result<(), ErrorCode> {
-        let check = move |group: &Group| group.check_commit(&caller, true);
-        let first_check = check.clone();
-        self.call(move |active| first_check(&active.group)).await?;
+        let check = move |active: &mut Active| active.group.check_commit(&caller, true);
+        self.call(check.clone()).await?;
+        let admitted = concurrently(offsets.iter().map(|(_, offset)| self.admit(offset)).collect()).await;
+        admitted.into_iter().collect::<Result<(), _>>()?;
+        // A node of an earlier release might complete the transaction, and would take a leader epoch for metadata.
+        let keeps_epochs = self.coordinator.cluster.supports_index();
+        let staged = |(stream, offset): &(QueueId, Committed)| match keeps_epochs {
+            true => (*stream, offset.staged()),
+            false => (*stream, Committed { leader_epoch: -1, ..offset.clone() }.staged()),
+        };
+        let offsets: Vec<_> = offsets.iter().map(staged).collect();
         let index = self.coordinator.staging_index(self.vhost).ok_or(ErrorCode::NOT_COORDINATOR)?;
         self.coordinator
             .transaction(self.vhost, transactional_id)
             .as_coordinator()?
-            .add_offsets(producer, self.id, offsets)
+            .add_offsets(producer, self.id, &offsets)
             .await?;
         index.insert(self.id, transactional_id);
         // If the member is still current, the next owner of its partitions will find the pending offsets and wait.
         tokio::try_join!(self.check(check), self.coordinator.confirm_index(self.vhost, &index)).map(drop)
     }
+}
+
+/// The write of one offset.
+#[derive(Clone, Copy)]
+struct Step<'a> {
+    stream: QueueId,
+    new: &'a Option<Committed>,
+    /// The stream of the index; `None` to write the position directly.
+    table: Option<QueueId>,
+}
+
+/// The state that a write replaces.
+enum Before {
+    Entry(Key, Option<Entry>),
+    Position(Option<Position>),
+}
+
+enum Swapped {
+    Done,
+    /// The old entry has been replaced by the new one, which its stream still lacks.
+    Pending(Key, Option<Entry>, Entry),
+    Conflict,
+    /// The index has no room for another entry.
+    NoRoom,
 }

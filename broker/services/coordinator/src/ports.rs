@@ -50,13 +50,6 @@ pub struct Position {
     pub user: u32,
 }
 
-impl Position {
-    /// The parts that a write sets.
-    pub(crate) const fn content(&self) -> (u64, &Bytes) {
-        (self.offset, &self.metadata)
-    }
-}
-
 /// A transaction that is open in one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OpenTransaction {
@@ -96,6 +89,18 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// The names of all virtual hosts.
     fn vhosts(&self) -> Vec<String>;
+
+    /// Whether all nodes maintain the index of offsets.
+    fn supports_index(&self) -> bool;
+
+    /// The streams of a virtual host that clients can read.
+    fn streams(&self, vhost: &str) -> Vec<QueueId>;
+
+    /// Checks in the catalog that a stream has a leader.
+    ///
+    /// # Errors
+    /// [`Failure::Deleted`] if there is no such stream, or else [`Failure::Unavailable`].
+    fn check_leader(&self, stream: QueueId) -> Result<(), Failure>;
 
     /// The streams that this node leads and that clients can write to.
     fn led_streams(&self, vhost: &str) -> Vec<QueueId>;

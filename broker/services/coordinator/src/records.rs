@@ -63,6 +63,11 @@ pub fn stored_group(name: &[u8], metadata: &[u8]) -> Option<GroupSummary> {
     Some(decode::<Group>(metadata)?.summary(id))
 }
 
+/// A version for a record.
+pub(crate) fn new_version() -> u64 {
+    rand::random::<u64>() >> 2
+}
+
 fn name_of<T: Record>(id: &str) -> Bytes {
     [&[T::KIND], id.as_bytes()].concat().into()
 }
@@ -143,7 +148,7 @@ impl Records<'_> {
             self.check_room::<T>(id).await?;
         }
         let metadata = postcard::to_extend(state, vec![FORMAT]).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        let version = rand::random::<u64>() >> 2;
+        let version = new_version();
         let new = Position { offset: version, metadata: metadata.into(), ..Position::default() };
         let swap = self.cluster.swap(self.stream, name_of::<T>(id), expected, Some(new));
         Ok(swap.await.map_err(unavailable)?.then_some(version))
@@ -159,12 +164,16 @@ impl Records<'_> {
         let is_small = |(records, bytes): (u64, u64)| {
             records < MAX_IDS as u64 && bytes + records * MAX_ID_BYTES as u64 <= MAX_VHOST_BYTES as u64
         };
-        if self.cluster.totals(self.stream).await.map_err(unavailable)?.is_some_and(is_small) {
+        let totals = self.cluster.totals(self.stream).await.map_err(unavailable)?;
+        if totals.is_some_and(is_small) {
             return Ok(());
         }
-        let all = self.cluster.positions(self.stream, Bytes::new()).await.map_err(unavailable)?;
+        // The entries of the index count only with their bytes.
+        let mut all = self.cluster.positions(self.stream, name_of::<Group>("")).await.map_err(unavailable)?;
+        all.extend(self.cluster.positions(self.stream, name_of::<Transaction>("")).await.map_err(unavailable)?);
         let records = all.iter().filter(|(name, _)| name.first() == Some(&T::KIND)).count();
         let bytes: usize = all.iter().map(|(name, position)| name.len() + position.metadata.len()).sum();
+        let bytes = bytes.max(totals.map_or(0, |(_, bytes)| bytes as usize));
         if records < MAX_IDS && bytes < MAX_VHOST_BYTES {
             return Ok(());
         }

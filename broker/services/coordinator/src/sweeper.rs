@@ -1,5 +1,5 @@
 //! The coordinator's own work: it takes over from a predecessor, aborts transactions that have timed out, completes
-//! decided ones, and deletes old records.
+//! decided ones, deletes old records, and maintains the index of offsets.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use warren_replication::types::QueueId;
 
 use crate::group::Group;
 use crate::limits::{EMPTY_GROUP_RETENTION, TRANSACTIONAL_ID_RETENTION};
-use crate::ports::{OpenTransaction, Term};
+use crate::ports::{Failure, OpenTransaction, Term};
 use crate::records::{Records, Stored, Summaries};
 use crate::transaction::{Phase, Transaction};
 use crate::{Coordinator, concurrently};
@@ -22,6 +22,10 @@ const TERM_INTERVAL: Duration = Duration::from_millis(500);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
 /// How often a node looks for orphaned transactions in the streams that it leads.
 const ORPHAN_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a coordinator reads the whole index of offsets.
+const INDEX_INTERVAL: Duration = Duration::from_secs(60);
+/// How long imports pause when the index is full.
+const FULL_INDEX_PAUSE: Duration = Duration::from_secs(600);
 
 /// The part of a transaction that decides when the sweeper acts.
 struct Progress {
@@ -61,12 +65,39 @@ impl Coordinator {
     }
 
     async fn sweep(self, vhost: String, term: Term) {
+        tokio::join!(self.sweep_records(&vhost, term), self.close_gaps(&vhost), self.sweep_index(&vhost));
+    }
+
+    async fn close_gaps(&self, vhost: &str) {
+        loop {
+            if let Some(table) = self.index.table(vhost)
+                && self.index.close_gaps(vhost, table).await == Err(Failure::Full)
+            {
+                tracing::warn!(vhost, "the index of Kafka's offsets is full; delete the groups that are not in use");
+                sleep(FULL_INDEX_PAUSE).await;
+            }
+            sleep(SWEEP_INTERVAL).await;
+        }
+    }
+
+    async fn sweep_index(&self, vhost: &str) {
+        let mut missing = Vec::new();
+        loop {
+            let is_done = match self.index.table(vhost) {
+                Some(table) => self.index.sweep(table, &mut missing).await.is_ok(),
+                None => false,
+            };
+            sleep(if is_done { INDEX_INTERVAL } else { SWEEP_INTERVAL }).await;
+        }
+    }
+
+    async fn sweep_records(&self, vhost: &str, term: Term) {
         let records = Records { cluster: &*self.cluster, stream: term.stream };
         let (mut groups, mut transactions) = (Summaries::new(), Summaries::new());
         loop {
             let results = tokio::join!(
-                self.sweep_groups(&vhost, records, &mut groups),
-                self.sweep_transactions(&vhost, records, &mut transactions)
+                self.sweep_groups(vhost, records, &mut groups),
+                self.sweep_transactions(vhost, records, &mut transactions)
             );
             if let Err(error) = results.0.and(results.1) {
                 tracing::debug!(vhost, ?error, "a sweep of the Kafka coordinator failed; retrying");

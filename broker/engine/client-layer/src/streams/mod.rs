@@ -6,6 +6,7 @@
 
 mod append;
 mod error;
+mod index;
 mod named;
 mod port;
 mod read;
@@ -32,6 +33,7 @@ use crate::context::Context;
 use crate::quota::Account;
 use crate::report::Protocol;
 pub use error::StreamError;
+pub use index::{Indexed, PositionIndex};
 use port::Port;
 pub use read::Reader;
 pub use subscriber::Subscriber;

@@ -1,5 +1,6 @@
 //! A stream's positions, producers and bounds. Each operation costs a commit, and reflects all earlier ones.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -84,9 +85,23 @@ impl Stream {
         })
     }
 
-    /// The position with this name.
+    /// The position with this name. Kafka's groups see the same one, unless their coordinator is unavailable.
     pub fn position(&self, name: Bytes) -> impl Future<Output = Result<Option<StoredPosition>, StreamError>> + use<> {
-        self.ask(Verb::Read, NamedRequest::Position(name), |answer| Ok(positions(answer)?.pop().map(|(_, it)| it)))
+        let stream = self.clone();
+        let read = |stream: &Self, name| {
+            stream
+                .ask(Verb::Read, NamedRequest::Position(name), |answer| Ok(positions(answer)?.pop().map(|(_, it)| it)))
+        };
+        let first = read(self, name.clone());
+        async move {
+            let (found, clients) = (first.await?, &stream.0.streams.0.clients);
+            if clients.indexed_vhost(stream.0.id).is_none() {
+                return Ok(found);
+            }
+            // The index may have a commit that the stream missed while it had no leader.
+            clients.index_positions(stream.0.id, Some(&name)).await;
+            read(&stream, name).await
+        }
     }
 
     /// The positions whose names begin with `prefix`, by ascending name.
@@ -120,18 +135,42 @@ impl Stream {
         self.0.streams.0.clients.broker.catalog().reads_format_4()
     }
 
-    /// Stores the next offset to read under a name. Dropping the future may cancel the request.
+    /// Stores the next offset to read under a name, also for Kafka's groups. Dropping the future may cancel the request.
     pub fn store_position(
         &self,
         (name, author): (Bytes, Author),
         offset: Offset,
     ) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        self.update_position((name, author), Expected::Any, Some((offset, Bytes::new())))
+        self.overwrite_position((name, author), Some((offset, Bytes::new())))
     }
 
     /// Removes a position, if there is one.
     pub fn delete_position(&self, by: (Bytes, Author)) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        self.update_position(by, Expected::Any, None)
+        self.overwrite_position(by, None)
+    }
+
+    fn overwrite_position(
+        &self,
+        (name, author): (Bytes, Author),
+        position: Option<(Offset, Bytes)>,
+    ) -> impl Future<Output = Result<(), StreamError>> + use<> {
+        let (clients, id) = (Arc::clone(&self.0.streams.0.clients), self.0.id);
+        let is_indexed = clients.indexed_vhost(id).is_some();
+        let written = self.update_position((name.clone(), author), Expected::Any, position);
+        let indexed = async move {
+            let written = written.await;
+            let may_have_changed = matches!(written, Ok(()) | Err(StreamError::Unavailable));
+            let is_visible = may_have_changed && clients.index_positions(id, Some(&name)).await;
+            written.and(if is_visible { Ok(()) } else { Err(StreamError::Unavailable) })
+        };
+        // Callers await their writes one by one, or not at all. As tasks, the updates of the index overlap and complete.
+        let running = if is_indexed { Ok(tokio::spawn(indexed)) } else { Err(indexed) };
+        async move {
+            match running {
+                Ok(task) => task.await.unwrap_or(Err(StreamError::Unavailable)),
+                Err(inline) => inline.await,
+            }
+        }
     }
 
     /// Checks that the author may change a position, without changing it.
@@ -143,7 +182,7 @@ impl Stream {
     }
 
     /// Replaces or removes a position if it is as expected. A request that is repeated after a failover may conflict with
-    /// its own first attempt.
+    /// its own first attempt. The index of Kafka's groups is not updated.
     pub fn update_position(
         &self,
         (name, author): (Bytes, Author),

@@ -112,5 +112,12 @@ pub(crate) async fn restore(
             break;
         }
     }
-    Ok(Json(restore.finish().await?))
+    let restored = restore.finish().await?;
+    let queue = api.cluster.catalog().queue_named(&request.vhost, &request.name).map(|(id, _)| id).ok();
+    if let Some(queue) = queue
+        && !api.clients.index_positions(queue, None).await
+    {
+        return Err(ApiError::unavailable("the Kafka coordinator has not received the restored offsets; try again"));
+    }
+    Ok(Json(restored))
 }

@@ -13,6 +13,12 @@ use crate::session::{Call, Session};
 
 /// Applies Kafka's rule to the name of a new topic. Existing streams can be used under any name.
 pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
+    // Monitors would read an empty topic of this name as a cluster without groups.
+    if name == "__consumer_offsets" {
+        let message = "offsets are not stored in '__consumer_offsets': use ListGroups and OffsetFetch, or the metric \
+                       warren_consumer_group_lag";
+        return Err(Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
+    }
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if (1..=249).contains(&name.len()) && name.bytes().all(is_legal) && name != "." && name != ".." {
         return Ok(());

@@ -1,5 +1,6 @@
 //! One connection. Responses keep the order of their requests, and only produce requests overlap.
 
+mod ahead;
 mod login;
 mod token;
 mod wire;
@@ -22,6 +23,7 @@ use crate::Server;
 use crate::dispatch::{self, Boxed, Job, Reply};
 use crate::error::Fault;
 use crate::session::Session;
+use ahead::Ahead;
 use login::Login;
 use token::Reauthentication;
 use wire::Wire;
@@ -70,6 +72,8 @@ struct Requests {
     replies: VecDeque<Reply>,
     /// Whether the last of `replies` is exclusive.
     is_exclusive: bool,
+    /// The requests that have been read and wait for their turn.
+    ahead: Ahead,
 }
 
 impl Requests {
@@ -77,10 +81,21 @@ impl Requests {
         self.starting.is_none() && !self.is_exclusive && self.replies.len() < MAX_IN_FLIGHT
     }
 
+    fn start(&mut self, job: Job) {
+        match job {
+            Job::Exclusive(reply) => {
+                self.replies.push_back(reply);
+                self.is_exclusive = true;
+            }
+            Job::Pipelined(starting) => self.starting = Some(starting),
+        }
+    }
+
     /// Waits until a produce request has started or responses are ready, and returns the responses. No request starts
     /// while the connection `is_paused`. Cancel safe.
     async fn progress(&mut self, is_paused: bool) -> Result<Vec<Bytes>, Fault> {
         std::future::poll_fn(|cx| {
+            self.ahead.poll_renewals(cx);
             let (mut pieces, mut has_progressed) = (Vec::new(), false);
             let starting = self.starting.as_mut().filter(|_| !is_paused);
             if let Some(Poll::Ready(reply)) = starting.map(|starting| starting.as_mut().poll(cx)) {
@@ -112,6 +127,28 @@ impl Open {
     fn max_request_size(&self) -> usize {
         self.session.server.config.max_request_size.as_usize()
     }
+
+    fn start_next(&mut self) -> Result<(), Fault> {
+        if let Some(frame) = self.requests.ahead.pop() {
+            self.requests.start(dispatch::job(&self.session, frame)?);
+            return Ok(());
+        }
+        let reauthenticates = self.reauthentication.is_next(&self.connection, &self.wire);
+        if reauthenticates && !self.requests.replies.is_empty() {
+            return Ok(());
+        }
+        let limit = self.max_request_size();
+        let Some(frame) = frame::split(&mut self.wire.requests, limit)? else { return Ok(()) };
+        if reauthenticates {
+            return self.reauthentication.on_request(frame, &mut self.connection, &mut self.wire);
+        }
+        let job = dispatch::job(&self.session, frame)?;
+        if matches!(job, Job::Pipelined(_)) {
+            self.connection.mark_publisher();
+        }
+        self.requests.start(job);
+        Ok(())
+    }
 }
 
 impl StateMachine for Open {
@@ -127,7 +164,7 @@ impl StateMachine for Open {
         (&mut self.connection, &mut self.wire, progress)
     }
 
-    /// Reading ahead by one request bounds the input, and detects a client that leaves during a long request.
+    /// Reading at most one request beyond [`Ahead`] bounds the input, and detects a client that leaves during a long request.
     fn may_read(&self) -> bool {
         !self.wire.has_frame(self.max_request_size()) && !self.connection.is_paused()
     }
@@ -151,29 +188,14 @@ impl StateMachine for Open {
         Ok(())
     }
 
-    /// Starts the next request.
+    /// Starts the next request, and reads ahead while one is in progress.
     fn advance(&mut self) -> Result<(), Fault> {
-        if !self.requests.has_room() || !self.connection.may_read() {
-            return Ok(());
+        if self.requests.has_room() && self.connection.may_read() {
+            self.start_next()?;
         }
-        let reauthenticates = self.reauthentication.is_next(&self.connection, &self.wire);
-        if reauthenticates && !self.requests.replies.is_empty() {
-            return Ok(());
-        }
-        let limit = self.max_request_size();
-        let Some(frame) = frame::split(&mut self.wire.requests, limit)? else { return Ok(()) };
-        if reauthenticates {
-            return self.reauthentication.on_request(frame, &mut self.connection, &mut self.wire);
-        }
-        match dispatch::job(&self.session, frame)? {
-            Job::Exclusive(reply) => {
-                self.requests.replies.push_back(reply);
-                self.requests.is_exclusive = true;
-            }
-            Job::Pipelined(starting) => {
-                self.connection.mark_publisher();
-                self.requests.starting = Some(starting);
-            }
+        if !self.requests.has_room() {
+            let limit = self.max_request_size();
+            self.requests.ahead.fill(&self.session, &mut self.wire.requests, limit);
         }
         Ok(())
     }
@@ -183,10 +205,25 @@ impl StateMachine for Open {
     async fn finish(self: Box<Self>, driver: Driver, fault: Fault) {
         log(&fault);
         let Self { connection, mut requests, mut wire, session, .. } = *self;
+        let (is_listening, limit) = (!matches!(fault, Fault::Lost(_)), close_timeout(connection.context.settings()));
+        if !is_listening && !connection.is_paused() {
+            // Reading ahead has revealed the end of the input before earlier requests, such as commits, had their turn.
+            let catch_up = async {
+                while !requests.ahead.is_empty() {
+                    if !requests.has_room() {
+                        requests.progress(false).await?;
+                    } else if let Some(frame) = requests.ahead.pop() {
+                        requests.start(dispatch::job(&session, frame)?);
+                    }
+                }
+                Ok::<_, Fault>(())
+            };
+            let _ = timeout(limit, catch_up).await;
+        }
+        requests.ahead = Ahead::default();
         if std::mem::take(&mut requests.is_exclusive) {
             requests.replies.pop_back();
         }
-        let (is_listening, limit) = (!matches!(fault, Fault::Lost(_)), close_timeout(connection.context.settings()));
         if !connection.is_paused() {
             let complete = async {
                 while requests.starting.is_some() || (is_listening && !requests.replies.is_empty()) {

@@ -1,7 +1,7 @@
 //! Lists, describes and deletes groups. A name that only has offsets is an empty classic group, also if another
 //! protocol has stored them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use warren_catalog::Verb;
 use warren_coordinator::group::{ConsumerGroup, Group, Partitions};
@@ -10,7 +10,7 @@ use warren_kafka::messages::{consumer_group_describe, delete_groups, describe_gr
 
 use super::code_of;
 use super::consumer::by_topic;
-use super::offsets::streams_with_offsets;
+use super::offsets::{has_offsets, streams_with_offsets};
 use crate::audit::Audit;
 use crate::distinct::distinct;
 use crate::session::{Call, Session, check_visible};
@@ -50,9 +50,11 @@ async fn all_groups(session: &Session) -> Result<Vec<list_groups::Group>, ErrorC
         return Ok(Vec::new());
     }
     let coordinator = &session.server.coordinator;
-    let streams: Vec<_> = session.readable().await.iter().map(|partition| partition.stream).collect();
-    let without_state =
-        coordinator.names_with_offsets(&streams).await.into_iter().map(|it| Group::default().summary(&it));
+    let names = coordinator.names_with_offsets(&session.access.vhost).await?;
+    let readable = session.readable(&names.values().flatten().copied().collect()).await;
+    let readable: BTreeSet<_> = readable.iter().map(|partition| partition.stream).collect();
+    let visible = names.iter().filter(|(_, streams)| streams.iter().any(|stream| readable.contains(stream)));
+    let without_state = visible.map(|(name, _)| Group::default().summary(name));
     let all = without_state.chain(coordinator.groups(&session.access.vhost).await?);
     let all: BTreeMap<_, _> = all.map(|group| (group.name.clone(), group)).collect();
     let listed = all.into_values().map(|group| list_groups::Group {
@@ -71,7 +73,7 @@ pub(crate) async fn describe_groups(call: Call, request: describe_groups::Reques
             let group = session.group(&group_id, Verb::Read).await?;
             let mut described = match group.describe().await? {
                 Some(Group::Classic(state)) => state.describe(&group_id),
-                None if !streams_with_offsets(session, group).await?.is_empty() => {
+                None if has_offsets(session, group).await? => {
                     describe_groups::Group { group_state: "Empty".to_owned(), ..Default::default() }
                 }
                 _ if call.version >= 6 => return Err(ErrorCode::GROUP_ID_NOT_FOUND),

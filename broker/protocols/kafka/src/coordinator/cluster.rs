@@ -81,6 +81,21 @@ impl Cluster for Node {
         self.clients.broker().catalog().vhosts().map(|(name, _)| name.to_owned()).collect()
     }
 
+    fn supports_index(&self) -> bool {
+        self.clients.broker().catalog().reads_format_4()
+    }
+
+    fn streams(&self, vhost: &str) -> Vec<QueueId> {
+        let catalog = self.clients.broker().catalog();
+        let queues = catalog.vhost(vhost).into_iter().flat_map(|vhost| vhost.queues.values().copied());
+        queues.filter(|id| catalog.queue(*id).is_some_and(|queue| queue.is_stream())).collect()
+    }
+
+    fn check_leader(&self, stream: QueueId) -> Result<(), Failure> {
+        let catalog = self.clients.broker().catalog();
+        catalog.queue(stream).ok_or(Failure::Deleted)?.assignment.leader.map(drop).ok_or(Failure::Unavailable)
+    }
+
     fn led_streams(&self, vhost: &str) -> Vec<QueueId> {
         let (process, catalog) = (self.clients.broker().process(), self.clients.broker().catalog());
         // The streams of a standby site hold the open transactions of the active site.

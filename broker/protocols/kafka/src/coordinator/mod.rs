@@ -1,6 +1,7 @@
 //! The handlers for groups and transactions. They check permissions, resolve topics, and call [`warren_coordinator`].
 //!
 //! - `cluster.rs` gives the coordinator access to the catalog and the streams
+//! - `index.rs` connects the other writers of offsets to the coordinator's index
 //! - `classic.rs` and `consumer.rs` serve the members of the two group protocols, and `offsets.rs` their offsets
 //! - `admin.rs` lists, describes and deletes groups; `transactions.rs` serves transactional producers
 
@@ -8,8 +9,11 @@ pub(crate) mod admin;
 pub(crate) mod classic;
 pub(crate) mod cluster;
 pub(crate) mod consumer;
+pub(crate) mod index;
 pub(crate) mod offsets;
 pub(crate) mod transactions;
+
+use std::collections::BTreeSet;
 
 use warren_broker::operations::Operations;
 use warren_broker::ports::Endpoint;
@@ -78,19 +82,26 @@ impl Session {
         streams
     }
 
-    /// All partitions that the user may read, ordered by topic and index.
-    async fn readable(&self) -> Vec<Readable> {
+    /// The partitions among these streams that the user may read, ordered by topic and index.
+    async fn readable(&self, streams: &BTreeSet<QueueId>) -> Vec<Readable> {
         let list = |Operations { catalog, access, .. }: Operations<'_>| {
+            let topic_of = |id: &QueueId| catalog.super_stream_of(*id).or(Some(&catalog.queue(*id)?.name));
             let mut all = Vec::new();
-            for topic in catalog.topic_names(&access.vhost) {
+            for topic in streams.iter().filter_map(topic_of).collect::<BTreeSet<&str>>() {
                 for (index, (stream, queue)) in (0..).zip(catalog.topic(&access.vhost, topic)) {
-                    let is_readable = access.check(catalog, Verb::Read, &queue.resource()).is_ok();
-                    all.extend(is_readable.then(|| Readable { topic: topic.to_owned(), index, stream }));
+                    if streams.contains(&stream) && access.check(catalog, Verb::Read, &queue.resource()).is_ok() {
+                        all.push(Readable { topic: topic.to_owned(), index, stream });
+                    }
                 }
             }
             all
         };
         self.operate(list).await
+    }
+
+    /// Extends the session of a group's member.
+    pub(crate) async fn renew_membership(&self, group: &str, member_id: String) -> Result<(), ErrorCode> {
+        self.group(group, Verb::Read).await?.renew(member_id).await
     }
 
     /// The node that coordinates the virtual host. The first call creates the coordinator stream.

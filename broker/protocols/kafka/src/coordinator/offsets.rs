@@ -1,11 +1,12 @@
 //! Commits, reads and deletes the offsets of groups.
 
+use std::collections::BTreeSet;
+
 use warren_catalog::Verb;
 use warren_client_layer::streams::{Author, Role};
-use warren_coordinator::GroupHandle;
 use warren_coordinator::group::Caller;
 use warren_coordinator::limits::MAX_OFFSET_METADATA_BYTES;
-use warren_coordinator::ports::Position;
+use warren_coordinator::{Committed, GroupHandle, Offsets};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::offset_commit::{PartitionResult, TopicResult};
 use warren_kafka::messages::{offset_commit, offset_delete, offset_fetch};
@@ -71,25 +72,28 @@ impl<T> Selection<T> {
     }
 }
 
-pub(super) fn position(session: &Session, offset: i64, metadata: Option<String>) -> Result<Position, ErrorCode> {
-    let (offset, metadata) =
-        (u64::try_from(offset).map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?, metadata.unwrap_or_default());
+pub(super) fn committed(
+    session: &Session,
+    offset: i64,
+    leader_epoch: i32,
+    metadata: Option<String>,
+) -> Result<Committed, ErrorCode> {
+    let metadata = metadata.unwrap_or_default();
     if metadata.len() > MAX_OFFSET_METADATA_BYTES {
         return Err(ErrorCode::OFFSET_METADATA_TOO_LARGE);
     }
-    Ok(Position {
-        offset,
-        metadata: metadata.into(),
-        time: 0,
-        user: Author::named(&session.access.user, Role::Group).user,
-    })
+    let user = Author::named(&session.access.user, Role::Group).user;
+    Ok(Committed { offset, leader_epoch, metadata: metadata.into(), user })
 }
 
 pub(crate) async fn commit(Call { session, .. }: Call, request: offset_commit::Request) -> offset_commit::Response {
     let mut selection = Selection::new();
     for offset_commit::Topic { name, partitions } in request.topics {
         let value = |it: offset_commit::Partition| {
-            (it.partition_index, position(&session, it.committed_offset, it.committed_metadata))
+            (
+                it.partition_index,
+                committed(&session, it.committed_offset, it.committed_leader_epoch, it.committed_metadata),
+            )
         };
         selection.add(&session, Verb::Read, name, partitions.into_iter().map(value).collect()).await;
     }
@@ -133,15 +137,15 @@ pub(crate) async fn fetch(call: Call, request: offset_fetch::Request) -> offset_
     }
 }
 
-fn fetched(partition_index: i32, found: Result<Option<Position>, ErrorCode>) -> offset_fetch::PartitionResult {
+fn fetched(partition_index: i32, found: Result<Option<Committed>, ErrorCode>) -> offset_fetch::PartitionResult {
     let error_code = Some(code_of(&found)).filter(|code| *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-    let position = found.ok().flatten();
+    let found = found.ok().flatten();
     offset_fetch::PartitionResult {
         partition_index,
-        committed_offset: position.as_ref().map_or(-1, |position| position.offset.cast_signed()),
-        metadata: Some(position.map(|it| String::from_utf8_lossy(&it.metadata).into_owned()).unwrap_or_default()),
+        committed_offset: found.as_ref().map_or(-1, |it| it.offset),
+        committed_leader_epoch: found.as_ref().map_or(-1, |it| it.leader_epoch),
+        metadata: Some(found.map(|it| String::from_utf8_lossy(&it.metadata).into_owned()).unwrap_or_default()),
         error_code: error_code.unwrap_or_default(),
-        ..Default::default()
     }
 }
 
@@ -160,44 +164,58 @@ async fn fetch_group(
         let streams = session.streams_of(&name, indexes.clone(), Verb::Read).await;
         wanted.push((name, indexes.into_iter().zip(streams).collect()));
     }
-    if request.topics.is_none() {
-        for topic in session.readable().await.chunk_by(|a, b| a.topic == b.topic) {
+    let streams = wanted.iter().flat_map(|(_, all)| all).filter_map(|(_, stream)| stream.ok());
+    let streams: Option<BTreeSet<QueueId>> = request.topics.is_some().then_some(streams.collect());
+    let found = match is_stable {
+        true => group.fetch_stable_offsets(streams.as_ref()).await?,
+        false => group.fetch_offsets(streams.as_ref()).await?,
+    };
+    if streams.is_none() {
+        for topic in session.readable(&found.keys().copied().collect()).await.chunk_by(|a, b| a.topic == b.topic) {
             wanted.push((topic[0].topic.clone(), topic.iter().map(|it| (it.index, Ok(it.stream))).collect()));
         }
     }
-    let streams: Vec<QueueId> = wanted.iter().flat_map(|(_, all)| all).filter_map(|(_, stream)| stream.ok()).collect();
-    let found =
-        if is_stable { group.fetch_stable_offsets(&streams).await? } else { group.fetch_offsets(&streams).await };
+    let partition =
+        |(index, stream): Resolved| fetched(index, stream.and_then(|it| found.get(&it).cloned().transpose()));
+    let topic = |(name, partitions): (String, Vec<Resolved>)| offset_fetch::TopicResult {
+        name,
+        partitions: partitions.into_iter().map(partition).collect(),
+    };
+    let topics: Vec<_> = wanted.into_iter().map(topic).collect();
     // Clients retry only if the error concerns the whole group.
-    if found.contains(&Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)) {
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    if partitions.any(|it| it.error_code == ErrorCode::COORDINATOR_NOT_AVAILABLE) {
         return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     }
-    let (mut found, lists_all) = (found.into_iter(), request.topics.is_none());
-    let topics = wanted.into_iter().map(|(name, partitions)| {
-        let partitions =
-            partitions.into_iter().map(|(index, it)| fetched(index, it.and_then(|_| found.next().unwrap_or(Ok(None)))));
-        let partitions =
-            partitions.filter(|it| !lists_all || it.committed_offset >= 0 || it.error_code != ErrorCode::NONE);
-        offset_fetch::TopicResult { name, partitions: partitions.collect() }
-    });
-    Ok(topics.filter(|topic| !lists_all || !topic.partitions.is_empty()).collect())
+    Ok(topics)
+}
+
+/// The group's offsets in the streams that the user may read.
+async fn readable_offsets(session: &Session, group: GroupHandle<'_>) -> Result<Offsets, ErrorCode> {
+    let mut found = group.fetch_offsets(None).await?;
+    let readable = session.readable(&found.keys().copied().collect()).await;
+    Ok(readable.iter().filter_map(|partition| found.remove_entry(&partition.stream)).collect())
 }
 
 /// The streams in which the group has an offset, among those that the user may read.
 pub(super) async fn streams_with_offsets(session: &Session, group: GroupHandle<'_>) -> Result<Vec<QueueId>, ErrorCode> {
-    let streams: Vec<QueueId> = session.readable().await.iter().map(|partition| partition.stream).collect();
-    let found = group.fetch_offsets(&streams).await;
-    if found.contains(&Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)) {
-        return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    readable_offsets(session, group).await?.into_iter().map(|(stream, offset)| offset.map(|_| stream)).collect()
+}
+
+/// Whether the group has an offset in a stream that the user may read.
+pub(super) async fn has_offsets(session: &Session, group: GroupHandle<'_>) -> Result<bool, ErrorCode> {
+    let found = readable_offsets(session, group).await?;
+    if found.values().any(Result::is_ok) {
+        return Ok(true);
     }
-    Ok(streams.into_iter().zip(found).filter(|(_, found)| matches!(found, Ok(Some(_)))).map(|(id, _)| id).collect())
+    found.into_values().find_map(Result::err).map_or(Ok(false), Err)
 }
 
 pub(crate) async fn delete(Call { session, .. }: Call, request: offset_delete::Request) -> offset_delete::Response {
     let deleted = async {
         let group = session.group(&request.group_id, Verb::Configure).await?;
         let state = group.describe().await?;
-        if state.is_none() && streams_with_offsets(&session, group).await?.is_empty() {
+        if state.is_none() && !has_offsets(&session, group).await? {
             return Err(ErrorCode::GROUP_ID_NOT_FOUND);
         }
         let (mut selection, mut topics) = (Selection::new(), Vec::new());

@@ -16,7 +16,7 @@ use warren_replication::types::QueueId;
 
 use super::code_of;
 use super::consumer::compile;
-use super::offsets::{Selection, position};
+use super::offsets::{Selection, committed};
 use crate::error::Failure;
 use crate::session::{Call, Session, check_visible};
 
@@ -86,7 +86,10 @@ pub(crate) async fn commit_offsets(call: Call, request: txn_offset_commit::Reque
     let (session, mut selection) = (&call.session, Selection::new());
     for txn_offset_commit::Topic { name, partitions } in request.topics {
         let value = |it: txn_offset_commit::Partition| {
-            (it.partition_index, position(session, it.committed_offset, it.committed_metadata))
+            (
+                it.partition_index,
+                committed(session, it.committed_offset, it.committed_leader_epoch, it.committed_metadata),
+            )
         };
         selection.add(session, Verb::Read, name, partitions.into_iter().map(value).collect()).await;
     }

@@ -302,10 +302,14 @@ impl ClassicGroup {
 
     pub(crate) fn heartbeat(&mut self, caller: &Caller, now: u64) -> Result<(), ErrorCode> {
         self.check_generation(&caller.member_id, caller.instance_id.as_deref(), caller.epoch)?;
-        if let Some(member) = self.members.get_mut(&caller.member_id) {
+        self.renew(&caller.member_id, now);
+        if self.phase == Phase::Joining { Err(ErrorCode::REBALANCE_IN_PROGRESS) } else { Ok(()) }
+    }
+
+    pub(super) fn renew(&mut self, id: &str, now: u64) {
+        if let Some(member) = self.members.get_mut(id) {
             member.expires = now + member.session_timeout;
         }
-        if self.phase == Phase::Joining { Err(ErrorCode::REBALANCE_IN_PROGRESS) } else { Ok(()) }
     }
 
     pub(super) fn leave(&mut self, id: &str, instance: Option<&str>, now: u64) -> Result<(), ErrorCode> {

@@ -337,6 +337,12 @@ impl ConsumerGroup {
         assignor.assign(&self.topics, &mut subscribers.collect::<Vec<_>>());
     }
 
+    pub(super) fn renew(&mut self, id: &str, now: u64) {
+        if let Some(member) = self.members.get_mut(id).filter(|member| member.epoch != LEAVE_TEMPORARILY) {
+            member.expires = now + CONSUMER_SESSION_TIMEOUT;
+        }
+    }
+
     pub(super) fn resume(&mut self, now: u64) {
         for member in self.members.values_mut() {
             member.expires = now + CONSUMER_SESSION_TIMEOUT;

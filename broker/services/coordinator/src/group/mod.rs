@@ -134,6 +134,14 @@ impl Group {
         }
     }
 
+    /// Restarts the session timeout of a member, if it exists. The deadlines of a rebalance stay.
+    pub(crate) fn renew(&mut self, id: &str, now: u64) {
+        match self {
+            Self::Classic(group) => group.renew(id, now),
+            Self::Consumer(group) => group.renew(id, now),
+        }
+    }
+
     /// Restarts all timeouts of a group that was loaded.
     pub(crate) fn resume(&mut self, now: u64) {
         match self {

@@ -1,6 +1,6 @@
 //! Streams in memory, behind a network that loses, delays and repeats requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,11 @@ impl Stream {
         session.and_then(|session| session.open.as_mut()).map(|(_, values)| values.push(value)).is_some()
     }
 
+    /// The number of the index's entries.
+    pub(super) fn entries(&self) -> usize {
+        self.positions.keys().filter(|name| name.starts_with(b"o")).count()
+    }
+
     pub(super) fn open_transactions(&self) -> Vec<Producer> {
         let open = self.producers.iter().filter(|(_, session)| session.open.is_some());
         open.map(|(id, session)| Producer { id: *id, epoch: session.epoch }).collect()
@@ -53,6 +58,16 @@ pub(super) struct World {
     pub(super) faults: f64,
     /// How long conditional writes to streams other than the table take.
     pub(super) offset_delay: Duration,
+    /// How long writes of the index's entries take.
+    pub(super) entry_delay: Duration,
+    /// The most entries of the index.
+    pub(super) max_entries: usize,
+    /// Whether all nodes are upgraded.
+    pub(super) supports_index: bool,
+    /// The streams without a leader. Requests to them time out.
+    pub(super) down: BTreeSet<QueueId>,
+    /// The number of requests to streams other than the table.
+    pub(super) stream_requests: usize,
     /// The nodes that believe to be the coordinator. The last one is right.
     pub(super) coordinators: Vec<u64>,
     /// The reports of unreadable records.
@@ -75,6 +90,11 @@ pub(super) fn start(seed: u64) -> (Node, [Coordinator; 2]) {
         random: SmallRng::seed_from_u64(seed),
         faults: 0.0,
         offset_delay: Duration::ZERO,
+        entry_delay: Duration::ZERO,
+        max_entries: usize::MAX,
+        supports_index: true,
+        down: BTreeSet::new(),
+        stream_requests: 0,
         coordinators: vec![0],
         unreadable: Vec::new(),
         listings: 0,
@@ -97,6 +117,16 @@ impl Node {
         action: impl Fn(&mut Stream) -> Result<T, Failure> + Send + 'static,
     ) -> Pending<T> {
         let (node, mut world) = (self.clone(), self.world.lock());
+        world.stream_requests += usize::from(stream != TABLE);
+        if world.down.contains(&stream) {
+            return Box::pin(async {
+                sleep(Duration::from_secs(30)).await;
+                Err(Failure::Unavailable)
+            });
+        }
+        if !world.streams.contains_key(&stream) {
+            return Box::pin(std::future::ready(Err(Failure::Deleted)));
+        }
         let faults = world.faults;
         let (fails, is_late, is_repeated) =
             (world.random.random_bool(faults), world.random.random_bool(0.7), world.random.random_bool(faults));
@@ -141,8 +171,22 @@ impl Cluster for Node {
         vec!["/".into()]
     }
 
-    fn led_streams(&self, _: &str) -> Vec<QueueId> {
-        STREAMS.into()
+    fn supports_index(&self) -> bool {
+        self.world.lock().supports_index
+    }
+
+    fn streams(&self, _: &str) -> Vec<QueueId> {
+        self.world.lock().streams.keys().copied().filter(|stream| *stream != TABLE).collect()
+    }
+
+    fn check_leader(&self, stream: QueueId) -> Result<(), Failure> {
+        let world = self.world.lock();
+        world.streams.get(&stream).ok_or(Failure::Deleted)?;
+        if world.down.contains(&stream) { Err(Failure::Unavailable) } else { Ok(()) }
+    }
+
+    fn led_streams(&self, vhost: &str) -> Vec<QueueId> {
+        self.streams(vhost)
     }
 
     fn position(&self, stream: QueueId, name: Bytes) -> Pending<Option<Position>> {
@@ -150,15 +194,22 @@ impl Cluster for Node {
     }
 
     fn positions(&self, stream: QueueId, prefix: Bytes) -> Pending<Vec<(Bytes, Position)>> {
-        self.world.lock().listings += 1;
+        self.world.lock().listings += usize::from(stream == TABLE && matches!(prefix[..], [] | [b'g' | b't']));
         self.request(stream, Duration::ZERO, move |stream| {
             Ok(stream.positions.clone().into_iter().filter(|(name, _)| name.starts_with(&prefix)).collect())
         })
     }
 
     fn swap(&self, stream: QueueId, name: Bytes, expected: Option<u64>, new: Option<Position>) -> Pending<bool> {
-        let (time, delay) = (self.now(), if stream == TABLE { Duration::ZERO } else { self.world.lock().offset_delay });
+        let (time, is_entry) = (self.now(), stream == TABLE && name.starts_with(b"o"));
+        let (delay, max_entries) = match &*self.world.lock() {
+            world if is_entry => (world.entry_delay, world.max_entries),
+            world => (if stream == TABLE { Duration::ZERO } else { world.offset_delay }, usize::MAX),
+        };
         self.request(stream, delay, move |stream| {
+            if expected.is_none() && new.is_some() && stream.entries() >= max_entries {
+                return Err(Failure::Full);
+            }
             let matches = stream.positions.get(&name).map(|position| position.offset) == expected;
             match new.clone() {
                 Some(new) if matches => _ = stream.positions.insert(name.clone(), Position { time, ..new }),

@@ -3,22 +3,22 @@ use std::time::Duration;
 use tokio::time::sleep;
 use warren_kafka::ErrorCode;
 
-use super::caller;
 use super::classic::{join_request, sync_request};
 use super::cluster::{STREAMS, TABLE, start};
+use super::{caller, committed};
 use crate::GroupHandle;
 use crate::group::{Caller, Client};
 use crate::limits::MAX_IDS;
 use crate::ports::Position;
 
-async fn join(group: GroupHandle<'_>) -> Result<Caller, ErrorCode> {
+pub(super) async fn join(group: GroupHandle<'_>) -> Result<Caller, ErrorCode> {
     let joined = group.join(join_request("", None, "t"), 3, Client::default()).await?;
     group.sync(sync_request(&joined)).await?;
     Ok(caller(&joined.member_id, joined.generation_id))
 }
 
-async fn commit(group: GroupHandle<'_>, member: &Caller, offset: u64) -> Result<(), ErrorCode> {
-    group.commit_offsets(member.clone(), vec![(STREAMS[0], Position { offset, ..Position::default() })]).await?[0]
+async fn commit(group: GroupHandle<'_>, member: &Caller, offset: i64) -> Result<(), ErrorCode> {
+    group.commit_offsets(member.clone(), vec![(STREAMS[0], committed(offset))]).await?[0]
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,22 +40,33 @@ async fn a_new_coordinator_continues_the_generation_and_expires_absent_members()
 
 #[tokio::test(start_paused = true)]
 async fn a_deposed_coordinator_cannot_commit_for_a_member_that_was_replaced() {
-    let (node, [first, second]) = start(0);
-    let zombie = join(first.group("/", "g")).await.unwrap();
-    node.world.lock().offset_delay = Duration::from_secs(5);
-    let (coordinator, member) = (first.clone(), zombie.clone());
-    let delayed = tokio::spawn(async move { commit(coordinator.group("/", "g"), &member, 1).await });
-    sleep(Duration::from_secs(1)).await;
+    for (supports_index, delays_entry) in [(false, false), (true, false), (true, true)] {
+        let (node, [first, second]) = start(0);
+        node.world.lock().supports_index = supports_index;
+        let set_delay = |seconds| match &mut *node.world.lock() {
+            world if delays_entry => world.entry_delay = Duration::from_secs(seconds),
+            world => world.offset_delay = Duration::from_secs(seconds),
+        };
+        let zombie = join(first.group("/", "g")).await.unwrap();
+        set_delay(5);
+        let (coordinator, member) = (first.clone(), zombie.clone());
+        let delayed = tokio::spawn(async move { commit(coordinator.group("/", "g"), &member, 1).await });
+        sleep(Duration::from_secs(2)).await;
 
-    node.world.lock().offset_delay = Duration::ZERO;
-    node.world.lock().coordinators = vec![0, 1];
-    let group = second.group("/", "g");
-    let id = zombie.member_id.clone();
-    group.call(move |active| active.group.leave(&id, None, active.now)).await.unwrap();
-    commit(group, &join(group).await.unwrap(), 9).await.unwrap();
-    assert_eq!(delayed.await.unwrap(), Err(ErrorCode::NOT_COORDINATOR));
-    assert_eq!(commit(first.group("/", "g"), &zombie, 2).await, Err(ErrorCode::UNKNOWN_MEMBER_ID));
-    assert_eq!(node.with(STREAMS[0], |stream| stream.positions[&b"g"[..]].offset), 9);
+        set_delay(0);
+        node.world.lock().coordinators = vec![0, 1];
+        let group = second.group("/", "g");
+        let id = zombie.member_id.clone();
+        group.call(move |active| active.group.leave(&id, None, active.now)).await.unwrap();
+        commit(group, &join(group).await.unwrap(), 9).await.unwrap();
+        // A commit whose entry was written in time has succeeded, although its stream got it late.
+        let expected = if supports_index && !delays_entry { Ok(()) } else { Err(ErrorCode::NOT_COORDINATOR) };
+        assert_eq!(delayed.await.unwrap(), expected);
+        assert!(commit(first.group("/", "g"), &zombie, 2).await.is_err());
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(node.with(STREAMS[0], |stream| stream.positions[&b"g"[..]].offset), 9);
+        assert_eq!(group.fetch_offsets(None).await.unwrap()[&STREAMS[0]], Ok(committed(9)));
+    }
 }
 
 #[tokio::test(start_paused = true)]

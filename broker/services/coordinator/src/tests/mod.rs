@@ -4,8 +4,10 @@ mod classic;
 mod cluster;
 mod consumer;
 mod failover;
+mod offsets;
 mod transactions;
 
+use crate::Committed;
 use crate::group::{Caller, Group};
 
 fn seeds() -> std::ops::Range<u64> {
@@ -14,6 +16,10 @@ fn seeds() -> std::ops::Range<u64> {
 
 fn caller(member_id: &str, epoch: i32) -> Caller {
     Caller { member_id: member_id.to_owned(), instance_id: None, epoch }
+}
+
+fn committed(offset: i64) -> Committed {
+    Committed { offset, leader_epoch: -1, metadata: bytes::Bytes::new(), user: 0 }
 }
 
 /// The group as a new coordinator loads it.

@@ -5,10 +5,9 @@ use tokio::time::sleep;
 use warren_kafka::ErrorCode;
 
 use super::cluster::{Node, STREAMS, TABLE, start};
-use super::{caller, seeds};
-use crate::Coordinator;
-use crate::ports::Position;
+use super::{caller, committed, seeds};
 use crate::transaction::{Phase, Producer, Transaction};
+use crate::{Committed, Coordinator};
 
 const TIMEOUT: i32 = 5000;
 
@@ -89,10 +88,10 @@ async fn a_deposed_coordinator_does_not_end_the_next_transaction_of_the_same_epo
 #[tokio::test(start_paused = true)]
 async fn stable_offsets_are_fetched_without_listing_the_table_and_across_a_failover() {
     let (node, [first, second]) = start(0);
-    let offsets = [(STREAMS[0], Position { offset: 5, ..Position::default() })];
+    let offsets = [(STREAMS[0], Committed { leader_epoch: 3, metadata: "note".into(), ..committed(5) })];
     let fetch = async |at: &Coordinator, group| {
-        let found = at.group("/", group).fetch_stable_offsets(&STREAMS[..1]).await?.remove(0)?;
-        Ok(found.map(|position| position.offset))
+        let found = at.group("/", group).fetch_stable_offsets(None).await?;
+        found.get(&STREAMS[0]).cloned().transpose()
     };
     assert_eq!(fetch(&first, "g").await, Ok(None));
     let producer = first.transaction("/", "t").init(None, 900_000).await.unwrap();
@@ -111,7 +110,7 @@ async fn stable_offsets_are_fetched_without_listing_the_table_and_across_a_failo
     assert_eq!(staged, Err(ErrorCode::NOT_COORDINATOR));
     assert_eq!(fetch(&first, "third").await, Err(ErrorCode::NOT_COORDINATOR));
     second.transaction("/", "t").end(producer, true, true).await.unwrap();
-    assert_eq!(fetch(&second, "g").await, Ok(Some(5)));
+    assert_eq!(fetch(&second, "g").await, Ok(Some(offsets[0].1.clone())));
 }
 
 /// Repeats a request on random nodes while its outcome is unknown. The client crashes now and then.
@@ -128,7 +127,7 @@ async fn retry<'a, T, F: Future<Output = Result<T, ErrorCode>>>(
         match request(&coordinators[nth]).await {
             _ if crashes => return None,
             Err(E::COORDINATOR_NOT_AVAILABLE | E::CONCURRENT_TRANSACTIONS | E::NOT_COORDINATOR) => {}
-            Err(E::UNSTABLE_OFFSET_COMMIT) => sleep(Duration::from_millis(100)).await,
+            Err(E::UNSTABLE_OFFSET_COMMIT | E::COORDINATOR_LOAD_IN_PROGRESS) => sleep(Duration::from_millis(100)).await,
             other => return other.ok(),
         }
     }
@@ -137,13 +136,14 @@ async fn retry<'a, T, F: Future<Output = Result<T, ErrorCode>>>(
 /// Copies the numbers from the group's offset on to both streams, until it is fenced or crashes.
 async fn copy(cluster: (&Node, &[Coordinator; 2]), acknowledged: &mut u64) -> Option<()> {
     let mut producer = retry(cluster, |at| at.transaction("/", "t").init(None, TIMEOUT)).await?;
-    let fetch = async |at: &Coordinator| at.group("/", "g").fetch_stable_offsets(&STREAMS[..1]).await?.remove(0);
-    let mut next = retry(cluster, fetch).await?.map_or(0, |position| position.offset);
+    let fetch =
+        async |at: &Coordinator| at.group("/", "g").fetch_stable_offsets(None).await?.remove(&STREAMS[0]).transpose();
+    let mut next = retry(cluster, fetch).await?.map_or(0, |it| it.offset.cast_unsigned());
     assert!(next >= *acknowledged, "an acknowledged offset is lost");
     for round in 0..8 {
         retry(cluster, |at| at.transaction("/", "t").add_partitions(producer, &STREAMS)).await?;
         STREAMS.iter().try_for_each(|id| cluster.0.with(*id, |stream| stream.append(producer, next)).then_some(()))?;
-        let offsets = [(STREAMS[0], Position { offset: next + 1, ..Position::default() })];
+        let offsets = [(STREAMS[0], committed(next.cast_signed() + 1))];
         retry(cluster, |at| at.group("/", "g").stage_offsets(caller("", -1), ("t", producer), &offsets)).await?;
         let commit = round % 3 != 1;
         producer = retry(cluster, |at| at.transaction("/", "t").end(producer, commit, true)).await?;

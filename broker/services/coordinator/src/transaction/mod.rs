@@ -18,7 +18,7 @@ pub use state::{Producer, Transaction};
 use crate::limits::TRANSACTION_TIMEOUTS;
 use crate::ports::{Failure, Position, Term};
 use crate::records::{Records, Stored};
-use crate::{Coordinator, concurrently};
+use crate::{Committed, Coordinator, concurrently};
 
 /// How often a change is attempted while other requests change the same record. One of them always succeeds.
 const MAX_ATTEMPTS: usize = 16;
@@ -200,7 +200,7 @@ impl<'a> TransactionHandle<'a> {
             if is_same { Ok(()) } else { Err(ErrorCode::INVALID_TXN_STATE) }
         };
         for (group, offsets) in &stored.state.offsets {
-            let writes: Vec<_> = offsets.iter().map(|(stream, position)| (*stream, Some(position.clone()))).collect();
+            let writes: Vec<_> = offsets.iter().map(|(stream, it)| (*stream, Some(Committed::unstaged(it)))).collect();
             let results = match self.coordinator.group(self.vhost, group).write_if(&writes, is_unfinished).await {
                 Err(ErrorCode::INVALID_TXN_STATE) => return Ok(()),
                 other => other?,
