@@ -113,6 +113,28 @@ async fn stable_offsets_are_fetched_without_listing_the_table_and_across_a_failo
     assert_eq!(fetch(&second, "g").await, Ok(Some(offsets[0].1.clone())));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_offsets_of_a_decided_transaction_do_not_wait_for_a_partition_without_a_leader() {
+    for commit in [true, false] {
+        let (node, [coordinator, _]) = start(0);
+        let (transaction, group) = (coordinator.transaction("/", "t"), coordinator.group("/", "g"));
+        assert!(group.fetch_offsets(None).await.unwrap().is_empty());
+        let producer = transaction.init(None, TIMEOUT).await.unwrap();
+        transaction.add_partitions(producer, &STREAMS).await.unwrap();
+        assert!(node.with(STREAMS[1], |stream| stream.append(producer, 1)));
+        group.stage_offsets(caller("", -1), ("t", producer), &STREAMS.map(|it| (it, committed(5)))).await.unwrap();
+        node.world.lock().down.insert(STREAMS[1]);
+        transaction.end(producer, commit, true).await.unwrap();
+        let found: Vec<_> = group.fetch_stable_offsets(None).await.unwrap().into_values().collect();
+        assert_eq!(found, vec![Ok(committed(5)); 2 * usize::from(commit)]);
+
+        node.world.lock().down.clear();
+        sleep(Duration::from_secs(5)).await;
+        let state = node.with(STREAMS[1], |stream| (stream.committed.len(), stream.open_transactions().len()));
+        assert_eq!(state, (usize::from(commit), 0));
+    }
+}
+
 /// Repeats a request on random nodes while its outcome is unknown. The client crashes now and then.
 async fn retry<'a, T, F: Future<Output = Result<T, ErrorCode>>>(
     (node, coordinators): (&Node, &'a [Coordinator; 2]),

@@ -178,17 +178,25 @@ impl<'a> TransactionHandle<'a> {
     async fn finish(self, stored: &Stored<Transaction>) -> Result<(), ErrorCode> {
         let Phase::Ending { commit, marker } = stored.state.phase else { return Ok(()) };
         let (cluster, number) = (&self.coordinator.cluster, stored.state.number);
-        let end = |stream| async move { cluster.end(stream, marker, number, commit).await };
+        let end = |stream| async move {
+            cluster.check_leader(stream)?;
+            cluster.end(stream, marker, number, commit).await
+        };
         let markers = concurrently(stored.state.streams.iter().copied().map(end).collect());
         let (ended, written) =
             tokio::join!(markers, async { if commit { self.write_offsets(stored).await } else { Ok(()) } });
+        written.map_err(|_| ErrorCode::CONCURRENT_TRANSACTIONS)?;
+        let mut state = stored.state.clone();
         // A stream knows a later epoch only if another node has completed this transaction.
-        if written.is_err() || ended.iter().any(|result| matches!(result, Err(Failure::Unavailable | Failure::Full))) {
+        if ended.iter().any(|result| matches!(result, Err(Failure::Unavailable | Failure::Full))) {
+            // The offsets are settled, and their groups must not wait for a partition that lacks its marker.
+            if !std::mem::take(&mut state.offsets).is_empty() {
+                self.records()?.write(self.id, Some(stored.version), &state).await?;
+            }
             return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         }
-        let mut state = stored.state.clone();
         state.complete();
-        // The only transition of a decided transaction is this one, so a conflict means that it is complete.
+        // After a conflict, the transaction is complete, or its record only waits for the next request or sweep.
         self.records()?.write(self.id, Some(stored.version), &state).await.map(drop)
     }
 
