@@ -1,10 +1,11 @@
 //! The addresses at which clients reach each node, for protocols that direct their clients to particular nodes.
 
 use serde::{Deserialize, Serialize};
+use warren_catalog::Node;
 use warren_replication::types::NodeId;
 
 use crate::core::Core;
-use crate::gossip::Gossip;
+use crate::gossip::Record;
 
 /// The address that a node advertises for one of its listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +18,7 @@ pub struct Advertised {
     pub port: u16,
 }
 
-/// A listener of a live node.
+/// A listener of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// The node. Its ID is a hash of its name, so it survives restarts.
@@ -31,13 +32,30 @@ pub struct Endpoint {
 }
 
 /// The endpoints of the live nodes that accept clients on this listener, ordered by node.
+///
+/// A node that reaches no majority of the catalog's voters cannot tell whether they are down or it is cut off. It also
+/// lists the nodes that it has lost contact with, because clients forget the nodes that are not listed.
 pub(crate) fn of(core: &Core, listener: &str) -> Vec<Endpoint> {
-    let roster = core.gossip().map(Gossip::roster).map(|roster| roster.borrow().clone()).unwrap_or_default();
-    let (live, state) = (core.liveness.live_list(), core.catalog.state());
-    let endpoint = |node: &warren_catalog::Node| {
-        let seen =
-            roster.get(&node.process).filter(|seen| live.contains(&node.process) && !seen.record.in_maintenance)?;
-        let Advertised { host, port, .. } = seen.record.listeners.iter().find(|it| it.listener == listener)?.clone();
+    let Some(gossip) = core.gossip() else { return Vec::new() };
+    let (roster, live) = (gossip.roster().borrow().clone(), core.liveness.live_list());
+    let present = |node: &Node| roster.get(&node.process).filter(|_| live.contains(&node.process));
+    let voters: Vec<NodeId> = core
+        .raft()
+        .map(|raft| raft.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect())
+        .unwrap_or_default();
+    let state = core.catalog.state();
+    let reached = voters.iter().filter_map(|voter| present(state.node(*voter)?)).count();
+    let is_cut_off = reached * 2 <= voters.len();
+    let endpoint = |node: &Node| {
+        let of_record = |record: &Record| {
+            let accepts_clients = !record.in_maintenance && !record.leaving;
+            record.listeners.iter().find(|it| accepts_clients && it.listener == listener).cloned()
+        };
+        let Advertised { host, port, .. } = match present(node) {
+            Some(seen) => of_record(&seen.record)?,
+            None if is_cut_off => of_record(&gossip.last_record(node.id())?)?,
+            None => return None,
+        };
         Some(Endpoint { node: node.id(), zone: node.addresses.zone.clone(), host, port })
     };
     state.nodes().filter_map(endpoint).collect()

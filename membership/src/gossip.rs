@@ -115,11 +115,15 @@ pub(crate) struct Announcement {
 /// death of an earlier process takes time to detect, and nodes of other clusters may have the same name.
 pub(crate) type Roster = BTreeMap<Process, Announcement>;
 
+/// The latest record of each node, by its cluster and ID. It outlasts the node's presence in the roster.
+type LastRecords = parking_lot::Mutex<BTreeMap<(Option<u64>, u64), Record>>;
+
 /// This node's gossip instance. Dropping it stops gossip.
 pub(crate) struct Gossip {
     handle: ChitchatHandle,
     own: parking_lot::Mutex<Record>,
     roster: watch::Receiver<Arc<Roster>>,
+    last_records: Arc<LastRecords>,
     /// The largest number of parts that usage was split into so far.
     usage_parts: AtomicUsize,
 }
@@ -167,13 +171,26 @@ impl Gossip {
             links: BTreeSet::new(),
         };
         let (sender, roster) = watch::channel(Arc::new(Roster::from([(own.record.process(), own)])));
-        tokio::spawn(track_roster(live, sender));
-        Ok(Self { handle, own: parking_lot::Mutex::new(record), roster, usage_parts: AtomicUsize::new(1) })
+        let last_records = Arc::default();
+        tokio::spawn(track_roster(live, sender, Arc::clone(&last_records)));
+        Ok(Self {
+            handle,
+            own: parking_lot::Mutex::new(record),
+            roster,
+            last_records,
+            usage_parts: AtomicUsize::new(1),
+        })
     }
 
     /// Subscribes to the live processes and their announcements.
     pub(crate) fn roster(&self) -> watch::Receiver<Arc<Roster>> {
         self.roster.clone()
+    }
+
+    /// The latest record of a node of this cluster, even if the node no longer gossips.
+    pub(crate) fn last_record(&self, node: NodeId) -> Option<Record> {
+        let cluster = self.own.lock().cluster;
+        self.last_records.lock().get(&(cluster, node.0)).cloned()
     }
 
     /// Waits until gossip ends, and returns the reason.
@@ -354,7 +371,11 @@ fn detector(timing: &Timing) -> FailureDetectorConfig {
 }
 
 /// Keeps the roster in sync with chitchat's live nodes.
-async fn track_roster(mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>, sender: watch::Sender<Arc<Roster>>) {
+async fn track_roster(
+    mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>,
+    sender: watch::Sender<Arc<Roster>>,
+    last_records: Arc<LastRecords>,
+) {
     let mut parsed: BTreeMap<ChitchatId, (u64, Option<Announcement>)> = BTreeMap::new();
     loop {
         // Some key changes in nearly every round, but rarely one that the roster uses. Parsing all links each time
@@ -365,7 +386,14 @@ async fn track_roster(mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>
             let version = roster_version(state);
             let known = before.remove(id).filter(|(known, _)| *known == version);
             has_changed |= known.is_none();
-            parsed.insert(id.clone(), known.unwrap_or_else(|| (version, seen(id, state))));
+            let parse = || {
+                let seen = seen(id, state);
+                if let Some(Announcement { record, .. }) = &seen {
+                    last_records.lock().insert((record.cluster, record.node), record.clone());
+                }
+                (version, seen)
+            };
+            parsed.insert(id.clone(), known.unwrap_or_else(parse));
         }
         has_changed |= !before.is_empty();
         let present =

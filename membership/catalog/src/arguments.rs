@@ -97,7 +97,7 @@ pub(super) fn group_size(arguments: &Arguments) -> Option<u32> {
     let key = match queue_type(arguments) {
         QueueType::Classic => return None,
         QueueType::Quorum => "x-quorum-initial-group-size",
-        QueueType::Stream => "x-initial-cluster-size",
+        QueueType::Stream => streams::CLUSTER_SIZE,
     };
     arguments.get(key).and_then(Value::as_integer).map(|size| u32::try_from(size).unwrap_or(u32::MAX))
 }

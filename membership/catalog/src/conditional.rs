@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::State;
+use super::arguments::group_size;
 use super::command::Command;
 use super::outcome::{Change, Outcome};
 use super::parameters::ParameterKey;
@@ -21,7 +22,8 @@ pub enum Subject {
     Users,
     /// The limits of a vhost.
     VhostLimits(String),
-    /// The arguments of a queue, by vhost and name.
+    /// The arguments of a queue, by vhost and name. For a partition of a super stream, also the number of replicas
+    /// of each partition, which a reassignment changes individually.
     QueueArguments(String, String),
 }
 
@@ -62,7 +64,11 @@ impl State {
                 postcard::to_stdvec(&self.vhosts.get(name).map(|vhost| (vhost.limits, vhost.limits.quota)))
             }
             Subject::QueueArguments(vhost, name) => {
-                postcard::to_stdvec(&self.queue_named(vhost, name).ok().map(|(id, queue)| (id, &*queue.arguments)))
+                postcard::to_stdvec(&self.queue_named(vhost, name).ok().map(|(id, queue)| {
+                    let topic = self.super_stream_of(id).map(|topic| self.super_stream(vhost, topic));
+                    let sizes = topic.into_iter().flatten().map(|(_, partition)| group_size(&partition.arguments));
+                    (id, &*queue.arguments, sizes.collect::<Vec<_>>())
+                }))
             }
         };
         // Every part of the state has an encoding.

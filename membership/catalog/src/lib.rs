@@ -9,7 +9,7 @@
 //! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`: de-duplicating exchanges;
 //!   `history.rs`: recent-history exchanges; `bindings.rs`: bindings
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
-//! - `topics.rs`: streams and super streams as topics
+//! - `topics.rs`: streams and super streams as topics; `assigned.rs`: streams whose replicas a client chooses
 //! - `distribution.rs`: the arguments and policy keys for message groups and partitions
 //! - `partitions.rs`: partitioned queues (§6.11); `standby.rs`: whether this site is a standby
 //! - `sharing.rs`: shares equal plans, arguments and assignments between queues
@@ -38,6 +38,7 @@ use warren_replication::types::{Member, NodeId, QueueId};
 
 mod apply;
 mod arguments;
+mod assigned;
 pub mod balance;
 mod bindings;
 pub mod command;
@@ -85,6 +86,7 @@ pub mod value;
 pub mod version;
 
 pub use arguments::queue_type;
+pub use assigned::Reassignment;
 pub use command::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, Owner};
 pub use conditional::Subject;
 pub use deduplication::Once;
@@ -141,6 +143,9 @@ pub struct State {
     /// Stored after the rest, like the version.
     #[serde(skip)]
     balancing: balance::Balancing,
+    /// The streams that are moving to the nodes that a client has assigned. Stored after the rest, like the version.
+    #[serde(skip)]
+    reassignments: BTreeMap<QueueId, Reassignment>,
 }
 
 impl State {

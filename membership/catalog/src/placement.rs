@@ -60,7 +60,7 @@ pub fn place(plan: &Plan, candidates: &[Candidate<'_>], local: NodeId, turn: u64
     let first = || pool.iter().enumerate().min_by_key(|(i, c)| (!c.live, *i));
     let leader = match plan.leaders {
         Leaders::Balanced => balanced(),
-        Leaders::First => first(),
+        Leaders::First | Leaders::Assigned => first(),
         Leaders::ClientLocal | Leaders::Primary => {
             let here = pool.iter().enumerate().find(|(_, c)| c.node == local && c.live);
             here.or_else(|| if named { first() } else { balanced() })
@@ -118,7 +118,7 @@ pub fn replace(plan: &Plan, candidates: &[Candidate<'_>], current: &[NodeId]) ->
     let (mut here, mut others): (Vec<_>, Vec<_>) = pool.into_iter().partition(|c| target.contains(&c.node));
     here.sort_by_key(|c| target.iter().position(|node| *node == c.node));
     // The last node that shares its zone with another one is replaced by a node in a new zone.
-    while let Some(nth) = last_in_shared_zone(&here) {
+    while let Some(nth) = last_in_shared_zone(&here).filter(|_| plan.leaders != Leaders::Assigned) {
         let elsewhere = others.iter().enumerate().filter(|(_, c)| neighbours(&here, c) == 0);
         let Some((best, _)) = elsewhere.min_by_key(|(_, c)| (!c.live, c.hosted, c.node)) else { break };
         here.push(others.remove(best));

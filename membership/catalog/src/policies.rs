@@ -11,6 +11,7 @@ use warren_replication::types::{NodeId, Process, QueueId};
 
 use super::State;
 use super::arguments;
+use super::assigned::is_assignable;
 use super::command::DeclareQueue;
 use super::links;
 use super::outcome::{Change, Outcome};
@@ -196,7 +197,20 @@ impl State {
     /// The plan that a queue would have under other policies.
     #[must_use]
     pub fn plan_under(policies: &Policies, queue: &Queue) -> Plan {
-        next_plan(policies, queue, true, super::VERSION)
+        next_plan(policies, super::VERSION, queue, &queue.arguments, size_in_effect(queue))
+    }
+
+    /// The plan that a queue would have with these arguments. A change of its group size takes effect.
+    pub(super) fn plan_with(&self, queue: &Queue, arguments: &Arguments) -> Plan {
+        let size = arguments::group_size(arguments);
+        let is_changed = self.assigns_replicas() && size != arguments::group_size(&queue.arguments);
+        let size = size.filter(|size| is_changed || has_size(queue, *size));
+        self.plan_of_size(queue, arguments, size)
+    }
+
+    /// The plan that a queue would have with these arguments and this group size in effect.
+    pub(super) fn plan_of_size(&self, queue: &Queue, arguments: &Arguments, size: Option<u32>) -> Plan {
+        next_plan(&self.policies, self.version, queue, arguments, size.filter(|_| self.has_group_sizes()))
     }
 
     pub(super) fn apply_policies(
@@ -308,11 +322,17 @@ impl State {
         }
     }
 
-    /// Recomputes the plan of one queue. The nodes that the plan selects become the target, and the other replicas are
-    /// retired step by step (§6.6).
+    /// Recomputes the plan of one queue.
     pub(super) fn replan(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let Some(queue) = self.queue(id) else { return };
-        let plan = Arc::new(next_plan(&self.policies, queue, self.has_group_sizes(), self.version));
+        self.set_plan(id, self.plan_with(queue, &queue.arguments), changes);
+    }
+
+    /// Gives a queue a plan. The nodes that it selects become the target, and the other replicas are retired step by
+    /// step (§6.6).
+    pub(super) fn set_plan(&mut self, id: QueueId, plan: Plan, changes: &mut Vec<Change>) {
+        let Some(queue) = self.queue(id) else { return };
+        let plan = Arc::new(plan);
         let target = self.next_target(id, queue, &plan);
         let local = self.home(queue, &plan);
         let same = plan == queue.plan && target == queue.target && local == queue.local;
@@ -347,10 +367,14 @@ impl State {
         let is_crowded = (1..zones.len()).any(|nth| !zones[nth].is_empty() && zones[..nth].contains(&zones[nth]));
         let is_used = |zone: &str| !zone.is_empty() && zones.contains(&zone);
         let count = u32::try_from(queue.target.len()).unwrap_or(u32::MAX);
-        plan.placement == Placement::Mirrored(Replicas::Count(count))
+        let has_count = plan.placement == Placement::Mirrored(Replicas::Count(count))
+            && queue.target.iter().all(|node| self.nodes.get(node).is_some_and(|known| !known.only_votes()));
+        if plan.leaders == Leaders::Assigned {
+            return has_count;
+        }
+        has_count
             && matches!(plan.leaders, Leaders::Balanced | Leaders::ClientLocal)
             && (queue.leaving().next().is_none() || self.balancing.active_move(id).is_some())
-            && queue.target.iter().all(|node| self.nodes.get(node).is_some_and(|known| !known.only_votes()))
             && (!is_crowded
                 || self.nodes.values().all(|node| is_used(&node.addresses.zone) || !self.accepts_replicas(node.id())))
     }
@@ -369,21 +393,24 @@ impl State {
     }
 }
 
-/// The plan of an existing queue. A queue keeps its initial group size if that is in effect, but never switches to it:
-/// queues from before version 8 must not lose replicas because of an argument that had no effect then.
-fn next_plan(policies: &Policies, queue: &Queue, has_group_sizes: bool, version: u32) -> Plan {
-    let is_in_effect =
-        |size: &u32| has_group_sizes && queue.plan.placement == Placement::Mirrored(Replicas::Count(*size));
-    let size = arguments::group_size(&queue.arguments).filter(is_in_effect);
-    plan(
-        policies,
-        version,
-        (&queue.vhost, &queue.name),
-        queue.durable,
-        queue.exclusive.is_some(),
-        &queue.arguments,
-        size,
-    )
+/// The initial group size of an existing queue, if it is in effect. A queue never switches to it: queues from before
+/// version 8 must not lose replicas because of an argument that had no effect then.
+fn size_in_effect(queue: &Queue) -> Option<u32> {
+    arguments::group_size(&queue.arguments).filter(|size| has_size(queue, *size))
+}
+
+fn has_size(queue: &Queue, size: u32) -> bool {
+    queue.plan.placement == Placement::Mirrored(Replicas::Count(size))
+}
+
+/// The plan of an existing queue with these arguments. It keeps its assigned nodes unless a policy chooses the nodes.
+fn next_plan(policies: &Policies, version: u32, queue: &Queue, arguments: &Arguments, size: Option<u32>) -> Plan {
+    let name = (queue.vhost.as_str(), queue.name.as_str());
+    let mut plan = plan(policies, version, name, queue.durable, queue.exclusive.is_some(), arguments, size);
+    if queue.plan.leaders == Leaders::Assigned && is_assignable(&plan) {
+        plan.leaders = Leaders::Assigned;
+    }
+    plan
 }
 
 /// The plan that policies give a queue, adjusted to the queue's arguments. `group_size` applies unless
@@ -416,7 +443,10 @@ fn plan(
     if (arguments::is_quorum(arguments) || streams::is_stream(arguments))
         && !(version >= 9 && policy().is_some_and(Policy::decides_min_in_sync))
     {
-        plan.min_in_sync = MinInSync::Majority;
+        let is_free =
+            |_: &u32| version >= 9 && !policies.operators(vhost, name, kind).is_some_and(Policy::decides_min_in_sync);
+        plan.min_in_sync =
+            streams::min_in_sync(arguments).filter(is_free).map_or(MinInSync::Majority, MinInSync::MajorityUpTo);
     }
     if let Some(exchange) = links::buffered_exchange(name, arguments).filter(|_| version >= 9) {
         let [own, operators] = [policy(), policies.operators(vhost, name, kind)]

@@ -364,14 +364,27 @@ impl State {
         hidden_queue_of: Option<&str>,
         changes: &mut Vec<Change>,
     ) -> Result<QueueId, Refusal> {
+        let plan = self.first_plan(declare);
+        let primary = plan.group.as_ref().and_then(|group| self.primaries.get(group)).copied();
+        let local = primary.unwrap_or(declare.owner.process.node);
+        let mut target = self.first_target(id, &plan, &declare.live, local);
+        self.add_drained_hosts(declare, &plan, &mut target);
+        self.insert_queue(id, declare, hidden_queue_of, (plan, target), changes)
+    }
+
+    /// Creates a queue with this plan on these nodes. The first live one leads.
+    pub(super) fn insert_queue(
+        &mut self,
+        id: QueueId,
+        declare: &DeclareQueue,
+        hidden_queue_of: Option<&str>,
+        (plan, target): (Arc<Plan>, Vec<NodeId>),
+        changes: &mut Vec<Change>,
+    ) -> Result<QueueId, Refusal> {
         if !self.is_registered(&declare.owner.process) {
             // A late proposal from a process that has exited: nothing would ever delete its exclusive queues.
             return Err(Refusal::Stale("the declaring node has been restarted or deleted".into()));
         }
-        let plan = self.first_plan(declare);
-        let primary = plan.group.as_ref().and_then(|group| self.primaries.get(group)).copied();
-        let local = primary.unwrap_or(declare.owner.process.node);
-        let target = self.first_target(id, &plan, &declare.live, local);
         // Processes that are about to stop do not count as in sync: commits would wait for them.
         let stays =
             |process: &&Process| self.nodes.get(&process.node).is_some_and(|n| n.process == **process && !n.stopping);
@@ -478,6 +491,7 @@ impl State {
         let Some(queue) = self.queues.remove(&id) else { return };
         self.index.remove(id, &queue);
         self.balancing.end_move(id, false);
+        self.reassignments.remove(&id);
         self.unbind_queue(id, &queue, changes);
         match &queue.hidden_queue_of {
             // If the queue was lost with its last copy, its exchange cannot work and is deleted too.

@@ -87,6 +87,9 @@ impl State {
         queue.assignment = Arc::new(assignment);
         self.index.amend(id, &before, queue);
         self.balancing.queue_changed(id, queue);
+        if self.reassignments.get(&id).is_some_and(|reassignment| reassignment.is_complete(queue)) {
+            self.reassignments.remove(&id);
+        }
         self.share(id);
         changes.push(Change::Queue(id));
     }

@@ -35,6 +35,17 @@ pub const DELETE_RETENTION: &str = "x-delete-retention-ms";
 /// The argument for how long records are exempt from compaction, in milliseconds.
 pub const MIN_COMPACTION_LAG: &str = "x-min-compaction-lag-ms";
 
+/// The argument for the number of replicas.
+pub const CLUSTER_SIZE: &str = "x-initial-cluster-size";
+/// The argument with a topic's `min.insync.replicas`, as text.
+pub const MIN_IN_SYNC: &str = "x-kafka-min.insync.replicas";
+
+/// How many in-sync replicas are enough for a stream, if it says so.
+pub(super) fn min_in_sync(arguments: &Arguments) -> Option<u32> {
+    let text = arguments.get(MIN_IN_SYNC).filter(|_| is_stream(arguments))?.as_str()?;
+    text.parse().ok().filter(|count| *count > 0)
+}
+
 /// Whether the arguments declare a stream with key compaction.
 #[must_use]
 pub fn is_compacted(arguments: &Arguments) -> bool {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::QueueId;
+use warren_replication::types::{NodeId, QueueId};
 
 use super::State;
 use super::command::{Bind, DeclareExchange, DeclareQueue, DestinationName};
@@ -55,6 +55,33 @@ pub enum SuperStreamCommand {
         /// The names of the streams, each with its new arguments.
         streams: Vec<(String, Arguments)>,
     },
+    /// Creates a stream on the nodes that a client has assigned. This command and those below exist since version 9.
+    DeclareAssigned {
+        /// The stream.
+        declare: DeclareQueue,
+        /// Its nodes, preferred leader first.
+        replicas: Vec<NodeId>,
+    },
+    /// Like [`Self::AddPartitions`], on the nodes that a client has assigned.
+    AddAssigned {
+        /// The topic's name.
+        name: String,
+        /// The number of partitions that the topic must have now.
+        existing: u32,
+        /// The new streams with their binding keys.
+        partitions: Vec<(DeclareQueue, String)>,
+        /// The nodes of each new stream, preferred leader first.
+        replicas: Vec<Vec<NodeId>>,
+    },
+    /// Moves a stream to other nodes, or to more or fewer of them. It replaces a reassignment in progress.
+    Reassign {
+        /// The stream.
+        stream: QueueId,
+        /// Its nodes, preferred leader first.
+        replicas: Vec<NodeId>,
+    },
+    /// Returns a stream to the nodes that it had before its reassignment. Refused as stale if none is in progress.
+    CancelReassignment(QueueId),
 }
 
 /// The position of a binding's stream in its super stream. The management page of RabbitMQ sets it as a string.
@@ -117,6 +144,16 @@ impl State {
         stream.filter(|(id, queue)| queue.is_stream() && self.super_stream_of(*id).is_none()).into_iter().collect()
     }
 
+    /// If a name belongs both to a super stream and to a partition of another one: the name of that other super stream,
+    /// and the name of the first partition of its own.
+    #[must_use]
+    pub fn shared_name(&self, vhost: &str, name: &str) -> Option<(&str, &str)> {
+        let contents = self.vhosts.get(vhost).filter(|contents| contents.exchanges.contains_key(name))?;
+        let other = self.super_stream_of(*contents.queues.get(name)?).filter(|other| *other != name)?;
+        let (_, _, first) = self.ordered_bindings(vhost, name).min_by_key(|(order, id, _)| (*order, *id))?;
+        Some((other, &first.name))
+    }
+
     /// The names of a virtual host's topics.
     #[must_use]
     pub fn topic_names(&self, vhost: &str) -> BTreeSet<&str> {
@@ -132,8 +169,16 @@ impl State {
     ) -> Result<Outcome, Refusal> {
         match command {
             SuperStreamCommand::AddPartitions { name, existing, partitions } => {
-                self.add_streams(name, *existing as usize, partitions, changes)?;
+                self.add_streams(name, *existing as usize, partitions, &[], changes)?;
             }
+            SuperStreamCommand::DeclareAssigned { declare, replicas } => {
+                return self.declare_assigned(declare, replicas, changes);
+            }
+            SuperStreamCommand::AddAssigned { name, existing, partitions, replicas } => {
+                self.add_streams(name, *existing as usize, partitions, replicas, changes)?;
+            }
+            SuperStreamCommand::Reassign { stream, replicas } => self.reassign(*stream, replicas, changes)?,
+            SuperStreamCommand::CancelReassignment(stream) => self.cancel_reassignment(*stream, changes)?,
             SuperStreamCommand::Delete { vhost, name, partitions } => {
                 let current: Vec<_> = self.super_stream(vhost, name).into_iter().map(|(id, _)| id).collect();
                 // A proposal is repeated if its first answer is late.
@@ -163,11 +208,12 @@ impl State {
             if !queue.is_stream() || !streams::is_stream(arguments) {
                 return Err(Refusal::Argument(format!("{} is not a stream", queue.resource())));
             }
-            streams::check_arguments(&queue.resource(), arguments).map(|()| (id, Arc::new(arguments.clone())))
+            streams::check_arguments(&queue.resource(), arguments)?;
+            Ok((id, Arc::new(arguments.clone()), self.plan_with(queue, arguments)))
         };
-        for (id, arguments) in changed.iter().map(check).collect::<Result<Vec<_>, _>>()? {
+        for (id, arguments, plan) in changed.iter().map(check).collect::<Result<Vec<_>, _>>()? {
             self.amend(id, changes, |queue, _| queue.arguments = arguments);
-            self.replan(id, changes);
+            self.set_plan(id, plan, changes);
         }
         Ok(())
     }
@@ -177,6 +223,7 @@ impl State {
         name: &str,
         existing: usize,
         partitions: &[(DeclareQueue, String)],
+        replicas: &[Vec<NodeId>],
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let Some((DeclareQueue { vhost, owner, .. }, _)) = partitions.first() else {
@@ -200,7 +247,7 @@ impl State {
         if last.is_none() && self.check_declare_exchange(&exchange)? {
             return Err(Refusal::InUse(Resource::exchange(vhost, name)));
         }
-        self.create_streams(partitions.iter().map(|(declare, _)| declare), changes)?;
+        self.create_streams(partitions.iter().map(|(declare, _)| declare), replicas, changes)?;
         // The checks above cover all refusals of the remaining steps.
         if last.is_none() {
             self.declare_exchange(&exchange, changes)?;
@@ -223,16 +270,21 @@ impl State {
         Ok(())
     }
 
-    /// Creates all of these streams or none.
+    /// Creates all of these streams or none. `replicas` has the nodes of each, or is empty.
     fn create_streams<'a>(
         &mut self,
         streams: impl Iterator<Item = &'a DeclareQueue>,
+        replicas: &[Vec<NodeId>],
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let (last_queue, reported) = (self.last_queue, changes.len());
         let mut created = Vec::new();
-        for declare in streams {
-            let refusal = match self.declare_queue(declare, changes) {
+        for (nth, declare) in streams.enumerate() {
+            let outcome = match replicas.get(nth) {
+                Some(replicas) => self.declare_assigned(declare, replicas, changes),
+                None => self.declare_queue(declare, changes),
+            };
+            let refusal = match outcome {
                 Ok(Outcome::Queue { queue, created: true }) => {
                     created.push(queue);
                     continue;

@@ -32,8 +32,8 @@ use super::unclean::Takeover;
 /// moves of replicas between nodes, patterns in PCRE syntax, commands for super streams, and the optional prefix
 /// `rabbit@` in the node lists of policies.
 ///
-/// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links, and
-/// `min-in-sync` for quorum queues and streams.
+/// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links,
+/// `min-in-sync` for quorum queues and streams, and replicas that clients assign.
 pub const VERSION: u32 = 9;
 
 /// The first version whose nodes can read storage format 4.
@@ -129,6 +129,12 @@ impl State {
     /// Whether every node knows [`crate::Command::Conditional`] and [`crate::Command::ChangePolicies`].
     #[must_use]
     pub const fn has_atomic_updates(&self) -> bool {
+        self.version >= 9
+    }
+
+    /// Whether every node supports the assignment of a stream's replicas, and its own minimum of in-sync replicas.
+    #[must_use]
+    pub const fn assigns_replicas(&self) -> bool {
         self.version >= 9
     }
 

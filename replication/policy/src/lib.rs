@@ -283,6 +283,8 @@ pub enum MinInSync {
     /// More than half of the replicas.
     #[default]
     Majority,
+    /// A majority, or this many if that is fewer. Streams ask for it; policies cannot. Since version 9 of the catalog.
+    MajorityUpTo(u32),
 }
 
 impl MinInSync {
@@ -293,6 +295,7 @@ impl MinInSync {
         match self {
             Self::Count(n) => n.max(1),
             Self::Majority => replicas / 2 + 1,
+            Self::MajorityUpTo(n) => n.clamp(1, replicas / 2 + 1),
         }
     }
 }
@@ -309,6 +312,9 @@ pub enum Leaders {
     First,
     /// The primary of the group ([`Plan::group`]).
     Primary,
+    /// The first of the nodes that a client has assigned. Rebalances leave the replicas on these nodes. Policies
+    /// cannot ask for it. Since version 9 of the catalog.
+    Assigned,
 }
 
 /// The effective policy settings of one queue.
@@ -503,6 +509,7 @@ impl Plan {
                     Leaders::Balanced => "the initial leader is the node that leads the fewest queues",
                     Leaders::ClientLocal => "the initial leader is the node of the declaring client",
                     Leaders::First | Leaders::Primary => "the initial leader is the first running node in the list",
+                    Leaders::Assigned => "a client has assigned the nodes, and the first is the preferred leader",
                 },
                 self.confirm_phrase(),
                 self.min_in_sync,
@@ -560,6 +567,7 @@ impl fmt::Display for MinInSync {
         match self {
             Self::Count(n) => n.fmt(f),
             Self::Majority => f.write_str("a majority of the replicas"),
+            Self::MajorityUpTo(n) => write!(f, "{n}, or a majority of the replicas if that is fewer"),
         }
     }
 }

@@ -96,6 +96,18 @@ pub enum Action<'a> {
 /// [`Principal::resolve`].
 #[must_use]
 pub fn permits(catalog: &State, principal: &Principal, vhost: &str, action: Action<'_>) -> bool {
+    let may = |action: Action<'_>| is_granted(catalog, principal, vhost, action);
+    let Action::Use(verb, resource) = action else { return may(action) };
+    // If the topic `orders-1` exists beside partition 1 of `orders`, the patterns for both topics match this name. A
+    // second name of the resource's own topic tells which of them the principal was given.
+    may(action)
+        && catalog.shared_name(vhost, resource.name()).is_none_or(|(super_stream, partition)| match resource {
+            Resource::Queue { .. } => may(Action::Use(verb, &Resource::exchange(vhost, super_stream))),
+            Resource::Exchange { .. } => may(Action::Use(verb, &Resource::queue(vhost, partition))),
+        })
+}
+
+fn is_granted(catalog: &State, principal: &Principal, vhost: &str, action: Action<'_>) -> bool {
     let Principal::User(identity) = principal else { return true };
     let (user, (_, authorizer)) = (&identity.name, identity.backends());
     let grants = identity.grants.as_ref().filter(|_| authorizer == Backend::Oauth);

@@ -93,7 +93,8 @@ pub trait Broker: QueueAccess {
     /// vhosts and users with a limit are counted.
     fn usage_elsewhere(&self) -> Usage;
 
-    /// The advertised addresses of the live nodes that have this listener, including this node, ordered by node.
+    /// The advertised addresses of the live nodes that have this listener, including this node, ordered by node. While
+    /// this node reaches no majority, the nodes that it has lost contact with are included.
     fn endpoints(&self, _listener: &str) -> Vec<Endpoint> {
         Vec::new()
     }

@@ -34,7 +34,7 @@ fn definition(policy: &Policy) -> Vec<String> {
             let leaders = match mirror.leaders {
                 Leaders::Balanced => "balanced",
                 Leaders::ClientLocal => "client-local",
-                Leaders::First | Leaders::Primary => "first",
+                Leaders::First | Leaders::Primary | Leaders::Assigned => "first",
             };
             definition.push(format!("{}; in sync at least {}; leaders {leaders}", mirror.replicas, mirror.min_in_sync));
             let (after, after_stop) = (mirror.unclean_after, mirror.unclean_after_stop);

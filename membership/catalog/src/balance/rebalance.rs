@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use warren_policy::{Placement, Replicas};
+use warren_policy::{Leaders, Placement, Replicas};
 use warren_replication::types::{NodeId, QueueId};
 
 use super::QueueMove;
@@ -152,7 +152,8 @@ impl State {
         // The policy, or the queue's other replicas, may have changed since the move was planned.
         let is_allowed = self.queue(id).is_some_and(|queue| {
             let after: Vec<_> = queue.target.iter().filter(|node| !step.drop.contains(node)).chain(&step.add).collect();
-            let is_free = matches!(queue.plan.placement, Placement::Mirrored(Replicas::Count(_)));
+            let is_free = matches!(queue.plan.placement, Placement::Mirrored(Replicas::Count(_)))
+                && queue.plan.leaders != Leaders::Assigned;
             (is_free || step.drop.is_empty())
                 && after.len() == queue.target.len()
                 && self.shared_zones(&after) <= self.shared_zones(&queue.target.iter().collect::<Vec<_>>())

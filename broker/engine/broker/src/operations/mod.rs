@@ -3,6 +3,7 @@
 //!
 //! - `access.rs`: a principal in one virtual host, which every operation needs
 //! - `topology.rs`: declaring, deleting, binding; `topics.rs`: streams and super streams
+//! - `replicas.rs`: assigning and moving the replicas of topics, and electing their leaders
 //! - `publish.rs`: the authorization and routing of messages; `routes.rs`: the route cache
 //! - `consume.rs`: the validation of consumers; `selectors.rs`: the selectors of consumers and queues
 //! - `mqtt.rs`: the permissions of MQTT topics and filters
@@ -11,6 +12,7 @@ mod access;
 mod consume;
 mod mqtt;
 mod publish;
+mod replicas;
 mod routes;
 mod selectors;
 mod topics;
@@ -21,6 +23,7 @@ use warren_catalog::Refusal;
 pub use access::{Access, Visitor};
 pub use consume::{Consuming, Granted, not_for_streams};
 pub use publish::{Destinations, PublishRouter, PublishSource};
+pub use replicas::Election;
 pub use routes::RouteCache;
 pub use selectors::{SELECTOR, queue_selector};
 pub use topics::{MAX_TOPIC_PARTITIONS, NewPartition, Partition, Topic, TopicError};

@@ -60,6 +60,11 @@ impl Partition {
         &self.assignment.replicas
     }
 
+    /// The nodes whose replicas are not in sync, but have all committed messages and may therefore lead.
+    pub fn eligible(&self) -> impl Iterator<Item = NodeId> {
+        self.assignment.eligible.iter().map(|member| member.node)
+    }
+
     /// The nodes whose replicas are in sync.
     pub fn in_sync(&self) -> impl Iterator<Item = NodeId> {
         self.assignment.isr.iter().map(|member| member.node)
@@ -117,6 +122,11 @@ fn check_name(name: &str) -> Result<(), TopicError> {
 fn check_count(requested: usize, min: usize) -> Result<(), TopicError> {
     let is_valid = (min..=MAX_TOPIC_PARTITIONS).contains(&requested);
     if is_valid { Ok(()) } else { Err(TopicError::InvalidPartitions { requested, min }) }
+}
+
+fn add_partitions(name: &str, existing: usize, partitions: Vec<(DeclareQueue, String)>) -> Command {
+    let (name, existing) = (name.to_owned(), existing as u32);
+    Command::SuperStream(SuperStreamCommand::AddPartitions { name, existing, partitions })
 }
 
 fn snapshot(name: &str, partitions: &[(QueueId, &Queue)]) -> Option<Topic> {
@@ -178,10 +188,11 @@ impl Operations<'_> {
     }
 
     /// Creates a stream if `partitions` is 1, and otherwise a super stream with the partitions `NAME-0`, `NAME-1` and
-    /// so on. `arguments` are those of `queue.declare`, and `live` is [`crate::ports::CatalogAccess::live`].
+    /// so on. If a partition of another topic has the name, the new topic is a super stream in either case.
+    /// `arguments` are those of `queue.declare`, and `live` is [`crate::ports::CatalogAccess::live`].
     ///
     /// # Errors
-    /// See [`TopicError`].
+    /// See [`TopicError`]. A policy must not contradict the replication that `arguments` ask for.
     pub fn create_topic(
         &self,
         name: &str,
@@ -190,15 +201,38 @@ impl Operations<'_> {
         live: &[Process],
     ) -> Result<Command, TopicError> {
         check_count(partitions, 1)?;
-        if partitions > 1 {
-            let partitions: Vec<_> = (0..partitions).map(|index| NewPartition::with_key(name, index)).collect();
-            return self.create_super_stream(name, &partitions, arguments, live);
+        let queue = self.catalog.queue_named(&self.access.vhost, name).ok();
+        let is_partition = queue.is_some_and(|(id, _)| self.catalog.super_stream_of(id).is_some());
+        let check = |declare: &DeclareQueue| self.catalog.check_replication(declare).map_err(OperationError::from);
+        if partitions == 1 && !is_partition {
+            let declare = self.new_stream(name, arguments, live)?;
+            if self.super_stream(name).is_some() {
+                return Err(TopicError::Exists(self.access.exchange(name)));
+            }
+            check(&declare)?;
+            return Ok(Command::DeclareQueue(declare));
         }
-        let command = self.create_stream(name, arguments, live)?;
-        match self.super_stream(name) {
-            Some(_) => Err(TopicError::Exists(self.access.exchange(name))),
-            None => Ok(command),
+        self.check_new_exchange(name)?;
+        if self.topic(name).is_some() {
+            return Err(TopicError::Exists(self.access.queue(name)));
         }
+        let added: Vec<_> = (0..partitions).map(|index| self.free_partition(name, index)).collect();
+        let partitions = self.new_partitions(name, &added, arguments, live)?;
+        partitions.iter().try_for_each(|(declare, _)| check(declare))?;
+        Ok(add_partitions(name, 0, partitions))
+    }
+
+    /// The partition `TOPIC-INDEX`. If a queue or another topic has that name, the index gets leading zeros, so that
+    /// the patterns of permissions and policies for the topic still match it, and those for the other topic do not.
+    fn free_partition(&self, topic: &str, index: usize) -> NewPartition {
+        let mut partition = NewPartition::with_key(topic, index);
+        let is_taken = |name: &str| {
+            self.catalog.queue_named(&self.access.vhost, name).is_ok() || self.super_stream(name).is_some()
+        };
+        while partition.stream.len() <= MAX_NAME && is_taken(&partition.stream) {
+            partition.stream.insert(topic.len() + 1, '0');
+        }
+        partition
     }
 
     /// Creates a stream. If another client wins a race for the name, the outcome of the command has `created: false`.
@@ -225,7 +259,7 @@ impl Operations<'_> {
         if self.stream(name).is_some() {
             return Err(TopicError::Exists(self.access.queue(name)));
         }
-        self.add_partitions(name, 0, partitions, arguments, live)
+        Ok(add_partitions(name, 0, self.new_partitions(name, partitions, arguments, live)?))
     }
 
     /// Adds partitions until the topic has `total`. They get the arguments of partition 0. A plain stream becomes
@@ -243,22 +277,25 @@ impl Operations<'_> {
             self.check_topic(&topic, Verb::Write)?;
         }
         self.access.check(self.catalog, Verb::Configure, &self.access.exchange(name))?;
-        let added: Vec<_> = (existing..total).map(|index| NewPartition::with_key(name, index)).collect();
-        self.add_partitions(name, existing, &added, &topic.partitions[0].arguments, live)
+        let added: Vec<_> = (existing..total).map(|index| self.free_partition(name, index)).collect();
+        Ok(add_partitions(name, existing, self.new_partitions(name, &added, &topic.partitions[0].arguments, live)?))
     }
 
     /// Changes the arguments of all partitions of a topic.
     ///
     /// # Errors
-    /// The user may not configure the topic.
+    /// The user may not configure the topic, or a policy needs more replicas in sync than the new arguments ask for.
     pub fn alter_topic(&self, topic: &Topic, alter: impl Fn(&mut Arguments)) -> Result<Command, OperationError> {
         self.check_topic(topic, Verb::Configure)?;
         let altered = |partition: &Partition| {
             let mut arguments = Arguments::clone(&partition.arguments);
             alter(&mut arguments);
-            (partition.stream.clone(), arguments)
+            let (_, stream) = self.catalog.queue_named(&self.access.vhost, &partition.stream)?;
+            self.catalog.check_new_minimum(stream, &arguments)?;
+            Ok((partition.stream.clone(), arguments))
         };
-        let (vhost, streams) = (self.access.vhost.clone(), topic.partitions.iter().map(altered).collect());
+        let streams = topic.partitions.iter().map(altered).collect::<Result<_, OperationError>>()?;
+        let vhost = self.access.vhost.clone();
         Ok(Command::SuperStream(SuperStreamCommand::SetArguments { vhost, streams }))
     }
 
@@ -311,14 +348,13 @@ impl Operations<'_> {
     }
 
     /// Needs the same permissions as declaring and binding each stream.
-    fn add_partitions(
+    fn new_partitions(
         &self,
         name: &str,
-        existing: usize,
         added: &[NewPartition],
         arguments: &Arguments,
         live: &[Process],
-    ) -> Result<Command, TopicError> {
+    ) -> Result<Vec<(DeclareQueue, String)>, TopicError> {
         self.access.check(self.catalog, Verb::Read, &self.access.exchange(name))?;
         let declare = |NewPartition { stream, binding_key }: &NewPartition| {
             if binding_key.len() > MAX_NAME {
@@ -327,9 +363,7 @@ impl Operations<'_> {
             self.access.check(self.catalog, Verb::Write, &self.access.queue(stream))?;
             Ok((self.new_stream(stream, arguments, live)?, binding_key.clone()))
         };
-        let partitions = added.iter().map(declare).collect::<Result<_, _>>()?;
-        let (name, existing) = (name.to_owned(), existing as u32);
-        Ok(Command::SuperStream(SuperStreamCommand::AddPartitions { name, existing, partitions }))
+        added.iter().map(declare).collect()
     }
 
     fn new_stream(&self, name: &str, arguments: &Arguments, live: &[Process]) -> Result<DeclareQueue, TopicError> {

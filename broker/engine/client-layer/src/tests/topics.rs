@@ -3,7 +3,7 @@
 use warren_broker::auth::Identity;
 use warren_broker::operations::{Access, OperationError, Operations, TopicError};
 use warren_broker::ports::{CatalogAccess, ProposalError};
-use warren_catalog::{Arguments, Command, Owner, Permissions, Refusal, VERSION, VhostLimits};
+use warren_catalog::{Arguments, Command, Owner, Permissions, Refusal, VERSION, Verb, VhostLimits};
 use warren_fake_broker::PROCESS;
 
 use super::Node;
@@ -49,7 +49,7 @@ async fn a_stream_grows_into_a_super_stream_and_keeps_its_id() {
     assert_eq!(node.operate("guest", |it| it.topic("b-0")), None);
     let shrunk = node.operate("guest", |it| it.grow_topic("a", 3, &[PROCESS]));
     assert_eq!(shrunk, Err(TopicError::InvalidPartitions { requested: 3, min: 4 }));
-    for (name, partitions) in [("a", 1), ("a", 2), ("b", 1), ("b-0", 1), ("q", 1)] {
+    for (name, partitions) in [("a", 1), ("a", 2), ("b", 1), ("q", 1)] {
         assert!(matches!(node.create("guest", name, partitions), Err(TopicError::Exists(_))), "{name}");
     }
     let delete = node.operate("guest", |it| it.delete_topic("a")).unwrap();
@@ -87,4 +87,56 @@ async fn every_partition_needs_the_permission() {
     assert!(node.create("guest", "a", 2).is_ok());
     assert!(is_refused(node.create("guest", "a", 3)));
     assert!(is_refused(node.operate("guest", |it| it.delete_topic("b"))));
+}
+
+#[tokio::test]
+async fn topics_that_are_named_like_partitions_coexist_in_any_order() {
+    let names = ["a", "a-0", "a-1", "a-01", "a-1-0", "a-1-1"];
+    for seed in 0..200_usize {
+        let node = Node::with_topics();
+        let mut order = names;
+        (1..order.len()).for_each(|nth| order.swap(nth, (seed * 7919 + nth * 31) / nth % (nth + 1)));
+        for (nth, name) in order.iter().enumerate() {
+            node.broker.agree(node.create("guest", name, 1 + (seed >> nth & 1)).unwrap());
+        }
+        let before = node.operate("guest", |it| it.topics());
+        for name in order {
+            node.broker.agree(node.operate("guest", |it| it.grow_topic(name, 3, &[PROCESS])).unwrap());
+            assert!(matches!(node.create("guest", name, 1), Err(TopicError::Exists(_))), "{name}");
+        }
+        let after = node.operate("guest", |it| it.topics());
+        assert_eq!(after.len(), names.len());
+        for (before, after) in before.iter().zip(&after) {
+            assert!(before.id == after.id && after.partitions.starts_with(&before.partitions), "{after:?}");
+        }
+        for (nth, name) in order.iter().enumerate() {
+            node.broker.agree(node.operate("guest", |it| it.delete_topic(name)).unwrap());
+            let left = node.operate("guest", |it| it.topics());
+            assert!(left.len() == names.len() - nth - 1 && left.iter().all(|topic| after.contains(topic)));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_shared_name_does_not_open_the_other_topic() {
+    let node = Node::with_topics();
+    for (name, partitions) in [("a-2", 2), ("a", 3), ("a-1", 1)] {
+        node.broker.agree(node.create("guest", name, partitions).unwrap());
+    }
+    assert_eq!(node.topics(), ["a=a-0,a-1,a-02", "a-1=a-1-0", "a-2=a-2-0,a-2-1"]);
+    for own in ["a", "a-1", "a-2"] {
+        let pattern = || warren_catalog::Pattern::new(format!(r"^{own}(-\d+)?$"));
+        let permissions = Permissions { configure: pattern(), write: pattern(), read: pattern() };
+        node.broker.agree(Command::SetPermissions { user: "guest".to_owned(), vhost: "/".to_owned(), permissions });
+        node.operate("guest", |it| {
+            for topic in it.topics() {
+                for partition in &topic.partitions {
+                    let may = it.access.check(it.catalog, Verb::Read, &it.access.queue(&partition.stream)).is_ok();
+                    assert_eq!(may, topic.name == own, "{own} reads {}", partition.stream);
+                }
+                let may = it.access.check(it.catalog, Verb::Write, &it.access.exchange(&topic.name)).is_ok();
+                assert_eq!(may, topic.name == own, "{own} publishes to {}", topic.name);
+            }
+        });
+    }
 }

@@ -161,11 +161,11 @@ impl Planner {
         let is_free = is_settled
             && matches!(queue.plan.leaders, Leaders::Balanced | Leaders::ClientLocal)
             && replicas.contains(&old_leader);
-        // If a policy names its preferred leader, that node leads again, or else the next one in the list that can.
+        // If there is a preferred leader, that node leads again, or else the next one in the list that can.
         let can_lead =
             |host: &usize| *host == old_leader || (self.hosts[*host].is_available && !lagging.contains(host));
-        let first =
-            replicas.iter().copied().find(can_lead).filter(|_| is_settled && queue.plan.leaders == Leaders::First);
+        let is_ordered = matches!(queue.plan.leaders, Leaders::First | Leaders::Assigned);
+        let first = replicas.iter().copied().find(can_lead).filter(|_| is_settled && is_ordered);
         Some(Item {
             id,
             leader: first.unwrap_or(old_leader),

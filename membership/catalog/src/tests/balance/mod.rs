@@ -1,6 +1,7 @@
 //! A model of a cluster around the catalog: leaders synchronize their mirrors and hand over, and the
 //! controller proposes its steps. After every command it checks that no move has cost an in-sync replica.
 
+mod assigned;
 mod departure;
 mod failures;
 mod partitions;
