@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_policy::{Leaders, Placement, Plan, Replicas};
+use warren_policy::{Leaders, Placement, Plan, QueueType, Replicas};
 use warren_replication::plural;
 use warren_replication::types::{NodeId, QueueId};
 
@@ -53,13 +53,6 @@ fn with_size(arguments: &Arguments, size: Option<Value>) -> Arguments {
     arguments
 }
 
-fn refused_by(plan: &Plan, demand: impl std::fmt::Display) -> Refusal {
-    Refusal::Policy(match &plan.policy {
-        Some(name) => format!("policy '{name}' {demand}"),
-        None => format!("an operator policy {demand}"),
-    })
-}
-
 impl State {
     /// The nodes that count for the replicas of a new stream, including those that are down or drained.
     pub fn hosts(&self) -> impl Iterator<Item = &Node> {
@@ -70,6 +63,15 @@ impl State {
     #[must_use]
     pub fn reassignment(&self, stream: QueueId) -> Option<&Reassignment> {
         self.reassignments.get(&stream)
+    }
+
+    /// A refusal that names the policy which decides a stream's replication.
+    fn refused_by_policy(&self, stream: &Resource, demand: impl std::fmt::Display) -> Refusal {
+        let (Resource::Queue { vhost, name } | Resource::Exchange { vhost, name }) = stream;
+        let regular = self.policies.matching(vhost, name, QueueType::Stream).take(1);
+        let mut policies = regular.chain(self.policies.operators(vhost, name, QueueType::Stream));
+        let policy = policies.find(|policy| policy.mode.is_some()).map_or("default", |policy| &policy.name);
+        Refusal::Policy(format!("policy '{policy}' {demand}"))
     }
 
     /// How many replicas a plan has in this cluster.
@@ -109,9 +111,8 @@ impl State {
     fn check_minimum(&self, plan: &Plan, stream: &Resource, arguments: &Arguments) -> Result<(), Refusal> {
         let needed = plan.min_in_sync.of(self.replica_count(plan));
         match streams::min_in_sync(arguments).filter(|wanted| *wanted < needed && self.assigns_replicas()) {
-            Some(wanted) => {
-                Err(refused_by(plan, format_args!("needs {needed} replicas of {stream} in sync, not {wanted}")))
-            }
+            Some(wanted) => Err(self
+                .refused_by_policy(stream, format_args!("needs {needed} replicas of {stream} in sync, not {wanted}"))),
             None => Ok(()),
         }
     }
@@ -121,7 +122,7 @@ impl State {
         if count == wanted {
             return Ok(());
         }
-        Err(refused_by(plan, format_args!("gives {stream} {}, not {wanted}", plural(count, "replica"))))
+        Err(self.refused_by_policy(stream, format_args!("gives {stream} {}, not {wanted}", plural(count, "replica"))))
     }
 
     /// Checks that a stream can have its replicas on these nodes, and returns the plan that keeps them there.
@@ -150,7 +151,7 @@ impl State {
             return refuse(&format!("node '{}' {obstacle}", node.name));
         }
         if !is_assignable(plan) {
-            return Err(refused_by(plan, format_args!("chooses the nodes of {stream}")));
+            return Err(self.refused_by_policy(stream, format_args!("chooses the nodes of {stream}")));
         }
         self.check_count(plan, stream, replicas.len())?;
         Ok(Arc::new(Plan { leaders: Leaders::Assigned, ..plan.clone() }))

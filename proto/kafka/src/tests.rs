@@ -77,6 +77,9 @@ fn random_requests_never_panic_and_survive_a_round_trip() {
     check_random_input::<api_versions::Request>();
     check_random_input::<create_topics::Request>();
     check_random_input::<delete_topics::Request>();
+    check_random_input::<describe_topic_partitions::Request>();
+    check_random_input::<elect_leaders::Request>();
+    check_random_input::<alter_partition_reassignments::Request>();
     check_random_input::<describe_configs::Request>();
     check_random_input::<incremental_alter_configs::Request>();
     check_random_input::<join_group::Request>();

@@ -122,6 +122,15 @@ ROWS = [
     row("DeleteTopics (by topic ID)", configure("s"), k.delete_by_id, UNKNOWN_ID, given=(k.topic_id,), changes="queues"),
     row("DeleteTopics (with partitions)", configure("ss", "ss-0", "ss-1"), k.admin("delete", "ss"), UNKNOWN_TOPIC,
         changes="queues exchanges"),
+    row("DescribeTopicPartitions", anything("s"), k.describe_partitions("s"), UNKNOWN_TOPIC),
+    row("DescribeTopicPartitions (all topics)", anything("s"), k.describe_partitions(), HIDDEN, refused=HIDDEN),
+    row("AlterPartitionReassignments", configure("s"), k.reassign(k.as_policymaker), UNKNOWN_TOPIC),
+    row("ElectLeaders", configure("s"), k.elect(k.as_policymaker), UNKNOWN_TOPIC, allowed="ELECTION_NOT_NEEDED"),
+    *(row(f"{api} (without the tag)", [], request(k.client), "CLUSTER_AUTHORIZATION_FAILED",
+          allowed="CLUSTER_AUTHORIZATION_FAILED")
+      for api, request in (("AlterPartitionReassignments", k.reassign), ("ElectLeaders", k.elect))),
+    # A single node has no reassignments; tests/kafka/test_topics.py checks which ones a user sees.
+    row("ListPartitionReassignments", [], call("ListPartitionReassignments", 0, END + k.TIMEOUT + END + END, 5), OK),
     row("DeleteRecords", configure("s"), call("DeleteRecords", 1, partition(pack("q", 1)) + k.TIMEOUT, -2), UNKNOWN_TOPIC,
         changes="start"),
     row("DescribeConfigs", anything("s"), call("DescribeConfigs", 1, array(b"\2" + S + pack("i", -1)) + b"\0", 8),

@@ -4,8 +4,8 @@ import struct
 
 from tests.authorization.protocols.product import declared
 from tests.authorization.protocols.row import Refused, once, require
-from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
-from tests.kafka import wire
+from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER, VERBS
+from tests.kafka import flexible, wire
 from tests.support.cluster import NotYet, eventually
 
 string, array = wire.string, wire.array
@@ -141,6 +141,34 @@ def delete_by_id(t) -> None:
 def admin(method: str, *arguments):
     """One of the client's requests that return only an error code."""
     return lambda t: retried(lambda: check(getattr(client(t), method)(*arguments)))
+
+
+def as_policymaker(t):
+    """A connection of a user who has the tag `policymaker`, and the permissions of the user under test."""
+    name, permissions = f"{t.vhost}-policymaker", t.http("GET", f"permissions/$/{USER}")
+    t.http("PUT", f"users/{name}", {"password": PASSWORD, "tags": "policymaker"})
+    t.callback(t.http, "DELETE", f"users/{name}")
+    t.http("PUT", f"permissions/$/{name}", {verb: permissions[verb] for verb in VERBS})
+    return log_in(t, name, PASSWORD)
+
+
+def reassign(by):
+    """Assigns `s` to the only broker."""
+    broker = lambda t: int.from_bytes(guest(t).call(KEYS["Metadata"], 0, array())[4:8])
+    return lambda t: check(flexible.reassign(by(t), "s", [broker(t)]))
+
+
+def elect(by):
+    return lambda t: check(flexible.elect(by(t), "s"))
+
+
+def describe_partitions(*topics: str):
+    def send(t) -> None:
+        errors = {name: error for name, error, _ in flexible.describe(client(t), topics)[0]}
+        require("s" in errors)
+        check(errors["s"])
+
+    return send
 
 
 def alter(api: str, topic: str, operation: bytes = b""):

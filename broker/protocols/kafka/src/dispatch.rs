@@ -9,7 +9,7 @@ use warren_kafka::{Api, ErrorCode, messages as m};
 
 use crate::error::Fault;
 use crate::session::{Call, Session};
-use crate::{admin, coordinator, fetch, metadata, offsets, produce, producer_id};
+use crate::{admin, coordinator, fetch, metadata, offsets, produce, producer_id, topic_partitions};
 
 /// The levels of Kafka's features: the consumer protocol (KIP-848), and an epoch per transaction (KIP-890).
 const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
@@ -65,6 +65,10 @@ apis! {
     m::create_topics::Request => admin::create_topics,
     m::create_partitions::Request => admin::create_partitions,
     m::delete_topics::Request => admin::delete_topics,
+    m::describe_topic_partitions::Request => topic_partitions::describe,
+    m::alter_partition_reassignments::Request => admin::alter_reassignments,
+    m::list_partition_reassignments::Request => admin::list_reassignments,
+    m::elect_leaders::Request => admin::elect_leaders,
     m::describe_configs::Request => admin::describe_configs,
     m::alter_configs::Request => admin::alter_configs,
     m::incremental_alter_configs::Request => admin::incremental_alter_configs,

@@ -89,7 +89,8 @@ impl From<Refusal> for Failure {
             Refusal::InUse(_) | Refusal::Inequivalent(_) => ErrorCode::TOPIC_ALREADY_EXISTS,
             Refusal::Reserved(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
             Refusal::Argument(_) => ErrorCode::INVALID_CONFIG,
-            Refusal::QueueLimit { .. } | Refusal::Limit(_) => ErrorCode::POLICY_VIOLATION,
+            Refusal::QueueLimit { .. } | Refusal::Limit(_) | Refusal::Policy(_) => ErrorCode::POLICY_VIOLATION,
+            Refusal::Node(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             Refusal::NoReplica(_) => ErrorCode::INVALID_REPLICATION_FACTOR,
             _ => ErrorCode::INVALID_REQUEST,
         };

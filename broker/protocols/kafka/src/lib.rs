@@ -2,7 +2,7 @@
 //!
 //! - `connection/` logs a client in, and runs its requests in order
 //! - `dispatch.rs` lists the APIs; `session.rs` is the state that their handlers share
-//! - `metadata.rs`, `produce.rs`, `fetch.rs` and `offsets.rs` serve producers and consumers
+//! - `metadata.rs`, `topic_partitions.rs`, `produce.rs`, `fetch.rs` and `offsets.rs` serve producers and consumers
 //! - `import.rs` appends the records of a migration
 //! - `exchange.rs` routes records through exchanges
 //! - `coordinator/` serves groups and transactions
@@ -26,6 +26,7 @@ mod session;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::panic)]
 mod tests;
+mod topic_partitions;
 
 use std::sync::Arc;
 

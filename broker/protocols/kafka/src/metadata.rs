@@ -38,7 +38,7 @@ fn rack(endpoint: &Endpoint) -> Option<String> {
 }
 
 pub(crate) async fn metadata(Call { session, version, .. }: Call, request: metadata::Request) -> metadata::Response {
-    let view = View { endpoints: session.endpoints(), session: &session, request: &request };
+    let view = View::new(&session, &request);
     let mut topics = Vec::new();
     match request.topics.as_ref().filter(|named| version > 0 || !named.is_empty()) {
         None => {
@@ -78,14 +78,18 @@ pub(crate) async fn metadata(Call { session, version, .. }: Call, request: metad
 }
 
 /// Describes topics for one request.
-struct View<'a> {
+pub(crate) struct View<'a> {
     session: &'a Session,
     request: &'a metadata::Request,
     endpoints: Vec<Endpoint>,
 }
 
-impl View<'_> {
-    async fn find(&self, wanted: &metadata::RequestTopic) -> Result<metadata::Topic, Failure> {
+impl<'a> View<'a> {
+    pub(crate) fn new(session: &'a Session, request: &'a metadata::Request) -> Self {
+        Self { session, request, endpoints: session.endpoints() }
+    }
+
+    pub(crate) async fn find(&self, wanted: &metadata::RequestTopic) -> Result<metadata::Topic, Failure> {
         let (session, name) = (self.session, wanted.name.as_deref().unwrap_or_default());
         if let Some(exchange) = exchange::find(session, name, wanted.topic_id) {
             return self.describe_exchange(&exchange).await;

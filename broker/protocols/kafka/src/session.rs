@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::task::coop::consume_budget;
 use warren_broker::authorization::Tag;
-use warren_broker::operations::{Access, Operations, Topic};
+use warren_broker::operations::{Access, Operations, Partition, Topic};
 use warren_broker::ports::{Broker, Endpoint};
 use warren_catalog::{Command, Outcome, Owner, State, Verb};
 use warren_client_layer::context::Context;
@@ -116,13 +116,17 @@ impl Session {
     /// Opens one partition of the result of a lookup, if the user has this permission for it.
     pub(crate) async fn open(&self, topic: &Result<Topic, Failure>, index: i32, verb: Verb) -> Result<Stream, Failure> {
         consume_budget().await;
-        let topic = topic.as_ref().map_err(Failure::clone)?;
-        let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index)).ok_or_else(|| {
-            let message = format_args!("topic '{}' has no partition {index}", topic.name);
-            Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
-        })?;
-        Ok(self.streams.open(&partition.stream, verb).await?)
+        Ok(self.streams.open(&partition_of(topic, index)?.stream, verb).await?)
     }
+}
+
+/// One partition of the result of a lookup.
+pub(crate) fn partition_of(topic: &Result<Topic, Failure>, index: i32) -> Result<&Partition, Failure> {
+    let topic = topic.as_ref().map_err(Failure::clone)?;
+    usize::try_from(index).ok().and_then(|index| topic.partitions.get(index)).ok_or_else(|| {
+        let message = format_args!("topic '{}' has no partition {index}", topic.name);
+        Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
+    })
 }
 
 /// Checks that the user may see a topic, which any permission for it allows.

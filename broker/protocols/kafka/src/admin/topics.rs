@@ -1,15 +1,21 @@
 //! CreateTopics, CreatePartitions and DeleteTopics.
 
+use warren_broker::operations::Operations;
 use warren_broker::ports::ProposalError;
-use warren_catalog::{Arguments, Outcome, Refusal, Value};
+use warren_catalog::streams::CLUSTER_SIZE;
+use warren_catalog::{Arguments, Command, Outcome, Refusal, Value};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::{create_partitions, create_topics, delete_topics};
 
 use super::configs::describe_topic;
+use super::reassignments::nodes_of;
 use super::settings::Settings;
 use crate::audit::Audit;
 use crate::error::Failure;
 use crate::session::{Call, Session};
+
+/// How often the creation of streams is planned while other clients take their names.
+const MAX_ATTEMPTS: usize = 20;
 
 /// Applies Kafka's rule to the name of a new topic. Existing streams can be used under any name.
 pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
@@ -27,8 +33,55 @@ pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
     Err(Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
 }
 
-fn no_manual_assignment() -> Failure {
-    Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, "replicas are placed by policies, not by manual assignments")
+fn invalid_assignment(message: impl ToString) -> Failure {
+    Failure::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
+}
+
+/// The brokers of each partition of a new topic; empty if the client leaves the choice to the cluster.
+fn assigned_brokers(wanted: &create_topics::Topic) -> Result<Vec<&[i32]>, Failure> {
+    let mut assignments: Vec<_> = wanted.assignments.iter().collect();
+    if !assignments.is_empty() && (wanted.num_partitions, wanted.replication_factor) != (-1, -1) {
+        let message = "a topic with a replica assignment cannot also have a partition count or a replication factor";
+        return Err(Failure::new(ErrorCode::INVALID_REQUEST, message));
+    }
+    assignments.sort_by_key(|assignment| assignment.partition_index);
+    if !assignments.iter().zip(0..).all(|(assignment, index)| assignment.partition_index == index) {
+        return Err(invalid_assignment("the assigned partitions must be numbered from 0, without gaps or repeats"));
+    }
+    Ok(assignments.into_iter().map(|assignment| &assignment.broker_ids[..]).collect())
+}
+
+/// Puts a command's new partitions on these brokers, if there are any. Each partition needs `factor` of them.
+fn assign(ops: Operations<'_>, command: Command, brokers: &[&[i32]], factor: usize) -> Result<Command, Failure> {
+    if brokers.is_empty() {
+        return Ok(command);
+    }
+    if let Some(other) = brokers.iter().find(|brokers| brokers.len() != factor) {
+        return Err(invalid_assignment(format_args!("each partition needs {factor} brokers, not {}", other.len())));
+    }
+    let replicas = brokers.iter().map(|brokers| nodes_of(ops, brokers)).collect::<Result<Vec<_>, _>>()?;
+    Ok(ops.assign(command, &replicas)?)
+}
+
+/// Proposes the command that `plan` computes. If another client takes one of its names first, the command is planned
+/// again: that client may have created another topic, whose name only a partition would have had.
+async fn create_streams(
+    session: &Session,
+    validate_only: bool,
+    plan: impl Fn(Operations<'_>) -> Result<Command, Failure>,
+) -> Result<(), Failure> {
+    for _ in 0..MAX_ATTEMPTS {
+        let command = session.operate(&plan).await?;
+        if validate_only {
+            return Ok(());
+        }
+        match session.broker().propose(&session.access.user, command).await {
+            Ok(Outcome::Queue { created: false, .. })
+            | Err(ProposalError::Refused(Refusal::Stale(_) | Refusal::InUse(_) | Refusal::Inequivalent(_))) => {}
+            outcome => return Ok(outcome.map(drop)?),
+        }
+    }
+    Err(Failure::new(ErrorCode::REQUEST_TIMED_OUT, "too many concurrent changes: try again"))
 }
 
 /// Creates one topic.
@@ -39,10 +92,9 @@ pub(crate) async fn create(
 ) -> Result<create_topics::TopicResult, Failure> {
     let (name, live) = (&wanted.name, session.broker().live());
     check_name(name)?;
-    if !wanted.assignments.is_empty() {
-        return Err(no_manual_assignment());
-    }
+    let brokers = assigned_brokers(wanted)?;
     let partitions = match wanted.num_partitions {
+        -1 if !brokers.is_empty() => brokers.len() as i32,
         -1 => session.server.config.default_partitions.into(),
         count => count.max(0),
     };
@@ -50,14 +102,20 @@ pub(crate) async fn create(
     let mut arguments = Arguments::new();
     settings.apply(&mut arguments);
     if wanted.replication_factor != -1 {
-        if !usize::try_from(wanted.replication_factor).is_ok_and(|factor| (1..=live.len()).contains(&factor)) {
+        let hosts = session.look_up(|ops| ops.catalog.hosts().count());
+        if !usize::try_from(wanted.replication_factor).is_ok_and(|factor| (1..=hosts).contains(&factor)) {
             let message =
-                format_args!("invalid replication factor {}: expected 1 to {}", wanted.replication_factor, live.len());
+                format_args!("invalid replication factor {}: expected 1 to {hosts}", wanted.replication_factor);
             return Err(Failure::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));
         }
-        arguments.insert("x-initial-cluster-size".to_owned(), Value::I64(wanted.replication_factor.into()));
+        arguments.insert(CLUSTER_SIZE.to_owned(), Value::I64(wanted.replication_factor.into()));
     }
-    let command = session.operate(|ops| ops.create_topic(name, partitions as usize, &arguments, &live)).await?;
+    let assigned = brokers.first().map(|brokers| brokers.len());
+    let plan = |ops: Operations<'_>| {
+        let command = ops.create_topic(name, partitions as usize, &arguments, &live)?;
+        assign(ops, command, &brokers, assigned.unwrap_or_default())
+    };
+    create_streams(session, validate_only, plan).await?;
     let configs = describe_topic(session, &settings).into_iter().map(|config| create_topics::ConfigResult {
         name: config.name,
         value: config.value,
@@ -66,21 +124,11 @@ pub(crate) async fn create(
     });
     let mut result = create_topics::TopicResult {
         num_partitions: partitions,
-        replication_factor: wanted.replication_factor,
+        replication_factor: assigned.map_or(wanted.replication_factor, |factor| factor as i16),
         configs: Some(configs.collect()),
         ..Default::default()
     };
     if !validate_only {
-        match session.broker().propose(&session.access.user, command).await {
-            // Another client has won the race for the name.
-            Ok(Outcome::Queue { created: false, .. }) | Err(ProposalError::Refused(Refusal::Stale(_))) => {
-                return Err(Failure::new(
-                    ErrorCode::TOPIC_ALREADY_EXISTS,
-                    format_args!("topic '{name}' already exists"),
-                ));
-            }
-            outcome => outcome?,
-        };
         let topic = session.topic(name).await?;
         result.topic_id = session.uuid(topic.id);
         result.replication_factor = topic.partitions[0].replicas().len() as i16;
@@ -112,15 +160,14 @@ pub(crate) async fn create_partitions(
 ) -> create_partitions::Response {
     let (mut response, mut audit) = (create_partitions::Response::default(), Audit::new(&session, "CreatePartitions"));
     for create_partitions::Topic { name, count, assignments } in request.topics {
-        let result = async {
-            if assignments.is_some_and(|assignments| !assignments.is_empty()) {
-                return Err(no_manual_assignment());
-            }
-            let live = session.broker().live();
-            let command = session.operate(|ops| ops.grow_topic(&name, count.max(0) as usize, &live)).await?;
-            if request.validate_only { Ok(()) } else { session.propose(command).await.map(drop) }
+        let brokers: Vec<&[i32]> = assignments.iter().flatten().map(|assignment| &assignment.broker_ids[..]).collect();
+        let live = session.broker().live();
+        let plan = |ops: Operations<'_>| {
+            let command = ops.grow_topic(&name, count.max(0) as usize, &live)?;
+            let factor = ops.catalog.topic(&ops.access.vhost, &name).first().map_or(0, |(_, first)| first.target.len());
+            assign(ops, command, &brokers, factor)
         };
-        let (error_code, error_message) = Failure::fields(&result.await);
+        let (error_code, error_message) = Failure::fields(&create_streams(&session, request.validate_only, plan).await);
         if !request.validate_only {
             audit.record(&name, error_code);
         }

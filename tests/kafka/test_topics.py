@@ -1,0 +1,174 @@
+"""The names of topics, their replicas and their leaders."""
+
+import os
+import signal
+import unittest
+
+from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
+from tests.kafka import flexible, wire
+from tests.kafka.harness import KafkaCluster
+from tests.support.cluster import PATIENCE, eventually
+
+POLICY = """
+[[policy]]
+name = "everywhere"
+pattern = "^strict"
+mode = "mirror"
+mirror = { replicas = "all", min-in-sync = 2 }
+"""
+
+
+def error_of(futures: dict) -> int:
+    """The error code of the only result of a request."""
+    [future] = futures.values()
+    try:
+        future.result(PATIENCE)
+    except KafkaException as error:
+        return error.args[0].code()
+    return 0
+
+
+class Topics(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        # On a busy machine, a node would lose the default lease and refuse commands.
+        cls.cluster = cls.enterClassContext(KafkaCluster("cluster.lease=5s"))
+        cls.cluster.nodes[0].apply(POLICY)
+        by_address = {f"{it.host}:{it.port}": it.id for it in cls.cluster.admin.list_topics(timeout=PATIENCE).brokers.values()}
+        cls.brokers = [by_address[cls.cluster.address(node)] for node in cls.cluster.nodes]
+
+    def setUp(self):
+        self.client = self.enterContext(wire.Client(self.cluster.address(self.cluster.nodes[0])))
+
+    def create(self, *arguments, **options) -> int:
+        return error_of(self.cluster.admin.create_topics([NewTopic(*arguments, **options)]))
+
+    def assign(self, topic: str, *replicas: list[int], **options) -> int:
+        return self.create(topic, len(replicas), replica_assignment=list(replicas), **options)
+
+    def partitions(self, topic: str) -> list:
+        found = self.cluster.admin.list_topics(topic, PATIENCE).topics[topic].partitions
+        return [found[index] for index in sorted(found)]
+
+    def placement(self, topic: str) -> list[tuple]:
+        return [(it.leader, it.replicas) for it in self.partitions(topic)]
+
+    def test_topics_may_be_named_like_partitions(self):
+        admin, node = self.cluster.admin, self.cluster.nodes[0]
+        counts = {"orders": 3, "orders-1": 1, "orders-2": 2, "events-2": 1, "events": 3, "audit": 1, "audit-1": 1}
+        for name, count in counts.items():
+            self.assertEqual(self.create(name, count), 0, name)
+        counts["audit"] = 2
+        self.assertEqual(error_of(admin.create_partitions([NewPartitions("audit", 2)])), 0)
+        self.assertEqual(self.create("orders-1", 1), KafkaError.TOPIC_ALREADY_EXISTS)
+        for name, count in counts.items():
+            self.cluster.produce(name, [{"value": f"{name}/{index}", "partition": index} for index in range(count)])
+        for name, count in counts.items():
+            records = self.cluster.consume(name, count, count)
+            self.assertEqual(sorted(it.value().decode() for it in records), [f"{name}/{index}" for index in range(count)])
+
+        streams = lambda vhost: {it["name"]: it["partitions"] for it in node.get(f"/api/stream/super-streams/{vhost}")}
+        self.assertEqual((streams("%2F")["events"], streams("%2F")["orders-1"]),
+                         (["events-0", "events-1", "events-02"], ["orders-1-0"]))
+        node.put("/api/vhosts/copy", {})
+        node.put("/api/definitions/copy", node.get("/api/definitions/%2F"), "POST")
+        self.assertEqual(streams("copy"), streams("%2F"))
+        self.assertEqual(node.status("DELETE", "/api/vhosts/copy"), 204)
+
+        self.assertEqual(error_of(admin.delete_topics(["orders"])), 0)
+        self.assertEqual(self.cluster.consume("orders-1", 1)[0].value(), b"orders-1/0")
+
+    def test_concurrent_creations_do_not_take_each_others_names(self):
+        admins = [AdminClient(self.cluster.config({"bootstrap.servers": self.cluster.address(it)})) for it in self.cluster.nodes]
+        names = [(f"race{n}", f"race{n}-0", f"race{n}-1") for n in range(4)]
+        pending = [admin.create_topics([NewTopic(name, 1 if "-" in name else 2)])
+                   for group in names for admin, name in zip(admins, group, strict=True)]
+        self.assertEqual({error_of(futures) for futures in pending}, {0})
+        self.assertEqual([[len(self.partitions(name)) for name in group] for group in names], [[2, 1, 1]] * 4)
+
+    def test_a_policy_is_neither_overridden_nor_applied_silently(self):
+        self.assertEqual(self.create("strict", 2, 2), KafkaError.POLICY_VIOLATION)
+        self.assertEqual(self.create("strict", 2, 3, config={"min.insync.replicas": "1"}), KafkaError.POLICY_VIOLATION)
+        self.assertEqual(self.assign("strict", self.brokers[:2]), KafkaError.POLICY_VIOLATION)
+        self.assertEqual(self.create("loose", 2, 4), KafkaError.INVALID_REPLICATION_FACTOR)
+        self.assertEqual(self.create("strict", 2, 3), 0)
+        lowered = ConfigEntry("min.insync.replicas", "1", incremental_operation=AlterConfigOpType.SET)
+        request = [ConfigResource("topic", "strict", incremental_configs=[lowered])]
+        self.assertEqual(error_of(self.cluster.admin.incremental_alter_configs(request)), KafkaError.POLICY_VIOLATION)
+        self.assertEqual(flexible.reassign(self.client, "strict", self.brokers[:1]), KafkaError.POLICY_VIOLATION)
+
+    def test_replicas_can_be_assigned(self):
+        a, b, c = self.brokers
+        for replicas in ([[a, a]], [[a, 7]], [[a], [a, b]]):
+            self.assertEqual(self.assign("assigned", *replicas), KafkaError.INVALID_REPLICA_ASSIGNMENT, replicas)
+        self.assertEqual(self.assign("assigned", [c, a], [c, b]), 0)
+        grow = lambda *replicas: error_of(self.cluster.admin.create_partitions([NewPartitions("assigned", 3, list(replicas))]))
+        self.assertEqual((grow([c]), grow([c, b])), (KafkaError.INVALID_REPLICA_ASSIGNMENT, 0))
+        self.assertEqual(self.placement("assigned"), [(c, [c, a]), (c, [c, b]), (c, [c, b])])
+
+    def test_a_reassignment_keeps_the_records(self):
+        a, b, c = self.brokers
+        self.assertEqual(self.assign("moved", [a]), 0)
+        self.assertEqual(flexible.reassign(self.client, "moved", [a, b], may_resize=False), KafkaError.INVALID_REPLICATION_FACTOR)
+        self.assertEqual(flexible.reassign(self.client, "moved", [b, b]), KafkaError.INVALID_REPLICA_ASSIGNMENT)
+        self.assertEqual(flexible.reassign(self.client, "moved", None), KafkaError.NO_REASSIGNMENT_IN_PROGRESS)
+        steps = [[b], [c, a, b], [a, c], [b]]
+        for step, replicas in enumerate(steps):
+            self.assertEqual(flexible.reassign(self.client, "moved", replicas), 0)
+            self.cluster.produce("moved", [{"value": str(step * 50 + n)} for n in range(50)], {"enable.idempotence": True})
+            eventually("reassigned", lambda: not flexible.reassignments(self.client))
+            leads = self.placement("moved")[0][0] == replicas[0]
+            self.assertEqual(flexible.elect(self.client, "moved"), KafkaError.ELECTION_NOT_NEEDED if leads else 0)
+            eventually("led by the first replica", lambda: self.placement("moved") == [(replicas[0], replicas)])
+        self.assertEqual([int(it.value()) for it in self.cluster.consume("moved", 200)], list(range(200)))
+
+    def test_partitions_are_described_in_pages(self):
+        self.assertEqual((self.create("page.a", 3), self.create("page.b", 1), self.create("page.d", 2)), (0, 0, 0))
+        page = lambda cursor: flexible.describe(self.client, ["page.d", "page.c", "page.b", "page.a"], 2, cursor)
+        self.assertEqual(page(None), ([("page.a", 0, [0, 1])], ("page.a", 2)))
+        missing = ("page.c", KafkaError.UNKNOWN_TOPIC_OR_PART, [])
+        self.assertEqual(page(("page.a", 2)), ([("page.a", 0, [2]), ("page.b", 0, [0]), missing], ("page.d", 0)))
+        self.assertEqual(page(("page.d", 0)), ([("page.d", 0, [0, 1])], None))
+        self.assertEqual({error for _, error, _ in page(("other", 0))[0]}, {KafkaError.INVALID_REQUEST})
+        self.assertEqual(flexible.describe(self.client, [], 1, ("page.b", 0)), ([("page.b", 0, [0])], ("page.d", 0)))
+
+    def test_topics_are_managed_and_written_while_a_node_is_down(self):
+        (a, b, c), cluster = self.brokers, self.cluster
+        self.assertEqual(self.assign("pairs", [c, a], [a, c], config={"min.insync.replicas": "1"}), 0)
+        self.assertEqual((self.assign("safe", [a, c]), self.assign("single", [c])), (0, 0))
+        cluster.nodes[2].kill()
+        try:
+            eventually("failed over", lambda: [it.isrs for it in self.partitions("pairs")] == [[a], [a]])
+            cluster.produce("pairs", [{"value": "v", "partition": index} for index in (0, 1)])
+            self.assertEqual([cluster.nodes[0].queue(name)["min_in_sync"] for name in ("pairs-0", "safe")], [1, 2])
+            self.assertEqual(flexible.elect(self.client, "pairs"), KafkaError.PREFERRED_LEADER_NOT_AVAILABLE)
+            self.assertEqual(flexible.elect(self.client, "single", is_unclean=True), KafkaError.ELIGIBLE_LEADERS_NOT_AVAILABLE)
+            self.assertEqual(self.create("changelog", 2, 3), 0)
+            cluster.produce("changelog", [{"value": "v"}])
+
+            self.assertEqual((self.assign("waiting", [a, b]), flexible.reassign(self.client, "waiting", [a, c])), (0, 0))
+            self.assertEqual(flexible.reassignments(self.client), {"waiting": [(0, [a, c, b], [c], [b])]})
+            cluster.add_user("outsider", "^other$", "^other$", "^other$")
+            with wire.Client(cluster.address(cluster.nodes[0])) as outsider:
+                outsider.call(17, 1, wire.string("PLAIN"))
+                outsider.call(36, 1, flexible.int32(16) + b"\0outsider\0secret")
+                self.assertEqual(flexible.reassignments(outsider), {})
+            cluster.produce("waiting", [{"value": "v"}])
+            self.assertEqual((flexible.reassign(self.client, "waiting", None), flexible.reassignments(self.client)), (0, {}))
+            eventually("restored", lambda: self.placement("waiting") == [(a, [a, b])])
+        finally:
+            cluster.restart(cluster.nodes[2])
+        cluster.wait_in_sync("changelog")
+        eventually("elected", lambda: flexible.elect(self.client, "pairs") == 0)
+        eventually("led by the first replica", lambda: self.placement("pairs")[0] == (c, [c, a]))
+        self.assertEqual(len(cluster.consume("pairs", 2, 2)), 2)
+
+    def test_without_its_peers_a_node_still_lists_them(self):
+        alone, *others = self.cluster.nodes
+        for node in others:
+            os.kill(node.pid, signal.SIGSTOP)
+            self.addCleanup(os.kill, node.pid, signal.SIGCONT)
+        eventually("cut off", lambda: sum(it["running"] for it in alone.get("/api/nodes")) == 1)
+        admin = AdminClient(self.cluster.config({"bootstrap.servers": self.cluster.address(alone)}))
+        self.assertEqual(set(admin.list_topics(timeout=PATIENCE).brokers), set(self.brokers))
