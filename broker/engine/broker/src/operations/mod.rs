@@ -23,7 +23,7 @@ use warren_catalog::Refusal;
 pub use access::{Access, Visitor};
 pub use consume::{Consuming, Granted, not_for_streams};
 pub use publish::{Destinations, PublishRouter, PublishSource};
-pub use replicas::Election;
+pub use replicas::{Election, PLACEMENT_TAG};
 pub use routes::RouteCache;
 pub use selectors::{SELECTOR, queue_selector};
 pub use topics::{MAX_TOPIC_PARTITIONS, NewPartition, Partition, Topic, TopicError};

@@ -8,6 +8,10 @@ use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 use super::{OperationError, Operations, Partition};
 use crate::authorization::Tag;
 
+/// The tag that a user needs, besides the configure permission, to move the replicas and leaders of existing topics.
+/// Moves load the whole cluster, and a user with this tag can also cause them through a policy.
+pub const PLACEMENT_TAG: Tag = Tag::Policymaker;
+
 /// The possibility of making a stream's first replica its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Election {
@@ -45,19 +49,6 @@ impl Operations<'_> {
             _ => return Err(Refusal::Node("each new partition needs exactly one list of replicas".to_owned())),
         };
         Ok(Command::SuperStream(assigned))
-    }
-
-    /// Checks that the user may move the replicas and leaders of existing topics. That loads the whole cluster, so it
-    /// needs the tag with which the user could do the same through a policy.
-    ///
-    /// # Errors
-    /// [`OperationError::AccessRefused`].
-    pub fn check_placement(&self) -> Result<(), OperationError> {
-        if self.access.principal().has(self.catalog, Tag::Policymaker) {
-            return Ok(());
-        }
-        let user = &self.access.user;
-        Err(OperationError::AccessRefused(format!("user '{user}' needs the tag 'policymaker' to move partitions")))
     }
 
     /// Moves a partition to these nodes. With `None`, it cancels the partition's reassignment.
@@ -106,7 +97,9 @@ impl Operations<'_> {
     }
 
     fn movable(&self, partition: &Partition) -> Result<(QueueId, &Queue), OperationError> {
-        self.check_placement()?;
+        if !self.access.principal().has(self.catalog, PLACEMENT_TAG) {
+            return Err(OperationError::AccessRefused(format!("user '{}' may not move partitions", self.access.user)));
+        }
         self.access.check(self.catalog, Verb::Configure, &self.access.queue(&partition.stream))?;
         Ok(self.catalog.queue_named(&self.access.vhost, &partition.stream)?)
     }

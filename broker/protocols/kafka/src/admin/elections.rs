@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
-use warren_broker::operations::{Election, Partition};
+use warren_broker::operations::{Election, PLACEMENT_TAG, Partition};
 use warren_catalog::Command;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::elect_leaders::{PREFERRED, PartitionResult, Request, Response, TopicResult, UNCLEAN};
 use warren_replication::types::{Epoch, NodeId, QueueId};
 
-use super::reassignments::{check_placement, named_or_all};
+use super::reassignments::named_or_all;
 use crate::audit::Audit;
 use crate::error::Failure;
 use crate::session::{Call, Session, partition_of};
@@ -32,7 +32,7 @@ async fn plan(session: &Session, partition: &Partition, kind: i8) -> Result<Hand
         (UNCLEAN, _) => (
             ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
             format!(
-                "an unclean election can lose records: an administrator can force one for stream '{}'",
+                "an unclean election can lose records: run `warren queues elect --unclean` for stream '{}'",
                 partition.stream
             ),
         ),
@@ -61,7 +61,7 @@ async fn completion(session: &Session, (stream, _, to): Handover, deadline: Inst
 
 pub(crate) async fn elect_leaders(Call { session, .. }: Call, request: Request) -> Response {
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.clamp(0, MAX_TIMEOUT) as u64);
-    let (is_named, permitted) = (request.topic_partitions.is_some(), check_placement(&session));
+    let (is_named, permitted) = (request.topic_partitions.is_some(), session.require(PLACEMENT_TAG));
     let named = request.topic_partitions.map(|topics| topics.into_iter().map(|it| (it.topic, it.partitions)));
     // All handovers start before the first is awaited.
     let mut started = Vec::new();

@@ -1,6 +1,6 @@
 //! AlterPartitionReassignments and ListPartitionReassignments.
 
-use warren_broker::operations::{Operations, Partition, Topic};
+use warren_broker::operations::{Operations, PLACEMENT_TAG, Partition, Topic};
 use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
 use warren_kafka::ErrorCode;
@@ -20,13 +20,6 @@ pub(super) fn nodes_of(ops: Operations<'_>, brokers: &[i32]) -> Result<Vec<NodeI
         })
     };
     brokers.iter().map(find).collect()
-}
-
-/// Checks that the user may move partitions at all.
-pub(super) fn check_placement(session: &Session) -> Result<(), Failure> {
-    session
-        .look_up(|ops| ops.check_placement())
-        .map_err(|why| Failure::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, why))
 }
 
 /// The indexes of the partitions that a request names, by topic. If it names none, those of all topics.
@@ -71,7 +64,7 @@ async fn reassign(
 pub(crate) async fn alter_reassignments(Call { session, .. }: Call, request: alter::Request) -> alter::Response {
     let (may_resize, mut audit) =
         (request.allow_replication_factor_change, Audit::new(&session, "AlterPartitionReassignments"));
-    let (error_code, error_message) = Failure::fields(&check_placement(&session));
+    let (error_code, error_message) = Failure::fields(&session.require(PLACEMENT_TAG));
     let mut response = alter::Response {
         allow_replication_factor_change: may_resize,
         error_code,
