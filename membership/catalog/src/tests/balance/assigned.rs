@@ -195,3 +195,12 @@ fn nodes_that_are_down_or_drained_count_for_the_size() {
     cluster.settle();
     assert_eq!([three, four].map(|id| cluster.state.queue(id).unwrap().assignment.isr.len()), [3, 4]);
 }
+
+#[test]
+fn a_reassignment_ends_with_its_vhost() {
+    let mut cluster = Cluster::of(2, 0);
+    let id = cluster.assign("s", &[1]);
+    cluster.reassign(id, &[2]).unwrap();
+    cluster.ok(Command::DeleteVhost { name: "/".into() });
+    assert_eq!(cluster.state.reassignment(id), None);
+}
