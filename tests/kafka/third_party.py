@@ -126,6 +126,21 @@ class Clients(unittest.TestCase):
                                    "--compression-codec", "lz4"),
                    java(TOOLS + "consumer.ConsoleConsumer", *options, "--from-beginning"))
 
+    def test_tools_for_log_directories_producers_quotas_and_the_quorum(self):
+        self.cluster.create("inspected")
+        self.cluster.produce("inspected", [{"value": "x"}] * 3, {"enable.idempotence": True})
+        brokers = json.loads(self.tool("LogDirsCommand", "--describe", "--topic-list", "inspected").splitlines()[-1])["brokers"]
+        self.assertEqual([it["size"] > 0 for broker in brokers for it in broker["logDirs"][0]["partitions"]], [True] * 3)
+        producers = self.tool("TransactionsCommand", "describe-producers", "--topic", "inspected", "--partition", "0")
+        self.assertEqual(dict(zip(*map(str.split, producers.splitlines()), strict=True))["LastSequence"], "2")
+        self.assertEqual(self.tool("MetadataQuorumCommand", "describe", "--replication").count("Follower"), 2)
+        self.cluster.add_user("limited")
+        configs = java("kafka.admin.ConfigCommand", "--bootstrap-server", self.cluster.bootstrap, "--user", "limited")
+        subprocess.run([*configs, "--alter", "--add-config", "producer_byte_rate=1024"], check=True, stdout=subprocess.PIPE)
+        description = subprocess.run([*configs, "--describe"], check=True, stdout=subprocess.PIPE, text=True).stdout
+        for expected in ("producer_byte_rate=1024.0", "SCRAM-SHA-512=iterations=4096"):
+            self.assertIn(expected, description)
+
     def test_administration_tools(self):
         topic = ("--topic", "managed")
         self.tool("TopicCommand", "--create", *topic, "--replication-factor", "3", "--config", "retention.ms=86400000")
