@@ -17,10 +17,13 @@ SERVER_JVM = ("-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMill
 
 
 class ApacheKafka:
-    """Each node is a broker and a controller. `with` starts the nodes, and removes them with their data."""
+    """Each node is a broker and a controller. `with` starts the nodes, and removes them with their data.
 
-    def __init__(self, *settings: str, nodes: int = 3, options=SERVER_JVM):
-        self.settings, self.count, self.options = settings, nodes, options
+    `listeners` has an additional listener for each node.
+    """
+
+    def __init__(self, *settings: str, nodes: int = 3, options=SERVER_JVM, listeners: list[str] | None = None):
+        self.settings, self.count, self.options, self.listeners = settings, nodes, options, listeners
         self.processes: list[subprocess.Popen] = []
 
     def __enter__(self):
@@ -39,9 +42,10 @@ class ApacheKafka:
         voters = ",".join(f"{node}@127.0.0.1:{controller}" for node, (_, controller) in enumerate(ports))
         for node, (broker, controller) in enumerate(ports):
             config = self.data / f"{node}.properties"
+            additional = f",{self.listeners[node]}" if self.listeners else ""
             config.write_text("\n".join([
                 "process.roles=broker,controller", f"node.id={node}", f"controller.quorum.voters={voters}",
-                f"listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}",
+                f"listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}{additional}",
                 "controller.listener.names=CONTROLLER", f"log.dirs={self.data / str(node)}",
                 f"offsets.topic.replication.factor={self.count}", "offsets.topic.num.partitions=3",
                 "group.initial.rebalance.delay.ms=0", "auto.create.topics.enable=false", *self.settings]))

@@ -80,6 +80,8 @@ DELIVERY = Suite("delivery", "Each committed row has one effect while processes 
     DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits --database mariadb',
     DELIVERY_DRILL + " --time 3s --database sqlite",
     'tests/delivery-drill/new-project.sh "$WARREN"'], after=WITH_PROGRAMS)
+KAFKA_MIGRATION = Suite("kafka-migration", "warren migrate from Kafka 4.1 under load, while it and a node are killed", "python kafka",
+                        [Unittest("kafka.migration")])
 FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
              'fuzz/fuzz.sh "${TIME:-4s}" "$@"', lane="timed")
 
@@ -150,6 +152,7 @@ TEST = [
     Suite("manual", "The documentation's links, and the examples of README.md and docs/modes.md", "python manual",
           [LINKS, f'"$PYTHON" -m unittest discover --start-directory tests/docs {UNITTEST_FILTER} "$@"']),
     Suite("kafka", "Kafka's protocol with confluent-kafka, and a comparison with Kafka 4.1's errors", "python", [Unittest("kafka.test_*")]),
+    KAFKA_MIGRATION,
     Suite("stream", "The stream protocol with rstream, and a comparison with RabbitMQ 4.2's recording", "python",
           [python("stream/conformance.py"), Unittest("stream.test_server stream.test_failover")], TWO_THREADS),
     Suite("mqtt", "The normative statements of MQTT 3.1.1 and 5, and Paho while a node is killed", "python",
@@ -181,6 +184,10 @@ SOAK = [
           [python("jms/run.py cases"), python("jms/run.py spring")], TWO_THREADS),
     Suite("kafka-exactly-once", "Kafka Streams, the Java client's transactions, and Kafka's tools for groups", "python kafka",
           [Unittest("kafka.exactly_once", "--verbose")]),
+    dataclasses.replace(KAFKA_MIGRATION, name="soak-kafka-migration", environment={"SOAK": "1"},
+                        purpose="The suite kafka-migration with three Kafka nodes, one of which is killed"),
+    Suite("kafka-mirror-maker", "MirrorMaker 2 from Kafka 4.1 under load, with configs and checkpoints", "python kafka",
+          [Unittest("kafka.mirror_maker", "--verbose")]),
     Suite("kafka-drill", 'Histories of Kafka clients under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")', "python drills",
           [python("kafka/drill.py")]),
     Suite("mqtt-drill", """MQTT's guarantees under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")""", "python",
@@ -289,7 +296,8 @@ GROUPS = {
     "soak": " ".join(suite.name for suite in SOAK),
     "check": "format lint links unit",
     "rust": "rust-tests doctests",
-    "soak-protocols": "jms kafka-exactly-once kafka-drill mqtt-drill upgrade soak-spring soak-delivery",
+    "soak-protocols": "jms kafka-exactly-once soak-kafka-migration kafka-mirror-maker kafka-drill mqtt-drill upgrade soak-spring "
+                      "soak-delivery",
     "pika": "queues failover remote",
     "pika-queues": "queues",
     "pika-failover": "failover",

@@ -1,4 +1,4 @@
-//! `warren migrate`: moves everything from a running RabbitMQ to this cluster.
+//! `warren migrate`: moves everything from a running RabbitMQ to this cluster. `migrate_kafka` handles Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,15 +20,15 @@ use warren_replication::plural;
 
 use super::client::{Client, Target, text_or_file, uri};
 use super::definitions::say_notes;
-use super::{CliError, output};
+use super::{CliError, migrate_kafka, output};
 
-/// Takes everything of a RabbitMQ over: virtual hosts, users, permissions,
-/// parameters, exchanges, queues, bindings, and the messages in the queues. It can
-/// be stopped at any time; run again, it goes on.
+/// Migrates RabbitMQ's definitions and messages, or Kafka's topics, records and offsets. It can be stopped at any time,
+/// and resumes when it is run again.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The URL of RabbitMQ's management API (`http://user:password@host:15672`, or HTTPS), or an exported
-    /// definitions file. `@FILE` reads the URL from a file.
+    /// The URL of RabbitMQ's management API (`http://user:password@host:15672`, or HTTPS), an exported
+    /// definitions file, or Kafka's address (`kafka://user:password@host:9092`, or `kafkas://` for TLS). `@FILE`
+    /// reads the URL from a file.
     #[arg(value_parser = text_or_file)]
     from: String,
     /// RabbitMQ's AMQP URI, `amqp://user:password@host:5672`. [default: the host and user of the management API]
@@ -37,31 +37,59 @@ pub(super) struct Args {
     /// This cluster's AMQP URI. [default: the AMQP address of --node, with the same credentials]
     #[arg(long, value_name = "URI", value_parser = uri)]
     to_amqp: Option<Uri>,
-    /// The file that records progress, so that an interrupted migration can resume.
-    #[arg(long, value_name = "FILE", default_value = "warren-migrate.json")]
+    /// The file that records progress, so that an interrupted migration from RabbitMQ can resume.
+    #[arg(long, value_name = "FILE", default_value = JOURNAL)]
     journal: PathBuf,
     /// The policy file that RabbitMQ's policies are converted to. Review it, then apply it.
-    #[arg(long, value_name = "FILE", default_value = "warren-migrate-policy.toml")]
+    #[arg(long, value_name = "FILE", default_value = POLICY_FILE)]
     policy_file: PathBuf,
     /// Migrate definitions only, and leave the messages in RabbitMQ.
     #[arg(long)]
     no_messages: bool,
-    /// Number of queues to move in parallel.
+    /// Number of queues or partitions to move in parallel.
     #[arg(long, value_name = "COUNT", default_value_t = 8)]
     jobs: usize,
-    /// Maximum unacknowledged messages per queue.
-    #[arg(long, value_name = "COUNT", default_value_t = 1000)]
+    /// Maximum unacknowledged messages per queue of RabbitMQ.
+    #[arg(long, value_name = "COUNT", default_value_t = PREFETCH)]
     prefetch: u16,
+    #[command(flatten)]
+    kafka: migrate_kafka::Args,
     #[command(flatten)]
     target: Target,
 }
 
-/// How often the progress is without_credentials.
+impl Args {
+    /// Whether an option that applies only to RabbitMQ differs from its default.
+    fn has_rabbitmq_options(&self) -> bool {
+        let defaults = (Path::new(JOURNAL), Path::new(POLICY_FILE), PREFETCH);
+        self.from_amqp.is_some()
+            || self.to_amqp.is_some()
+            || self.no_messages
+            || (self.journal.as_path(), self.policy_file.as_path(), self.prefetch) != defaults
+    }
+}
+
+const JOURNAL: &str = "warren-migrate.json";
+const POLICY_FILE: &str = "warren-migrate-policy.toml";
+const PREFETCH: u16 = 1000;
+/// How often the progress is shown.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the journal records how far streams have been copied.
 const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
+    let usage = |problem: &str| Err(CliError::Usage(problem.to_owned()));
+    match migrate::kafka::Address::has_scheme(&args.from) {
+        true if args.has_rabbitmq_options() => usage(
+            "--from-amqp, --to-amqp, --journal, --policy-file, --no-messages and --prefetch apply only to RabbitMQ",
+        ),
+        true => migrate_kafka::run(&args.from, &args.kafka, args.jobs, &args.target),
+        false if args.kafka.is_used() => usage("--to, --cut-over and the selection of topics and groups need kafka://"),
+        false => from_rabbitmq(args),
+    }
+}
+
+fn from_rabbitmq(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::new(&args.target);
     let (all, from) = source(args)?;
     let definitions: Definitions = serde_json::from_value(all.clone()).map_err(|error| {

@@ -21,6 +21,7 @@ mod limit;
 mod list;
 mod manual;
 mod migrate;
+mod migrate_kafka;
 mod mqtt;
 mod node;
 mod output;
@@ -121,7 +122,7 @@ enum Command {
     Site(site::Args),
     /// Manage a standby site: follow another cluster, take over and fail back.
     Standby(standby::Args),
-    /// Migrate definitions and messages from a running RabbitMQ broker.
+    /// Migrate definitions and messages from a running RabbitMQ broker or Kafka cluster.
     Migrate(Box<migrate::Args>),
     /// Write a node's configuration file and the cluster secret.
     Init(init::Args),

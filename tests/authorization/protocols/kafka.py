@@ -46,7 +46,8 @@ row = functools.partial(Row, refused=FORBIDDEN_TOPIC)
 
 def operations(t) -> set[str]:
     response, names = k.guest(t).call(k.KEYS["ApiVersions"], 0, b""), {key: name for name, key in k.KEYS.items()}
-    return {names.get(key, f"API {key}") for key, _, _ in struct.iter_unpack(">hhh", response[6:])}
+    # ApiVersions does not list Warren's own API.
+    return {names.get(key, f"API {key}") for key, _, _ in struct.iter_unpack(">hhh", response[6:])} | {"ImportRecords"}
 
 
 def state(t) -> dict:
@@ -133,6 +134,7 @@ ROWS = [
     row("ListPartitionReassignments", [], call("ListPartitionReassignments", 0, END + k.TIMEOUT + END + END, 5), OK),
     row("DeleteRecords", configure("s"), call("DeleteRecords", 1, partition(pack("q", 1)) + k.TIMEOUT, -2), UNKNOWN_TOPIC,
         changes="start"),
+    row("ImportRecords", configure("ss-1") + write("ss-1"), k.import_records, UNKNOWN_TOPIC, changes="messages"),
     row("DescribeConfigs", anything("s"), call("DescribeConfigs", 1, array(b"\2" + S + pack("i", -1)) + b"\0", 8),
         UNKNOWN_TOPIC),
     row("AlterConfigs", configure("s"), k.alter("AlterConfigs", "s"), UNKNOWN_TOPIC, changes="queues"),

@@ -223,3 +223,5 @@ add_offsets = call("AddOffsetsToTxn", 0, lambda notes: producer(notes) + G, 4)
 commit_in_transaction = on_partition("TxnOffsetCommit", 0, lambda notes: T + G + notes["producer"] + partition(OFFSET))
 produce_in_transaction = on_partition(
     "Produce", 8, lambda notes: T + pack("hi", -1, 30_000) + partition(sized(transactional_batch(notes))))
+import_records = call(
+    "ImportRecords", 0, string("ss") + pack("i", 1) + string("old") + pack("qqq", 0, 0, 1) + sized(wire.batch(wire.record(0))), 0)

@@ -9,10 +9,13 @@
 //!
 //! A message leaves RabbitMQ only when Warren has confirmed it, so the queues themselves hold the
 //! state of the move. An interruption in between can duplicate messages, but never lose them.
+//!
+//! [`kafka`] is the migration from Kafka, which copies instead of moving.
 
 mod definitions;
 mod import;
 mod journal;
+pub mod kafka;
 mod messages;
 mod policies;
 
@@ -48,6 +51,9 @@ pub enum MigrateError {
     /// A request to the cluster's HTTP API failed.
     #[error(transparent)]
     Http(#[from] warren_http_client::ClientError),
+    /// A migration from Kafka cannot continue.
+    #[error(transparent)]
+    Kafka(#[from] kafka::Error),
     /// The journal cannot be read or written, or belongs to another migration.
     #[error("{}: {reason}", path.display())]
     Journal {

@@ -5,18 +5,20 @@ mod connection;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use rand::Rng;
 use warren_amqp_client::ClientError;
-use warren_kafka::batch::{Batch, BatchError, Builder, Record};
+use warren_kafka::ErrorCode;
+use warren_kafka::batch::{BatchError, Builder, Record};
 use warren_kafka::compression::Compression;
 use warren_kafka::messages::{
     consumer_protocol, create_topics, end_txn, fetch, heartbeat, init_producer_id, join_group, offset_commit,
     offset_fetch, produce, sync_group,
 };
+use warren_kafka_client::Error;
 use warren_load::Stamp;
 
-use self::connection::{Kafka, Target};
+use self::connection::{Kafka, Target, cause};
 use super::flow::{Client, Flow, Reader, Session};
 use crate::chaos::ledger::{Delivery, Guarantees, Message};
 
@@ -68,7 +70,10 @@ async fn create_topic(client: Client) -> Result<(), ClientError> {
         .map(|(name, value)| create_topics::Config { name: name.to_owned(), value: Some(value.to_owned()) });
     let topics = vec![create_topics::Topic { name, num_partitions, configs: configs.into(), ..Default::default() }];
     let request = create_topics::Request { topics, ..Default::default() };
-    Kafka::connect(client).await?.call(Target::Any, &request).await.map(drop)
+    match Kafka::connect(client).await?.call(Target::Any, &request).await {
+        Err(error) if cause(&error).and_then(Error::code) == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Ok(()),
+        result => result.map(drop),
+    }
 }
 
 struct Producer {
@@ -210,32 +215,24 @@ impl Cursor {
         data: fetch::PartitionData,
         inspect: &mut impl FnMut(&Client, Record<'_>),
     ) -> Result<(), BatchError> {
-        let mut aborted = data.aborted_transactions.unwrap_or_default();
-        let mut batches = Bytes::from(data.records.unwrap_or_default().0.concat());
-        while !batches.is_empty() {
-            let batch = Batch::split(&mut batches)?;
-            let (base, producer) = (batch.base_offset(), batch.producer_id());
-            let end = base + i64::from(batch.last_offset_delta()) + 1;
-            let has_begun = |it: &fetch::AbortedTransaction| it.producer_id == producer && it.first_offset < end;
-            let records = batch.records()?;
-            let records = records.iter().collect::<Result<Vec<_>, _>>()?;
-            if batch.is_control() {
-                // As in Kafka's Java client, only an abort marker ends an aborted transaction.
-                let is_abort = records.iter().any(|marker| marker.key == Some(&[0; 4]));
-                aborted.retain(|transaction| !(is_abort && has_begun(transaction)));
-            } else if !(batch.is_transactional() && aborted.iter().any(has_begun)) {
-                for record in records {
-                    let offset = base + i64::from(record.offset_delta);
-                    if offset >= self.offset {
-                        // The ledger has one sequence of offsets, so those of the partitions are interleaved.
-                        let offset = offset * i64::from(partitions(client)) + i64::from(self.partition);
-                        client.deliver(record.value.unwrap_or_default(), Delivery::At(offset.cast_unsigned()));
-                        inspect(client, record);
-                    }
+        let fetched = warren_kafka_client::committed(data, self.offset)?;
+        if fetched.is_truncated {
+            return Err(BatchError::Corrupt("the response ends within a batch"));
+        }
+        for batch in &fetched.batches {
+            for record in batch.records()?.iter() {
+                let record = record?;
+                let offset = batch.base_offset() + i64::from(record.offset_delta);
+                if offset >= self.offset {
+                    // The ledger has one sequence of offsets, so those of the partitions are interleaved.
+                    let offset = offset * i64::from(partitions(client)) + i64::from(self.partition);
+                    client.deliver(record.value.unwrap_or_default(), Delivery::At(offset.cast_unsigned()));
+                    inspect(client, record);
                 }
             }
-            self.offset = self.offset.max(end);
+            self.offset = batch.end_offset();
         }
+        self.offset = fetched.next;
         Ok(())
     }
 }

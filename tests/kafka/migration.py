@@ -1,0 +1,242 @@
+"""`warren migrate` from a real Kafka. With SOAK set, Kafka has three nodes, and one of them is killed."""
+
+import os
+import pathlib
+import subprocess
+import tempfile
+import time
+import unittest
+
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import (
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewPartitions,
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialUpsertion,
+)
+from tests.kafka.harness import KafkaCluster, poll
+from tests.kafka.source import Load, configs, contents, create, drain, produce, reader, retried, small_kafka
+from tests.support.certificates import Authority
+from tests.support.cluster import PATIENCE, WARREN, eventually, free_port
+
+KAFKA_NODES = 3 if os.environ.get("SOAK") else 1
+SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
+
+
+def offsets(cluster, group: str, topic: str, partitions: int = 1) -> list:
+    """Each partition's committed offset and metadata."""
+    with reader(cluster, {"group.id": group}) as consumer:
+        wanted = [TopicPartition(topic, index) for index in range(partitions)]
+        return [(it.offset, it.metadata) for it in retried("fetched", lambda: consumer.committed(wanted, PATIENCE))]
+
+
+def commit(cluster, group: str, topic: str, offset: int, metadata: str = "") -> None:
+    with reader(cluster, {"group.id": group}) as consumer:
+        retried("committed", lambda: consumer.commit(offsets=[TopicPartition(topic, 0, offset, metadata)], asynchronous=False))
+
+
+def delete_records(cluster, topic: str, partition: int, before: int) -> None:
+    (deleted,) = cluster.admin.delete_records([TopicPartition(topic, partition, before)]).values()
+    deleted.result()
+
+
+class Migration(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        authority = Authority(cls.directory)
+        keystore = cls.directory / "keystore.pem"
+        keystore.write_text("".join(pathlib.Path(file).read_text() for file in authority.sign("kafka", "/CN=kafka")))
+        ports = [free_port() for _ in range(KAFKA_NODES)]
+        cls.kafka = cls.enterClassContext(small_kafka(
+            "log.retention.hours=100", "log.cleaner.backoff.ms=100", "ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}",
+            "sasl.enabled.mechanisms=SCRAM-SHA-512", f"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={SCRAM}",
+            nodes=KAFKA_NODES, listeners=[f"SASL_SSL://127.0.0.1:{port}" for port in ports]))
+        user = UserScramCredentialUpsertion("reader", ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096), b"p@ss")
+        cls.kafka.admin.alter_user_scram_credentials([user])["reader"].result()
+        cls.warren = cls.enterClassContext(KafkaCluster("kafka.tls-listen=127.0.0.1:0", *authority.node_settings()))
+        cls.warren.add_user("writer")
+        cls.trust = f"cacertfile={authority.certificate}"
+        brokers = ",".join(f"127.0.0.1:{port}" for port in ports)
+        cls.source = f"kafkas://reader:p%40ss@{brokers}?mechanism=SCRAM-SHA-512&{cls.trust}"
+
+    def command(self, *options: str) -> list[str]:
+        nodes = ",".join(self.warren.address(node, "kafka/ssl") for node in self.warren.nodes)
+        return [WARREN, "migrate", self.source, "--to", f"kafkas://writer:secret@{nodes}?mechanism=SCRAM-SHA-256&{self.trust}",
+                *options]
+
+    def start(self, *options: str) -> subprocess.Popen:
+        """Starts a migration. `log` is the file with its output."""
+        with tempfile.NamedTemporaryFile(dir=self.directory, delete=False) as log:
+            process = subprocess.Popen(self.command(*options), stdout=log, stderr=log)
+        process.log = pathlib.Path(log.name)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return process
+
+    def wait(self, process: subprocess.Popen, what: str, condition) -> None:
+        """Waits for a condition while a migration runs."""
+        try:
+            retried(what, lambda: process.poll() is not None or condition())
+        except TimeoutError as error:
+            self.fail(f"{error}\n{process.log.read_text()}")
+        self.assertIsNone(process.poll(), process.log.read_text())
+
+    def wait_for_output(self, process: subprocess.Popen, text: str) -> None:
+        self.wait(process, f"showing '{text}'", lambda: text in process.log.read_text())
+
+    def wait_for_growth(self, process: subprocess.Popen, topic: str) -> None:
+        with reader(self.warren) as consumer:
+            end = lambda: consumer.get_watermark_offsets(TopicPartition(topic, 0), 5)[1]
+            (before,) = retried("bounded", lambda: [end()])
+            self.wait(process, "copying", lambda: end() > before + 20)
+
+    def finish(self, process: subprocess.Popen, status: int) -> str:
+        try:
+            process.wait(2 * PATIENCE)
+        finally:
+            self.assertEqual(process.poll(), status, process.log.read_text())
+        return process.log.read_text()
+
+    def fill_special_topics(self) -> None:
+        """Creates logs that start within a batch, are empty beyond offset 0, have gaps, or have the broker's timestamps."""
+        kafka, hour_ago = self.kafka, int(time.time() - 3600) * 1000
+        create(kafka, "trimmed", 2)
+        records = [{"partition": index % 2, "value": str(index), "timestamp": hour_ago - index} for index in range(20)]
+        produce(kafka, "trimmed", records, {"compression.type": "lz4"})
+        delete_records(kafka, "trimmed", 0, 4)
+        delete_records(kafka, "trimmed", 1, 10)
+        create(kafka, "stamped", config={"message.timestamp.type": "LogAppendTime", "compression.type": "gzip"})
+        produce(kafka, "stamped", [{"value": "", "timestamp": hour_ago, "headers": [("a", None), ("a", b"1")]}, {"key": "k"}])
+        create(kafka, "compacted", config={"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})
+        produce(kafka, "compacted", [{"key": key, "value": key.upper(), "timestamp": hour_ago} for key in "abacb"])
+        produce(kafka, "compacted", [{"key": "c", "timestamp": hour_ago}])
+        # A later timestamp rolls the segment, so that the cleaner can work on it.
+        produce(kafka, "compacted", [{"key": "d", "value": "D"}])
+        eventually("compacted", lambda: [record[1] for record in contents(kafka, "compacted")[1]] == [2, 4, 5, 6])
+
+    def test_a_group_continues_without_a_gap_or_a_repeat_after_a_migration_under_load(self):
+        kafka, warren = self.kafka, self.warren
+        selection = ("--exclude-topics", "guard-.*|ignored", "--exclude-groups", "guard-.*")
+        create(kafka, "orders", 3)
+        create(kafka, "ignored")
+        # An empty topic is adopted. This one has three replicas even if Kafka has one.
+        warren.create("orders", 3)
+        with Load(kafka, "orders", transactions=True) as load:
+            self.fill_special_topics()
+            commit(kafka, "archive", "trimmed", 7, "checked")
+            first = self.start(*selection)
+            self.wait_for_growth(first, "orders")
+            self.wait_for_output(first, ", lag ")
+            first.kill()
+            # Two migrations compete from here on.
+            follower, rival = self.start(*selection), self.start(*selection)
+            self.wait_for_growth(follower, "orders")
+            self.wait(follower, "committed", lambda: offsets(warren, "archive", "trimmed") == [(7, "checked")])
+            leader = warren.leader("orders")
+            leader.kill()
+            if KAFKA_NODES > 1:
+                kafka.processes[kafka.admin.list_topics("orders", PATIENCE).topics["orders"].partitions[0].leader].kill()
+            self.wait_for_growth(follower, "orders")
+            warren.restart(leader)
+            self.assertIsNone(rival.poll(), rival.log.read_text())
+            rival.kill()
+
+            create(kafka, "late")
+            produce(kafka, "late", [{"value": "new"}])
+            partitions = lambda: len(warren.admin.list_topics("late", PATIENCE).topics["late"].partitions)
+            self.wait(follower, "created", lambda: partitions() == 1)
+            kafka.admin.create_partitions([NewPartitions("late", 2)])["late"].result()
+            self.wait(follower, "grown", lambda: partitions() == 2)
+            produce(kafka, "late", [{"value": "newer", "partition": 1}])
+            delete_records(kafka, "trimmed", 0, 6)
+            follower.kill()
+            change = ConfigEntry("retention.bytes", "1000000000", incremental_operation=AlterConfigOpType.SET)
+            (altered,) = kafka.admin.incremental_alter_configs([ConfigResource("topic", "orders", incremental_configs=[change])]).values()
+            altered.result()
+
+            with reader(kafka, {"group.id": "billing"}) as consumer:
+                consumer.subscribe(["orders"])
+                before = poll(consumer, 100)
+                consumer.commit(asynchronous=False)
+                load.stop()
+                last = self.start(*selection, "--cut-over")
+                self.wait_for_output(last, "group 'billing' has members in the source")
+                before += poll(consumer, 10)
+                consumer.commit(asynchronous=False)
+        output = self.finish(last, 0)
+        self.assertIn("verified 5 topics, 9 partitions, 2 groups, comparing all records", output)
+        self.assertNotIn("not migrated", output)
+
+        for topic in ("orders", "trimmed", "stamped", "compacted", "late"):
+            # Aborted records must be invisible at any isolation level.
+            self.assertEqual(contents(warren, topic, "read_uncommitted"), contents(kafka, topic), topic)
+        self.assertEqual(contents(warren, "trimmed")[0], [(6, 10), (10, 10)])
+        self.assertNotIn("ignored", warren.admin.list_topics(timeout=PATIENCE).topics)
+        for topic, name, value in [("orders", "retention.ms", "360000000"), ("orders", "retention.bytes", "1000000000"),
+                                   ("compacted", "cleanup.policy", "compact"), ("compacted", "segment.ms", "100"),
+                                   ("stamped", "message.timestamp.type", "LogAppendTime")]:
+            self.assertEqual(configs(warren.admin, topic)[name], value)
+        self.assertEqual(offsets(warren, "billing", "orders", 3), offsets(kafka, "billing", "orders", 3))
+
+        producer = Producer(warren.config({"transactional.id": "orders"}))
+        producer.init_transactions(PATIENCE)
+        producer.begin_transaction()
+        producer.produce("orders", b"first on Warren")
+        producer.commit_transaction(PATIENCE)
+        with reader(warren, {"group.id": "billing", "enable.partition.eof": True}) as consumer:
+            consumer.subscribe(["orders"])
+            after = drain(consumer, 3)
+        self.assertEqual(sorted(record.value() for record in before + after), sorted([*load.values, b"first on Warren"]))
+
+    def test_foreign_records_a_group_that_has_moved_and_a_difference_fail_the_cut_over(self):
+        kafka, warren, records = self.kafka, self.warren, [{"value": str(index)} for index in range(5)]
+        for topic in ("guard-used", "guard-written", "guard-cut", "guard-good"):
+            create(kafka, topic, config={"retention.ms": "1000000" if topic == "guard-used" else "-1"})
+            produce(kafka, topic, records)
+        commit(kafka, "guard-moved", "guard-good", 2)
+        warren.create("guard-used")
+        produce(warren, "guard-used", records)
+        selection = ("--topics", "guard-.*", "--groups", "guard-.*")
+        follower = self.start(*selection)
+        self.wait_for_output(follower, "copied 15 records")
+        self.wait(follower, "committed", lambda: offsets(warren, "guard-moved", "guard-good")[0][0] == 2)
+        follower.kill()
+
+        # Both logs then end at the same offset.
+        for cluster in (kafka, warren):
+            produce(cluster, "guard-written", [{"value": "own"}])
+        delete_records(warren, "guard-cut", 0, 1)
+        commit(warren, "guard-moved", "guard-good", 4)
+        output = self.finish(self.start(*selection, "--cut-over"), 1)
+        for expected in ("verified 1 topic, 1 partition, 0 groups",
+                         "topic 'guard-used': partition 0 has records in Warren that were not copied",
+                         "topic 'guard-written': partition 0 has records in Warren that were not copied",
+                         "topic 'guard-cut': partition 0 differs: it starts at offset 1 in Warren",
+                         "group 'guard-moved': its offset in partition 0 of topic 'guard-good' is 4 in Warren"):
+            self.assertIn(expected, output)
+        self.assertEqual(configs(warren.admin, "guard-used")["retention.ms"], "-1")
+        self.assertEqual(offsets(warren, "guard-moved", "guard-good")[0][0], 4)
+
+    def test_unsuitable_addresses_and_options_are_explained(self):
+        kafka, warren = f"kafka://{self.kafka.bootstrap}", f"kafka://{self.warren.bootstrap}"
+        for arguments, status, expected in [
+            ([self.source.replace("p%40ss", "wrong")], 1, "the login failed"),
+            ([self.source.replace("512", "256")], 1, "the listener offers SCRAM-SHA-512"),
+            ([self.source.replace(f"&{self.trust}", "")], 1, "certificate"),
+            ([kafka, "--to", warren.replace("//", "//writer:wrong@")], 1, "the login failed"),
+            ([warren, "--to", kafka], 1, "the target must run Warren"),
+            ([warren], 1, "are the same cluster"),
+            ([kafka, "--topics", "missing", "--cut-over"], 1, "no selected topic"),
+            ([kafka, "--no-messages"], 2, "apply only to RabbitMQ"),
+            (["definitions.json", "--cut-over"], 2, "need kafka://"),
+            ([f"{kafka}?mechanism=PLAIN"], 2, "it needs a user and a password"),
+        ]:
+            with self.subTest(arguments):
+                result = self.warren.nodes[0].attempt("migrate", *arguments)
+                self.assertEqual(result.returncode, status, result.stderr)
+                self.assertIn(expected, result.stderr)
+                self.assertNotIn("wrong@", result.stdout + result.stderr)

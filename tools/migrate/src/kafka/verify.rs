@@ -1,0 +1,202 @@
+//! Compares a partition with its copy, by reading both as a `read_committed` consumer does.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+
+use warren_kafka::Uuid;
+use warren_kafka::batch::{Batch, BatchError};
+use warren_kafka_client::Brokers;
+
+use super::configs::Configs;
+use super::survey::Partition;
+use super::{Error, Link, records};
+
+/// A record, reduced to hashes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Entry {
+    offset: i64,
+    key: Option<u64>,
+    is_tombstone: bool,
+    /// Of the timestamp and its type, the key, the value and the headers.
+    digest: u64,
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Reads a range of offsets from one cluster.
+struct Reader<'a> {
+    brokers: &'a mut Brokers,
+    leader: Option<&'a str>,
+    topic_id: Uuid,
+    partition: &'a Partition,
+    unread: Range<i64>,
+    entries: VecDeque<Entry>,
+}
+
+impl Reader<'_> {
+    /// The offset of the next record.
+    async fn peek(&mut self) -> Result<Option<i64>, Error> {
+        while self.entries.is_empty() && !self.unread.is_empty() {
+            let (partition, from) = (self.partition, self.unread.start);
+            let fetched = records::fetch((self.brokers, self.leader, self.topic_id), partition, from).await?;
+            if fetched.next == from {
+                return Err(Error::Transient(format!(
+                    "partition {} returned nothing at offset {from}",
+                    partition.index
+                )));
+            }
+            let added = fetched.batches.iter().try_for_each(|batch| self.add(batch));
+            added.map_err(|error| records::unreadable(partition, from, &error))?;
+            self.unread.start = fetched.next;
+        }
+        Ok(self.entries.front().map(|entry| entry.offset))
+    }
+
+    fn add(&mut self, batch: &Batch) -> Result<(), BatchError> {
+        for record in batch.records()?.iter() {
+            let record = record?;
+            let offset = batch.base_offset() + i64::from(record.offset_delta);
+            if self.unread.contains(&offset) {
+                let timestamp = batch.log_append_time().ok_or(record.timestamp);
+                let digest = hash((timestamp, record.key, record.value, record.headers.collect::<Vec<_>>()));
+                let (key, is_tombstone) = (record.key.map(hash), record.value.is_none());
+                self.entries.push_back(Entry { offset, key, is_tombstone, digest });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Compares two logs offset by offset. Each cluster compacts on its own schedule, so a compacted log may lack any record
+/// as long as each key ends with the same value in both.
+struct Comparison {
+    is_compacted: bool,
+    /// The offset of each key's current value in the source and in the copy.
+    values: HashMap<u64, [Option<i64>; 2]>,
+}
+
+impl Comparison {
+    /// Adds the records that the source and the copy have at one offset.
+    fn add(&mut self, pair: [Option<Entry>; 2]) -> Result<(), String> {
+        match pair {
+            [Some(original), Some(copy)] if original != copy => {
+                return Err(format!("the records at offset {} differ", copy.offset));
+            }
+            // Kafka's compaction removes records without a key, but Warren's keeps them.
+            [Some(original), None] if !self.is_compacted || original.key.is_none() => {
+                return Err(format!("Warren lacks the record at offset {}", original.offset));
+            }
+            [None, Some(copy)] if !self.is_compacted => {
+                return Err(format!("the source lacks the record at offset {}", copy.offset));
+            }
+            _ if !self.is_compacted => return Ok(()),
+            _ => {}
+        }
+        for (side, entry) in pair.into_iter().enumerate() {
+            let Some(Entry { offset, key: Some(key), is_tombstone, .. }) = entry else { continue };
+            let values = self.values.entry(key).or_default();
+            values[side] = (!is_tombstone).then_some(offset);
+            if *values == [None; 2] {
+                self.values.remove(&key);
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(), String> {
+        let differing = self.values.into_values().filter(|[original, copy]| original != copy);
+        match differing.filter_map(|[original, copy]| original.max(copy)).min() {
+            Some(offset) => Err(format!("the key of the record at offset {offset} has another value in Warren")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Verifies the bounds of a complete copy, and its `last` offsets or all of them. Returns a notice if retention has
+/// removed more records from the copy than from the source.
+pub(super) async fn verify(
+    link: &mut Link,
+    partition: &mut Partition,
+    configs: &Configs,
+    last: Option<u64>,
+) -> Result<Option<String>, Error> {
+    records::locate(&mut link.target, partition).await?;
+    let (source, copy, index) = (partition.source, partition.target.clone(), partition.index);
+    if copy.end != source.end || copy.start < source.start {
+        return Err(Error::Transient(format!("partition {index} has changed during its verification")));
+    }
+    let differs = |difference: String| Error::Permanent(format!("partition {index} differs: {difference}"));
+    if copy.start > source.start && !configs.has_retention() {
+        return Err(differs(format!(
+            "it starts at offset {} in Warren, but at {} in the source",
+            copy.start, source.start
+        )));
+    }
+    let offsets = last.map_or(0, |last| copy.end.saturating_sub_unsigned(last)).max(copy.start)..copy.end;
+    let known = &*partition;
+    let sides = [
+        (&mut link.source, known.source_leader.as_deref(), known.topic.id),
+        (&mut link.target, known.target_leader.as_deref(), Uuid::default()),
+    ];
+    let [mut originals, mut copies] = sides.map(|(brokers, leader, topic_id)| Reader {
+        brokers,
+        leader,
+        topic_id,
+        partition: known,
+        unread: offsets.clone(),
+        entries: VecDeque::new(),
+    });
+    let mut comparison = Comparison { is_compacted: configs.is_compacted(), values: HashMap::new() };
+    while let Some(offset) = [originals.peek().await?, copies.peek().await?].into_iter().flatten().min() {
+        let pair = [&mut originals, &mut copies].map(|reader| reader.entries.pop_front_if(|it| it.offset == offset));
+        comparison.add(pair).map_err(differs)?;
+    }
+    comparison.finish().map_err(differs)?;
+    partition.verified = Some(source.end);
+    Ok((copy.start > source.start).then(|| {
+        format!(
+            "{partition}: retention has removed the offsets {} to {} earlier than in the source",
+            source.start,
+            copy.start - 1
+        )
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compares logs with one character per offset: `-` is empty, a letter is a key, and a capital is its tombstone.
+    fn compare(is_compacted: bool, original: &str, copy: &str) -> Result<(), String> {
+        let entry = |offset, letter: char| {
+            let key = Some(u64::from(letter.to_ascii_lowercase()));
+            (letter != '-').then_some(Entry { offset, key, is_tombstone: letter.is_uppercase(), digest: letter.into() })
+        };
+        let mut comparison = Comparison { is_compacted, values: HashMap::new() };
+        for (offset, (original, copy)) in (0..).zip(original.chars().zip(copy.chars())) {
+            comparison.add([entry(offset, original), entry(offset, copy)])?;
+        }
+        comparison.finish()
+    }
+
+    #[test]
+    fn only_compaction_excuses_a_missing_record() {
+        assert_eq!(compare(false, "a-bA", "a-bA"), Ok(()));
+        for (one, other) in [("aba", "-ba"), ("abA", "-b-"), ("abA", "-bA"), ("a-a", "-aa")] {
+            assert_eq!((compare(true, one, other), compare(true, other, one)), (Ok(()), Ok(())), "{one} {other}");
+            assert!(compare(false, one, other).is_err() && compare(false, other, one).is_err(), "{one} {other}");
+        }
+    }
+
+    #[test]
+    fn a_changed_record_a_lost_value_and_a_missed_tombstone_are_differences() {
+        for (one, other) in [("ab", "ac"), ("aba", "ab-"), ("abA", "ab-"), ("-b-", "ab-")] {
+            assert!(compare(true, one, other).is_err() && compare(true, other, one).is_err(), "{one} {other}");
+        }
+    }
+}
