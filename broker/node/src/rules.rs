@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::operations::queue_selector;
-use warren_catalog::{Arguments, Queue, State, Value, history, mqtt, standby, streams};
-use warren_policy::{DelayedRetry, Limits, measure};
+use warren_catalog::{Arguments, Queue, State, Value, history, mqtt, retention, standby, streams};
+use warren_policy::{DelayedRetry, Limits};
 use warren_queue::partition::Partition;
 use warren_queue::{DeadLetter, Deduplicate, KeyCompaction, Kind, Once, Overflow, Retry, Rules};
 use warren_replication::types::QueueId;
@@ -32,7 +32,8 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     };
     if queue.is_mqtt_state_stream() {
         // No policy may limit its age or size.
-        let compaction = Some(KeyCompaction { tombstone_retention: mqtt::TOMBSTONE_RETENTION, min_lag: 0 });
+        let compaction =
+            Some(KeyCompaction { tombstone_retention: mqtt::TOMBSTONE_RETENTION, ..KeyCompaction::default() });
         return Arc::new(Rules { kind: Kind::Stream { max_age: None }, compaction, ..common });
     }
     if queue.is_history() {
@@ -106,7 +107,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
     let number = |key: &str| arguments.get(key).and_then(Value::as_integer).and_then(|n| u64::try_from(n).ok());
     let flag = |key: &str| matches!(arguments.get(key), Some(Value::Bool(true)));
     let kind = if streams::is_stream(arguments) {
-        Kind::Stream { max_age: word("x-max-age").and_then(measure::age).into_iter().chain(max_age).min() }
+        Kind::Stream { max_age: retention::max_age(arguments, max_age) }
     } else {
         Kind::Queue
     };
@@ -123,7 +124,8 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         message_ttl: lower("x-message-ttl", policy.message_ttl),
         expires: lower("x-expires", policy.expires),
         max_length: lower("x-max-length", policy.max_length),
-        max_bytes: lower("x-max-length-bytes", policy.max_length_bytes),
+        max_bytes: retention::max_bytes(arguments, policy.max_length_bytes),
+        kafka_retention: retention::follows_kafka(arguments),
         overflow: match word("x-overflow").or(policy.overflow.map(warren_policy::Overflow::as_str)) {
             Some("reject-publish") => Overflow::RejectPublish,
             Some("reject-publish-dlx") => Overflow::RejectPublishDeadLetter,
@@ -146,6 +148,10 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         compaction: streams::is_compacted(arguments).then(|| KeyCompaction {
             tombstone_retention: number(streams::DELETE_RETENTION).unwrap_or(TOMBSTONE_RETENTION),
             min_lag: number(streams::MIN_COMPACTION_LAG).unwrap_or(0),
+            max_lag: word("x-kafka-max.compaction.lag.ms").and_then(|millis| millis.parse().ok()),
+            dirty_per_mille: word("x-kafka-min.cleanable.dirty.ratio")
+                .and_then(|ratio| ratio.parse::<f64>().ok())
+                .map(|ratio| (ratio * 1_000.0) as u16),
         }),
         ..Rules::default()
     }

@@ -70,6 +70,7 @@ mod reconfigure;
 pub mod recovery;
 pub mod refusal;
 mod replication;
+pub mod retention;
 mod retries;
 mod sharing;
 mod shortlist;

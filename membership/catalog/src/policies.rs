@@ -453,6 +453,11 @@ fn plan(
             .map(|policy| policy.map(|policy| links::buffer_limits(policy, exchange)).unwrap_or_default());
         plan.limits = own.under(&operators);
     }
+    if let Some(after) = streams::unclean_after(arguments).filter(|_| version >= 9)
+        && policy().into_iter().chain(policies.operators(vhost, name, kind)).all(|policy| policy.mode.is_none())
+    {
+        (plan.unclean_after, plan.unclean_after_stop) = (Some(after), Some(after));
+    }
     match arguments::client_local(arguments) {
         Some(true) if !matches!(plan.leaders, Leaders::First | Leaders::Primary) => {
             plan.leaders = Leaders::ClientLocal;

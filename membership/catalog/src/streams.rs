@@ -53,6 +53,16 @@ pub fn is_compacted(arguments: &Arguments) -> bool {
     is_stream(arguments) && matches!(policy, Some("compact" | "compact,delete" | "delete,compact"))
 }
 
+/// How long a topic that allows unclean elections waits for a complete replica, in milliseconds. Policies have the same
+/// default.
+const UNCLEAN_AFTER: u64 = 10_000;
+
+/// The time without a leader after which any replica may lead, if the stream's topic configuration allows that.
+pub(super) fn unclean_after(arguments: &Arguments) -> Option<u64> {
+    let enabled = arguments.get("x-kafka-unclean.leader.election.enable").and_then(Value::as_str);
+    (is_stream(arguments) && enabled == Some("true")).then_some(UNCLEAN_AFTER)
+}
+
 /// Checks the arguments of key compaction. Earlier releases accept any value, so this happens before a command is
 /// proposed and not when it is applied.
 ///

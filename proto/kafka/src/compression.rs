@@ -29,6 +29,9 @@ pub enum DecompressError {
     Corrupt(Compression, String),
 }
 
+/// The level of gzip and zstd for batches that the broker rewrites on its own account.
+pub(crate) const FAST_LEVEL: i32 = 1;
+
 /// The xerial header consists of these bytes and two 32-bit versions.
 const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const FRAMED_SNAPPY_MAGIC: &[u8] = b"\xff\x06\0\0sNaPpY";
@@ -75,15 +78,21 @@ impl Compression {
         }
     }
 
-    /// Compresses `data` in a form that all Kafka clients read.
+    /// Compresses `data` quickly, in a form that all Kafka clients read.
     ///
     /// # Errors
     /// The codec failed, for example because the data is too large for it.
     pub fn compress(self, data: &[u8]) -> io::Result<Vec<u8>> {
+        self.compress_at(data, FAST_LEVEL)
+    }
+
+    /// Like [`Self::compress`], at a level of gzip or zstd. A negative level of gzip selects its default.
+    pub(crate) fn compress_at(self, data: &[u8], level: i32) -> io::Result<Vec<u8>> {
         match self {
             Self::None => Ok(data.to_vec()),
             Self::Gzip => {
-                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+                let level = u32::try_from(level).map(|level| flate2::Compression::new(level.min(9)));
+                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level.unwrap_or_default());
                 encoder.write_all(data)?;
                 encoder.finish()
             }
@@ -93,7 +102,7 @@ impl Compression {
                 encoder.write_all(data)?;
                 Ok(encoder.finish()?)
             }
-            Self::Zstd => zstd::bulk::compress(data, 1),
+            Self::Zstd => zstd::bulk::compress(data, level),
         }
     }
 }

@@ -35,7 +35,8 @@ struct Coverage {
 
 fn run(seed: u64) -> Result<Coverage, String> {
     let (mut rng, is_compacted) = (Rng::new(seed), seed % 2 == 1);
-    let compaction = is_compacted.then_some(KeyCompaction { tombstone_retention: TOMBSTONE_RETENTION, min_lag: 0 });
+    let compaction =
+        is_compacted.then_some(KeyCompaction { tombstone_retention: TOMBSTONE_RETENTION, ..KeyCompaction::default() });
     let rules = Rules { kind: Kind::Stream { max_age: None }, compaction, format_3: true, ..Rules::default() };
     let mut cluster = Cluster::with_settings(seed, true, rules, false, Clients::new(seed), |settings| {
         (settings.codec, settings.cleaner_delay, settings.cleaner_bytes) = (&batch::BatchCodec, 200 * MS, 2_000);

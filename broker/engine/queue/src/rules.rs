@@ -23,6 +23,9 @@ pub struct Rules {
     pub max_bytes: Option<u64>,
     /// The number of messages that a stream retains, if it is the history of an exchange.
     pub history_length: Option<u64>,
+    /// A stream's limits follow Kafka's rules: messages age by their producers' timestamps, the newest ones expire too,
+    /// and at least `max_bytes` remain.
+    pub kafka_retention: bool,
     /// Set if a stream keeps only the newest record of each key (`x-cleanup-policy`).
     pub compaction: Option<KeyCompaction>,
     /// The action when a length limit is exceeded.
@@ -108,13 +111,17 @@ pub struct Deduplicate {
     pub values: u32,
 }
 
-/// The times of key compaction, in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The schedule of key compaction. Times are in milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyCompaction {
     /// `x-delete-retention-ms`: how long a tombstone stays after the older records of its key were removed.
     pub tombstone_retention: u64,
     /// `x-min-compaction-lag-ms`: younger records neither supersede others nor are removed.
     pub min_lag: u64,
+    /// `max.compaction.lag.ms`: the longest time for which a record waits for a pass.
+    pub max_lag: Option<u64>,
+    /// `min.cleanable.dirty.ratio`: the uncompacted thousandths of the log from which a pass does not wait for more.
+    pub dirty_per_mille: Option<u16>,
 }
 
 /// The kinds of queues.

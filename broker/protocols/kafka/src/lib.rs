@@ -4,11 +4,13 @@
 //! - `dispatch.rs` lists the APIs; `session.rs` is the state that their handlers share
 //! - `metadata.rs`, `topic_partitions.rs`, `produce.rs`, `fetch.rs` and `offsets.rs` serve producers and consumers
 //! - `import.rs` appends the records of a migration
+//! - `admission.rs` applies a topic's configuration to produced batches
 //! - `exchange.rs` routes records through exchanges
 //! - `coordinator/` serves groups and transactions
 //! - `admin/` manages topics and their configuration, and serves tools; `audit.rs` logs the changes
 
 mod admin;
+mod admission;
 mod audit;
 mod connection;
 mod coordinator;

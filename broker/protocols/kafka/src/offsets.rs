@@ -1,6 +1,6 @@
 //! ListOffsets, OffsetForLeaderEpoch and DeleteRecords.
 
-use warren_catalog::Verb;
+use warren_catalog::{Verb, retention};
 use warren_client_layer::streams::{Fetch, Isolation, Offset, Start, Stream};
 use warren_kafka::ErrorCode;
 use warren_kafka::batch::Batch;
@@ -17,6 +17,8 @@ use crate::session::Call;
 /// An offset and its record's timestamp; -1 stands for none.
 type Found = (i64, i64);
 const NOT_FOUND: Found = (-1, -1);
+/// A search by time examines at most this many batches. It then returns the next offset, which skips no matching record.
+const MAX_BATCHES: usize = 32;
 
 pub(crate) async fn list_offsets(Call { session, .. }: Call, request: list_offsets::Request) -> list_offsets::Response {
     let mut response = list_offsets::Response::default();
@@ -73,18 +75,29 @@ fn search(stream: Stream, timestamp: i64, isolation: Isolation) -> Boxed<Result<
 
 /// Finds the first record whose timestamp is at least `time`, in milliseconds since 1970.
 async fn first_since(stream: &Stream, time: u64, isolation: Isolation) -> Result<Found, Failure> {
-    let fetched = stream.fetch(Fetch { max_bytes: 1, isolation, ..Fetch::new(Start::Timestamp(time)) }).await?;
-    let Some(stored) = fetched.messages.first() else { return Ok(NOT_FOUND) };
-    let (base, first) = (stored.offset.0.cast_signed(), fetched.bounds.first.0.cast_signed());
-    if stored.message.envelope.format() != Format::KAFKA_BATCH {
-        return Ok((base.max(first), stored.timestamp().cast_signed()));
+    let (mut fetch, time) =
+        (Fetch { max_bytes: 1, isolation, ..Fetch::new(Start::Timestamp(time)) }, time.cast_signed());
+    let mut after = 0;
+    for _ in 0..MAX_BATCHES {
+        let fetched = stream.fetch(fetch).await?;
+        let Some(stored) = fetched.messages.first() else { return Ok(NOT_FOUND) };
+        let (base, first) = (stored.offset.0.cast_signed(), fetched.bounds.first.0.cast_signed());
+        let found = if stored.message.envelope.format() == Format::KAFKA_BATCH {
+            let batch = Batch::parse(stored.message.body.clone())?;
+            let records = warren_broker::heavy::unpack(&stored.message, || batch.records())?;
+            let mut all = records.iter().flatten().map(|it| (base + i64::from(it.offset_delta), it.timestamp));
+            all.find(|(offset, timestamp)| *offset >= first && *timestamp >= time)
+        } else {
+            Some((base.max(first), stored.timestamp().cast_signed())).filter(|(_, timestamp)| *timestamp >= time)
+        };
+        if let Some(found) = found {
+            return Ok(found);
+        }
+        // The matching record was deleted or compacted, or the batch matched by its append time for lack of timestamps.
+        after = stored.end().0;
+        fetch = Fetch { max_bytes: 1, isolation, ..Fetch::new(Start::Offset(Offset(after))) };
     }
-    let batch = Batch::parse(stored.message.body.clone())?;
-    let records = warren_broker::heavy::unpack(&stored.message, || batch.records())?;
-    let mut all = records.iter().flatten().map(|record| (base + i64::from(record.offset_delta), record.timestamp));
-    // If the matching record was deleted or compacted, the search ends after its batch.
-    let after = (base + stored.message.span().cast_signed(), time.cast_signed());
-    Ok(all.find(|(offset, timestamp)| *offset >= first && *timestamp >= time.cast_signed()).unwrap_or(after))
+    Ok((after.cast_signed(), time))
 }
 
 /// Consumers see only committed records, which no later leader removes. Every epoch therefore ends at the end of the log.
@@ -120,8 +133,16 @@ pub(crate) async fn delete_records(
     for (name, wanted) in distinct_partitions(named, |partition| partition.partition_index) {
         let (topic, mut partitions) = (session.topic(&name).await, Vec::new());
         for delete_records::Partition { partition_index, offset } in wanted {
-            let first =
-                async { truncate(&session.open(&topic, partition_index, Verb::Configure).await?, offset).await }.await;
+            let first = async {
+                let stream = session.open(&topic, partition_index, Verb::Configure).await?;
+                // Opening has checked the index.
+                let partition = &topic.as_ref().map_err(Failure::clone)?.partitions[partition_index as usize];
+                if !retention::deletes(&partition.arguments) {
+                    return Err(Failure::new(ErrorCode::POLICY_VIOLATION, "the topic's cleanup.policy lacks delete"));
+                }
+                truncate(&stream, offset).await
+            };
+            let first = first.await;
             let (error_code, low_watermark) = (Failure::fields(&first).0, first.unwrap_or(-1));
             let before = low_watermark.max(offset);
             audit.record(format_args!("{name:.300} partition {partition_index} before offset {before}"), error_code);

@@ -1,11 +1,11 @@
-//! Produce. A batch is validated, and then stored as it was received.
+//! Produce. A batch is validated, and then stored as it was received, unless its topic's configuration changes it.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 use warren_broker::heavy;
-use warren_broker::operations::{Partition, Topic};
+use warren_broker::operations::Topic;
 use warren_catalog::Verb;
 use warren_client_layer::streams::StreamError;
 use warren_kafka::ErrorCode;
@@ -14,7 +14,7 @@ use warren_kafka::compression::Compression;
 use warren_kafka::frame::Header;
 use warren_kafka::messages::produce::{PartitionData, PartitionResponse, Request, Response, TopicResponse};
 
-use crate::admin::Limits;
+use crate::admission::{Admitted, admit};
 use crate::coordinator::transactions::Producing;
 use crate::dispatch::{Boxed, Reply};
 use crate::error::{Failure, Fault};
@@ -30,8 +30,8 @@ const MAX_THROTTLE_TIME: Duration = Duration::from_secs(10);
 /// The offset in a response if it is not known.
 const NO_OFFSET: i64 = -1;
 
-/// A batch on its way, which resolves to its base offset.
-type Appending = Boxed<Result<i64, Failure>>;
+/// A batch on its way, which resolves to its base offset and its log append time.
+type Appending = Boxed<Result<(i64, Option<i64>), Failure>>;
 
 /// Sends the request's batches to their streams, and returns the future of the response. Every setting of `acks` waits
 /// for the commit.
@@ -72,12 +72,20 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
                     Err(failure) => Err(failure),
                 };
                 let (error_code, error_message) = Failure::fields(&result);
-                let base_offset = match result {
+                let (base_offset, log_append_time) = match result {
                     // Closing the connection is the only way to make such a client refresh its metadata.
                     Err(failure) if acks == 0 => return Err(Fault::Unacknowledged(failure)),
-                    result => result.unwrap_or(NO_OFFSET),
+                    result => result.unwrap_or((NO_OFFSET, None)),
                 };
-                let answer = PartitionResponse { index, error_code, base_offset, error_message, ..Default::default() };
+                let log_append_time_ms = log_append_time.unwrap_or(-1);
+                let answer = PartitionResponse {
+                    index,
+                    error_code,
+                    base_offset,
+                    log_append_time_ms,
+                    error_message,
+                    ..Default::default()
+                };
                 topic.partition_responses.push(answer);
             }
             response.responses.push(topic);
@@ -118,36 +126,19 @@ async fn append(
 ) -> Result<Appending, Failure> {
     let stream = call.session.open(topic, index, Verb::Write).await?;
     let (batch, summary) = validate(call, records).await?;
-    if let Some(partition) = topic.as_ref().ok().and_then(|topic| topic.partitions.get(index as usize)) {
-        check_limits(partition, &batch, summary, acks)?;
-    }
+    // Opening has checked the index.
+    let partition = &topic.as_ref().map_err(Failure::clone)?.partitions[index as usize];
+    let Admitted { batch, max_timestamp, log_append_time } = admit(partition, batch, summary, acks).await?;
     transaction.admit(&call.session, &batch).await?;
-    let appended = stream.append(vec![warren_convert::kafka::message(&batch, summary.max_timestamp, stream.name())]);
-    Ok(Box::pin(async move { Ok(appended.await?.map_or(NO_OFFSET, |offset| offset.0.cast_signed())) }))
-}
-
-/// Applies the topic's configuration.
-fn check_limits(partition: &Partition, batch: &Batch, summary: Summary, acks: i16) -> Result<(), Failure> {
-    let (limits, size) = (Limits::of(&partition.arguments), batch.as_bytes().len());
-    if let Some(limit) = limits.max_message_bytes.filter(|limit| size > *limit) {
-        let message = format_args!("the batch has {size} bytes, but max.message.bytes is {limit}");
-        return Err(Failure::new(ErrorCode::MESSAGE_TOO_LARGE, message));
-    }
-    if limits.is_compacted && summary.lacks_key {
-        return Err(Failure::new(ErrorCode::INVALID_RECORD, "a compacted topic does not accept records without a key"));
-    }
-    if acks == -1 && limits.min_insync_replicas.is_some_and(|min| partition.in_sync().count() < min) {
-        return Err(Failure::new(
-            ErrorCode::NOT_ENOUGH_REPLICAS,
-            "fewer replicas are in sync than min.insync.replicas",
-        ));
-    }
-    Ok(())
+    let appended = stream.append(vec![warren_convert::kafka::message(&batch, max_timestamp, stream.name())]);
+    Ok(Box::pin(
+        async move { Ok((appended.await?.map_or(NO_OFFSET, |offset| offset.0.cast_signed()), log_append_time)) },
+    ))
 }
 
 /// Completes before the next request starts, which keeps the records in order.
 async fn route(call: &Call, exchange: &str, records: Bytes) -> Result<Appending, Failure> {
     let (batch, _) = validate(call, records).await?;
     Box::pin(exchange::publish(&call.session, exchange, &batch)).await?;
-    Ok(Box::pin(std::future::ready(Ok(NO_OFFSET))))
+    Ok(Box::pin(std::future::ready(Ok((NO_OFFSET, None)))))
 }

@@ -25,11 +25,11 @@ pub(crate) const SMALL_METADATA_BYTES: usize = 128;
 pub(crate) const MAX_TABLE_BYTES_FOR_METADATA: u64 = 32 << 20;
 
 /// The session timeouts that members of classic groups may choose.
-pub(crate) const CLASSIC_SESSION_TIMEOUTS: RangeInclusive<i32> = 6000..=1_800_000;
+pub const CLASSIC_SESSION_TIMEOUTS: RangeInclusive<i32> = 6000..=1_800_000;
 /// How long the first rebalance of a classic group waits for further members.
-pub(crate) const INITIAL_REBALANCE_DELAY: u64 = 1000;
+pub const INITIAL_REBALANCE_DELAY: u64 = 1000;
 /// The session timeout in consumer groups.
-pub(crate) const CONSUMER_SESSION_TIMEOUT: u64 = 45_000;
+pub const CONSUMER_SESSION_TIMEOUT: u64 = 45_000;
 /// The heartbeat interval of a consumer group's member.
 pub(crate) const HEARTBEAT_INTERVAL: i32 = 3000;
 /// The heartbeat interval of a member that waits for partitions from another member.
@@ -38,6 +38,6 @@ pub(crate) const RECONCILING_HEARTBEAT_INTERVAL: i32 = 500;
 pub(crate) const EMPTY_GROUP_RETENTION: u64 = 10 * 60_000;
 
 /// The transaction timeouts that producers may choose.
-pub(crate) const TRANSACTION_TIMEOUTS: RangeInclusive<i32> = 1..=900_000;
+pub const TRANSACTION_TIMEOUTS: RangeInclusive<i32> = 1..=900_000;
 /// How long an unused transactional ID is kept.
-pub(crate) const TRANSACTIONAL_ID_RETENTION: u64 = 7 * 86_400_000;
+pub const TRANSACTIONAL_ID_RETENTION: u64 = 7 * 86_400_000;

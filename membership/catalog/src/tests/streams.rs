@@ -29,6 +29,17 @@ fn a_stream_is_durable_shared_and_kept_by_a_majority() {
 }
 
 #[test]
+fn a_topic_allows_unclean_elections_unless_a_policy_has_a_mode() {
+    let mut world = World::of(3);
+    world.ok(Command::RaiseVersion { to: 9 });
+    let id = world.declare(stream(&[("x-kafka-unclean.leader.election.enable", Value::text("true"))]));
+    assert_eq!(world.queue(id).plan.unclean_after, Some(10_000));
+    let mirrored = policy("p", "", 0, Replicas::Count(3), MinInSync::Majority);
+    world.ok(Command::ApplyPolicies { revision: 1, policies: vec![mirrored] });
+    assert_eq!(world.queue(id).plan.unclean_after, None);
+}
+
+#[test]
 fn invalid_stream_arguments_are_refused_with_rabbitmqs_texts() {
     let mut world = World::of(3);
     let ours = "of queue type rabbit_stream_queue";

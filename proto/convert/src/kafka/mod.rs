@@ -11,13 +11,14 @@ use warren_message::{Envelope, Format, Malformed, Message, Part, Producer, Trans
 pub use record::to_amqp;
 pub use serve::Served;
 
-/// The message that stores a valid batch in a stream. `max_timestamp` is in milliseconds since 1970, or negative.
+/// The message that stores a valid batch in a stream. `max_timestamp` is in milliseconds since 1970. If it is
+/// negative, the batch ages from the time of its append.
 #[must_use]
 pub fn message(batch: &Batch, max_timestamp: i64, stream: &str) -> Message {
     let mut envelope = Envelope {
         format: Format::KAFKA_BATCH,
         batch: Some(batch.last_offset_delta().cast_unsigned() + 1),
-        max_timestamp: Some(max_timestamp.max(0).cast_unsigned()),
+        max_timestamp: u64::try_from(max_timestamp).ok(),
         ..Envelope::default()
     };
     if let Ok(producer) = u64::try_from(batch.producer_id()) {

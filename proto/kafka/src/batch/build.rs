@@ -2,8 +2,8 @@
 
 use bytes::BufMut;
 
-use super::{Batch, CODEC, CONTROL, HEADER_SIZE, TRANSACTIONAL, at};
-use crate::compression::Compression;
+use super::{Batch, BatchError, CODEC, CONTROL, HEADER_SIZE, LOG_APPEND_TIME, TRANSACTIONAL, at};
+use crate::compression::{Compression, FAST_LEVEL};
 
 /// Builds one batch.
 #[derive(Debug)]
@@ -90,6 +90,27 @@ impl Builder {
     }
 }
 
+impl Batch {
+    /// The same batch with another codec. `level` applies to gzip, where a negative one is the default, and to zstd.
+    /// The caller must have validated the batch, because it gets a new checksum.
+    ///
+    /// # Errors
+    /// The records cannot be decompressed.
+    pub fn recompress(&self, compression: Compression, level: i32) -> Result<Self, BatchError> {
+        Ok(seal_at([&self.0[..HEADER_SIZE], &self.records()?.bytes[..]].concat(), compression, level))
+    }
+
+    /// The same batch with this time, in milliseconds since 1970, as the timestamp of all records. Only the header
+    /// changes. The caller must have validated the batch, because it gets a new checksum.
+    #[must_use]
+    pub fn with_log_append_time(&self, time: i64) -> Self {
+        let mut batch = self.0.to_vec();
+        batch[at::ATTRIBUTES + 1] |= LOG_APPEND_TIME;
+        set(&mut batch, at::MAX_TIMESTAMP, time.to_be_bytes());
+        with_checksum(batch)
+    }
+}
+
 /// The control batch that commits or aborts a producer's transaction. The timestamp is in milliseconds since 1970.
 #[must_use]
 pub fn marker(producer_id: i64, epoch: i16, is_commit: bool, timestamp: i64) -> Batch {
@@ -102,10 +123,14 @@ pub fn marker(producer_id: i64, epoch: i16, is_commit: bool, timestamp: i64) -> 
 
 /// Compresses the records, and sets the codec, the length and the checksum. If the codec fails, the records stay
 /// uncompressed.
-pub(super) fn seal(mut batch: Vec<u8>, compression: Compression) -> Batch {
+pub(super) fn seal(batch: Vec<u8>, compression: Compression) -> Batch {
+    seal_at(batch, compression, FAST_LEVEL)
+}
+
+fn seal_at(mut batch: Vec<u8>, compression: Compression, level: i32) -> Batch {
     batch[at::ATTRIBUTES + 1] &= !CODEC;
     if compression != Compression::None
-        && let Ok(mut compressed) = compression.compress(&batch[HEADER_SIZE..])
+        && let Ok(mut compressed) = compression.compress_at(&batch[HEADER_SIZE..], level)
     {
         batch.truncate(HEADER_SIZE);
         batch.append(&mut compressed);
@@ -113,6 +138,10 @@ pub(super) fn seal(mut batch: Vec<u8>, compression: Compression) -> Batch {
     }
     let length = (batch.len() - at::LEADER_EPOCH) as u32;
     set(&mut batch, at::LENGTH, length.to_be_bytes());
+    with_checksum(batch)
+}
+
+fn with_checksum(mut batch: Vec<u8>) -> Batch {
     let checksum = crc_fast::crc32_iscsi(&batch[at::ATTRIBUTES..]);
     set(&mut batch, at::CRC, checksum.to_be_bytes());
     Batch(batch.into())

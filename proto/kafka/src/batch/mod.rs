@@ -76,8 +76,12 @@ pub struct Batch(Bytes);
 pub struct Summary {
     /// The highest timestamp of the records, in milliseconds since 1970. Some clients leave it out of the header.
     pub max_timestamp: i64,
+    /// The lowest timestamp other than -1, which stands for none.
+    pub min_timestamp: Option<i64>,
     /// Whether a record has a null key.
     pub lacks_key: bool,
+    /// The size of the records after decompression, in bytes.
+    pub size: usize,
 }
 
 impl Batch {
@@ -209,11 +213,16 @@ impl Batch {
         require(is_idempotent || !self.is_transactional(), "a transactional batch needs a producer ID")?;
         let has_sequence = self.base_sequence() >= 0 && self.producer_epoch() >= 0;
         require(has_sequence || !is_idempotent, "a producer ID needs an epoch and a sequence number")?;
-        let (mut summary, mut count) = (Summary { max_timestamp: -1, lacks_key: false }, 0);
-        for record in self.records_within(limit)?.iter() {
+        let (records, mut count) = (self.records_within(limit)?, 0);
+        let mut summary =
+            Summary { max_timestamp: -1, min_timestamp: None, lacks_key: false, size: records.bytes.len() };
+        for record in records.iter() {
             let record = record?;
             require(record.offset_delta == count, "the offset deltas are not consecutive")?;
             summary.max_timestamp = summary.max_timestamp.max(record.timestamp);
+            if record.timestamp != -1 && summary.min_timestamp.is_none_or(|min| record.timestamp < min) {
+                summary.min_timestamp = Some(record.timestamp);
+            }
             summary.lacks_key |= record.key.is_none();
             count += 1;
         }
@@ -234,7 +243,9 @@ impl Batch {
             Compression::None => self.0.slice(HEADER_SIZE..),
             codec => codec.decompress(&self.0[HEADER_SIZE..], limit)?.into(),
         };
-        Ok(RecordSet { bytes, base_timestamp: i64::from_be_bytes(self.field(at::BASE_TIMESTAMP)) })
+        let time = |position| i64::from_be_bytes(self.field(position));
+        let log_append_time = (self.attributes() & LOG_APPEND_TIME != 0).then(|| time(at::MAX_TIMESTAMP));
+        Ok(RecordSet { bytes, base_timestamp: time(at::BASE_TIMESTAMP), log_append_time })
     }
 
     /// The batch as it is served at `offset`: a new start, which is written to `scratch`, and the unchanged rest. The

@@ -9,6 +9,8 @@ use super::BatchError;
 pub struct RecordSet {
     pub(super) bytes: Bytes,
     pub(super) base_timestamp: i64,
+    /// Replaces the timestamps of all records.
+    pub(super) log_append_time: Option<i64>,
 }
 
 /// A record, which borrows from its [`RecordSet`].
@@ -16,7 +18,7 @@ pub struct RecordSet {
 pub struct Record<'a> {
     /// The distance from the batch's base offset.
     pub offset_delta: u32,
-    /// The producer's timestamp in milliseconds since 1970, or -1.
+    /// The producer's timestamp or the batch's log append time, in milliseconds since 1970, or -1.
     pub timestamp: i64,
     /// The key; null differs from empty.
     pub key: Option<&'a [u8]>,
@@ -46,7 +48,7 @@ impl RecordSet {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
             (!rest.is_empty()).then(|| {
-                record(&mut rest, self.base_timestamp).ok_or_else(|| {
+                record(&mut rest, self.base_timestamp, self.log_append_time).ok_or_else(|| {
                     rest = &[];
                     BatchError::Invalid("a record is malformed")
                 })
@@ -62,11 +64,11 @@ impl RecordSet {
 }
 
 #[inline]
-fn record<'a>(input: &mut &'a [u8], base_timestamp: i64) -> Option<Record<'a>> {
+fn record<'a>(input: &mut &'a [u8], base_timestamp: i64, log_append_time: Option<i64>) -> Option<Record<'a>> {
     let start = *input;
     let mut fields = nullable(input)??;
     let _attributes = fields.split_off_first()?;
-    let timestamp = base_timestamp.wrapping_add(varint(&mut fields, LONG)?);
+    let timestamp = log_append_time.unwrap_or(base_timestamp.wrapping_add(varint(&mut fields, LONG)?));
     let offset_delta = varint(&mut fields, INT)?.try_into().ok()?;
     let (key, value) = (nullable(&mut fields)?, nullable(&mut fields)?);
     let header_count = usize::try_from(varint(&mut fields, INT)?).ok()?;

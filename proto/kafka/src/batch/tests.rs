@@ -22,7 +22,9 @@ fn edited(edit: impl FnOnce(&mut Vec<u8>)) -> Batch {
 fn records_keep_nulls_repeated_headers_and_unordered_timestamps() {
     for codec in Compression::ALL {
         let batch = Batch::parse(sample(codec).0).unwrap();
-        assert_eq!(batch.validate(), Ok(Summary { max_timestamp: 3_000, lacks_key: true }));
+        let size = sample(Compression::None).0.len() - HEADER_SIZE;
+        let summary = Summary { max_timestamp: 3_000, min_timestamp: Some(500), lacks_key: true, size };
+        assert_eq!(batch.validate(), Ok(summary));
         assert_eq!((batch.compression(), batch.producer_id(), batch.base_sequence()), (Some(codec), 7, 40));
         let set = batch.records().unwrap();
         let records: Vec<_> = set.iter().map(Result::unwrap).collect();
@@ -50,6 +52,41 @@ fn compaction_keeps_offsets_and_the_producer() {
             set.iter().map(Result::unwrap).map(|record| (record.offset_delta, record.timestamp)).collect();
         assert_eq!(left, [(1, 3_000)]);
         assert_eq!(sample(codec).retain(|_| false), Ok(None));
+    }
+}
+
+#[test]
+fn another_codec_changes_neither_the_records_nor_the_producer() {
+    for (from, to) in Compression::ALL.into_iter().flat_map(|from| Compression::ALL.map(|to| (from, to))) {
+        for level in [-1, 1, 9] {
+            let converted = sample(from).recompress(to, level).unwrap();
+            assert_eq!((converted.compression(), converted.validate()), (Some(to), sample(from).validate()));
+            assert_eq!(converted.recompress(Compression::None, 0), Ok(sample(Compression::None)));
+        }
+    }
+}
+
+#[test]
+fn a_higher_level_makes_a_batch_smaller() {
+    let (mut builder, mut random) = (Builder::new(0), SmallRng::seed_from_u64(1));
+    for delta in 0..2_000 {
+        let value = format!("customer {} has ordered item {}", random.random_range(0..50), random.random_range(0..50));
+        builder.push(delta, 0, None, Some(value.as_bytes()), &[]);
+    }
+    let batch = builder.finish(Compression::None);
+    let size = |codec, level| batch.recompress(codec, level).unwrap().0.len();
+    assert!(size(Compression::Gzip, 9) < size(Compression::Gzip, 1));
+    assert!(size(Compression::Zstd, 9) < size(Compression::Zstd, -5));
+}
+
+#[test]
+fn the_log_append_time_replaces_all_timestamps_and_survives_compaction() {
+    for codec in Compression::ALL {
+        let stamped = sample(codec).with_log_append_time(77);
+        assert_eq!(crc_fast::crc32_iscsi(&stamped.0[at::ATTRIBUTES..]).to_be_bytes(), stamped.field(at::CRC));
+        let compacted = stamped.retain(|record| record.offset_delta > 0).unwrap().unwrap();
+        let times = |batch: &Batch| batch.records().unwrap().iter().map(|it| it.unwrap().timestamp).collect::<Vec<_>>();
+        assert_eq!((times(&stamped), times(&compacted)), (vec![77; 3], vec![77; 2]));
     }
 }
 

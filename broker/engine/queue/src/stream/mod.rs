@@ -8,4 +8,4 @@ mod readers;
 mod retention;
 
 pub use readers::{Readers, Turn};
-pub use retention::{Excess, Retention, Span};
+pub use retention::{Excess, Retention, Span, keep_at_least};

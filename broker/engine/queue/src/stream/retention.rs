@@ -1,4 +1,4 @@
-//! The retention of a stream. Its log is limited in size and age, but the newest part is always kept.
+//! The retention of a stream. Its log is limited in size and age. Under RabbitMQ's rules, the newest part is always kept.
 
 /// The limits of a stream's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,6 +60,15 @@ impl Retention {
     }
 }
 
+/// Kafka's rule for the size limit: the first offset to keep, so that as few spans as possible remain with at least
+/// `limit` bytes. `spans` are ascending, and `end` is the offset after the last one.
+pub fn keep_at_least(limit: u64, spans: impl IntoIterator<Item = Span>, end: u64) -> u64 {
+    match limit {
+        0 => end,
+        _ => spans.into_iter().take_while(|span| span.bytes >= limit).last().map_or(0, |span| span.first),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -67,6 +76,18 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn kafkas_size_limit_keeps_the_shortest_suffix_that_reaches_it(
+            sizes in prop::collection::vec(1u64..100, 1..40),
+            limit in 0u64..2_000,
+        ) {
+            let from = |first: usize| sizes[first..].iter().sum::<u64>();
+            let spans = (0..sizes.len()).map(|first| Span { first: first as u64, bytes: from(first), time: 0 });
+            let first = keep_at_least(limit, spans, sizes.len() as u64) as usize;
+            prop_assert!(from(first) >= limit.min(from(0)));
+            prop_assert!(first == sizes.len() || from(first + 1) < limit);
+        }
+
         /// §3: retention keeps the last span, and all messages that are young enough and fit. The remaining spans fit.
         #[test]
         fn only_expired_or_excess_spans_are_removed(

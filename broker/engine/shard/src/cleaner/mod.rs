@@ -75,6 +75,19 @@ fn is_fully_replicated(replica: &Replica) -> bool {
     })
 }
 
+/// The time between two passes that are not urgent, in microseconds. `clean` and `dirty` are the sizes of the compacted
+/// and the compactable part of the log.
+fn delay(rules: KeyCompaction, (clean, dirty): (u64, u64), settings: &Settings) -> u64 {
+    let is_reached = |per_mille: u16| dirty.saturating_mul(1_000) >= (clean + dirty).saturating_mul(per_mille.into());
+    if rules.dirty_per_mille.is_some_and(is_reached) {
+        return settings.cleaner_delay;
+    }
+    // A record that the last pass found too young has already waited for up to `min_lag`.
+    let longest = rules.max_lag.map_or(u64::MAX, |max| max.saturating_sub(rules.min_lag).saturating_mul(1_000));
+    let usual = settings.cleaner_delay + clean.saturating_mul(MICROS_PER_BYTE).min(MAX_DELAY);
+    usual.min(longest).max(settings.cleaner_delay)
+}
+
 fn lock(pass: &Mutex<Pass>) -> MutexGuard<'_, Pass> {
     pass.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -128,8 +141,8 @@ impl Cleaner {
             parts.find(|(offset, _, time)| *offset >= stable || *time > newest).map_or(0, |(_, bytes, _)| bytes);
         let unclean = size(self.clean.end.max(first));
         let (clean, dirty) = (size(first).saturating_sub(unclean), unclean.saturating_sub(exempt));
-        // Both conditions bound the work to a multiple of what is published, or to a low rate.
-        let delay = settings.cleaner_delay + clean.saturating_mul(MICROS_PER_BYTE).min(MAX_DELAY);
+        // By default, both conditions bound the work to a multiple of what is published, or to a low rate.
+        let delay = delay(rules, (clean, dirty), settings);
         let since = *self.idle_since.get_or_insert(clock.now);
         let is_urgent = self.is_behind || dirty >= clean.max(settings.cleaner_bytes);
         let earliest = since.plus_micros(if is_urgent { 0 } else { delay });

@@ -7,11 +7,13 @@
 //! - `fetches` answers single reads, and `serving` delivers to consumers
 //! - `subscribers` elects the single active consumers among those that fetch
 //! - `filter` selects the messages that a reader gets
+//! - `retention` removes the messages that exceed the limits
 //! - `late` keeps the records of a former active site from superseding newer ones
 
 mod fetches;
 mod filter;
 mod late;
+mod retention;
 mod searches;
 mod serving;
 mod subscribers;
@@ -21,12 +23,11 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 use warren_message::Message;
-use warren_queue::stream::{Excess, Readers, Retention, Span};
+use warren_queue::stream::{Readers, Retention};
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{
     Bounds, Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, ReadFrom, StreamFilter, ToEntry, ToLeader,
 };
-use warren_replication::message::SettleReason;
 use warren_replication::producers::MAX_NAMED_PRODUCERS;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
@@ -39,16 +40,13 @@ use crate::cluster::Cluster;
 use crate::leading::{Common, Disconnect, Log, with_senders};
 use crate::pages::Pages;
 use crate::settings::Settings;
-use crate::step::Discard;
 use crate::wakeup::Wakeup;
 use crate::{dedup_keys, standby};
 use fetches::Fetches;
 use late::{Late, Publish, is_late};
+use retention::{Expiry, RETENTION_INTERVAL};
 use searches::{Searcher, Searches, Target};
 use subscribers::Subscribers;
-
-/// How often retention is checked, in microseconds.
-const RETENTION_INTERVAL: u64 = 1_000_000;
 
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -57,6 +55,8 @@ pub(crate) struct Stream {
     inherited: Index,
     rules: Arc<Rules>,
     retention: Retention,
+    /// Exists while messages expire by Kafka's rules.
+    expiry: Option<Box<Expiry>>,
     late: Option<Box<Late>>,
     /// Exists once the inherited log is committed.
     readers: Option<Readers<ConsumerKey>>,
@@ -95,6 +95,7 @@ impl Stream {
             inherited,
             rules: Arc::clone(rules),
             retention: Retention { max_bytes: rules.max_bytes, max_age },
+            expiry: None,
             late: None,
             named_producers: 0,
             readers: None,
@@ -115,6 +116,11 @@ impl Stream {
     pub(crate) fn adopt(&mut self, rules: &Arc<Rules>) {
         self.rules = Arc::clone(rules);
         if let Kind::Stream { max_age } = rules.kind {
+            if max_age != self.retention.max_age || !rules.kafka_retention {
+                // Messages that were too old may be young enough now.
+                self.expiry = None;
+                self.searches.forget(Searcher::Retention);
+            }
             self.retention = Retention { max_bytes: rules.max_bytes, max_age };
             self.grown = true;
         }
@@ -368,44 +374,6 @@ impl Stream {
                 true => self.pages.trim(budget, &cluster.settings),
                 false => self.pages.clear(budget),
             }
-        }
-    }
-
-    /// Removes the oldest parts of the log that are too old or exceed the size limit, as one range.
-    fn retain(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
-        let is_recently_checked =
-            self.retention_checked_at.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_INTERVAL);
-        let has_max_age = self.retention.max_age.is_some();
-        if !self.is_bounded() || is_recently_checked || !(self.grown || has_max_age) {
-            return;
-        }
-        self.retention_checked_at = Some(cluster.now);
-        self.grown = false;
-        let from = first(log.queue_state());
-        // Uncommitted parts do not count, so that the newest part, which always stays, is a committed one.
-        let end = log.queue_state().next_offset();
-        if let Some(length) = self.rules.history_length {
-            // These messages were copies, so they do not count as discarded.
-            let excess = from.max(self.kept_from)..end.0.saturating_sub(length);
-            if !excess.is_empty() {
-                self.kept_from = excess.end;
-                log.propose(Proposal::SettleRanges { ranges: vec![excess], reason: SettleReason::Dropped });
-            }
-            return;
-        }
-        let size = || (0, log.replica.parts(Offset(from)).next().map_or(0, |(_, bytes, _)| bytes));
-        let (_, max_bytes) = self.common.limits.current(&self.rules, log.queue_state(), end.0, size);
-        let retention = Retention { max_bytes, ..self.retention };
-        let parts = log.replica.parts(Offset(from)).take_while(|(first, ..)| *first < end);
-        let spans = parts.map(|(first, bytes, time)| Span { first: first.0, bytes, time });
-        let Some(Excess { keep_from: keep, too_large }) = retention.excess(cluster.wall, spans) else { return };
-        let from = from.max(self.kept_from);
-        if from < keep {
-            self.kept_from = keep;
-            let (live, why) = (log.queue_state().live(), if too_large { Discard::MaxLength } else { Discard::Expired });
-            self.common.totals.discard(why, live.len_below(keep) - live.len_below(from));
-            let reason = if too_large { SettleReason::Dropped } else { SettleReason::Expired };
-            log.propose(Proposal::SettleRanges { ranges: std::iter::once(from..keep).collect(), reason });
         }
     }
 

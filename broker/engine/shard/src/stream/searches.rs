@@ -30,6 +30,8 @@ pub(super) enum Searcher {
     ReadAhead,
     /// The page is read for the keys that supersede late records.
     Late,
+    /// The search finds the first message that has not expired.
+    Retention,
 }
 
 /// The message that a search looks for: the first one with at least this value.

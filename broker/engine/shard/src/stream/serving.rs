@@ -77,6 +77,7 @@ impl Stream {
     /// and a read that is in progress may return such a record.
     pub(crate) fn compacted(&mut self, budget: &mut Budget) {
         self.searches.repeat_reads();
+        self.expiry.iter_mut().for_each(|expiry| expiry.compacted());
         self.pages.clear(budget);
     }
 
@@ -90,6 +91,7 @@ impl Stream {
         settings: &Settings,
     ) {
         let Some(readers) = &mut self.readers else { return };
+        let mut unexpired = None;
         let page = self.searches.answered(request, entries, replica, |by, target, offset| match (by, target) {
             (Searcher::Reader(key), Target::Offset(_)) => readers.fetched(&key, offset),
             (Searcher::Reader(key), _) => {
@@ -99,7 +101,12 @@ impl Stream {
             (Searcher::Fetch(key), _) => self.fetches.found(key, offset),
             (Searcher::ReadAhead, _) => {}
             (Searcher::Late, _) => self.late.iter_mut().for_each(|late| late.found(offset)),
+            (Searcher::Retention, _) => unexpired = Some(offset),
         });
+        if let (Some(offset), Some(expiry)) = (unexpired, &mut self.expiry) {
+            let found = page.iter().flat_map(|page| &page.messages).find(|stored| stored.end().0 > offset);
+            expiry.found(offset, found.map(|stored| stored.timestamp()));
+        }
         if let Some(page) = page {
             self.pages.insert(page, budget, settings);
         }

@@ -3,6 +3,7 @@
 
 mod copies;
 mod imports;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -466,7 +467,7 @@ fn fetches_progress_and_keep_no_page_beyond_the_shards_cache() {
 
 /// A stream whose keys are the last digit of each offset.
 fn compacted(min_lag: u64) -> Node {
-    let compaction = Some(KeyCompaction { tombstone_retention: 0, min_lag });
+    let compaction = Some(KeyCompaction { min_lag, ..KeyCompaction::default() });
     Node::new(Rules { compaction, ..Rules::default() }, Settings { cleaner_delay: SECOND, ..small() })
 }
 

@@ -7,7 +7,7 @@ use warren_catalog::{Arguments, Command, Outcome, Refusal, Value};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::{create_partitions, create_topics, delete_topics};
 
-use super::configs::describe_topic;
+use super::describe::{describe_existing, describe_planned};
 use super::reassignments::nodes_of;
 use super::settings::Settings;
 use crate::audit::Audit;
@@ -99,6 +99,7 @@ pub(crate) async fn create(
         count => count.max(0),
     };
     let settings = Settings::parse(wanted.configs.iter().map(|config| (&*config.name, config.value.as_deref())))?;
+    session.look_up(|ops| settings.check_supported(ops.catalog))?;
     let mut arguments = Arguments::new();
     settings.apply(&mut arguments);
     if wanted.replication_factor != -1 {
@@ -116,23 +117,26 @@ pub(crate) async fn create(
         assign(ops, command, &brokers, assigned.unwrap_or_default())
     };
     create_streams(session, validate_only, plan).await?;
-    let configs = describe_topic(session, &settings).into_iter().map(|config| create_topics::ConfigResult {
+    let mut result = create_topics::TopicResult {
+        num_partitions: partitions,
+        replication_factor: assigned.map_or(wanted.replication_factor, |factor| factor as i16),
+        ..Default::default()
+    };
+    let configs = if validate_only {
+        describe_planned(session, &settings)
+    } else {
+        let topic = session.topic(name).await?;
+        result.topic_id = session.uuid(topic.id);
+        result.replication_factor = topic.partitions[0].replicas().len() as i16;
+        describe_existing(session, &topic)
+    };
+    let configs = configs.into_iter().map(|config| create_topics::ConfigResult {
         name: config.name,
         value: config.value,
         config_source: config.config_source,
         ..Default::default()
     });
-    let mut result = create_topics::TopicResult {
-        num_partitions: partitions,
-        replication_factor: assigned.map_or(wanted.replication_factor, |factor| factor as i16),
-        configs: Some(configs.collect()),
-        ..Default::default()
-    };
-    if !validate_only {
-        let topic = session.topic(name).await?;
-        result.topic_id = session.uuid(topic.id);
-        result.replication_factor = topic.partitions[0].replicas().len() as i16;
-    }
+    result.configs = Some(configs.collect());
     Ok(result)
 }
 

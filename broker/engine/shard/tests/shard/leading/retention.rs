@@ -63,7 +63,7 @@ fn a_moved_replica_stays_while_its_queue_is_down_or_the_catalog_may_be_stale() {
 fn a_moved_replica_is_used_again_unless_it_could_revive_deleted_keys() {
     let compacted = |input| {
         let Input::Queue(mut info) = input else { unreachable!() };
-        let compaction = Some(KeyCompaction { tombstone_retention: 1, min_lag: 0 });
+        let compaction = Some(KeyCompaction { tombstone_retention: 1, ..KeyCompaction::default() });
         info.rules = Arc::new(Rules { kind: Kind::Stream { max_age: None }, compaction, ..Rules::default() });
         Input::Queue(info)
     };

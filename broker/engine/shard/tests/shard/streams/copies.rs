@@ -95,7 +95,7 @@ fn the_size_limit_removes_no_restored_message_until_the_stream_grows() {
 fn a_late_record_supersedes_only_other_late_records() {
     for cleaner_keys in [1, 100] {
         let settings = Settings { cleaner_keys, ..small() };
-        let compaction = Some(KeyCompaction { tombstone_retention: 0, min_lag: u64::MAX });
+        let compaction = Some(KeyCompaction { min_lag: u64::MAX, ..KeyCompaction::default() });
         let mut node = Node::new(Rules { compaction, ..rules() }, settings);
         (0..3).for_each(|_| node.publish(1));
         node.restore([saved(1, 1), saved(2, 1), saved(3, 1), saved(4, 1)], true);
