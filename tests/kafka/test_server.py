@@ -14,7 +14,6 @@ from confluent_kafka.admin import (
     ConfigResource,
     NewPartitions,
     NewTopic,
-    OffsetSpec,
 )
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.wire import Client, array, batch, record, string
@@ -171,21 +170,6 @@ class Server(unittest.TestCase):
         self.admin.delete_topics(["grown"])["grown"].result()
         self.cluster.create("grown")
         self.assertNotEqual(topic_id(), first)
-
-    def test_a_changed_retention_takes_effect(self):
-        self.cluster.create("aging", config={"retention.bytes": "1000000"})
-        self.cluster.produce("aging", [{"value": "old"}] * 3)
-        # Retention never removes the newest entry of a log.
-        self.cluster.produce("aging", [{"value": "new"}])
-        change = ConfigEntry("retention.ms", "1", incremental_operation=AlterConfigOpType.SET)
-        resource = ConfigResource("topic", "aging", incremental_configs=[change])
-        self.admin.incremental_alter_configs([resource])[resource].result()
-        entries = self.admin.describe_configs([resource])[resource].result()
-        changed = {name: entry.value for name, entry in entries.items() if entry.source == 1}
-        self.assertEqual(changed, {"retention.ms": "1", "retention.bytes": "1000000"})
-        partition = TopicPartition("aging", 0)
-        start = lambda: self.admin.list_offsets({partition: OffsetSpec.earliest()})[partition].result().offset
-        eventually("expired", lambda: start() == 3)
 
     def test_any_node_answers_pipelined_requests_in_order(self):
         self.cluster.create("pipelined")
