@@ -243,9 +243,8 @@ impl Batch {
             Compression::None => self.0.slice(HEADER_SIZE..),
             codec => codec.decompress(&self.0[HEADER_SIZE..], limit)?.into(),
         };
-        let time = |position| i64::from_be_bytes(self.field(position));
-        let log_append_time = (self.attributes() & LOG_APPEND_TIME != 0).then(|| time(at::MAX_TIMESTAMP));
-        Ok(RecordSet { bytes, base_timestamp: time(at::BASE_TIMESTAMP), log_append_time })
+        let base_timestamp = i64::from_be_bytes(self.field(at::BASE_TIMESTAMP));
+        Ok(RecordSet { bytes, base_timestamp, log_append_time: self.log_append_time() })
     }
 
     /// The batch as it is served at `offset`: a new start, which is written to `scratch`, and the unchanged rest. The
