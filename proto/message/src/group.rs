@@ -65,14 +65,13 @@ impl dyn Codec {
     pub fn group_name<'a>(&self, key: &GroupKey, message: &Row<'a>) -> Option<Cow<'a, [u8]>> {
         let name = match key {
             GroupKey::RoutingKey => Cow::Borrowed(message.routing_key),
-            GroupKey::Id if message.envelope.is_empty() => self.header(message, GROUP_HEADER)?,
             GroupKey::Id => Cow::Borrowed(envelope::group(message.envelope)?),
             GroupKey::Header(name) => self.header(message, name)?,
         };
         Some(name).filter(|name| !name.is_empty())
     }
 
-    /// The [`group_hash`] of a bare or sealed message; `None` if it has no group.
+    /// The [`group_hash`] of a message; `None` if it has no group.
     #[must_use]
     pub fn group_hash(&self, key: &GroupKey, message: &Message) -> Option<u64> {
         self.group_name(key, &message.row()).map(|name| group_hash(&name))

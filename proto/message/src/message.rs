@@ -67,6 +67,12 @@ impl Message {
         Self { exchange, routing_key, envelope: EncodedEnvelope::from_bytes(envelope), properties, body }
     }
 
+    /// Decodes the envelope. That of a [bare](Self::bare) message is empty.
+    #[must_use]
+    pub fn envelope(&self) -> Envelope {
+        self.envelope.decode().unwrap_or_default()
+    }
+
     /// Borrows its parts.
     #[inline]
     #[must_use]

@@ -116,9 +116,7 @@ fn encode(entry: &Bytes, head: &Head, kept_runs: &[(u32, u32)], kept: &[Message]
         end = first + count;
     }
     head.layout.write(kept, &mut out);
-    let crc = crc_fast::crc32_iscsi(&out[KIND..]).to_le_bytes();
-    out[..KIND].copy_from_slice(&crc);
-    Ok(out.freeze())
+    Ok(super::with_checksum(out))
 }
 
 /// The offsets of the messages that were removed from an encoded entry. No checksum is computed.

@@ -26,8 +26,8 @@ use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use warren_message::Message;
 use warren_message::block::{self, Block, Row};
+use warren_message::{Codec, Message};
 
 use crate::codec::{Malformed, Reader};
 use crate::notes::Note;
@@ -191,9 +191,7 @@ impl Entry {
         out[LENGTH].copy_from_slice(&length);
         blocks.iter().for_each(|block| out.put_slice(block.as_bytes()));
         layout.write(messages, &mut out);
-        let crc = crc_fast::crc32_iscsi(&out[4..]).to_le_bytes();
-        out[..4].copy_from_slice(&crc);
-        out.freeze()
+        with_checksum(out)
     }
 }
 
@@ -282,6 +280,31 @@ pub fn messages(entry: &Bytes) -> Result<Vec<(Offset, Message)>, RecordError> {
 pub fn rows<'a>(entry: &'a Bytes, mut visit: impl FnMut(Offset, Row<'a>)) -> Result<(), RecordError> {
     let head = Head::read(entry)?;
     Ok(head.rows(entry, |nth, row| visit(Offset(head.first_offset.0.saturating_add(u64::from(nth))), row))?)
+}
+
+/// Turns an entry of storage format 1 or 2 into one whose messages have envelopes. Any other entry, and one that cannot
+/// be decoded, is left as it is. The result is for reading only: the replicas must store the same bytes.
+pub fn add_envelopes(entry: &mut Bytes, codec: &dyn Codec) {
+    if !entry.get(KIND).and_then(|code| Layout::from_code(*code)).is_some_and(|(layout, _)| layout == Layout::Table) {
+        return;
+    }
+    let (Ok(head), Ok(mut messages)) = (Head::read(entry), messages(entry)) else { return };
+    let mut scratch = BytesMut::new();
+    for (_, message) in &mut messages {
+        message.envelope = codec.bare_envelope(&message.properties).encode_into(&mut scratch);
+    }
+    let messages = || messages.iter().map(|(_, message)| message);
+    let mut out = BytesMut::with_capacity(head.payload + messages().map(block::max_size).sum::<usize>());
+    out.put_slice(&entry[..head.payload]);
+    out[KIND] = Layout::Block.code(head.remaining_runs.is_some());
+    block::write(messages(), &mut out);
+    *entry = with_checksum(out);
+}
+
+fn with_checksum(mut entry: BytesMut) -> Bytes {
+    let crc = crc_fast::crc32_iscsi(&entry[KIND..]).to_le_bytes();
+    entry[..KIND].copy_from_slice(&crc);
+    entry.freeze()
 }
 
 /// Verifies an encoded entry's checksum.

@@ -18,12 +18,7 @@
 //! 4. The leader delivers the message to the client side of a consumer's node, which holds it until its settle is
 //!    committed.
 //!
-//! # Bare messages
-//!
-//! Storage formats 1 and 2 and their releases have messages without an envelope. Publishes are sealed with an envelope
-//! where they enter: on the entry node once all nodes can read envelopes, and otherwise when they reach the leader or a
-//! standby site. Only code that reads the log, and the client side's unanswered publishes, can therefore meet a bare
-//! message. It uses `envelope_of` and `group_name` of [`Settings::codec`], which accept both forms.
+//! Leaders see only messages with an envelope; `formats` converts those of storage formats 1 and 2.
 
 mod allowance;
 mod bodies;
@@ -31,6 +26,7 @@ mod cleaner;
 mod client;
 mod cluster;
 mod dedup_keys;
+mod formats;
 mod handover;
 mod leader;
 mod leading;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use warren_message::{Codec, Message, ScheduleCommand};
+use warren_message::{Message, ScheduleCommand};
 
 /// The exchange of a stored command. It is not UTF-8, so no exchange has this name.
 const MARK: &[u8] = &[0xff];
@@ -60,18 +60,17 @@ impl DueTimes {
 
     /// When a message is due, in milliseconds since 1970. `None` if it was cancelled, or is a command.
     #[must_use]
-    pub fn of(&self, codec: &dyn Codec, offset: u64, time: u64, message: &Message) -> Option<u64> {
+    pub fn of(&self, offset: u64, time: u64, message: &Message) -> Option<u64> {
         if message.exchange == MARK {
             return None;
         }
-        let delay = || codec.envelope_of(message).annotations.delay.unwrap_or(0);
+        let delay = || message.envelope().annotations.delay.unwrap_or(0);
         self.changed.get(&offset).copied().unwrap_or_else(|| Some(time.saturating_add(delay().into())))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use warren_convert::CODEC;
     use warren_message::{Annotations, Envelope};
 
     use super::*;
@@ -95,9 +94,8 @@ mod tests {
         let log =
             [&delayed, &delayed, &delayed, &command(ScheduleCommand::Move(9), 1), &command(ScheduleCommand::Cancel, 2)];
         log.iter().zip(100..).for_each(|(message, time)| due.learn(time, message));
-        let told: Vec<_> =
-            log.iter().zip(0..).map(|(message, offset)| due.of(CODEC, offset, 100 + offset, message)).collect();
+        let told: Vec<_> = log.iter().zip(0..).map(|(message, offset)| due.of(offset, 100 + offset, message)).collect();
         assert_eq!(told, [Some(150), Some(112), None, None, None]);
-        assert_eq!(due.of(CODEC, 9, 100, &Message::default()), Some(100));
+        assert_eq!(due.of(9, 100, &Message::default()), Some(100));
     }
 }

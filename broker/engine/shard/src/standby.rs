@@ -1,7 +1,7 @@
 //! Queues of a standby site. Each is a copy of a queue of the active site, and has its messages at the same offsets.
 //! Two sets of offsets therefore describe all that the copy lacks, and the active site keeps nothing for its standby.
 
-use warren_message::{Codec, Message, RemoteQueue};
+use warren_message::{Message, RemoteQueue};
 use warren_queue::Rules;
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
@@ -102,21 +102,17 @@ pub struct Update {
 
 impl Update {
     /// Proposes the changes that the copy lacks.
-    pub(crate) fn propose(self, me: Process, rules: &Rules, codec: &dyn Codec, log: &mut Log<'_>) {
+    pub(crate) fn propose(self, me: Process, rules: &Rules, log: &mut Log<'_>) {
         let Self { source, messages, settled, state, saved } = self;
         log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), reason: SettleReason::Dropped });
         let end = log.replica.next_offset();
-        let sealed = |message: Message| match message.envelope.is_missing() {
-            true => Message { envelope: codec.envelope_of(&message).encode(), ..message },
-            false => message,
-        };
         let new = &messages[messages.partition_point(|(offset, ..)| *offset < end)..];
         for run in new.chunk_by(|(before, _, message), (after, ..)| before.0 + message.span() == after.0) {
             let first = run[0].0;
             log.propose(Proposal::SkipTo(first));
             // Consumers of the active site may have had them. In a stream, the watermark marks the end of the copy.
             log.propose(Proposal::Watermark(Offset(first.0 + run.iter().map(|(.., it)| it.span()).sum::<u64>())));
-            let run = run.iter().map(|(offset, time, message)| (*offset, *time, sealed(message.clone()))).collect();
+            let run = run.iter().map(|(offset, time, message)| (*offset, *time, message.clone())).collect();
             // The origins let a site that returns after a takeover hand over only the messages that the copy never had.
             copies::propose_run((me, source, None), run, rules, log);
         }

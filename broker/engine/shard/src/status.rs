@@ -9,7 +9,6 @@ use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 use crate::cluster::Cluster;
 use crate::leader::Blocker;
 use crate::local_queue::{LocalQueue, LocalReplica};
-use crate::settings::Settings;
 use crate::sleeper::Sleeper;
 use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 use crate::stream::Stream;
@@ -35,7 +34,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    fn of(local: &LocalQueue, settings: &Settings) -> Self {
+    fn of(local: &LocalQueue) -> Self {
         let (leader, replica) = (local.leader(), local.copy().map(|copy| &*copy.replica));
         let (counts, inherited) = match (local.stream(), leader) {
             (Some(stream), _) => (stream_counts(stream, local.copy()), stream.common.inherited_totals),
@@ -54,7 +53,7 @@ impl Summary {
             totals: replica.map(Totals::of).unwrap_or_default(),
             inherited,
             sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
-            head_timestamp: leader.and_then(|leader| leader.head_timestamp(settings.codec)),
+            head_timestamp: leader.and_then(|leader| leader.head_timestamp()),
             sites: sites.unwrap_or_default(),
             log: replica.map_or((0, 0, 0), |replica| (replica.last().index.0, replica.durable().0, replica.commit().0)),
             checkpoint: replica.map_or(0, |replica| replica.base().index.0),
@@ -69,7 +68,7 @@ fn summarize(local: &mut LocalQueue, cluster: &Cluster) -> (Summary, Option<Bloc
     if let Some(summary) = local.summary.as_deref().filter(|_| cluster.leased()) {
         return (summary.clone(), None, Vec::new());
     }
-    let summary = Summary::of(local, &cluster.settings);
+    let summary = Summary::of(local);
     let waits = match local.stream() {
         Some(stream) => stream.counts().is_none().then_some(Blocker::Log),
         None => local.leader().and_then(|leader| leader.blocker(cluster)),

@@ -96,7 +96,7 @@ mod tests {
     use crate::CODEC;
 
     #[test]
-    fn bare_and_sealed_messages_have_the_same_group() {
+    fn a_group_has_the_same_hash_whichever_part_names_it() {
         let integers = [Value::I8(7), Value::U8(7), Value::I16(7), Value::U16(7), Value::I32(7), Value::U32(7)];
         let named = integers.into_iter().chain([Value::I64(7), Value::from("7")]).map(|value| (value, Some("7")));
         let others = [(Value::I16(-7), Some("-7")), (Value::from(""), None), (Value::Bool(true), None)];
@@ -104,10 +104,9 @@ mod tests {
             let headers = FieldTable::from([("tenant", value.clone()), (GROUP_HEADER, value)]);
             let properties = PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode();
             let bare = Message::bare("x".into(), name.unwrap_or_default().into(), properties, Bytes::new());
-            let sealed = Message { envelope: envelope(&bare.properties).encode(), ..bare.clone() };
+            let sealed = Message { envelope: envelope(&bare.properties).encode(), ..bare };
             for key in [GroupKey::Id, GroupKey::Header("tenant".into()), GroupKey::RoutingKey] {
-                let hashes = [&bare, &sealed].map(|message| CODEC.group_hash(&key, message));
-                assert_eq!(hashes, [name.map(|name| group_hash(name.as_bytes())); 2], "{key} {name:?}");
+                assert_eq!(CODEC.group_hash(&key, &sealed), name.map(|name| group_hash(name.as_bytes())), "{key}");
             }
             assert_eq!(CODEC.group_hash(&GroupKey::Header("other".into()), &sealed), None);
         }

@@ -156,7 +156,8 @@ fn messages<F: FnMut(Bytes) -> bool>(
         // except in a stream, where only key compaction removes bodies.
         let may_lack_bodies = has_state || matches!(checked, Checked::Intact(_));
         // The messages of an entry that cannot be read stay in `missing`.
-        let Some(entry) = checked.entry() else { return true };
+        let Some(mut entry) = checked.entry() else { return true };
+        record::add_envelopes(&mut entry, CODEC);
         // Key compaction has removed these messages. In a queue, they were settled by a leader that an unclean election
         // superseded (§6.3).
         for gone in record::gone(&entry).into_iter().flatten().filter(|_| may_lack_bodies) {
@@ -167,7 +168,7 @@ fn messages<F: FnMut(Bytes) -> bool>(
             if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
                 stream.set_deleted(Offset(offset), state.live());
             }
-            let time = if is_delay_queue { due.of(CODEC, offset, time, message) } else { Some(time) };
+            let time = if is_delay_queue { due.of(offset, time, message) } else { Some(time) };
             if let Some(time) = time {
                 out.add(&Record::Message(Saved { offset: Offset(offset), time, message: message.clone() }));
             }

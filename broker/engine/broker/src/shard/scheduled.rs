@@ -86,7 +86,9 @@ enum Lookup {
 
 fn find(entries: &[Bytes], offset: u64) -> Lookup {
     for entry in entries {
-        let Ok(messages) = record::messages(entry) else { return Lookup::Gone };
+        let mut entry = entry.clone();
+        record::add_envelopes(&mut entry, CODEC);
+        let Ok(messages) = record::messages(&entry) else { return Lookup::Gone };
         for (at, message) in messages {
             if at.0 == offset {
                 return Lookup::Found(message);
@@ -100,7 +102,7 @@ fn find(entries: &[Bytes], offset: u64) -> Lookup {
 }
 
 fn summarize(due: u64, offset: u64, message: &Message) -> ScheduledMessage {
-    let id = CODEC.envelope_of(message).id;
+    let id = message.envelope().id;
     // The entry that they are slices of may be large.
     let copy = |part: &Bytes| Bytes::copy_from_slice(part);
     ScheduledMessage {

@@ -205,7 +205,7 @@ impl Publishers {
     pub(super) fn refuse(&mut self, session: Session, ranges: &[(u64, u64)], codec: &dyn Codec) {
         for range in ranges {
             self.answer(session, *range, |answers, publish| {
-                let is_command = codec.envelope_of(&publish.message).annotations.schedule.is_some();
+                let is_command = crate::formats::is_schedule_command(&publish.message, codec);
                 add(if is_command { &mut answers.missed } else { &mut answers.refused }, publish);
             });
         }

@@ -44,7 +44,7 @@ impl Leader {
         }
         if !weights.is_empty() {
             if let Some(entry) = &entry {
-                shared.traces.kept(settings.codec, entry, &shared.assignment);
+                shared.traces.kept(entry, &shared.assignment);
                 shared.bodies.committed((entry, weights.len()), shared.queue.counts(), budget, settings);
                 if let Some(scan) = dispatch.scan.as_mut().filter(|_| !shared.bodies.contains(first)) {
                     scan.committed(index, entry, budget, settings);
@@ -185,7 +185,7 @@ impl Leader {
             (Reader::Intake, _) => intake.read(request, entries, queue, settings.codec),
             (Reader::Scan, Some(scan)) => scan.read(request, entries, replica.commit(), budget, settings),
             (Reader::Scan, None) => {}
-            (Reader::Statistics, _) => statistics.read(request, entries, queue, replica, settings.codec),
+            (Reader::Statistics, _) => statistics.read(request, entries, queue, replica),
             _ => bodies.read(request, entries, (replica.queue_state().live(), replica.log_bytes()), budget, settings),
         }
     }

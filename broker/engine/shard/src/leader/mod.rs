@@ -34,7 +34,6 @@ mod traces;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_message::Codec;
 use warren_queue::{Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::queue_state::QueueState;
@@ -183,8 +182,8 @@ impl Leader {
     }
 
     /// The property `timestamp` of the message that is delivered next.
-    pub(crate) fn head_timestamp(&self, codec: &dyn Codec) -> Option<u64> {
-        self.shared.statistics.head_timestamp(&self.shared.queue, &self.shared.bodies, codec)
+    pub(crate) fn head_timestamp(&self) -> Option<u64> {
+        self.shared.statistics.head_timestamp(&self.shared.queue, &self.shared.bodies)
     }
 
     /// Up to `limit` due times and offsets of a delay queue that follow `after`, ascending. `None` while some

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_message::{Codec, Message};
+use warren_message::Message;
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::record;
@@ -26,11 +26,11 @@ pub(super) struct Statistics {
 
 impl Statistics {
     /// The property `timestamp` of the message that is delivered next.
-    pub(super) fn head_timestamp(&self, queue: &Queue<ConsumerKey>, bodies: &Bodies, codec: &dyn Codec) -> Option<u64> {
+    pub(super) fn head_timestamp(&self, queue: &Queue<ConsumerKey>, bodies: &Bodies) -> Option<u64> {
         let offset = queue.head()?;
         match self.head {
             Some((read, timestamp)) if read == offset => timestamp,
-            _ => codec.envelope_of(&bodies.get(offset)?).timestamp,
+            _ => bodies.get(offset)?.envelope().timestamp,
         }
     }
 
@@ -53,14 +53,7 @@ impl Statistics {
     }
 
     /// Handles the answer to a read.
-    pub(super) fn read(
-        &mut self,
-        request: u64,
-        entries: &[Bytes],
-        queue: &mut Queue<ConsumerKey>,
-        replica: &Replica,
-        codec: &dyn Codec,
-    ) {
+    pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, replica: &Replica) {
         let Some(want) = self.seek.answered(request) else { return };
         let messages: Vec<(Offset, Message)> =
             entries.iter().filter_map(|entry| record::messages(entry).ok()).flatten().collect();
@@ -69,7 +62,7 @@ impl Statistics {
             return self.seek.fell_short(last.map(|position| position.index), want);
         }
         if let Some((offset, message)) = messages.iter().find(|(offset, _)| Some(offset.0) == queue.head()) {
-            self.head = Some((offset.0, codec.envelope_of(message).timestamp));
+            self.head = Some((offset.0, message.envelope().timestamp));
         }
         if !queue.unweighed().is_empty() {
             let sample: Vec<(u64, u32)> =

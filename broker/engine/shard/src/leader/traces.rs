@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_message::{Codec, Message};
+use warren_message::Message;
 use warren_replication::record;
 use warren_replication::types::{Assignment, Offset, Session};
 
@@ -18,9 +18,9 @@ pub(crate) struct Traces {
     notes: Vec<Trace>,
 }
 
-fn id(codec: &dyn Codec, message: &Message) -> Option<Bytes> {
+fn id(message: &Message) -> Option<Bytes> {
     // Copied, so that the trace does not keep a whole log entry in memory.
-    let id = codec.envelope_of(message).id?;
+    let id = message.envelope().id?;
     Some(Bytes::copy_from_slice(&id))
 }
 
@@ -35,27 +35,27 @@ impl Traces {
     }
 
     /// These messages were received from a publisher.
-    pub(super) fn received(&mut self, codec: &dyn Codec, session: Session, messages: &[(u64, Message)]) {
+    pub(super) fn received(&mut self, session: Session, messages: &[(u64, Message)]) {
         if self.is_on {
-            let trace = |message| Trace { offsets: 0..0, id: id(codec, message), event: TraceEvent::Received(session) };
+            let trace = |message| Trace { offsets: 0..0, id: id(message), event: TraceEvent::Received(session) };
             self.notes.extend(messages.iter().map(|(_, message)| trace(message)));
         }
     }
 
     /// The messages of an entry are committed.
-    pub(super) fn kept(&mut self, codec: &dyn Codec, entry: &Bytes, assignment: &Arc<Assignment>) {
+    pub(super) fn kept(&mut self, entry: &Bytes, assignment: &Arc<Assignment>) {
         if self.is_on {
             for (offset, message) in record::messages(entry).unwrap_or_default() {
                 let (offsets, event) = (only(offset), TraceEvent::Kept(Arc::clone(assignment)));
-                self.notes.push(Trace { offsets, id: id(codec, &message), event });
+                self.notes.push(Trace { offsets, id: id(&message), event });
             }
         }
     }
 
     /// A message is delivered.
-    pub(super) fn delivered(&mut self, codec: &dyn Codec, offset: Offset, message: &Message, event: TraceEvent) {
+    pub(super) fn delivered(&mut self, offset: Offset, message: &Message, event: TraceEvent) {
         if self.is_on {
-            self.notes.push(Trace { offsets: only(offset), id: id(codec, message), event });
+            self.notes.push(Trace { offsets: only(offset), id: id(message), event });
         }
     }
 

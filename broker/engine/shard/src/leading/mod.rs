@@ -14,10 +14,11 @@ use warren_message::Message;
 use warren_queue_messages::{ToEntry, ToLeader};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Committed;
-use warren_replication::types::{Boot, Clock, NodeId, Process, SessionKind};
+use warren_replication::types::{Boot, Clock, NodeId, Process};
 
 use crate::bodies::Budget;
 use crate::cluster::Cluster;
+use crate::formats;
 use crate::leader::Leader;
 use crate::sleeper::Sleeper;
 use crate::stream::Stream;
@@ -89,10 +90,7 @@ impl Leading {
         if matches!(message, ToLeader::Block(_)) && !matches!(self, Self::Queue(leader) if leader.accepts_blocks()) {
             message = message.unpacked();
         }
-        // Entry nodes send bare messages until all nodes can read envelopes.
-        if let ToLeader::Publish { session, messages, .. } = &mut message {
-            cluster.settings.codec.seal(messages, session.kind != SessionKind::Client);
-        }
+        formats::from_entry_node(&mut message, cluster.settings.codec);
         match self {
             Self::Queue(leader) => leader.message(from, message, log, cluster),
             Self::Stream(stream) => stream.message(from, message, log, &cluster.settings),
@@ -107,6 +105,7 @@ impl Leading {
         budget: &mut Budget,
         cluster: &Cluster,
     ) {
+        formats::from_log(&mut committed.entry, cluster.settings.codec);
         self.common_mut().committed(&mut committed, state);
         match self {
             Self::Queue(leader) => leader.committed(committed, state, budget, cluster),

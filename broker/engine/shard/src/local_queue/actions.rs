@@ -8,6 +8,7 @@ use warren_replication::step::{Action, Conflict, Proposal};
 use warren_replication::types::{Damage, Index, Process};
 
 use super::{LocalQueue, Reader, Turn, needs_lease};
+use crate::formats;
 use crate::leader::Leader;
 use crate::leading::{Common, Leading};
 use crate::sleeper::Sleeper;
@@ -132,10 +133,11 @@ impl LocalQueue {
         let mut here = Vec::new();
         let mut kept = Vec::new();
         let messages = &mut turn.effects.messages;
-        let (queue, count) = (self.queue, self.rules.partition.count);
+        let (queue, rules) = (self.queue, &*self.rules);
         let send = |to: Process, mut message| {
+            formats::to_entry_node(&mut message, rules);
             if let ToEntry::Refused { partitions, .. } = &mut message {
-                *partitions = count;
+                *partitions = rules.partition.count;
             }
             if released && needs_lease(&message) {
                 // It is sent if the handover is cancelled (§6.5).
@@ -162,7 +164,10 @@ impl LocalQueue {
     pub(super) fn send_transfers(&mut self, turn: &mut Turn<'_>) {
         let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let transfers = leader.take_transfers(turn.cluster.me, copy.replica.queue_state(), turn.cluster.settings.codec);
-        turn.effects.transfers.extend(transfers.into_iter().map(|transfers| (self.queue, transfers)));
+        for mut transfers in transfers {
+            formats::to_mover(&mut transfers, &self.rules);
+            turn.effects.transfers.push((self.queue, transfers));
+        }
     }
 }
 

@@ -18,14 +18,13 @@ use warren_queue_messages::{QueueMessage, ToEntry, ToLeader};
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
-use warren_replication::types::{
-    Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId, SessionKind,
-};
+use warren_replication::types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId};
 
 use crate::bodies::Budget;
 use crate::cleaner::Cleaner;
 use crate::client::{ClientRequest, QueueClient};
 use crate::cluster::Cluster;
+use crate::formats;
 use crate::handover::Handover;
 use crate::leader::Leader;
 use crate::leading::{Disconnect, Leading, Log};
@@ -283,9 +282,8 @@ impl LocalQueue {
 
     /// Handles a request of a channel of this node.
     pub(crate) fn request(&mut self, mut request: ClientRequest, turn: &mut Turn<'_>) {
-        if let (ClientRequest::Local(Local::Publish { session, messages }), true) = (&mut request, self.rules.format_3)
-        {
-            turn.cluster.settings.codec.seal(messages, session.kind != SessionKind::Client);
+        if let ClientRequest::Local(Local::Publish { session, messages }) = &mut request {
+            formats::from_client(*session, messages, &self.rules, turn.cluster.settings.codec);
         }
         let client = self.client_or_new(turn);
         client.request(turn.cluster.now, request);
@@ -420,10 +418,11 @@ impl LocalQueue {
     }
 
     /// Applies an update from the active site, unless this site has taken over meanwhile.
-    pub(crate) fn follow(&mut self, update: Update, turn: &mut Turn<'_>) {
+    pub(crate) fn follow(&mut self, mut update: Update, turn: &mut Turn<'_>) {
         let (Some(leading), Some(copy), true) = (&mut self.leading, &mut self.copy, self.rules.standby) else { return };
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
-        update.propose(turn.cluster.me, &self.rules, turn.cluster.settings.codec, &mut log);
+        update.messages.iter_mut().for_each(|(.., message)| formats::from_site(message, turn.cluster.settings.codec));
+        update.propose(turn.cluster.me, &self.rules, &mut log);
         if let Leading::Queue(leader) = leading {
             leader.followed(&mut log);
         }

@@ -9,6 +9,7 @@ use warren_replication::types::{Index, NodeId, Offset, QueueId};
 
 use super::{LocalQueue, LocalReplica, Turn};
 use crate::cleaner::CleanerSlot;
+use crate::formats;
 use crate::leading::{Leading, Log};
 use crate::seek::ReadTarget;
 use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
@@ -125,6 +126,10 @@ impl LocalQueue {
         if let Some((index, error)) = entries.iter().zip(first.0..).find_map(undecodable) {
             let text = format!("entry {index} has a valid checksum, but cannot be decoded: {error}");
             turn.effects.alarms.push((self.queue, AlarmKind::Incident(IncidentKind::ViolatedInvariant), text));
+        }
+        // The cleaner rewrites entries, which must keep the layout that they have on the other replicas.
+        if !matches!(reader, Reader::Cleaner) {
+            formats::from_log(&mut entries, turn.cluster.settings.codec);
         }
         match reader {
             Reader::Replica(_) => {}

@@ -189,7 +189,7 @@ impl Open {
         let (state, settings) = (source.replica.queue_state(), source.settings);
         let is_wanted = |stored: &&Stored| {
             (isolation != Isolation::Visible || filter::is_visible(state, stored))
-                && filter::matches(filter.as_deref(), settings.codec, &stored.message)
+                && filter::matches(filter.as_deref(), &stored.message)
         };
         let mut room = (max_bytes as usize).min(settings.read_bytes * MAX_ANSWER);
         while fetched.next.0 < limit

@@ -1,15 +1,15 @@
 //! Selects the messages that a reader gets. The leader compares each message with a stream filter, so there are no
 //! false positives, and messages that do not match use neither the network nor the consumer's prefetch.
 
-use warren_message::{Codec, Message, Part};
+use warren_message::{Message, Part};
 use warren_queue_messages::{Stored, StreamFilter};
 use warren_replication::queue_state::QueueState;
 use warren_replication::types::Offset;
 
 /// Whether a consumer with this filter gets the message.
-pub(super) fn matches(filter: Option<&StreamFilter>, codec: &dyn Codec, message: &Message) -> bool {
+pub(super) fn matches(filter: Option<&StreamFilter>, message: &Message) -> bool {
     let Some(filter) = filter else { return true };
-    let value = codec.envelope_of(message).annotations.filter_value;
+    let value = message.envelope().annotations.filter_value;
     value.map_or(filter.match_unfiltered, |value| filter.values.contains(&value))
 }
 

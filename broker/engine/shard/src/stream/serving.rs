@@ -42,7 +42,7 @@ impl Stream {
                     break;
                 }
                 if filter::is_visible(state, stored)
-                    && filter::matches(values, settings.codec, &stored.message)
+                    && filter::matches(values, &stored.message)
                     && selector.is_none_or(|selector| allowance.selects(selector, &stored.message, cluster))
                 {
                     bytes += stored.message.weight() as u64;

@@ -82,7 +82,7 @@ impl Admission {
             // The entry node repeats the publish, or nacks it once the queue is deleted.
             Some(ToLeader::Publish { .. }) if cx.lifecycle.is_closed() => {}
             Some(ToLeader::Publish { session, floor, prev, mut messages }) => {
-                cx.shared.traces.received(cx.settings.codec, session, &messages);
+                cx.shared.traces.received(session, &messages);
                 let mut senders = cx.shared.common.senders.take(&mut messages, cx.log);
                 if session.kind == SessionKind::Restore {
                     // A long restore must not let the queue expire.

@@ -30,7 +30,7 @@ impl Context<'_, '_> {
         let (state, codec) = (self.log.queue_state(), self.cluster.settings.codec);
         let (consumer, offset) = (to.key, Offset(to.offset));
         let redelivered = to.redelivered && !mutation::on(Mutation::SayAgainAsNew);
-        traces.delivered(codec, offset, &message, TraceEvent::Delivered { to: consumer, redelivered });
+        traces.delivered(offset, &message, TraceEvent::Delivered { to: consumer, redelivered });
         common.totals.delivered += 1;
         common.totals.delivered_no_ack += u64::from(to.no_ack);
         common.totals.got += u64::from(receiver == Receiver::Get);
