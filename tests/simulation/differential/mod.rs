@@ -10,6 +10,7 @@
 mod clients;
 mod play;
 mod program;
+mod regressions;
 
 use std::fmt::Write;
 

@@ -35,7 +35,7 @@ pub(super) struct Program {
 pub(super) struct Declaration {
     pub(super) auto_delete: bool,
     /// Consumers have equal priorities, so they take turns.
-    rotates: bool,
+    pub(super) rotates: bool,
     pub(super) rules: Rules,
 }
 

@@ -55,6 +55,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.selections()
     }
 
+    /// The selection of a consumer that has a selector.
+    #[must_use]
+    pub fn selection_of(&self, key: &K) -> Option<SelectionId> {
+        self.consumers.selection(key)
+    }
+
     /// The next deliverable message that the selection's selector has not rejected, and that selector.
     #[must_use]
     pub fn selection_head(&self, id: SelectionId) -> Option<(u64, &Selector)> {

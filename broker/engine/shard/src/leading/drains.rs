@@ -17,6 +17,10 @@ impl Drains {
         _ = if flow.drain { self.0.insert(consumer, flow.number) } else { self.0.remove(&consumer) };
     }
 
+    pub(crate) fn consumers(&self) -> impl Iterator<Item = &ConsumerKey> {
+        self.0.keys()
+    }
+
     /// Reports the consumers for which `drain` returns that no credit is left.
     pub(crate) fn report(&mut self, outboxes: &mut Outboxes, mut drain: impl FnMut(&ConsumerKey) -> bool) {
         for (consumer, flow) in self.0.extract_if(.., |consumer, _| drain(consumer)) {

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use warren_queue::{ExclusiveUse, Options};
+use warren_queue::{ExclusiveUse, Options, Reason};
 use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Flow, ToEntry};
 use warren_replication::mutation::{self, Mutation};
+use warren_replication::notes::Notes;
 use warren_replication::types::{Moment, NodeId, Process};
 
 use super::{Dispatch, standings};
 use crate::cluster::Cluster;
 use crate::leader::Shared;
+use crate::leader::retirement::leaving_reason;
 use crate::leading::Log;
 
 impl Dispatch {
@@ -61,7 +63,12 @@ impl Dispatch {
                 shared.queue.release(offset);
             }
         }
-        for held in held.iter().filter(|_| !mutation::on(Mutation::ForgetClaims)) {
+        // A rejected message whose dead letter waits takes no room. Its consumer would otherwise lose its turn.
+        let is_leaving = |offset| {
+            let mut leaving = log.queue_state().notes().into_iter().flat_map(Notes::leaving);
+            leaving.any(|(code, offsets)| leaving_reason(code) == Some(Reason::Rejected) && offsets.contains(offset))
+        };
+        for held in held.iter().filter(|held| !is_leaving(held.offset.0) && !mutation::on(Mutation::ForgetClaims)) {
             shared.queue.claim(held.offset.0, held.consumer, held.count, log.queue_state().count(held.offset));
         }
         self.recipients.add_and_review((!held.is_empty()).then_some(from), cluster.now);

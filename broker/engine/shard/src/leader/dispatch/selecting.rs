@@ -3,8 +3,9 @@
 //! this is logged.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeSet, BinaryHeap};
 
+use warren_message::Message;
 use warren_queue::{Contender, SelectionId};
 use warren_replication::types::Offset;
 
@@ -34,6 +35,11 @@ impl Dispatch {
                 contenders.retain(|other| other.0.priority == priority);
             }
         }
+        // A drain ends if nothing matches, which must also be found out for a consumer that has no room.
+        let draining = cx.shared.common.drains.consumers().filter_map(|key| cx.shared.queue.selection_of(key));
+        for id in draining.collect::<BTreeSet<_>>() {
+            self.next_match(id, cx);
+        }
         let Some(scan) = &mut self.scan else { return };
         let is_browsing = self.browsers.as_mut().is_some_and(|browsers| browsers.serve(scan, cx));
         if !is_browsing && cx.shared.queue.selections().all(|id| cx.shared.queue.selection_head(id).is_none()) {
@@ -41,18 +47,23 @@ impl Dispatch {
         }
     }
 
-    /// Delivers the first message that matches a selector. `None` if none is available now.
-    fn deliver_match(&mut self, id: SelectionId, cx: &mut Context<'_, '_>) -> Option<()> {
+    /// Advances a selection to the first message that matches its selector. `None` if none is available now.
+    fn next_match(&mut self, id: SelectionId, cx: &mut Context<'_, '_>) -> Option<(u64, Message)> {
         let scan = self.scan.as_mut()?;
         scan.allowance.begin_run();
-        let (offset, message) = loop {
+        loop {
             let (offset, selector) = cx.shared.queue.selection_head(id)?;
             match scan.find(offset, Some(selector), &cx.shared.bodies, cx.cluster) {
-                Found::Match(message) => break (offset, message),
+                Found::Match(message) => return Some((offset, message)),
                 Found::Other => cx.shared.queue.skip(id, offset),
                 Found::Later => return None,
             }
-        };
+        }
+    }
+
+    /// Delivers the first message that matches a selector. `None` if none is available now.
+    fn deliver_match(&mut self, id: SelectionId, cx: &mut Context<'_, '_>) -> Option<()> {
+        let (offset, message) = self.next_match(id, cx)?;
         self.raise_watermark(Some(offset), cx);
         let count = cx.log.queue_state().count(Offset(offset));
         let to = cx.shared.queue.deliver_selected(id, weight(&message), count)?;
