@@ -140,6 +140,12 @@ impl Disk {
         self.queues.iter().find_map(|(queue, disk)| Some((*queue, position(disk)?)))
     }
 
+    /// Whether the log has the entry at this position, and has not released it.
+    pub(crate) fn has(&self, queue: QueueId, position: Position) -> bool {
+        let entry = self.read(queue, position.index, 1).pop();
+        entry.is_some_and(|entry| record::position(&entry) == Ok(position))
+    }
+
     /// Drops the last entries of a log, and returns its former end. If the checkpoint covers any of them, nothing but
     /// the epoch is left.
     pub(crate) fn shorten(&mut self, queue: QueueId, entries: u64) -> Option<Index> {

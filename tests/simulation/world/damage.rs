@@ -58,9 +58,31 @@ impl World {
         self.counts.lost_tails += u64::from(last.is_some());
     }
 
+    /// Whether the damage has left the guarantees, so that the queue waits for an operator.
+    pub(super) fn is_beyond_guarantees(&mut self) -> bool {
+        self.is_tail_lost() || self.is_last_copy_corrupt()
+    }
+
+    /// Whether the catalog shows that the only member of an ISR is damaged, and §5.4 allows no repair: the replica
+    /// cannot identify the entry, or no other disk has it.
+    fn is_last_copy_corrupt(&self) -> bool {
+        self.catalog.queues.iter().any(|(queue, assignment)| {
+            assignment.damaged.iter().any(|(process, damage)| {
+                let node = index(process.node);
+                let is_unrepairable = |(of, position)| {
+                    let mut others = self.nodes.iter().enumerate().filter(|(other, _)| *other != node);
+                    of == *queue && (damage.lost || !others.any(|(_, other)| other.disk.has(of, position)))
+                };
+                assignment.isr.iter().eq([&process.member()])
+                    && assignment.eligible.is_empty()
+                    && self.nodes[node].disk.corrupt_entry().is_some_and(is_unrepairable)
+            })
+        })
+    }
+
     /// Whether a lost tail has left the guarantees of §5.2: before its repair, all replicas that are known to have the
     /// missing entries have left the ISR.
-    pub(super) fn is_beyond_guarantees(&mut self) -> bool {
+    fn is_tail_lost(&mut self) -> bool {
         let Some(Shortened { node, queue, last, holders }) = &self.shortened else { return false };
         let up = self.nodes[index(*node)].up.as_ref();
         let is_over = self.catalog.queues.get(queue).is_none_or(|assignment| {

@@ -1,8 +1,11 @@
 //! The end of a run: after the last fault, every queue must recover and drain.
 
+use std::collections::BTreeSet;
+
 use warren_history::violation;
 use warren_queue_messages::ReadFrom;
 use warren_replication::replica::Replica;
+use warren_replication::types::QueueId;
 
 use super::{Event, MS, World};
 use crate::clients::{self, Client};
@@ -11,10 +14,10 @@ use crate::sites::SITES;
 use crate::violation::{Kind, Violation};
 
 impl World {
-    /// Adds one more consumer for each queue, on some node that is up.
-    pub(super) fn drainers(&mut self) {
+    /// Adds one more consumer for each selected queue, on some node that is up.
+    pub(super) fn add_drainers(&mut self, is_selected: impl Fn(&QueueId) -> bool) {
         let up: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].up.is_some()).collect();
-        for queue in self.catalog.queues.keys().copied().collect::<Vec<_>>() {
+        for queue in self.catalog.queues.keys().copied().filter(is_selected).collect::<Vec<_>>() {
             if self.oracle.rules(queue).kind == warren_queue::Kind::Delayed {
                 continue;
             }
@@ -42,9 +45,9 @@ impl World {
         if self.nodes.iter().any(|node| node.up.is_none()) {
             return Err(violation!(NoRecovery, "a node is not up"));
         }
-        if !self.clients.iter().flatten().any(|client| !matches!(&client.kind, clients::Kind::Publisher { .. })) {
-            self.drainers();
-        }
+        let consumers = self.clients.iter().flatten().filter(|it| !matches!(it.kind, clients::Kind::Publisher { .. }));
+        let consumed: BTreeSet<QueueId> = consumers.map(Client::queue).collect();
+        self.add_drainers(|queue| !consumed.contains(queue));
         for (index, client) in self.clients.iter().enumerate() {
             if client.as_ref().is_some_and(|client| !client.is_done()) {
                 return Err(violation!(ClientWaits, "client {index} still waits: {client:?}"));

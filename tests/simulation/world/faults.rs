@@ -163,6 +163,6 @@ impl World {
             self.crash(index(node), 500 * MS);
         }
         self.catalog_changed();
-        self.drainers();
+        self.add_drainers(|_| true);
     }
 }
