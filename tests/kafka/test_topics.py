@@ -2,6 +2,7 @@
 
 import os
 import signal
+import tempfile
 import unittest
 
 from confluent_kafka import KafkaError, KafkaException
@@ -10,6 +11,8 @@ from tests.kafka import flexible, wire
 from tests.kafka.harness import KafkaCluster
 from tests.support.cluster import PATIENCE, eventually
 
+# On a busy machine, a node would lose the default lease and refuse commands.
+LONG_LEASE = "cluster.lease=5s"
 POLICY = """
 [[policy]]
 name = "everywhere"
@@ -32,8 +35,7 @@ def error_of(futures: dict) -> int:
 class Topics(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        # On a busy machine, a node would lose the default lease and refuse commands.
-        cls.cluster = cls.enterClassContext(KafkaCluster("cluster.lease=5s"))
+        cls.cluster = cls.enterClassContext(KafkaCluster(LONG_LEASE))
         cls.cluster.nodes[0].apply(POLICY)
         by_address = {f"{it.host}:{it.port}": it.id for it in cls.cluster.admin.list_topics(timeout=PATIENCE).brokers.values()}
         cls.brokers = [by_address[cls.cluster.address(node)] for node in cls.cluster.nodes]
@@ -141,7 +143,8 @@ class Topics(unittest.TestCase):
         try:
             eventually("failed over", lambda: [it.isrs for it in self.partitions("pairs")] == [[a], [a]])
             cluster.produce("pairs", [{"value": "v", "partition": index} for index in (0, 1)])
-            self.assertEqual([cluster.nodes[0].queue(name)["min_in_sync"] for name in ("pairs-0", "safe")], [1, 2])
+            with self.assertRaises(KafkaException):
+                cluster.produce("safe", [{"value": "v"}], {"message.timeout.ms": 1000})
             self.assertEqual(flexible.elect(self.client, "pairs"), KafkaError.PREFERRED_LEADER_NOT_AVAILABLE)
             self.assertEqual(flexible.elect(self.client, "single", is_unclean=True), KafkaError.ELIGIBLE_LEADERS_NOT_AVAILABLE)
             self.assertEqual(self.create("changelog", 2, 3), 0)
@@ -169,6 +172,35 @@ class Topics(unittest.TestCase):
         for node in others:
             os.kill(node.pid, signal.SIGSTOP)
             self.addCleanup(os.kill, node.pid, signal.SIGCONT)
-        eventually("cut off", lambda: sum(it["running"] for it in alone.get("/api/nodes")) == 1)
+        eventually("cut off", lambda: sum(it["alive"] for it in alone.get("/api/nodes")["nodes"]) == 1)
         admin = AdminClient(self.cluster.config({"bootstrap.servers": self.cluster.address(alone)}))
         self.assertEqual(set(admin.list_topics(timeout=PATIENCE).brokers), set(self.brokers))
+
+
+class Copies(unittest.TestCase):
+    def test_a_standby_and_a_backup_keep_the_names_and_the_number_of_replicas(self):
+        def topics(cluster: KafkaCluster) -> dict:
+            listed = cluster.admin.list_topics(timeout=PATIENCE).topics.items()
+            return {name: [len(topic.partitions[n].replicas) for n in sorted(topic.partitions)] for name, topic in listed}
+
+        def check(cluster: KafkaCluster) -> None:
+            eventually("copied", lambda: topics(cluster) == {"a": [2, 1, 1], "a-1": [1], "a-2": [1]})
+            for name, count in (("a", 3), ("a-1", 1), ("a-2", 1)):
+                self.assertEqual([it.value().decode() for it in cluster.consume(name, count, count)], [name] * count)
+
+        backup = self.enterContext(tempfile.TemporaryDirectory())
+        with (KafkaCluster("cluster.name=active", LONG_LEASE, nodes=2) as active,
+              KafkaCluster("cluster.name=standby", LONG_LEASE, nodes=2) as standby):
+            standby.nodes[0].report("standby", "follow", *(node.http for node in active.nodes))
+            for name, count in (("a-2", 1), ("a", 3), ("a-1", 1)):
+                self.assertEqual(error_of(active.admin.create_topics([NewTopic(name, count, 1)])), 0)
+                active.produce(name, [{"value": name, "partition": index} for index in range(count)])
+            eventually("declared", lambda: standby.nodes[0].queue("a-0"))
+            with wire.Client(active.address(active.nodes[0])) as client:
+                self.assertEqual(flexible.reassign(client, "a", list(active.admin.list_topics(timeout=PATIENCE).brokers)), 0)
+            active.nodes[0].report("backup", backup)
+            standby.nodes[0].report("standby", "take-over")
+            check(standby)
+        with KafkaCluster(LONG_LEASE, nodes=2) as restored:
+            restored.nodes[0].report("restore", backup)
+            check(restored)

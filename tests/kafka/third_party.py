@@ -141,6 +141,19 @@ class Clients(unittest.TestCase):
         for expected in ("producer_byte_rate=1024.0", "SCRAM-SHA-512=iterations=4096"):
             self.assertIn(expected, description)
 
+    def test_reassignment_and_election_tools(self):
+        a, b, c = self.cluster.admin.list_topics(timeout=PATIENCE).brokers
+        self.tool("TopicCommand", "--create", "--topic", "moved", "--replica-assignment", f"{a}:{b},{b}:{a}")
+        plan = self.work / "plan.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [c, b, a]}]}))
+        reassign = lambda *words: self.tool("reassign.ReassignPartitionsCommand", "--reassignment-json-file", str(plan), *words)
+        reassign("--execute")
+        eventually("reassigned", lambda: "moved-0 is completed" in reassign("--verify"))
+        self.tool("LeaderElectionCommand", "--election-type", "preferred", "--topic", "moved", "--partition", "0")
+        description = self.tool("TopicCommand", "--describe", "--topic", "moved", "--partition-size-limit-per-response", "1")
+        for expected in (f"Leader: {c}\tReplicas: {c},{b},{a}", f"Leader: {b}\tReplicas: {b},{a}"):
+            self.assertIn(expected, description)
+
     def test_administration_tools(self):
         topic = ("--topic", "managed")
         self.tool("TopicCommand", "--create", *topic, "--replication-factor", "3", "--config", "retention.ms=86400000")
