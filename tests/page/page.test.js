@@ -131,7 +131,7 @@ test('records are browsed by offset, time and key, and shown as text or in hexad
   t.after(() => cluster.api('DELETE', `stream/super-streams/%2F/${name}`));
   const json = '{"id": 12345678901234567890}';
   for (let nth = 0; nth < 21; nth += 1) await append(HOSTILE, 0, `k${nth}`, json);
-  await append(HOSTILE, 1, HOSTILE, HOSTILE);
+  await append(HOSTILE, 1, HOSTILE, `${HOSTILE}\u202e`);
   await append(HOSTILE, 1, '\0\x01', btoa('\0<b>\xff'), 'base64');
   await append(HOSTILE, 1, 'long', 'x'.repeat(5000));
   for (const place of ['streams', `stream/%2F/${name}`, `records/%2F/${name}`]) {
@@ -153,13 +153,13 @@ test('records are browsed by offset, time and key, and shown as text or in hexad
   const binary = `000000  ${'00 3c 62 3e ff'.padEnd(47)}  .<b>.`;
   await shows(Array(20).fill(json));
   await page.getByRole('link', { name: 'Next records' }).click();
-  await shows([json, HOSTILE, binary, 'x'.repeat(4096)]);
+  await shows([json, `${HOSTILE}U+202E`, binary, 'x'.repeat(4096)]);
   assert.equal(await page.locator('img[src="x"], .records b').count(), 0);
   assert.deepEqual(await accessibilityViolations(page), []);
   await page.getByRole('link', { name: 'Show more' }).click();
   await shows(['x'.repeat(5000)]);
   await search({ Partition: '', 'Start at': 'oldest', Key: HOSTILE });
-  await shows([HOSTILE]);
+  await shows([`${HOSTILE}U+202E`]);
   await search({ Key: '00 01', 'Key format': 'hex' });
   await shows([binary]);
   await search({ Key: '', Partition: '0', 'Start at': 'offset', 'Offset or time': '19' });

@@ -56,9 +56,10 @@ function status(queue, node, down) {
 /**
  * One dot per replica: filled if the replica is in sync, and larger for the leader.
  * @param {any} queue
+ * @param {string[]} [down] names of the nodes that are down
  */
-export function replicaDots(queue) {
-  const all = replicas(queue);
+export function replicaDots(queue, down) {
+  const all = replicas(queue, down);
   const step = 13;
   const label = (/** @type {Replica} */ { role, state }) => (role === 'leader' ? role : state);
   const text = all.map((replica) => `${replica.node}: ${label(replica)}`).join(', ') || 'No replicas';

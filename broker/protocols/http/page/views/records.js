@@ -16,7 +16,7 @@ const COUNT = 20;
 const PREVIEW = 4096;
 const WHOLE = 1 << 20;
 
-const STARTS = { oldest: 'Oldest', newest: 'Newest', offset: 'Offset', time: 'Time' };
+const STARTS = { oldest: 'Oldest', newest: `Last ${COUNT} offsets`, offset: 'Offset', time: 'Time' };
 const FORMATS = { text: 'Text', hex: 'Hexadecimal' };
 
 /** @type {Record<string, string>} */
@@ -62,12 +62,18 @@ const dump = (binary) =>
 /** @param {string} text */
 const tag = (text) => h('span', { class: 'tag' }, text);
 
+/** Characters that change the direction of text are shown by their code, so that they cannot disguise it. @param {string} text */
+const literal = (text) =>
+  text
+    .split(/([\u202a-\u202e\u2066-\u2069])/)
+    .map((part, nth) => (nth % 2 ? tag(`U+${part.charCodeAt(0).toString(16).toUpperCase()}`) : part));
+
 /** A key, or a header's name or value. @param {Data | null} data @returns {Child} */
 function inline(data) {
   if (!data?.bytes) return tag(data ? 'empty' : 'null');
   const isText = data.encoding === 'string';
   return [
-    h('code', null, isText ? data.data : hex(atob(data.data))),
+    h('code', null, isText ? literal(data.data) : hex(atob(data.data))),
     !isText && [' ', tag('hex')],
     data.truncated && [' ', tag(`truncated from ${bytes(data.bytes)}`)],
   ];
@@ -86,7 +92,7 @@ function value(data, whole) {
   if (!data?.bytes) return h('p', null, tag(data ? 'empty value' : 'tombstone'));
   const isText = data.encoding === 'string';
   return [
-    h('pre', { tabindex: 0, class: isText ? null : 'hex' }, isText ? data.data : dump(atob(data.data))),
+    h('pre', { tabindex: 0, class: isText ? null : 'hex' }, isText ? literal(data.data) : dump(atob(data.data))),
     data.truncated &&
       h('p', null, h('small', null, 'The value is truncated. ', whole && h('a', { href: whole }, 'Show more'))),
   ];

@@ -3,21 +3,22 @@
 import { get, path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
 import { bytes, count, number, perSecond } from '../lib/format.js';
+import { cluster } from '../lib/health.js';
 import { list, local, table, tile } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { replicaDots } from '../lib/replicas.js';
 import { may, readOnly } from '../lib/who.js';
 import { lag } from './groups.js';
 import { quiet, stateOf } from './queues.js';
-import { retention, size, state } from './streams.js';
+import { atLeast, retention, size, state } from './streams.js';
 
 const ORDER = { sort: 'partition' };
 
 /** Only a partition's leader reports its size and rates. @param {any} row */
 const isServed = (row) => !['down', 'unknown'].includes(row.state);
 
-/** @param {string} vhost @param {string} name @returns {import('../lib/list.js').Column[]} */
-const partitionColumns = (vhost, name) => [
+/** @param {string} vhost @param {string} name @param {string[]} down @returns {import('../lib/list.js').Column[]} */
+const partitionColumns = (vhost, name, down) => [
   { name: 'Partition', sort: 'partition', small: true, show: (row) => String(row.partition) },
   { name: 'Stream', show: (row) => h('a', { href: to(['queue', vhost, row.name]), title: row.name }, row.name) },
   {
@@ -29,7 +30,7 @@ const partitionColumns = (vhost, name) => [
   {
     name: 'Replicas',
     hint: 'Large dot: leader. Filled dot: in sync. Hollow dot: out of sync.',
-    show: replicaDots,
+    show: (row) => replicaDots(row, down),
   },
   {
     name: 'State',
@@ -95,11 +96,12 @@ export default function stream(vhost, name) {
   return {
     title: name,
     load: async () => {
-      const topic = await get(path`streams/${vhost}/${name}`);
+      const [topic, { nodes }] = await Promise.all([get(path`streams/${vhost}/${name}`), cluster()]);
+      const down = nodes.filter((/** @type {any} */ node) => !node.alive).map((/** @type {any} */ node) => node.name);
       const text = (/** @type {any} */ row) => `${row.partition} ${row.name} ${row.leader ?? ''} ${row.state}`;
-      return { topic, answer: local(topic.partitions, ORDER, text) };
+      return { topic, down, answer: local(topic.partitions, ORDER, text) };
     },
-    show: (/** @type {any} */ { topic, answer }) => {
+    show: (/** @type {any} */ { topic, down, answer }) => {
       const limits = retention(topic.retention);
       const varies = topic.partitions.some((/** @type {any} */ row) => retention(row.retention) !== limits);
       return [
@@ -121,11 +123,11 @@ export default function stream(vhost, name) {
           'div',
           { class: 'tiles' },
           tile('Partitions', number(topic.partition_count)),
-          tile('Records', number(topic.records)),
+          tile('Records', atLeast(topic, number(topic.records))),
           tile('Size', size(topic)),
           tile('Written', perSecond(topic.rates.publish)),
           tile('Read', perSecond(topic.rates.deliver)),
-          tile('Highest lag', number(topic.max_lag)),
+          tile('Highest lag', topic.max_lag === null ? '–' : atLeast(topic, number(topic.max_lag))),
         ),
         outage(topic),
         h(
@@ -140,7 +142,7 @@ export default function stream(vhost, name) {
           h('h2', null, 'Partitions'),
           list({
             of: 'partitions',
-            columns: partitionColumns(vhost, name),
+            columns: partitionColumns(vhost, name, down),
             answer,
             order: ORDER,
             key: (row) => String(row.partition),

@@ -2,7 +2,7 @@
 
 import { path } from '../lib/api.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, number, perSecond, span } from '../lib/format.js';
+import { bytes, count, number, perSecond } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { who } from '../lib/who.js';
@@ -11,12 +11,19 @@ import { quiet, stateOf } from './queues.js';
 
 /** The number of groups that a row names. */
 const MAX_GROUPS = 3;
+/** Units of time in milliseconds, the largest first. */
+const UNITS = { d: 86400000, h: 3600000, min: 60000, s: 1000 };
+
+/** An age limit, in the largest unit that shows it exactly. @param {number} millis */
+function period(millis) {
+  const [unit, length] = Object.entries(UNITS).find(([, length]) => millis % length === 0) ?? ['ms', 1];
+  return `${number(millis / length)}\u202f${unit}`;
+}
 
 /** "7 d, 1.00 GiB, compacted". @param {any} limits */
 export const retention = ({ max_age_ms: age, max_bytes: size, compacted }) =>
-  [age !== null && span(age / 1000), size !== null && bytes(size), compacted && 'compacted']
-    .filter(Boolean)
-    .join(', ') || 'unlimited';
+  [age !== null && period(age), size !== null && bytes(size), compacted && 'compacted'].filter(Boolean).join(', ') ||
+  'unlimited';
 
 /** @param {any} topic */
 export const state = (topic) =>
@@ -28,9 +35,11 @@ export const state = (topic) =>
       : topic.state,
   );
 
+/** Marks a total that may lack unavailable partitions. @param {any} topic @param {string} total */
+export const atLeast = (topic, total) => (topic.unavailable ? `≥ ${total}` : total);
+
 /** The size of a topic, which only leaders report. @param {any} topic */
-export const size = (topic) =>
-  topic.unavailable === topic.partition_count ? '–' : `${topic.unavailable ? '≥ ' : ''}${bytes(topic.bytes)}`;
+export const size = (topic) => (topic.unavailable === topic.partition_count ? '–' : atLeast(topic, bytes(topic.bytes)));
 
 /** The groups with the most lag. @param {any} topic */
 function groups(topic) {
@@ -70,7 +79,7 @@ const COLUMNS = [
     number: true,
     small: true,
     hint: 'Retained offsets, whether or not they have been read',
-    show: (row) => quiet(row.records),
+    show: (row) => (row.unavailable ? atLeast(row, number(row.records)) : quiet(row.records)),
   },
   { name: 'Size', sort: 'bytes', number: true, show: size },
   { name: 'Retention', hint: 'The limits of each partition', show: (row) => retention(row.retention) },
