@@ -3,6 +3,7 @@
 import base64
 import json
 import re
+import struct
 import unittest
 import urllib.parse
 
@@ -87,6 +88,17 @@ class StreamsApi(unittest.TestCase):
 
         eventually("sampled", lambda: newest_sample("") >= 10 and newest_sample("exclude_streams=true") == 1)
 
+    def test_a_topic_that_is_named_like_a_partition_has_its_own_row_and_records(self):
+        self.cluster.create("twin", 2)
+        self.cluster.create("twin-1", config={"cleanup.policy": "compact", "retention.ms": "1000"})
+        self.cluster.produce("twin", [{"key": "k", "value": "partition", "partition": 1}])
+        self.cluster.produce("twin-1", [{"key": "k", "value": "topic"}])
+        rows = self.node.get("/api/streams?page=1&name=twin")["items"]
+        self.assertEqual([(it["name"], it["partition_count"], it["records"]) for it in rows], [("twin", 2, 1), ("twin-1", 1, 1)])
+        self.assertEqual([values(self.search(topic)) for topic in ("twin", "twin-1")], [["partition"], ["topic"]])
+        # A topic that is only compacted ignores its age limit.
+        self.assertEqual(rows[1]["retention"], {"max_age_ms": None, "max_bytes": None, "compacted": True})
+
     def test_lag_counts_partitions_without_a_commit(self):
         self.create_unreplicated("unread")
         self.cluster.produce("unread", [{"value": "v", "partition": n % 3} for n in range(30)])
@@ -107,10 +119,17 @@ class StreamsApi(unittest.TestCase):
             self.assertEqual([int(lag) for _, lag in sorted(series)], lags)
 
         check([10, 10, 10])
-        consumer.commit(offsets=[TopicPartition("unread", 0, 8)], asynchronous=False)
-        check([2, 10, 10])
+        consumer.commit(offsets=[TopicPartition("unread", 0, 8), TopicPartition("unread", 1, 5)], asynchronous=False)
+        check([2, 5, 10])
         consumer.unsubscribe()
         eventually("empty", lambda: not consumer.poll(0) and not self.node.get("/api/consumer-groups/%2F/audit")["members"])
+        check([2, 5, 10], members=0)
+        # librdkafka does not send negative offsets. This is OffsetCommit 2, from outside the group.
+        head = wire.string("audit") + struct.pack(">i", -1) + wire.string("") + struct.pack(">q", -1)
+        commit = head + wire.array(wire.string("unread") + wire.array(struct.pack(">iq", 1, -2) + wire.string("")))
+        for node in self.cluster.nodes:
+            with wire.Client(self.cluster.address(node)) as client:
+                client.call(8, 2, commit)
         check([2, 10, 10], members=0)
 
     def test_records_are_found_by_offset_time_and_key(self):

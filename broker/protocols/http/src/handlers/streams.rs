@@ -7,9 +7,8 @@ use std::ops::Range;
 use axum::extract::Path;
 use serde::Serialize;
 use serde_json::json;
-use warren_catalog::{Queue, State, streams};
+use warren_catalog::{Queue, State, retention, streams};
 use warren_http_client::model::{ConsumerGroup, QueueRow, Rates};
-use warren_policy::measure;
 use warren_replication::types::QueueId;
 
 use crate::auth::User;
@@ -67,11 +66,9 @@ struct Retention {
 
 impl Retention {
     fn of(catalog: &State, queue: &Queue) -> Self {
-        let age = queue.arguments.get("x-max-age").and_then(|age| measure::age(age.as_str()?));
-        let bytes = queue.arguments.get("x-max-length-bytes").and_then(|it| u64::try_from(it.as_integer()?).ok());
         Self {
-            max_age_ms: age.into_iter().chain(catalog.policies().max_age(queue)).min(),
-            max_bytes: bytes.into_iter().chain(queue.plan.limits.max_length_bytes).min(),
+            max_age_ms: retention::max_age(&queue.arguments, catalog.policies().max_age(queue)),
+            max_bytes: retention::max_bytes(&queue.arguments, queue.plan.limits.max_length_bytes),
             compacted: streams::is_compacted(&queue.arguments),
         }
     }
