@@ -53,6 +53,7 @@ class Migration(unittest.TestCase):
         ports = [free_port() for _ in range(KAFKA_NODES)]
         cls.kafka = cls.enterClassContext(small_kafka(
             "log.retention.hours=100", "log.cleaner.backoff.ms=100", "ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}",
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL",
             "sasl.enabled.mechanisms=SCRAM-SHA-512", f"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={SCRAM}",
             nodes=KAFKA_NODES, listeners=[f"SASL_SSL://127.0.0.1:{port}" for port in ports]))
         user = UserScramCredentialUpsertion("reader", ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096), b"p@ss")
@@ -145,13 +146,14 @@ class Migration(unittest.TestCase):
             self.assertIsNone(rival.poll(), rival.log.read_text())
             rival.kill()
 
-            create(kafka, "late")
-            produce(kafka, "late", [{"value": "new"}])
-            partitions = lambda: len(warren.admin.list_topics("late", PATIENCE).topics["late"].partitions)
+            # The new topic is named like a partition of another.
+            create(kafka, "orders-1")
+            produce(kafka, "orders-1", [{"value": "new"}])
+            partitions = lambda: len(warren.admin.list_topics("orders-1", PATIENCE).topics["orders-1"].partitions)
             self.wait(follower, "created", lambda: partitions() == 1)
-            kafka.admin.create_partitions([NewPartitions("late", 2)])["late"].result()
+            kafka.admin.create_partitions([NewPartitions("orders-1", 2)])["orders-1"].result()
             self.wait(follower, "grown", lambda: partitions() == 2)
-            produce(kafka, "late", [{"value": "newer", "partition": 1}])
+            produce(kafka, "orders-1", [{"value": "newer", "partition": 1}])
             delete_records(kafka, "trimmed", 0, 6)
             follower.kill()
             change = ConfigEntry("retention.bytes", "1000000000", incremental_operation=AlterConfigOpType.SET)
@@ -171,7 +173,7 @@ class Migration(unittest.TestCase):
         self.assertIn("verified 5 topics, 9 partitions, 2 groups, comparing all records", output)
         self.assertNotIn("not migrated", output)
 
-        for topic in ("orders", "trimmed", "stamped", "compacted", "late"):
+        for topic in ("orders", "trimmed", "stamped", "compacted", "orders-1"):
             # Aborted records must be invisible at any isolation level.
             self.assertEqual(contents(warren, topic, "read_uncommitted"), contents(kafka, topic), topic)
         self.assertEqual(contents(warren, "trimmed")[0], [(6, 10), (10, 10)])
