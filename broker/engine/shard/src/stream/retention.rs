@@ -33,10 +33,12 @@ pub(super) struct Expiry {
     mature: u64,
     /// All messages before this offset are too old.
     expired: u64,
-    /// The timestamp of the message at `expired`, if it is known. No search is needed until that message expires.
+    /// The timestamp of the first message from `expired` on, if it is known. No search is needed until it expires.
     survivor: Option<u64>,
     searched_at: Option<Moment>,
     is_searching: bool,
+    /// Set while the search looks for the oldest message: the stream's first offset when it began.
+    probed_from: Option<u64>,
 }
 
 impl Expiry {
@@ -55,22 +57,32 @@ impl Expiry {
         self.expired.min(self.mature)
     }
 
-    /// Whether to start a search now. It must end with [`Self::found`].
-    fn begins_search(&mut self, now: Moment, max_age: u64, oldest: u64, first: u64) -> bool {
-        let is_blocked = self.expired >= first && self.survivor.is_some_and(|timestamp| timestamp >= oldest);
+    /// The timestamp to search for, if a search is to start now. It must end with [`Self::found`].
+    ///
+    /// The stream may begin with offsets that compaction or an import has left empty, and readers may be positioned there.
+    /// These offsets expire only with a message, so the oldest message is looked up first.
+    fn begins_search(&mut self, now: Moment, max_age: u64, oldest: u64, first: u64) -> Option<u64> {
+        let survivor = self.survivor.filter(|_| self.expired >= first);
+        let is_blocked = survivor.is_some_and(|timestamp| timestamp >= oldest);
         let pause = max_age.saturating_mul(10).min(MAX_SEARCH_PAUSE);
         let is_paused = self.searched_at.is_some_and(|at| now.micros_since(at) < pause);
         if self.is_searching || is_blocked || is_paused || self.expired.max(first) >= self.mature {
-            return false;
+            return None;
         }
-        (self.is_searching, self.searched_at) = (true, Some(now));
-        true
+        self.is_searching = true;
+        self.probed_from = survivor.is_none().then_some(first);
+        self.searched_at = Some(now);
+        Some(if survivor.is_none() { 0 } else { oldest })
     }
 
     /// The search has ended at a message with this timestamp, or at the end of the stream.
     pub(super) fn found(&mut self, offset: u64, timestamp: Option<u64>) {
         self.is_searching = false;
-        if offset >= self.expired {
+        if let Some(first) = self.probed_from.take() {
+            (self.expired, self.survivor) = (self.expired.max(first), timestamp);
+            // The search for an unexpired message may follow without a pause.
+            self.searched_at = self.searched_at.filter(|_| timestamp.is_none());
+        } else if offset >= self.expired {
             (self.expired, self.survivor) = (offset, timestamp);
         }
     }
@@ -139,9 +151,9 @@ impl Stream {
         let by_age = retention.max_age.map_or(0, |max_age| {
             let (expiry, oldest) = (self.expiry.get_or_insert_default(), cluster.wall.saturating_sub(max_age));
             let expired = expiry.advance(cluster.now, max_age, oldest, bounds);
-            if expiry.begins_search(cluster.now, max_age, oldest, bounds.first.0) {
+            if let Some(timestamp) = expiry.begins_search(cluster.now, max_age, oldest, bounds.first.0) {
                 let bytes = cluster.settings.read_bytes;
-                self.searches.start(Searcher::Retention, Target::Timestamp(oldest), bytes, &self.pages, replica);
+                self.searches.start(Searcher::Retention, Target::Timestamp(timestamp), bytes, &self.pages, replica);
             }
             expired
         });

@@ -96,3 +96,14 @@ fn imported_messages_age_from_their_timestamps_and_may_exceed_the_size_limit() {
     node.wait(147 * SECOND);
     assert!((48..=52).contains(&node.status().ready));
 }
+
+#[test]
+fn empty_offsets_at_the_start_of_a_topic_expire_only_with_a_message() {
+    let mut node =
+        node(Rules { kind: Kind::Stream { max_age: Some(500_000) }, kafka_retention: true, ..Rules::default() });
+    node.import(part((0, 0, 100), [10, 99]));
+    node.wait(60 * SECOND);
+    assert_eq!(node.import(part((0, 0, 0), [])), Some((0, 100)));
+    node.wait(70 * SECOND);
+    assert_eq!(node.import(part((0, 0, 0), [])), Some((99, 100)));
+}
