@@ -213,8 +213,8 @@ class Migration(unittest.TestCase):
             produce(cluster, "guard-written", [{"value": "own"}])
         delete_records(warren, "guard-cut", 0, 1)
         commit(warren, "guard-moved", "guard-good", 4)
-        output = self.finish(self.start(*selection, "--cut-over"), 1)
-        for expected in ("verified 1 topic, 1 partition, 0 groups",
+        output = self.finish(self.start(*selection, "--cut-over", "--verify-last", "2"), 1)
+        for expected in ("verified 1 topic, 1 partition, 0 groups, comparing the last 2 offsets",
                          "topic 'guard-used': partition 0 has records in Warren that were not copied",
                          "topic 'guard-written': partition 0 has records in Warren that were not copied",
                          "topic 'guard-cut': partition 0 differs: it starts at offset 1 in Warren",

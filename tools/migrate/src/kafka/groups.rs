@@ -101,7 +101,7 @@ pub(super) async fn write(
     let partition = |(name, index): &(String, i32)| topics.get(name).filter(|it| it.is_active())?.partition(*index);
     let mut wanted = group.source.clone().unwrap_or_default();
     wanted.retain(|place, committed| {
-        partition(place).is_some_and(|partition| {
+        partition(place).filter(|partition| partition.target_leader.is_some()).is_some_and(|partition| {
             is_final || (committed.0 <= partition.target.end && group.copied.get(place) != Some(committed))
         })
     });

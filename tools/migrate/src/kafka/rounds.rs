@@ -91,11 +91,16 @@ impl<'a> Rounds<'a> {
 
     async fn round(&mut self, is_final: bool) -> Result<(), Error> {
         let metadata = self.find_topics().await?;
+        self.find_target_leaders().await?;
         // Offsets are read before the bounds, so that this round also copies the records that they refer to.
         let has_groups = is_due(&mut self.groups_read, GROUPS_INTERVAL) || is_final;
         let has_groups = has_groups && self.read_groups(&metadata, is_final).await?;
         self.read_bounds().await?;
+        let has_new = self.topics.values().any(|topic| topic.failure.is_none() && !topic.is_ready);
         self.prepare_topics(is_final).await?;
+        if has_new {
+            self.find_target_leaders().await?;
+        }
         self.copy_records().await?;
         let obstacle = self.obstacle();
         if has_groups {
@@ -171,12 +176,18 @@ impl<'a> Rounds<'a> {
         Ok(())
     }
 
+    async fn find_target_leaders(&mut self) -> Result<(), Error> {
+        let target = &mut self.links[0].target;
+        let metadata = target.metadata(None).await?;
+        survey::adopt_target(&mut self.topics, &metadata, &target.all());
+        Ok(())
+    }
+
     async fn find_topics(&mut self) -> Result<metadata::Response, Error> {
-        let Link { source, target } = &mut self.links[0];
-        let (original, copy) = (source.metadata(None).await?, target.metadata(None).await?);
+        let source = &mut self.links[0].source;
+        let original = source.metadata(None).await?;
         let selection = (self.cluster.as_str(), &self.migration.topics);
         let deleted = survey::adopt_source(&mut self.topics, (&original, &source.all()), selection);
-        survey::adopt_target(&mut self.topics, &copy, &target.all());
         self.notify(
             deleted.into_iter().map(|name| format!("topic '{name}' was deleted in the source; its copy remains")),
         );
@@ -228,7 +239,8 @@ impl<'a> Rounds<'a> {
     async fn copy_records(&mut self) -> Result<(), Error> {
         let deadline = Instant::now() + SLICE;
         let active = self.topics.values_mut().filter(|topic| topic.is_active());
-        let due = active.flat_map(|topic| &mut topic.partitions).filter(|partition| partition.has_work());
+        let due =
+            active.flat_map(|topic| &mut topic.partitions).filter(|it| it.has_work() && it.target_leader.is_some());
         let copy = async |link: &mut Link, partition: &mut Partition| {
             let mut copied = Copied::default();
             let result = records::copy(link, partition, deadline, &mut copied).await;
@@ -280,7 +292,8 @@ impl<'a> Rounds<'a> {
         let find = |applies: fn(&Partition) -> bool, problem: &str| {
             self.partitions().find(|partition| applies(partition)).map(|partition| format!("{partition} {problem}"))
         };
-        let unavailable = find(|it| !it.is_surveyed, "is unavailable in the source");
+        let unavailable = find(|it| !it.is_surveyed, "is unavailable in the source")
+            .or_else(|| find(|it| it.target_leader.is_none(), "is unavailable in Warren"));
         if !self.migration.cut_over {
             return unavailable;
         }

@@ -52,7 +52,7 @@ pub(super) struct Bounds {
 pub(super) struct Partition {
     pub(super) topic: Rc<Identity>,
     pub(super) index: i32,
-    /// The `host:port` of its leaders. Any node of Warren serves it if that is unknown.
+    /// The `host:port` of its leaders. Without one, it is left alone, because a request would only wait for its timeout.
     pub(super) source_leader: Option<String>,
     pub(super) target_leader: Option<String>,
     /// The last bounds that the source has reported, and whether that was in this round.

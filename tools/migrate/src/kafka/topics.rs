@@ -24,6 +24,9 @@ pub(super) async fn prepare(target: &mut Brokers, topic: &mut Topic, configs: Co
     }
     topic.has_excess = false;
     for partition in &mut topic.partitions[..existing] {
+        if partition.target_leader.is_none() {
+            return Err(Error::Transient(format!("partition {} is unavailable in Warren", partition.index)));
+        }
         records::locate(target, partition).await?;
     }
     let mut notices = Vec::new();
