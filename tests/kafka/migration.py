@@ -65,7 +65,7 @@ class Migration(unittest.TestCase):
         cls.source = f"kafkas://reader:p%40ss@{brokers}?mechanism=SCRAM-SHA-512&{cls.trust}"
 
     def command(self, *options: str) -> list[str]:
-        nodes = ",".join(self.warren.address(node, "kafka/ssl") for node in self.warren.nodes)
+        nodes = ",".join(f"127.0.0.1:{node.listener('kafka/ssl')}" for node in self.warren.nodes)
         return [WARREN, "migrate", self.source, "--to", f"kafkas://writer:secret@{nodes}?mechanism=SCRAM-SHA-256&{self.trust}",
                 *options]
 
@@ -232,7 +232,7 @@ class Migration(unittest.TestCase):
             ([kafka, "--to", warren.replace("//", "//writer:wrong@")], 1, "the login failed"),
             ([warren, "--to", kafka], 1, "the target must run Warren"),
             ([warren], 1, "are the same cluster"),
-            ([kafka, "--topics", "missing", "--cut-over"], 1, "no selected topic"),
+            ([kafka, "--to", warren, "--topics", "missing", "--cut-over"], 1, "no selected topic"),
             ([kafka, "--no-messages"], 2, "apply only to RabbitMQ"),
             (["definitions.json", "--cut-over"], 2, "need kafka://"),
             ([f"{kafka}?mechanism=PLAIN"], 2, "it needs a user and a password"),
