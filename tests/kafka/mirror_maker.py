@@ -22,8 +22,8 @@ class MirrorMaker(unittest.TestCase):
     def setUpClass(cls):
         cls.jars = download(HERE / "mirror" / "pom.xml")
         # MirrorMaker's own topics have three replicas by default, in both clusters.
-        cls.kafka = cls.enterClassContext(small_kafka(nodes=3))
         cls.warren = cls.enterClassContext(KafkaCluster())
+        cls.kafka = cls.enterClassContext(small_kafka(nodes=3))
 
     def start(self, source: str, *settings: str) -> None:
         """Starts MirrorMaker. `source` is its name for the Kafka cluster."""
