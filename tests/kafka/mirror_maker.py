@@ -80,7 +80,8 @@ class MirrorMaker(unittest.TestCase):
         _, upstream, downstream = struct.unpack_from(">hqq", values[-1])
         self.assertEqual(upstream, committed)
         self.assertIn(downstream, range(1, committed + 1))
-        self.assertNotIn("Could not", self.log.read_text())
+        # MirrorMaker 4.1 also logs this warning after a success, but then without an exception.
+        self.assertNotRegex(self.log.read_text(), r"Could not alter configuration.*\n.*Exception|\] ERROR ")
 
     def test_the_documented_settings_keep_names_and_let_a_group_continue_without_a_gap(self):
         create(self.kafka, "payments", 3)
