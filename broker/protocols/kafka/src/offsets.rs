@@ -34,12 +34,15 @@ pub(crate) async fn list_offsets(Call { session, .. }: Call, request: list_offse
         for (partition_index, search) in searches {
             let result = async { search?.await }.await;
             let (error_code, (offset, timestamp)) = (retriable(&result), result.unwrap_or(NOT_FOUND));
+            // The log does not record which leader wrote a record, and a committed offset is valid in every later epoch.
+            let partition = topic.as_ref().ok().and_then(|it| it.partitions.get(partition_index as usize));
+            let epoch = partition.filter(|_| offset >= 0).and_then(|it| i32::try_from(it.epoch()).ok());
             partitions.push(list_offsets::PartitionResponse {
                 partition_index,
                 error_code,
                 timestamp,
                 offset,
-                leader_epoch: -1,
+                leader_epoch: epoch.unwrap_or(-1),
             });
         }
         response.topics.push(list_offsets::TopicResponse { name, partitions });

@@ -95,6 +95,9 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
 }
 
 async fn validate(call: &Call, records: Bytes) -> Result<(Batch, Summary), Failure> {
+    if records.is_empty() {
+        return Err(Failure::new(ErrorCode::INVALID_RECORD, "expected one batch per partition"));
+    }
     let batch = Batch::parse(records)?;
     if batch.count() > MAX_RECORDS {
         return Err(Failure::new(

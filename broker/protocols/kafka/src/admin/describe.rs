@@ -171,6 +171,12 @@ fn describe_broker(session: &Session, id: i32) -> Result<Vec<Config>, Failure> {
         node("num.partitions", int(1), &config.default_partitions, "kafka.default-partitions"),
         node("socket.request.max.bytes", int(1), &config.max_request_size.get(), "kafka.max-request-size"),
         entry("delete.topic.enable", Kind::Boolean, ("true".to_owned(), SOURCE_DEFAULT), constant),
+        entry(
+            "inter.broker.protocol.version",
+            Kind::Version,
+            ("4.1".to_owned(), SOURCE_DEFAULT),
+            "The release of Kafka whose client protocol Warren follows. Consoles enable features by it.",
+        ),
         entry("log.cleaner.enable", Kind::Boolean, ("true".to_owned(), SOURCE_DEFAULT), constant),
         entry("log.retention.hours", int(-1), hours, "log.retention.ms, rounded up to hours."),
         fixed(

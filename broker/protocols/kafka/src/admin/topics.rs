@@ -187,11 +187,11 @@ pub(crate) async fn delete_topics(
     let (mut response, mut audit) = (delete_topics::Response::default(), Audit::new(&session, "DeleteTopics"));
     let named =
         request.topic_names.into_iter().map(|name| delete_topics::Topic { name: Some(name), ..Default::default() });
-    for delete_topics::Topic { mut name, topic_id } in request.topics.into_iter().chain(named) {
+    for delete_topics::Topic { mut name, mut topic_id } in request.topics.into_iter().chain(named) {
         let result = async {
             let topic = session.topic_by_name_or_id(name.as_deref().unwrap_or_default(), topic_id).await?;
             let command = session.operate(|ops| ops.delete_topic(&topic.name)).await?;
-            name = Some(topic.name);
+            (name, topic_id) = (Some(topic.name), session.uuid(topic.id));
             session.propose(command).await
         };
         let (error_code, error_message) = Failure::fields(&result.await);
