@@ -1,0 +1,59 @@
+"""Compares two responses, and finds their differences in the list of the intended ones."""
+
+import dataclasses
+import fnmatch
+import json
+import pathlib
+import tomllib
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from tests.kafka.differential.program import Step
+
+HERE = pathlib.Path(__file__).parent
+PAGE = HERE.parents[2] / "docs/kafka-differences.md"
+MARKER = "<!-- Generated from tests/kafka/differential/differences.toml by `make kafka-differential OPTIONS=--document` -->\n"
+
+
+class Difference(NamedTuple):
+    """The values are JSON, but strings have no quotes, and a missing item is `absent`."""
+
+    field: str
+    kafka: str
+    warren: str
+
+
+def compare(kafka, warren, path: str = "") -> Iterator[Difference]:
+    if isinstance(kafka, dict) and isinstance(warren, dict):
+        differs = kafka.get("error_code") != warren.get("error_code")
+        for name in ["error_code"] if differs else kafka | warren:
+            yield from compare(kafka.get(name, "absent"), warren.get(name, "absent"), f"{path}/{name}")
+    elif kafka != warren:
+        yield Difference(path, *(it if isinstance(it, str) else json.dumps(it, default=bytes.hex) for it in (kafka, warren)))
+
+
+@dataclasses.dataclass(frozen=True)
+class Pattern:
+    """See differences.toml."""
+
+    request: str
+    field: str
+    kafka: str = "*"
+    warren: str = "*"
+    case: str = "*"
+    diverges: bool = False
+
+    def matches(self, step: Step, difference: Difference) -> bool:
+        pairs = zip((step.api, step.case, *difference), (self.request, self.case, self.field, self.kafka, self.warren), strict=True)
+        return all(any(fnmatch.fnmatchcase(value, it) for it in patterns.split("|")) for value, patterns in pairs)
+
+
+LISTED = tomllib.loads((HERE / "differences.toml").read_text())["difference"]
+PATTERNS = [Pattern(**pattern) for difference in LISTED for pattern in difference["matches"]]
+
+
+def documented() -> str:
+    """The manual's page with a current table."""
+    columns = ("subject", "kafka", "warren", "reason")
+    rows = [[name.capitalize() for name in columns], ["---"] * len(columns), *([it[name] for name in columns] for it in LISTED)]
+    return PAGE.read_text().partition(MARKER)[0] + MARKER + "".join(f"| {' | '.join(row)} |\n" for row in rows)
