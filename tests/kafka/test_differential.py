@@ -7,9 +7,9 @@ from tests.kafka.differential.codec import APIS
 from tests.kafka.differential.program import DEFECTS, MALFORMED
 from tests.kafka.differential.side import Outdated, Recorded
 
-# Other tests have real clients log in and take part in groups.
+# Other tests have real clients log in and take part in groups. Only Warren has ImportRecords.
 NOT_GENERATED = {"SaslHandshake", "SaslAuthenticate", "JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup",
-                 "ConsumerGroupHeartbeat", "ConsumerGroupDescribe"}
+                 "ConsumerGroupHeartbeat", "ConsumerGroupDescribe", "ImportRecords"}
 
 
 class Differential(unittest.TestCase):
