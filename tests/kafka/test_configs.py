@@ -96,7 +96,7 @@ class Configs(unittest.TestCase):
         self.assertEqual(properties.timestamp, stamp // 1_000)
 
     def test_timestamps_beyond_the_limits_are_rejected(self):
-        self.cluster.create("timely", config={"message.timestamp.before.max.ms": str(HOUR)})
+        self.cluster.create("timely", config={f"message.timestamp.{side}.max.ms": str(HOUR) for side in ("before", "after")})
         client, invalid = self.client(), KafkaError.INVALID_TIMESTAMP
         produce = lambda first, delta=0: client.produce("timely", batch(record(0), record(1, time_delta=delta), times=(first, first)))[0]
         self.assertEqual([produce(-1), produce(now(), -2 * HOUR), produce(now(), 2 * HOUR), produce(now(), HOUR // 2)], [0, invalid, invalid, 0])

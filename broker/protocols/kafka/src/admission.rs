@@ -5,16 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use warren_broker::heavy;
 use warren_broker::operations::Partition;
-use warren_catalog::{Arguments, retention, streams};
+use warren_catalog::{Arguments, streams};
 use warren_kafka::ErrorCode;
 use warren_kafka::batch::{Batch, Summary};
 use warren_kafka::compression::Compression;
 
 use crate::error::Failure;
 
-/// How far a timestamp may be ahead of the clock by default, in milliseconds. Under Kafka's rules for retention, such a
-/// record keeps all later ones.
-const DEFAULT_MAX_AHEAD: i64 = 3_600_000;
 /// Records of up to this many bytes are compressed on the connection's thread.
 const MAX_INLINE_BYTES: usize = 64 << 10;
 /// Higher levels of zstd take seconds and hundreds of megabytes for a large batch.
@@ -96,7 +93,6 @@ fn check_timestamps(arguments: &Arguments, summary: Summary, now: i64) -> Result
     let either = number::<i64>(arguments, "x-kafka-message.timestamp.difference.max.ms");
     let behind = number(arguments, "x-kafka-message.timestamp.before.max.ms").or(either);
     let ahead = number(arguments, "x-kafka-message.timestamp.after.max.ms").or(either);
-    let ahead = ahead.or_else(|| retention::follows_kafka(arguments).then_some(DEFAULT_MAX_AHEAD));
     let (timestamp, side, key, limit) = match (behind, ahead) {
         (Some(limit), _) if now.saturating_sub(min_timestamp) > limit => (min_timestamp, "behind", "before", limit),
         (_, Some(limit)) if summary.max_timestamp.saturating_sub(now) > limit => {
@@ -151,10 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn only_kafkas_retention_limits_future_timestamps_by_default() {
-        let topic = [(retention::RULES, retention::KAFKA)];
-        assert!(accepts(&[], Some(0), i64::MAX));
-        assert!(accepts(&topic, Some(0), NOW + DEFAULT_MAX_AHEAD));
-        assert!(!accepts(&topic, Some(0), NOW + DEFAULT_MAX_AHEAD + 1));
+    fn timestamps_are_not_limited_by_default() {
+        assert!(accepts(&[("x-retention-rules", "kafka")], Some(0), i64::MAX));
     }
 }

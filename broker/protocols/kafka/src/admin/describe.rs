@@ -10,7 +10,7 @@ use warren_policy::{MinInSync, Placement, QueueType, Replicas};
 
 use super::keys::{
     KEYS, Key, Kind, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, RETENTION_BYTES, RETENTION_MS, TIMESTAMP_AFTER,
-    TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE, UNCLEAN_ELECTION, UNLIMITED, int,
+    TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE, UNCLEAN_ELECTION, int,
 };
 use super::settings::Settings;
 use crate::distinct::distinct_by;
@@ -97,9 +97,6 @@ impl Inherited {
                 ((self.elects_unclean.to_string(), SOURCE_POLICY), true)
             }
             (TIMESTAMP_AFTER | TIMESTAMP_BEFORE, Some(limit)) => ((limit.to_owned(), SOURCE_DEFAULT), false),
-            (TIMESTAMP_AFTER, None) if !settings.has_kafka_retention() => {
-                ((UNLIMITED.to_owned(), SOURCE_DEFAULT), false)
-            }
             _ => default(),
         }
     }

@@ -16,7 +16,7 @@ pub(super) const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The default of limits that are off.
-pub(super) const UNLIMITED: &str = "9223372036854775807";
+const UNLIMITED: &str = "9223372036854775807";
 
 /// The values that a key accepts.
 #[derive(Clone, Copy)]
@@ -168,7 +168,7 @@ pub(super) const KEYS: &[Key] = &[
         .synonym("message.max.bytes"),
     stored("message.downconversion.enable", "true", Kind::Boolean, FORMAT).unlisted(),
     stored("message.format.version", "", Kind::Version, FORMAT).unlisted(),
-    applied(TIMESTAMP_AFTER, "3600000", Kind::Long(0),
+    applied(TIMESTAMP_AFTER, UNLIMITED, Kind::Long(0),
         "Rejects records whose timestamps are further ahead of the node's clock. Ignored with LogAppendTime.")
         .synonym("log.message.timestamp.after.max.ms").since_format_4(),
     applied(TIMESTAMP_BEFORE, UNLIMITED, Kind::Long(0),
