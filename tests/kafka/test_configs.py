@@ -82,6 +82,10 @@ class Configs(unittest.TestCase):
         for default, key in [("min.insync.replicas",) * 2, ("log.retention.ms", "retention.ms"), ("message.max.bytes", "max.message.bytes")]:
             self.assertEqual(broker[default], topic[key])
 
+    def test_each_broker_reports_the_address_that_metadata_has(self):
+        for broker in self.cluster.admin.list_topics(timeout=PATIENCE).brokers.values():
+            self.assertEqual(self.describe(str(broker.id), "broker")["advertised.listeners"][0], f"PLAINTEXT://{broker.host}:{broker.port}")
+
     def test_the_log_append_time_is_the_same_for_producers_consumers_and_searches(self):
         self.cluster.create("stamped", config={"message.timestamp.type": "LogAppendTime", "message.timestamp.before.max.ms": "0"})
         before = now()
@@ -102,6 +106,13 @@ class Configs(unittest.TestCase):
         self.assertEqual([produce(-1), produce(now(), -2 * HOUR), produce(now(), 2 * HOUR), produce(now(), HOUR // 2)], [0, invalid, invalid, 0])
         # The first batch has no timestamps.
         self.assertEqual(client.list_offset("timely", 0)[::2], [0, 2])
+
+    def test_a_response_names_a_limited_number_of_rejected_records(self):
+        self.cluster.create("keyed", config={"cleanup.policy": "compact", "message.timestamp.after.max.ms": str(HOUR)})
+        rejected = lambda *records: self.client().rejected_records("keyed", batch(*records, attributes=1))
+        self.assertEqual(rejected(record(0), record(1, key=b"k"), record(2)), [KafkaError.INVALID_RECORD, [0, 2]])
+        self.assertEqual(rejected(record(0, key=b"k"), record(1, key=b"k", time_delta=1 << 50)), [KafkaError.INVALID_TIMESTAMP, [1]])
+        self.assertEqual(rejected(*map(record, range(10_001))), [KafkaError.INVALID_RECORD, list(range(10_000))])
 
     def test_batches_are_stored_in_the_topics_codec(self):
         self.cluster.create("packed")

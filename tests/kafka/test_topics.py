@@ -56,6 +56,11 @@ class Topics(unittest.TestCase):
     def placement(self, topic: str) -> list[tuple]:
         return [(it.leader, it.replicas) for it in self.partitions(topic)]
 
+    def test_a_topic_that_a_request_names_twice_is_left_unchanged(self):
+        self.assertEqual([self.client.create("twice", times=2), self.client.create("twice")], [KafkaError.INVALID_REQUEST, 0])
+        self.assertEqual([self.client.grow("twice", 2, times=2), self.client.grow("twice", 2)], [KafkaError.INVALID_REQUEST, 0])
+        self.assertEqual([self.client.delete("twice", times=2), self.client.delete("twice")], [KafkaError.INVALID_REQUEST, 0])
+
     def test_topics_may_be_named_like_partitions(self):
         admin, node = self.cluster.admin, self.cluster.nodes[0]
         counts = {"orders": 3, "orders-1": 1, "orders-2": 2, "events-2": 1, "events": 3, "audit": 1, "audit-1": 1}

@@ -94,6 +94,16 @@ class Client:
         response = self.call(0, version, self.produce_request(topic, records, acks, partition))
         return list(struct.unpack_from(">hq", response, 4 + len(string(topic)) + 8))
 
+    def rejected_records(self, topic: str, records: bytes) -> list:
+        """The error of a batch, and the indexes of the records that caused it."""
+        data = self.call(0, 8, self.produce_request(topic, records))[4 + len(string(topic)) + 8:]
+        (error, count), position, indexes = struct.unpack_from(">h24xi", data), 30, []
+        for _ in range(count):
+            index, length = struct.unpack_from(">ih", data, position)
+            indexes.append(index)
+            position += 6 + max(length, 0)
+        return [error, indexes]
+
     def fetch(self, topic: str, offset: int, max_bytes: int = 1 << 20, wait: int = 0, min_bytes: int = 1) -> list:
         """The error, the high watermark and the base offsets of the complete batches."""
         head = struct.pack(">iiiib", -1, wait, min_bytes, max_bytes, 0)
@@ -114,19 +124,20 @@ class Client:
         data = self.on_partition(21, 1, b"", topic, struct.pack(">q", offset), struct.pack(">i", 30_000), skip=4)
         return list(struct.unpack_from(">qh", data))
 
-    def on_topic(self, key: int, version: int, topic: str, fields: bytes, tail: bytes = b"") -> int:
-        response = self.call(key, version, array(string(topic) + fields) + struct.pack(">i", 30_000) + tail)
+    def on_topic(self, key: int, version: int, topic: str, fields: bytes, tail: bytes = b"", times: int = 1) -> int:
+        """The request names the topic this many times."""
+        response = self.call(key, version, array(*[string(topic) + fields] * times) + struct.pack(">i", 30_000) + tail)
         return struct.unpack_from(">h", response, 8 + len(string(topic)))[0]
 
-    def create(self, topic: str, partitions: int = 1, replicas: int = 1, config: dict | None = None) -> int:
+    def create(self, topic: str, partitions: int = 1, replicas: int = 1, config: dict | None = None, times: int = 1) -> int:
         configs = array(*(string(name) + string(value) for name, value in (config or {}).items()))
-        return self.on_topic(19, 4, topic, struct.pack(">ih", partitions, replicas) + array() + configs, b"\0")
+        return self.on_topic(19, 4, topic, struct.pack(">ih", partitions, replicas) + array() + configs, b"\0", times)
 
-    def grow(self, topic: str, count: int) -> int:
-        return self.on_topic(37, 1, topic, struct.pack(">ii", count, -1), b"\0")
+    def grow(self, topic: str, count: int, times: int = 1) -> int:
+        return self.on_topic(37, 1, topic, struct.pack(">ii", count, -1), b"\0", times)
 
-    def delete(self, topic: str) -> int:
-        return self.on_topic(20, 3, topic, b"")
+    def delete(self, topic: str, times: int = 1) -> int:
+        return self.on_topic(20, 3, topic, b"", times=times)
 
     def new_producer(self) -> int:
         """A producer ID, or -1."""

@@ -18,6 +18,8 @@ const MAX_INLINE_BYTES: usize = 64 << 10;
 const MAX_FAST_LEVEL: i32 = 9;
 /// The largest size of records for which a higher level is used, in bytes.
 const MAX_SLOW_BYTES: usize = 2 << 20;
+/// A response names at most this many rejected records, because a compressed request can hold millions.
+pub(crate) const MAX_REJECTED_RECORDS: usize = 10_000;
 
 /// A batch as it is stored.
 pub(crate) struct Admitted {
@@ -45,13 +47,17 @@ pub(crate) async fn admit(
 ) -> Result<Admitted, Failure> {
     let arguments = &*partition.arguments;
     check_size(arguments, &batch)?;
-    if summary.lacks_key && streams::is_compacted(arguments) {
-        return Err(Failure::new(ErrorCode::INVALID_RECORD, "a compacted topic does not accept records without a key"));
-    }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
     let log_append_time = (text(arguments, "x-kafka-message.timestamp.type") == Some("LogAppendTime")).then_some(now);
-    if log_append_time.is_none() {
-        check_timestamps(arguments, summary, now)?;
+    let check = |summary: Summary| match log_append_time {
+        _ if summary.lacks_key && streams::is_compacted(arguments) => {
+            Err(Failure::new(ErrorCode::INVALID_RECORD, "a compacted topic does not accept records without a key"))
+        }
+        Some(_) => Ok(()),
+        None => check_timestamps(arguments, summary, now),
+    };
+    if let Err(failure) = check(summary) {
+        return Err(Failure { records: heavy::run(|| rejected_records(&batch, check)).await?, ..failure });
     }
     let min_in_sync = number::<usize>(arguments, streams::MIN_IN_SYNC);
     if acks == -1 && min_in_sync.is_some_and(|min| partition.in_sync().count() < min) {
@@ -74,6 +80,21 @@ pub(crate) async fn admit(
         batch = batch.with_log_append_time(time);
     }
     Ok(Admitted { batch, max_timestamp: log_append_time.unwrap_or(summary.max_timestamp), log_append_time })
+}
+
+/// The first records that fail `check` on their own. Producers tell them from the valid records of the batch (KIP-467).
+fn rejected_records(
+    batch: &Batch,
+    check: impl Fn(Summary) -> Result<(), Failure>,
+) -> Result<Vec<(i32, String)>, Failure> {
+    let records = batch.records()?;
+    let rejected = records.iter().flatten().zip(0..).filter_map(|(record, index)| {
+        let (max_timestamp, lacks_key) = (record.timestamp, record.key.is_none());
+        let min_timestamp = Some(record.timestamp).filter(|timestamp| *timestamp != -1);
+        let failure = check(Summary { max_timestamp, min_timestamp, lacks_key, size: 0 }).err()?;
+        Some((index, failure.message))
+    });
+    Ok(rejected.take(MAX_REJECTED_RECORDS).collect())
 }
 
 fn check_size(arguments: &Arguments, batch: &Batch) -> Result<(), Failure> {

@@ -15,6 +15,17 @@ pub(crate) fn distinct<T: Hash + Eq + Clone>(items: Vec<T>) -> Vec<T> {
     distinct_by(items, T::clone)
 }
 
+/// The first item with each key, and whether another item has that key.
+pub(crate) fn mark_repeated<T, K: Hash + Eq>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
+    let mut seen = HashSet::new();
+    let repeated: HashSet<K> = items.iter().filter(|item| !seen.insert(key(item))).map(&key).collect();
+    let mark = |item| {
+        let is_repeated = repeated.contains(&key(&item));
+        (item, is_repeated)
+    };
+    distinct_by(items, &key).into_iter().map(mark).collect()
+}
+
 /// One entry per topic, with the first partition of each index that the request names for that topic.
 pub(crate) fn distinct_partitions<P>(
     topics: impl IntoIterator<Item = (String, Vec<P>)>,

@@ -38,11 +38,13 @@ pub(crate) enum Fault {
 pub(crate) struct Failure {
     pub(crate) code: ErrorCode,
     pub(crate) message: String,
+    /// The records that a batch was rejected for: their indexes in ascending order, each with its reason.
+    pub(crate) records: Vec<(i32, String)>,
 }
 
 impl Failure {
     pub(crate) fn new(code: ErrorCode, message: impl ToString) -> Self {
-        Self { code, message: message.to_string() }
+        Self { code, message: message.to_string(), records: Vec::new() }
     }
 
     /// The `error_code` and `error_message` of a result.

@@ -12,9 +12,11 @@ use warren_kafka::ErrorCode;
 use warren_kafka::batch::{Batch, Summary};
 use warren_kafka::compression::Compression;
 use warren_kafka::frame::Header;
-use warren_kafka::messages::produce::{PartitionData, PartitionResponse, Request, Response, TopicResponse};
+use warren_kafka::messages::produce::{
+    PartitionData, PartitionResponse, RecordError, Request, Response, TopicResponse,
+};
 
-use crate::admission::{Admitted, admit};
+use crate::admission::{Admitted, MAX_REJECTED_RECORDS, admit};
 use crate::coordinator::transactions::Producing;
 use crate::dispatch::{Boxed, Reply};
 use crate::error::{Failure, Fault};
@@ -39,6 +41,7 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
     let (session, acks) = (&call.session, request.acks);
     let mut transaction = Producing::of(&call, &request).await;
     let mut topics = Vec::with_capacity(request.topic_data.len());
+    let mut reportable = MAX_REJECTED_RECORDS;
     for data in request.topic_data {
         let exchange = exchange::find(session, &data.name, data.topic_id);
         let topic = session.topic_by_name_or_id(&data.name, data.topic_id).await;
@@ -46,13 +49,18 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
         for PartitionData { index, records } in data.partition_data {
             session.streams.ready().await;
             let records = records.unwrap_or_default();
-            let started = match &exchange {
+            let mut started = match &exchange {
                 _ if !(-1..=1).contains(&acks) => {
                     Err(Failure::new(ErrorCode::INVALID_REQUIRED_ACKS, "expected acks 0, 1 or -1"))
                 }
                 Some(exchange) if index == 0 => route(&call, exchange, records).await,
                 _ => append(&call, &topic, index, records, acks, &mut transaction).await,
             };
+            if let Err(Failure { records, .. }) = &mut started {
+                records.truncate(reportable);
+                records.shrink_to_fit();
+                reportable -= records.len();
+            }
             partitions.push((index, started));
         }
         topics.push((TopicResponse { name: data.name, topic_id: data.topic_id, ..Default::default() }, partitions));
@@ -72,17 +80,21 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
                     Err(failure) => Err(failure),
                 };
                 let (error_code, error_message) = Failure::fields(&result);
-                let (base_offset, log_append_time) = match result {
+                let ((base_offset, log_append_time), rejected) = match result {
                     // Closing the connection is the only way to make such a client refresh its metadata.
                     Err(failure) if acks == 0 => return Err(Fault::Unacknowledged(failure)),
-                    result => result.unwrap_or((NO_OFFSET, None)),
+                    Err(failure) => ((NO_OFFSET, None), failure.records),
+                    Ok(appended) => (appended, Vec::new()),
                 };
+                let record_error =
+                    |(batch_index, reason)| RecordError { batch_index, batch_index_error_message: Some(reason) };
                 let log_append_time_ms = log_append_time.unwrap_or(-1);
                 let answer = PartitionResponse {
                     index,
                     error_code,
                     base_offset,
                     log_append_time_ms,
+                    record_errors: rejected.into_iter().map(record_error).collect(),
                     error_message,
                     ..Default::default()
                 };

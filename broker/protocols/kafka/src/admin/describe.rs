@@ -190,6 +190,22 @@ fn describe_broker(session: &Session, id: i32) -> Result<Vec<Config>, Failure> {
         fixed("transaction.max.timeout.ms", (*limits::TRANSACTION_TIMEOUTS.end()).into(), constant),
         fixed("transactional.id.expiration.ms", limits::TRANSACTIONAL_ID_RETENTION as i64, constant),
     ];
+    if let Some(endpoint) = session.endpoints().into_iter().find(|endpoint| broker_id(endpoint.node) == id) {
+        let scheme = if session.info.tls.is_some() { "SSL" } else { "PLAINTEXT" };
+        let listener = match endpoint.host.contains(':') {
+            true => format!("{scheme}://[{}]:{}", endpoint.host, endpoint.port),
+            false => format!("{scheme}://{}:{}", endpoint.host, endpoint.port),
+        };
+        configs.push(node(
+            "advertised.listeners",
+            Kind::Text,
+            &listener,
+            "The listener of the kind that this client uses.",
+        ));
+        if !endpoint.zone.is_empty() {
+            configs.push(node("broker.rack", Kind::Text, &endpoint.zone, "node.zone"));
+        }
+    }
     let unset = Settings::parse([])?;
     let default = |key: &Key| Some(entry(key.synonym?, key.kind, inherited.value(key, &unset).0, &key.documentation()));
     configs.extend(KEYS.iter().filter_map(default));

@@ -30,6 +30,7 @@ pub(super) enum Kind {
     GzipLevel,
     /// A number from 0 to 1.
     Ratio,
+    Text,
     OneOf(&'static [&'static str]),
     /// A version of Kafka, such as `3.0-IV1`.
     Version,
@@ -44,7 +45,7 @@ impl Kind {
     pub(super) fn code(self) -> i8 {
         match self {
             Self::Boolean => 1,
-            Self::OneOf(_) | Self::Version => 2,
+            Self::Text | Self::OneOf(_) | Self::Version => 2,
             Self::Int(..) | Self::GzipLevel => 3,
             Self::Long(_) => 5,
             Self::Ratio => 6,

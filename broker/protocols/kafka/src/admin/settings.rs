@@ -65,6 +65,7 @@ fn normalize(kind: Kind, value: &str) -> Result<String, String> {
             let ratio = value.parse().unwrap_or(f64::NAN);
             valid((0.0..=1.0).contains(&ratio), format!("{ratio:?}"), "a number from 0 to 1")
         }
+        Kind::Text => Ok(value.to_owned()),
         Kind::OneOf(words) => valid(words.contains(&value), value.to_owned(), &format!("one of {}", words.join(", "))),
         Kind::Version => {
             let is_version = value.split_once('.').is_some_and(|(major, _)| major.parse::<u8>().is_ok());

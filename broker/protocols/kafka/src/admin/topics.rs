@@ -11,6 +11,7 @@ use super::describe::{describe_existing, describe_planned};
 use super::reassignments::nodes_of;
 use super::settings::Settings;
 use crate::audit::Audit;
+use crate::distinct::mark_repeated;
 use crate::error::Failure;
 use crate::session::{Call, Session};
 
@@ -31,6 +32,11 @@ pub(crate) fn check_name(name: &str) -> Result<(), Failure> {
     }
     let message = format_args!("invalid topic name '{name}': expected 1 to 249 letters, digits, '.', '_' or '-'");
     Err(Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
+}
+
+/// Two entries for one topic may contradict each other, so neither is applied.
+fn repeated_topic() -> Failure {
+    Failure::new(ErrorCode::INVALID_REQUEST, "the request names this topic more than once")
 }
 
 fn invalid_assignment(message: impl ToString) -> Failure {
@@ -145,8 +151,11 @@ pub(crate) async fn create_topics(
     request: create_topics::Request,
 ) -> create_topics::Response {
     let mut response = create_topics::Response::default();
-    for wanted in request.topics {
-        let result = create(&session, &wanted, request.validate_only).await;
+    for (wanted, is_repeated) in mark_repeated(request.topics, |topic| topic.name.clone()) {
+        let result = match is_repeated {
+            true => Err(repeated_topic()),
+            false => create(&session, &wanted, request.validate_only).await,
+        };
         let (error_code, error_message) = Failure::fields(&result);
         response.topics.push(create_topics::TopicResult {
             name: wanted.name,
@@ -163,7 +172,8 @@ pub(crate) async fn create_partitions(
     request: create_partitions::Request,
 ) -> create_partitions::Response {
     let (mut response, mut audit) = (create_partitions::Response::default(), Audit::new(&session, "CreatePartitions"));
-    for create_partitions::Topic { name, count, assignments } in request.topics {
+    for (topic, is_repeated) in mark_repeated(request.topics, |topic| topic.name.clone()) {
+        let create_partitions::Topic { name, count, assignments } = topic;
         let brokers: Vec<&[i32]> = assignments.iter().flatten().map(|assignment| &assignment.broker_ids[..]).collect();
         let live = session.broker().live();
         let plan = |ops: Operations<'_>| {
@@ -171,7 +181,11 @@ pub(crate) async fn create_partitions(
             let factor = ops.catalog.topic(&ops.access.vhost, &name).first().map_or(0, |(_, first)| first.target.len());
             assign(ops, command, &brokers, factor)
         };
-        let (error_code, error_message) = Failure::fields(&create_streams(&session, request.validate_only, plan).await);
+        let result = match is_repeated {
+            true => Err(repeated_topic()),
+            false => create_streams(&session, request.validate_only, plan).await,
+        };
+        let (error_code, error_message) = Failure::fields(&result);
         if !request.validate_only {
             audit.record(&name, error_code);
         }
@@ -187,8 +201,13 @@ pub(crate) async fn delete_topics(
     let (mut response, mut audit) = (delete_topics::Response::default(), Audit::new(&session, "DeleteTopics"));
     let named =
         request.topic_names.into_iter().map(|name| delete_topics::Topic { name: Some(name), ..Default::default() });
-    for delete_topics::Topic { mut name, mut topic_id } in request.topics.into_iter().chain(named) {
+    let topics = request.topics.into_iter().chain(named).collect();
+    for (topic, is_repeated) in mark_repeated(topics, |topic| (topic.name.clone(), topic.topic_id)) {
+        let delete_topics::Topic { mut name, mut topic_id } = topic;
         let result = async {
+            if is_repeated {
+                return Err(repeated_topic());
+            }
             let topic = session.topic_by_name_or_id(name.as_deref().unwrap_or_default(), topic_id).await?;
             let command = session.operate(|ops| ops.delete_topic(&topic.name)).await?;
             (name, topic_id) = (Some(topic.name), session.uuid(topic.id));

@@ -90,7 +90,7 @@ fn explain(code: ErrorCode) -> Failure {
 }
 
 pub(crate) async fn heartbeat(call: Call, request: Request) -> Response {
-    try_heartbeat(&call, request).await.unwrap_or_else(|Failure { code, message }| Response {
+    try_heartbeat(&call, request).await.unwrap_or_else(|Failure { code, message, .. }| Response {
         error_code: code,
         error_message: Some(message).filter(|message| !message.is_empty()),
         ..Default::default()
