@@ -185,9 +185,10 @@ pub(crate) async fn adopt_cluster(core: &Arc<Core>, cluster: ClusterId) -> Resul
 
 /// Registers this boot (§1). Retries until it reaches a leader.
 async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(), MembershipError> {
+    let is_founder = is_only_member(core).await;
     loop {
         let deadline = Instant::now() + Duration::from_secs(1);
-        match propose_with_retries(core, registration(core, damaged), deadline).await {
+        match propose_with_retries(core, registration(core, damaged, is_founder), deadline).await {
             Ok(answered) => {
                 match (answered.outcomes.into_iter().find_map(Result::err), core.gossip()) {
                     (Some(Refusal::OldDisk(why)), Some(gossip)) => {
@@ -215,9 +216,9 @@ async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(),
     Ok(())
 }
 
-fn registration(core: &Core, damaged: &[(QueueId, Damage)]) -> Vec<Command> {
+fn registration(core: &Core, damaged: &[(QueueId, Damage)], is_founder: bool) -> Vec<Command> {
     let cluster = core.peers.cluster().map(|cluster| Command::Form { cluster: cluster.to_string() });
-    let version = first_version(core).map(|to| Command::RaiseVersion { to });
+    let version = first_version(core).filter(|_| is_founder).map(|to| Command::RaiseVersion { to });
     let voter = core.raft().is_some_and(|raft| {
         raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == core.node().0)
     });
@@ -241,13 +242,18 @@ fn registration(core: &Core, damaged: &[(QueueId, Damage)]) -> Vec<Command> {
 /// The initial version of a new cluster: the highest that all nodes present support. In an existing cluster, the
 /// controller raises the version.
 fn first_version(core: &Core) -> Option<u32> {
-    let alone = core.catalog.state().nodes().next().is_none()
-        && core.raft().is_some_and(|raft| {
-            let metrics = raft.server_metrics();
-            metrics.borrow().membership_config.nodes().all(|(node, _)| *node == core.node().0)
-        });
+    let is_new = core.catalog.state().nodes().next().is_none();
     let readable = core.gossip()?.readable(gossiped(core).into_iter());
-    Some(readable).filter(|readable| alone && *readable > 0)
+    Some(readable).filter(|readable| is_new && *readable > 0)
+}
+
+/// Whether Raft's log names this node and no other. An empty catalog or empty metrics prove nothing: a node that joins
+/// or restarts has them too, and must not raise the version while a node of an earlier release is down.
+async fn is_only_member(core: &Core) -> bool {
+    let (Some(raft), me) = (core.raft(), core.node().0) else { return false };
+    let is_alone =
+        raft.with_raft_state(move |state| state.membership_state.effective().nodes().map(|(node, _)| *node).eq([me]));
+    is_alone.await.unwrap_or(false)
 }
 
 /// Fails if other nodes in gossip belong to a different cluster and none belongs to this one. The data directory is

@@ -134,6 +134,25 @@ def open_again(folders: pathlib.Path) -> None:
     print(f"{folders.name}: all messages and definitions are there")
 
 
+def waits_for_a_stopped_node(folders: pathlib.Path) -> None:
+    """Nodes that register before they have replayed their catalog must not take it for that of a new cluster."""
+    with tempfile.TemporaryDirectory(prefix="warren-pika-") as data:
+        shutil.unpack_archive(folders, data)
+        cluster = Cluster(data=data)
+        cluster.own = True
+        with cluster:
+            for node in cluster.nodes[:2]:
+                cluster.run(node)
+            eventually("in sync", in_sync(cluster.nodes[0], "plain", 2))
+            try:
+                with cluster.nodes[0].channel() as channel:
+                    channel.basic_consume("plain", print, arguments={"x-selector": "a = 1"})
+            except pika.exceptions.AMQPError as refusal:
+                assert "once the upgrade is complete" in str(refusal), refusal
+            else:
+                raise AssertionError("the upgrade has completed without the third node")
+
+
 def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
     """Until a node is told to answer as RabbitMQ does, or a request is clearly meant for that."""
     node = cluster.nodes[0]
@@ -298,6 +317,7 @@ def main() -> None:
         if enter():
             for folders in sorted(FOLDERS.glob("*.tar.xz")):
                 open_again(folders)
+            waits_for_a_stopped_node(FOLDERS / f"{FIRST_RELEASE}.tar.xz")
         else:
             print("released data directories: skipped, they need namespaces")
         for version in RELEASES_WITH_BACKUPS:
