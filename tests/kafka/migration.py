@@ -19,6 +19,8 @@ from confluent_kafka.admin import (
 )
 from tests.kafka.harness import KafkaCluster, poll
 from tests.kafka.source import Load, configs, contents, create, drain, produce, reader, retried, small_kafka
+from tests.kafka.test_tools import call
+from tests.kafka.wire import Client
 from tests.support.certificates import Authority
 from tests.support.cluster import PATIENCE, WARREN, eventually, free_port
 
@@ -242,3 +244,34 @@ class Migration(unittest.TestCase):
                 self.assertEqual(result.returncode, status, result.stderr)
                 self.assertIn(expected, result.stderr)
                 self.assertNotIn("wrong@", result.stdout + result.stderr)
+
+
+class Following(unittest.TestCase):
+    """The source is another Warren, which starts faster than Kafka."""
+
+    def test_a_raised_retention_precedes_the_records_and_a_reset_offset_is_copied(self):
+        source, target = (self.enterContext(KafkaCluster(nodes=1)) for _ in range(2))
+        source.create("log", config={"retention.ms": "3600000"})
+        source.produce("log", [{"value": "first"}])
+        commit(source, "group", "log", 1)
+        process = subprocess.Popen([WARREN, "migrate", f"kafka://{source.bootstrap}", "--to", f"kafka://{target.bootstrap}"],
+                                   stdout=subprocess.DEVNULL)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+
+        def stored(cluster, **fields) -> dict:
+            with Client(cluster.bootstrap) as client:
+                return call(client, "OffsetCommit" if fields else "OffsetFetch", 7, group_id="group", **fields or {"topics": None})
+
+        copied = lambda: [it["committed_offset"] for topic in stored(target)["topics"] for it in topic["partitions"]]
+        eventually("committed", lambda: copied() == [1])
+        forever = ConfigEntry("retention.ms", "-1", incremental_operation=AlterConfigOpType.SET)
+        (altered,) = source.admin.incremental_alter_configs([ConfigResource("topic", "log", incremental_configs=[forever])]).values()
+        altered.result()
+        source.produce("log", [{"value": "old", "timestamp": 1}])
+        target.consume("log", 2)
+        self.assertEqual(configs(target.admin, "log")["retention.ms"], "-1")
+
+        partition = {"partition_index": 0, "committed_offset": -1, "committed_leader_epoch": -1, "committed_metadata": ""}
+        stored(source, generation_id_or_member_epoch=-1, member_id="", topics=[{"name": "log", "partitions": [partition]}])
+        eventually("reset", lambda: copied() == [-1])

@@ -55,7 +55,8 @@ async fn fetch(brokers: &mut Brokers, coordinator: &str, id: &str) -> Result<Off
     let request = offset_fetch::Request { group_id: id.to_owned(), ..Default::default() };
     let mut offsets = Offsets::new();
     for topic in brokers.call(Some(coordinator), &request).await?.topics {
-        for it in topic.partitions.into_iter().filter(|partition| partition.committed_offset >= 0) {
+        // The request names no partition, so a negative offset was committed: it resets the group.
+        for it in topic.partitions {
             let committed = (it.committed_offset, it.metadata.unwrap_or_default());
             offsets.insert((topic.name.clone(), it.partition_index), committed);
         }

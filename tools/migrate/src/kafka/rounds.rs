@@ -221,7 +221,13 @@ impl<'a> Rounds<'a> {
 
     async fn prepare_topics(&mut self, is_final: bool) -> Result<(), Error> {
         let reads_all = is_due(&mut self.configs_read, CONFIGS_INTERVAL) || is_final;
-        let due = self.topics.values_mut().filter(|topic| topic.failure.is_none() && (reads_all || !topic.is_ready));
+        // Under an outdated limit or cleanup policy, Warren would remove records that the source keeps.
+        let may_remove = |topic: &survey::Topic| {
+            (topic.copied_configs.has_retention() || topic.copied_configs.is_compacted())
+                && topic.partitions.iter().any(Partition::has_work)
+        };
+        let active = self.topics.values_mut().filter(|topic| topic.failure.is_none());
+        let due = active.filter(|topic| reads_all || !topic.is_ready || may_remove(topic));
         let prepare = async |link: &mut Link, topic: &mut survey::Topic| {
             let name = topic.identity.name.clone();
             let result = async {
