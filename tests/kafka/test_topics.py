@@ -207,5 +207,10 @@ class Copies(unittest.TestCase):
             standby.nodes[0].report("standby", "take-over")
             check(standby)
         with KafkaCluster(LONG_LEASE, nodes=2) as restored:
+            # Without the topic a-2, partition 2 gets that name.
+            self.assertEqual(error_of(restored.admin.create_topics([NewTopic("a", 3, 1)])), 0)
+            refused = restored.nodes[0].attempt("restore", backup)
+            self.assertIn("partition 2 of 'a' in vhost '/' is the stream 'a-02', but in the cluster it is 'a-2'", refused.stderr)
+            self.assertEqual(error_of(restored.admin.delete_topics(["a"])), 0)
             restored.nodes[0].report("restore", backup)
             check(restored)

@@ -2,7 +2,7 @@
 //!
 //! - `manifest`: the list of queues and files; `definitions`: selects the definitions in a scope
 //! - `storage`: a directory or a tar archive; `parts`: splits a queue's messages into files
-//! - `save`, `restore`: the transfer from and to a cluster
+//! - `save`, `restore`: the transfer from and to a cluster; `topics`: finds partitions that a restore would misplace
 //!
 //! The manifest is written last and completes a backup. Until then, the directory holds the previous one.
 
@@ -12,6 +12,7 @@ mod parts;
 mod restore;
 mod save;
 mod storage;
+mod topics;
 
 use std::path::PathBuf;
 
@@ -31,6 +32,9 @@ pub enum BackupError {
     /// The cluster's response ended early or is corrupt.
     #[error("the backup is incomplete; any previous backup is unchanged: {0}")]
     Broken(String),
+    /// The cluster has topics whose partitions are other streams than in the backup.
+    #[error("nothing was restored: {}; delete these topics in the cluster, or restore into another one", .0.join("; "))]
+    Misplaced(Vec<String>),
     /// A file or directory cannot be read or written.
     #[error("{}: {reason}", path.display())]
     File {

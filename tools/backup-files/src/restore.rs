@@ -12,12 +12,12 @@ use warren_http_client::{Client, ClientError, encode};
 use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
 
-use super::BackupError;
 use super::definitions::{lacking, within};
 use super::manifest::{SavedFile, SavedQueue, Scope, by_queue};
 use super::parts::sha256;
 use super::save::numbers;
 use super::storage::Source;
+use super::{BackupError, topics};
 
 /// The approximate size of one request in bytes.
 const REQUEST: usize = 256 << 20;
@@ -94,10 +94,15 @@ impl Restore<'_> {
     /// lines that describe the result.
     ///
     /// # Errors
-    /// The cluster does not answer, or the definitions cannot be read.
+    /// The cluster does not answer, the definitions cannot be read, or messages would end up in other partitions.
     pub fn restore_definitions(&self, client: &Client, scope: &Scope) -> Result<Vec<String>, BackupError> {
         let existing: Value = client.get("/api/definitions", &[])?;
-        let (lacking, differ) = lacking(within(self.source.definitions()?, scope), &existing);
+        let saved = within(self.source.definitions()?, scope);
+        let conflicts = topics::conflicts(&saved, &existing);
+        if !conflicts.is_empty() {
+            return Err(BackupError::Misplaced(conflicts));
+        }
+        let (lacking, differ) = lacking(saved, &existing);
         let result: Imported = client.post("/api/definitions?skip_mistakes=true", &lacking)?;
         let mut lines = vec![match result.changes {
             0 => "all definitions in the backup already exist".to_owned(),
