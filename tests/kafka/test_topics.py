@@ -152,12 +152,13 @@ class Topics(unittest.TestCase):
                 cluster.produce("safe", [{"value": "v"}], {"message.timeout.ms": 1000})
             self.assertEqual(flexible.elect(self.client, "pairs"), KafkaError.PREFERRED_LEADER_NOT_AVAILABLE)
             self.assertEqual(flexible.elect(self.client, "single", is_unclean=True), KafkaError.ELIGIBLE_LEADERS_NOT_AVAILABLE)
+            # This outlasts the killed node's long lease. A creation would be repeated meanwhile, and find its own topic.
+            cluster.add_user("outsider", "^other$", "^other$", "^other$")
             self.assertEqual(self.create("changelog", 2, 3), 0)
             cluster.produce("changelog", [{"value": "v"}])
 
             self.assertEqual((self.assign("waiting", [a, b]), flexible.reassign(self.client, "waiting", [a, c])), (0, 0))
             self.assertEqual(flexible.reassignments(self.client), {"waiting": [(0, [a, c, b], [c], [b])]})
-            cluster.add_user("outsider", "^other$", "^other$", "^other$")
             with wire.Client(cluster.address(cluster.nodes[0])) as outsider:
                 outsider.call(17, 1, wire.string("PLAIN"))
                 outsider.call(36, 1, flexible.int32(16) + b"\0outsider\0secret")
