@@ -358,7 +358,9 @@ class Program:
         yield self.step("DescribeClientQuotas", components=components, strict=self.chance(0.3))
 
     def send_malformed(self):
-        yield Step("Malformed", 0, {}, self.pick(list(MALFORMED)))
+        first = self.pick(list(MALFORMED))
+        for case in sorted(MALFORMED, key=lambda case: case != first):
+            yield Step("Malformed", 0, {}, case)
 
     def batch(self, case: str = "") -> Batch:
         """Keys are unique, so that compaction keeps every record."""
@@ -391,6 +393,9 @@ class Program:
             yield self.configure(topic, "message.timestamp.before.max.ms", DAY)
             if topic in self.clocked:
                 return
+        if case == "future timestamp":
+            # Only Kafka has a limit by default.
+            yield self.configure(topic, "message.timestamp.after.max.ms", DAY)
         yield from self.send(topic, index, self.batch(case), case, range(6, 7) if case == "zstd in version 6" else None,
                              acks=2 if case == "acks=2" else self.pick([-1, 1]))
 

@@ -19,7 +19,7 @@ from tests.kafka.harness import KafkaCluster
 from tests.support.jars import JVM
 
 RECORDING = differences.HERE / "recording.json.xz"
-RECORDED_SEEDS = range(1, 25)
+RECORDED_SEEDS = range(1, 35)
 THREADS = 4
 KAFKA_SETTINGS = ("transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
                   "transaction.state.log.num.partitions=1")
