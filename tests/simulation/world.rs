@@ -203,6 +203,8 @@ pub(crate) struct World {
     is_lossy: bool,
     is_memory: bool,
     shortened: Option<Shortened>,
+    /// The queues that have received their final consumers. A queue may be declared after the last fault.
+    has_drainers: BTreeSet<QueueId>,
     /// Sites that are lost, or that some nodes still take for lost.
     lost: BTreeMap<&'static str, Lost>,
     /// The policies that were in force before the last change.

@@ -23,6 +23,7 @@ impl World {
             }
             let Some(node) = self.rng.pick(&up) else { return };
             let Some(process) = self.nodes[node].up.as_ref().map(|up| up.process) else { return };
+            self.has_drainers.insert(queue);
             let roles = if self.catalog.is_stream(queue) {
                 vec![Role::Reader { prefetch: 20, from: ReadFrom::First }]
             } else {
@@ -46,7 +47,8 @@ impl World {
             return Err(violation!(NoRecovery, "a node is not up"));
         }
         let consumers = self.clients.iter().flatten().filter(|it| !matches!(it.kind, clients::Kind::Publisher { .. }));
-        let consumed: BTreeSet<QueueId> = consumers.map(Client::queue).collect();
+        let consumed: BTreeSet<QueueId> =
+            consumers.map(Client::queue).filter(|queue| self.has_drainers.contains(queue)).collect();
         self.add_drainers(|queue| !consumed.contains(queue));
         for (index, client) in self.clients.iter().enumerate() {
             if client.as_ref().is_some_and(|client| !client.is_done()) {

@@ -104,6 +104,7 @@ impl World {
             is_lossy: history.is_lossy(),
             is_memory: history.is_memory(),
             shortened: None,
+            has_drainers: Default::default(),
             lost: BTreeMap::new(),
             before: None,
             history: history.clone(),
