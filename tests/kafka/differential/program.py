@@ -82,7 +82,7 @@ class Step(NamedTuple):
     api: str
     version: int
     fields: dict
-    # What is unusual about the request.
+    # The name of the edge case that the request exercises.
     case: str = ""
     # The producer that receives the ID and epoch in the response.
     producer: str = ""
@@ -100,7 +100,7 @@ class Producer:
     sent_before: dict = dataclasses.field(default_factory=dict)
     # The open transaction's partitions as topic and index, and its offsets as topic, index and group.
     added: set = dataclasses.field(default_factory=set)
-    # The groups in which somebody has committed an offset after the open transaction did.
+    # The groups in which a client has committed an offset after the open transaction did.
     overtaken: set = dataclasses.field(default_factory=set)
 
     def identity(self, is_stale: bool = False) -> dict:

@@ -9,7 +9,7 @@ use super::survey::Topic;
 use super::{Error, OPTIONS, configs, records};
 
 /// Gives Warren's topic the partitions and configs of the source, and reads the position of each partition. A topic that
-/// somebody else has written is refused before anything is changed. Returns notices for the user.
+/// another client has written is refused before anything is changed. Returns notices for the user.
 pub(super) async fn prepare(target: &mut Brokers, topic: &mut Topic, configs: Configs) -> Result<Vec<String>, Error> {
     let (name, wanted) = (topic.identity.name.clone(), topic.partitions.len());
     if wanted == 0 {

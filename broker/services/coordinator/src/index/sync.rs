@@ -51,12 +51,12 @@ impl OffsetIndex {
         }
     }
 
-    /// Requests a synchronization. The future waits for it, at most for `patience` from `since`.
+    /// Requests a synchronization. The future waits for it, at most for `limit` from `since`.
     pub(super) fn schedule(
         self: &Arc<Self>,
         key: Key,
         since: Instant,
-        patience: Duration,
+        limit: Duration,
     ) -> impl Future<Output = bool> + Send + use<> {
         let mut backlog = self.backlog.lock();
         let waiting = backlog.entry(key).or_insert_with_key(|key| {
@@ -64,7 +64,7 @@ impl OffsetIndex {
             Waiting { since, next: None }
         });
         let mut done = waiting.next.get_or_insert_with(|| watch::Sender::new(false)).subscribe();
-        let deadline = waiting.since + patience;
+        let deadline = waiting.since + limit;
         async move { matches!(timeout_at(deadline, done.changed()).await, Ok(Ok(()))) }
     }
 
