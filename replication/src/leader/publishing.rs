@@ -75,20 +75,22 @@ impl Leader {
         self.builder.messages.reserve(messages.len());
         for (nth, (sequence, message)) in messages.into_iter().enumerate() {
             let last = sequence.saturating_add(message.span() - 1);
+            let is_committed = || {
+                let committed = state.queue_state.sessions().get(&session);
+                committed.is_some_and(|committed| committed.look_up(sequence) != Sequence::New)
+            };
             match intake.taken.look_up(sequence) {
                 // Below the floor: the publisher no longer waits for a reply.
                 Sequence::Settled => {}
+                // The next leader may decide differently, so the answer follows when the entry commits.
+                Sequence::Taken | Sequence::Refused if !is_committed() => {}
                 Sequence::Taken => {
-                    // An uncommitted publish is confirmed when its entry commits.
-                    let committed = state.queue_state.sessions().get(&session);
-                    if committed.is_some_and(|c| matches!(c.look_up(sequence), Sequence::Taken | Sequence::Settled)) {
-                        let producer = intake.terms.senders.get(nth).and_then(|sender| sender.producer.as_ref());
-                        let offset = match producer.map(|producer| self.judge(producer, &message)) {
-                            Some(Verdict::Repeated(offset)) => offset,
-                            _ => None,
-                        };
-                        Confirm { first: sequence, last, offset }.append_to(&mut confirmed);
-                    }
+                    let producer = intake.terms.senders.get(nth).and_then(|sender| sender.producer.as_ref());
+                    let offset = match producer.map(|producer| self.judge(producer, &message)) {
+                        Some(Verdict::Repeated(offset)) => offset,
+                        _ => None,
+                    };
+                    Confirm { first: sequence, last, offset }.append_to(&mut confirmed);
                 }
                 Sequence::Refused => record::push_runs(&mut refused, (sequence, last)),
                 Sequence::New if prev > intake.taken.highest() && !mutation::on(Mutation::IgnorePredecessor) => {

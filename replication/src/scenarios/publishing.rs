@@ -46,6 +46,7 @@ fn a_publish_waits_for_its_predecessor() {
     leader.propose(publish(1, 1, &[4, 7]));
     assert_eq!(leader.replica.next_offset(), Offset(3));
     // Skipped sequences count as refused: 5 and 6 never come.
+    leader.persist();
     let refused = Action::Repeated { session: session(), confirmed: Vec::new(), refused: vec![(5, 5)] };
     assert_eq!(leader.propose(publish(1, 4, &[5])), [refused]);
 }
@@ -91,6 +92,24 @@ fn an_entry_is_never_earlier_than_the_one_before() {
     let output = harness.persist();
     assert_eq!(committed(&output).iter().map(|output| output.time).collect::<Vec<_>>(), [1_000, 1_000, 1_700, 1_700]);
     assert_eq!(harness.replica.queue_state().time(), 1_700);
+}
+
+/// §4.8: an earlier leader may have accepted the publish, and its log can still win the next election.
+#[test]
+fn a_repeated_publish_is_refused_only_once_the_refusal_is_committed() {
+    let mut leader = Harness::leader(&[A], 1);
+    let without_room = || match publish(1, 0, &[1]) {
+        Proposal::Publish { session, floor, prev, messages, .. } => {
+            let terms = Some(Box::new(Terms { room: Some((0, 0)), ..Terms::default() }));
+            Proposal::Publish { session, floor, prev, messages, terms }
+        }
+        other => other,
+    };
+    leader.propose(without_room());
+    assert_eq!(leader.propose(without_room()), []);
+    assert_eq!(committed(&leader.persist())[0].refused, [(session(), vec![(1, 1)])]);
+    let refused = Action::Repeated { session: session(), confirmed: Vec::new(), refused: vec![(1, 1)] };
+    assert_eq!(leader.propose(without_room()), [refused]);
 }
 
 /// §4.8: a refused publish stays refused, for the next leader too.
