@@ -176,6 +176,7 @@ impl QueueClient {
     pub(crate) fn attach(&mut self, node: NodeId, now: Moment, settings: &Settings) {
         self.detach();
         self.attached(now, settings);
+        self.await_reports(now);
         self.send_everything(node, settings);
     }
 

@@ -31,6 +31,11 @@ impl QueueClient {
         self.report_deadlines.extend(contended.map(|(number, _)| (*number, Moment(0))));
     }
 
+    /// The claim gives a new leader the shares, which it may use at once. They cannot be reassigned before it reports.
+    pub(super) fn await_reports(&mut self, now: Moment) {
+        self.report_deadlines.values_mut().for_each(|deadline| *deadline = now.plus_micros(REPORT_TIMEOUT));
+    }
+
     pub(super) fn demand(&mut self, key: ConsumerKey, limit: u32, has_backlog: bool, replies: &mut Replies) {
         let Some(consumer) = self.consumers.get(&key.number) else { return };
         // The report for the latest share is still to come otherwise.

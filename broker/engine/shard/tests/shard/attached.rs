@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_message::Message;
 use warren_queue_messages::{
-    ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, QueueMessage, ToEntry, ToLeader,
+    ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, QueueMessage, Share, ToEntry, ToLeader,
 };
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Clock, Epoch, Moment, Offset, QueueId, Session};
@@ -104,6 +104,18 @@ fn a_delivery_that_is_withdrawn_for_lack_of_a_lease_is_returned() {
     assert_eq!(effects.replies, []);
     let sent = turn(&mut shard, [Input::Tick]);
     assert!(sent.contains(&ToLeader::Return { offsets: vec![(Offset(0), 1)], unused: false }), "{sent:?}");
+}
+
+/// A share is reassigned only if no leader can use it.
+#[test]
+fn a_share_waits_for_the_report_of_a_new_leader_but_not_of_a_lost_one() {
+    let mut shard = node(&[1]);
+    let attached = ToEntry::Consuming { consumer: key(1), outcome: ConsumeOutcome::Attached };
+    let share = Local::Share(key(1), Some(Share { limit: 1, is_contended: true }));
+    turn(&mut shard, [from_leader(attached), Input::Local(QUEUE, share)]);
+    assert_eq!(both(&mut shard, [elected(2), Input::Tick]).1, []);
+    let report = ToChannel::Demand { consumer: 1, limit: 1, has_backlog: false };
+    assert_eq!(both(&mut shard, [Input::LinkDown(LEADER.node), Input::Tick]).1, [report]);
 }
 
 #[test]
