@@ -46,6 +46,16 @@ class Server(unittest.TestCase):
         self.assertEqual(attempt(receiver.closed), ["detach", "amqp:unauthorized-access"])
         self.assertEqual(attempt(lambda: [client.request("PUT", "/auth/tokens", b"forged"), client.receive(None)]), ["close", "amqp:unauthorized-access"])
 
+    def test_a_repeated_password_detaches_the_idle_links_without_permission(self):
+        address = declare(self.client, "repeated")
+        self.broker.add_user("repeated", ".*")
+        client = self.broker.connect(user="repeated", password="repeated")
+        lost, kept = [client.sender(address), client.receiver(address)], client.sender("/exchanges/amq.fanout/")
+        self.broker.add_user("repeated", "^amq.fanout$")
+        self.assertEqual(client.request("PUT", "/auth/tokens", b"repeated")[0], 204)
+        self.assertEqual(kept.publish(message(b"")), ["released"])
+        self.assertEqual([attempt(link.closed) for link in lost], [["detach", "amqp:unauthorized-access"]] * 2)
+
     def test_a_closed_window_stops_transfers_and_its_links_take_turns(self):
         narrow = self.broker.connect(window=0)
         receivers = [narrow.receiver(filled(self.client, f"window-{index}", 3), 3) for index in range(2)]

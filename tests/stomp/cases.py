@@ -220,6 +220,37 @@ def queue_headers(broker):
 
 
 @case
+def tolerance(broker):
+    for number, headers in enumerate([{"auto-delete": "true"}, {"x-max-priority": 5}, {"x-queue-type": "quorum"}]):
+        for first, second in (("SUBSCRIBE", "SEND"), ("SEND", "SUBSCRIBE")):
+            client, queue = broker.connect(), {"destination": f"/queue/once-{first}-{number}", "id": "s"}
+            client.stream.write(encode(first, queue | headers) + encode(second, queue))
+            yield f"{first} with {described(headers)}, then {second}", client.next().command
+    client = broker.connect(accept_version="1.0", login=" guest", passcode=" guest")
+    client.stream.write(b"\0SUBSCRIBE\ndestination: /queue/spaces\nack: client\nprefetch-count: 1 \n\n\0\0"
+                        b"SEND\ndestination: /queue/spaces\npersistent:True\ncolour:  red \n\nbody\0")
+    message = client.next()
+    yield "spaces and NUL bytes in 1.0", shown(message)
+    yield "ACK with the headers of the message", failure(client, "ACK", **message.headers)[0]
+    for destination in ("topic/news", " /queue/a", "temp-topic://a"):
+        yield f"SEND to '{destination}'", failure(broker.connect(), "SEND", destination=destination)
+    yield "only durable, without ID", failure(broker.connect(), "SUBSCRIBE", destination="/topic/a", durable="true")
+
+
+@case
+def error_texts(broker):
+    for destination in ("/queue", "/queue/a/b", "/topic", "/exchange//key"):
+        yield destination, broker.connect().call("SEND", destination=destination).body.decode()
+    yield "command", broker.connect().call("NOPE").body.decode()
+    yield "message-id", broker.connect().call("SEND", destination="a", message_id="1").body.decode()
+    client = broker.connect()
+    client.subscribe("/topic/twice")
+    yield "duplicate ID", client.call("SUBSCRIBE", destination="/topic/twice", id="s").body.decode()
+    for headers in ({"accept_version": "9.0"}, {"passcode": "wrong"}, {"host": "nowhere"}):
+        yield described(headers), broker.open().login(**headers).body.decode()
+
+
+@case
 def acknowledgements(broker):
     def prepare(name, count, version="1.2", **headers):
         client = broker.connect(accept_version=version)

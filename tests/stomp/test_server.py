@@ -4,6 +4,7 @@ import json
 import pathlib
 import re
 import socket
+import subprocess
 import tempfile
 import unittest
 
@@ -12,13 +13,14 @@ from tests.stomp.cases import drain
 from tests.stomp.harness import StompCluster
 from tests.stomp.wire import CLOSE, Client, Stream, WebSocket, encode
 from tests.support.certificates import Authority
-from tests.support.cluster import eventually
+from tests.support.cluster import WARREN, eventually
 
 
 class Server(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.authority = Authority(pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory())))
+        cls.files = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.authority = Authority(cls.files)
         (certificate, key), (public, public_key) = (cls.authority.sign(name, f"/CN={name}") for name in ("internal", "public"))
         cls.service = cls.enterClassContext(Service())
         cls.cluster = cls.enterClassContext(StompCluster(
@@ -27,6 +29,7 @@ class Server(unittest.TestCase):
             f"web-stomp.certificate={public}", f"web-stomp.key={public_key}", 'web-stomp.origins=["https://app.example"]',
             'web-stomp.max-frame-size="2MiB"', 'stomp.max-frame-size="1MiB"', "stomp.certificate-login=true",
             'amqp.publish-budget="64KiB"', 'amqp.transaction-budget="64KiB"', 'auth.backends=["internal", "http"]',
+            f'control.socket="{cls.files / "control.sock"}"',
             *(f"auth-http.{name}-url='{cls.service.url}/{name}'" for name in ("user", "vhost", "resource", "topic")), nodes=1))
         cls.node, cls.broker = cls.cluster.nodes[0], cls.cluster.broker()
 
@@ -50,7 +53,7 @@ class Server(unittest.TestCase):
             client.stream.write(data)
             self.assert_closes(client, message, detail)
         client = self.broker.open()
-        client.stream.write(b"CONNECT\ncontent-length:65537\n\n")
+        client.stream.write(b"SEND\ncontent-length:65537\n\n")
         self.assert_closes(client, "Frame too large", "maximum of 65536 bytes")
 
     def test_a_publisher_continues_after_its_budget_was_exhausted(self):
@@ -72,6 +75,41 @@ class Server(unittest.TestCase):
         self.broker.channel().queue_delete("again")
         client.send("/queue/again", b"second")
         self.assertEqual(drain(self.broker, "again"), ["second"])
+
+    def test_a_deleted_queue_gets_the_settings_of_its_first_frame_again(self):
+        client = self.broker.connect()
+        client.subscribe("/queue/settings", auto_delete="true", x_max_priority=3)
+        client.ok("UNSUBSCRIBE", id="s")
+        client.send("/queue/settings")
+        found = self.node.queue("settings")
+        self.assertEqual((found["auto_delete"], found["arguments"]["x-max-priority"]), (True, 3))
+
+    def test_topics_in_the_syntax_of_activemq_reach_every_subscriber(self):
+        clients = [self.broker.connect() for _ in range(3)]
+        clients[0].subscribe("topic://news.>")
+        clients[1].subscribe("news.eu", subscription_type="MULTICAST")
+        clients[2].subscribe("/topic/news.*")
+        clients[0].send("topic://news.eu", b"1")
+        clients[0].send("news.eu", b"2", destination_type="MULTICAST")
+        self.assertEqual([[frame.body for frame in client.take(2)] for client in clients], [[b"1", b"2"]] * 3)
+
+    def test_an_ambiguous_name_must_be_an_existing_queue(self):
+        client = self.broker.connect()
+        for command in ("SEND", "SUBSCRIBE"):
+            error = client.call(command, destination="Jobs::Mail", id="s")
+            self.assertEqual((error.headers["message"], error.body), ("Unknown destination", b"'Jobs::Mail' is not a valid destination\n"))
+            self.assertIn("write /queue/NAME", error.headers["cause"])
+        client.send("/queue/Jobs::Mail", b"1")
+        client.subscribe("Jobs::Mail")
+        self.assertEqual(client.next().body, b"1")
+
+    def test_rabbitmqctl_lists_the_connections(self):
+        (program := self.files / "rabbitmqctl").symlink_to(WARREN)
+        session = self.broker.open().login(accept_version="1.1").headers["session"]
+        self.broker.channel()
+        environment = {"WARREN_CONTROL__SOCKET": str(self.files / "control.sock"), "SYS_PREFIX": str(self.files)}
+        command = [program, "-s", "list_stomp_connections", "session_id", "version", "auth_login"]
+        eventually("listed", lambda: subprocess.check_output(command, env=environment, text=True) == f"{session}\t1.1\tguest\n")
 
     def test_a_failed_transaction_has_no_effect(self):
         for failing, message, detail in [({"destination": "/exchange/missing"}, "not_found", "missing"),

@@ -10,6 +10,7 @@ import tempfile
 import time
 import unittest
 
+from tests.authentication.servers import Service, password
 from tests.stream.harness import StreamCluster
 from tests.stream.versus import consume
 from tests.stream.wire import KEYS, OK, RESPONSE, Client, Closed, data, entry, u8, u16, u32, u64
@@ -19,6 +20,7 @@ from tests.support.tokens import token, trust_tokens
 
 UNKNOWN_FRAME, FRAME_TOO_LARGE, ACCESS_REFUSED, PRECONDITION_FAILED = 13, 14, 16, 17
 MECHANISM_NOT_SUPPORTED, AUTHENTICATION_FAILURE, CANNOT_CHANGE_MECHANISM, CANNOT_CHANGE_USERNAME = 7, 8, 20, 21
+NO_SUBSCRIPTION, VHOST_REFUSED, NO_PUBLISHER = 4, 12, 18
 READ_ONLY, READ_WRITE = "rabbitmq.read:*/*", "rabbitmq.read:*/* rabbitmq.write:*/*"
 
 
@@ -117,6 +119,25 @@ class Server(unittest.TestCase):
         self.assertEqual(client.receive("metadata_update").unpack("H"), 6)
         self.assertFalse(client.has("deliver"))
 
+    def test_a_repeated_login_ends_the_idle_publishers_and_subscriptions_without_permission(self):
+        self.broker.add_user("again", ".*")
+        client = self.broker.connect(user="again", password="again")
+        for number, name in enumerate(("again-kept", "again-lost")):
+            for stream in (f"{name}-in", f"{name}-out"):
+                client.code("create", stream, {})
+            self.assertEqual([client.code("declare_publisher", u8(number), "", f"{name}-in"), client.subscribe(number, f"{name}-out")], [OK, OK])
+        self.broker.add_user("again", "kept", password="new")
+        self.assertEqual(client.authenticate("again", "new"), OK)
+        self.assertEqual([client.code(command, u8(number)) for number in (0, 1) for command in ("delete_publisher", "unsubscribe")],
+                         [OK, OK, NO_PUBLISHER, NO_SUBSCRIPTION])
+        self.assertEqual([client.receive("metadata_update").rest[4:] for _ in range(2)], [b"again-lost-in", b"again-lost-out"])
+        # The bearer of a token is another user, even with the same name.
+        other = self.broker.connect(user="again", password="new")
+        self.assertEqual(other.authenticate("", token("again", READ_WRITE)), CANNOT_CHANGE_USERNAME)
+        self.broker.http("DELETE", "/api/permissions/%2F/again")
+        self.assertEqual(client.authenticate("again", "new"), VHOST_REFUSED)
+        self.assertTrue(client.is_closed())
+
     def test_the_connection_limit_of_a_user_applies(self):
         self.broker.add_user("few", ".*")
         self.broker.http("PUT", "/api/user-limits/few/max-connections", {"value": 1})
@@ -173,7 +194,8 @@ class Server(unittest.TestCase):
         client.publish(0, [(0, entry(b"x"))])
         self.assertEqual(client.authenticate("", token("app", READ_ONLY)), OK)
         client.send("publish", u8(0), [u64(1) + entry(b"x")])
-        self.assertEqual(client.receive("publish_error").unpack("BIQH"), (0, 1, 1, ACCESS_REFUSED))
+        self.assertEqual(client.receive("metadata_update").unpack("H"), 6)
+        self.assertEqual(client.receive("publish_error").unpack("BIQH"), (0, 1, 1, NO_PUBLISHER))
         # On a slow machine, this token has expired when it arrives, which closes the connection too.
         client.authenticate("", token("app", READ_ONLY, int(time.time()) + 2))
         eventually("closed", lambda: all(row["user"] != "app" for row in self.node.get("/api/stream/connections")))
@@ -262,6 +284,22 @@ class Backlog(unittest.TestCase):
             consume(client, "s", count)
             client.close()
             return (read_from_disk() - before) / (count * size)
+
+
+class Backend(unittest.TestCase):
+    def test_a_repeated_login_asks_the_backend_again(self):
+        service = self.enterContext(Service())
+        urls = (f"auth-http.{name}-url='{service.url}/{name}'" for name in ("user", "vhost", "resource"))
+        settings = ('auth.backends=["internal", "http"]', 'auth.uncached-backends=["http"]', *urls)
+        broker = self.enterContext(StreamCluster(*settings, nodes=1)).broker()
+        self.addCleanup(broker.close)
+        client = broker.connect(user="web", password=password("web"))
+        for number, name in enumerate(("kept", "lost")):
+            self.assertEqual([client.code("create", name, {}), client.subscribe(number, name)], [OK, OK])
+        answer = service.answer
+        service.answer = lambda request: (200, "deny") if request.get("name") == "lost" else answer(request)
+        self.assertEqual(client.authenticate("web", password("web")), OK)
+        self.assertEqual([client.code("unsubscribe", u8(number)) for number in (0, 1)], [OK, NO_SUBSCRIPTION])
 
 
 class Alarm(unittest.TestCase):

@@ -158,7 +158,7 @@ TEST = [
     Suite("mqtt", "The normative statements of MQTT 3.1.1 and 5, and Paho while a node is killed", "python",
           [python("mqtt/conformance.py"), Unittest("mqtt.test_*")], TWO_THREADS),
     Suite("stomp", "STOMP with stomp.py, and a comparison with RabbitMQ 4.2's recording", "python",
-          [python("stomp/conformance.py"), Unittest("stomp.test_server stomp.test_failover")], TWO_THREADS),
+          [python("stomp/conformance.py"), Unittest("stomp.test_server stomp.test_order stomp.test_failover")], TWO_THREADS),
     Suite("amqp10", "AMQP 1.0 with Qpid Proton, and a comparison with RabbitMQ 4.2's recording", "python proton", [
         python("amqp10/conformance.py"),
         Unittest("amqp10.test_server amqp10.test_jms amqp10.test_logins amqp10.test_copies amqp10.test_bench amqp10.shovels.WithWarren"),

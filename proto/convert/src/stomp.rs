@@ -37,12 +37,12 @@ impl HeaderError {
     }
 }
 
-/// Parses a header's value as a number.
+/// Parses a header's value as a number, which white space may surround.
 ///
 /// # Errors
 /// It is not a number in the range of `T`.
 pub fn number<T: FromStr>(name: &[u8], value: &[u8]) -> Result<T, HeaderError> {
-    let parsed = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
+    let parsed = std::str::from_utf8(value.trim_ascii()).ok().and_then(|text| text.parse().ok());
     parsed.ok_or_else(|| HeaderError::new(name, "is not a whole number in the valid range"))
 }
 
@@ -90,7 +90,7 @@ fn encode<'a>(headers: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Byt
         match name {
             b"content-type" => builder.content_type = text()?,
             b"content-encoding" => builder.content_encoding = text()?,
-            b"persistent" => builder.delivery_mode = (value == b"true").then_some(2),
+            b"persistent" => builder.delivery_mode = matches!(value, b"true" | b"True").then_some(2),
             b"priority" => builder.priority = Some(number(name, value)?),
             b"correlation-id" => builder.correlation_id = text()?,
             b"reply-to" => builder.reply_to = text()?,

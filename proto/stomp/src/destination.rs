@@ -1,4 +1,4 @@
-//! RabbitMQ's syntax for destinations.
+//! RabbitMQ's syntax for destinations, and ActiveMQ's prefixes.
 
 /// The prefix of a `reply-to` that asks for a private reply queue.
 pub const TEMP_QUEUE: &str = "/temp-queue/";
@@ -10,22 +10,25 @@ const MAX_NAME: usize = 255;
 /// A parsed destination. Its names have at most 255 bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
-    /// `/queue/NAME` or `NAME`: a queue that is declared on first use.
+    /// `/queue/NAME`, `queue://NAME` or `NAME`: a queue that is declared on first use.
     Queue(String),
     /// `/amq/queue/NAME` or `/reply-queue/NAME`: a queue that is never declared.
     ExistingQueue(String),
-    /// `/topic/KEY`: the default topic exchange.
+    /// `/topic/KEY` or `topic://KEY`: the default topic exchange.
     Topic(String),
     /// `/exchange/NAME/KEY` or `/exchange/NAME`.
     Exchange(String, String),
 }
 
 /// Why a destination cannot be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DestinationError {
     /// The prefix is unknown.
     #[error("a destination begins with /queue/, /amq/queue/, /topic/, /exchange/ or /reply-queue/")]
     Unknown,
+    /// This name has no prefix, and looks like an address of another kind. Declaring a queue for it would hide the mistake.
+    #[error("no queue has this name; to declare one, write /queue/NAME, with %2F for each slash")]
+    Ambiguous(String),
     /// The rest has this defect.
     #[error("{0}")]
     Invalid(&'static str),
@@ -44,7 +47,7 @@ impl Destination {
         if let Some(queue) = text.strip_prefix(REPLY_QUEUE) {
             return name(queue).map(Self::ExistingQueue);
         }
-        let Some(path) = text.strip_prefix('/') else { return name(text).map(Self::Queue) };
+        let Some(path) = text.strip_prefix('/') else { return Self::parse_without_path(text) };
         match path.splitn(4, '/').collect::<Vec<_>>()[..] {
             ["queue", queue] => name(queue).map(Self::Queue),
             ["amq", "queue", queue] => name(queue).map(Self::ExistingQueue),
@@ -56,6 +59,24 @@ impl Destination {
             }
             ["temp-queue", ..] => Err(DestinationError::Invalid("a temporary queue can only be named in reply-to")),
             _ => Err(DestinationError::Unknown),
+        }
+    }
+
+    fn parse_without_path(text: &str) -> Result<Self, DestinationError> {
+        match text.split_once("://") {
+            Some(("queue" | "topic", rest)) if rest.contains([',', '?']) || rest.contains("::") => {
+                Err(DestinationError::Invalid("lists, options and qualified queue names are not supported"))
+            }
+            Some(("queue", queue)) if queue.contains(['*', '>']) => {
+                Err(DestinationError::Invalid("the name of a queue cannot have wildcards"))
+            }
+            Some(("queue", queue)) => name(queue).map(Self::Queue),
+            Some(("topic", key)) => {
+                let words: Vec<_> = key.split('.').map(|word| if word == ">" { "#" } else { word }).collect();
+                name(&words.join(".")).map(Self::Topic)
+            }
+            _ if text.contains('/') || text.contains("::") => Err(DestinationError::Ambiguous(name(text)?)),
+            _ => name(text).map(Self::Queue),
         }
     }
 }

@@ -83,11 +83,20 @@ commands! {
     Error "ERROR",
 }
 
-/// The position of a header: its name is `start..colon`, and its value `colon + 1..end`.
+impl Command {
+    /// Whether the standard allows a body. Other frames end at their first NUL byte, whatever `content-length` says:
+    /// some clients acknowledge a message by repeating its headers.
+    pub(crate) fn has_body(self) -> bool {
+        matches!(self, Self::Send | Self::Message | Self::Error)
+    }
+}
+
+/// The position of a header: its name is `start..colon`, and its value `value..end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     pub(crate) start: u32,
     pub(crate) colon: u32,
+    pub(crate) value: u32,
     pub(crate) end: u32,
 }
 
@@ -109,8 +118,8 @@ impl Frame {
     #[inline]
     pub fn headers(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.spans.iter().map(|span| {
-            let (start, colon, end) = (span.start as usize, span.colon as usize, span.end as usize);
-            (&self.head[start..colon], &self.head[colon + 1..end])
+            let [start, colon, value, end] = [span.start, span.colon, span.value, span.end].map(|at| at as usize);
+            (&self.head[start..colon], &self.head[value..end])
         })
     }
 
@@ -119,6 +128,21 @@ impl Frame {
     #[inline]
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers().find(|(found, _)| *found == name.as_bytes()).map(|(_, value)| value)
+    }
+
+    /// The command as it was sent, also if it is unknown.
+    #[must_use]
+    pub fn command_line(&self) -> &[u8] {
+        let line = self.head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        line.strip_suffix(b"\r").unwrap_or(line)
+    }
+
+    /// Removes the spaces after each header's colon, which the examples of STOMP 1.0 have.
+    pub fn trim_values(&mut self) {
+        for span in &mut self.spans {
+            let value = &self.head[span.value as usize..span.end as usize];
+            span.value += value.iter().take_while(|byte| **byte == b' ').count() as u32;
+        }
     }
 
     /// The size of the command, the headers and the body, in bytes.

@@ -91,7 +91,7 @@ impl FrameReader {
         }
     }
 
-    /// The next complete frame. Heartbeats are skipped.
+    /// The next complete frame. Heartbeats and surplus NUL bytes between frames are skipped.
     ///
     /// # Errors
     /// See [`FrameError`]. A limit is reported as soon as it is known to be exceeded.
@@ -100,7 +100,8 @@ impl FrameReader {
             Some(waiting) => waiting,
             None => {
                 let Some(frame) = self.head()? else { return Ok(None) };
-                let length = frame.header("content-length").map(parse_length).transpose()?;
+                let length = frame.header("content-length").filter(|_| frame.command.has_body());
+                let length = length.map(parse_length).transpose()?;
                 (frame, length)
             }
         };
@@ -125,8 +126,8 @@ impl FrameReader {
     /// Takes the command and the headers from the buffer once they are complete.
     fn head(&mut self) -> Result<Option<Frame>, FrameError> {
         if self.scanned == 0 {
-            let heartbeats = self.buffer.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
-            self.buffer.advance(heartbeats);
+            let padding = self.buffer.iter().take_while(|byte| matches!(byte, b'\r' | b'\n' | 0)).count();
+            self.buffer.advance(padding);
         }
         loop {
             let visible = &self.buffer[..self.buffer.len().min(MAX_HEAD_SIZE)];
@@ -152,7 +153,7 @@ impl FrameReader {
                 let colon = colon.ok_or(FrameError::Line(self.lines, "is a header without a colon"))?;
                 // The positions are below `MAX_HEAD_SIZE`.
                 let [start, colon, end] = [start, start + colon, start + line.len()].map(|at| at as u32);
-                self.spans.push(Span { start, colon, end });
+                self.spans.push(Span { start, colon, value: colon + 1, end });
             }
         }
     }
@@ -162,7 +163,9 @@ impl FrameReader {
         (self.scanned, self.line, self.lines) = (0, 0, 0);
         let spans = std::mem::take(&mut self.spans);
         let mut frame = Frame { command: self.command, head, spans, body: Bytes::new() };
-        if self.version > Version::V1_0 && memchr(b'\\', &frame.head).is_some() {
+        if self.version == Version::V1_0 {
+            frame.trim_values();
+        } else if memchr(b'\\', &frame.head).is_some() {
             frame = unescaped(&frame)?;
         }
         let name = |span: &Span| &frame.head[span.start as usize..span.colon as usize];
@@ -187,6 +190,8 @@ fn parse_length(digits: &[u8]) -> Result<usize, FrameError> {
 fn unescaped(frame: &Frame) -> Result<Frame, FrameError> {
     let is_lenient = matches!(frame.command, Command::Connect | Command::Stomp | Command::Connected);
     let (mut head, mut spans) = (Vec::with_capacity(frame.head.len()), Spans::new());
+    head.extend_from_slice(frame.command_line());
+    head.push(b'\n');
     for (index, (name, value)) in frame.headers().enumerate() {
         let start = head.len() as u32;
         let mut is_valid = unescape(name, &mut head);
@@ -196,7 +201,7 @@ fn unescaped(frame: &Frame) -> Result<Frame, FrameError> {
         if !is_valid && !is_lenient {
             return Err(FrameError::Line(index + 2, "has an undefined escape sequence"));
         }
-        spans.push(Span { start, colon, end: head.len() as u32 });
+        spans.push(Span { start, colon, value: colon + 1, end: head.len() as u32 });
     }
     Ok(Frame { command: frame.command, head: head.into(), spans, body: Bytes::new() })
 }

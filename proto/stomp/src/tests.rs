@@ -2,7 +2,9 @@ use std::io::IoSlice;
 
 use bytes::Buf;
 
-use crate::{Command, FrameError, FrameReader, MAX_HEAD_SIZE, MAX_HEADERS, Output, Version};
+use crate::{
+    Command, Destination, DestinationError, FrameError, FrameReader, MAX_HEAD_SIZE, MAX_HEADERS, Output, Version,
+};
 
 /// The frames in `input` as text, when it arrives in pieces of `step` bytes.
 fn read(version: Version, input: &[u8], step: usize) -> Result<Vec<String>, FrameError> {
@@ -25,6 +27,31 @@ fn frames_do_not_depend_on_how_the_input_is_split() {
     for step in 1..=input.len() {
         let expected = ["SEND a=1;b=:;body\n", "SEND content-length=3;\0a\0", "ACK :=\\\n;", "UNKNOWN "];
         assert_eq!(read(Version::V1_2, input, step).unwrap(), expected, "step {step}");
+    }
+}
+
+#[test]
+fn the_habits_of_old_clients_are_tolerated() {
+    let input = b"\0ACK\ncontent-length:3\n\n\0\0\nSEND\na:  b \nc: \ncontent-length: 1\n\n\0\0";
+    for step in 1..=input.len() {
+        let expected = ["ACK content-length=3;", "SEND a=b ;c=;content-length=1;\0"];
+        assert_eq!(read(Version::V1_0, input, step).unwrap(), expected, "step {step}");
+    }
+    assert_eq!(read(Version::V1_1, b"SEND\na: b\n\n\0", 99).unwrap(), ["SEND a= b;"]);
+}
+
+#[test]
+fn only_a_plain_name_is_a_queue_without_a_prefix() {
+    let parse = |text: &str| Destination::parse(text.as_bytes());
+    for (text, queue) in [("a:b", "a:b"), ("a%2Fb", "a/b"), ("queue://a.b", "a.b"), ("/queue/a::b", "a::b")] {
+        assert_eq!(parse(text), Ok(Destination::Queue(queue.to_owned())));
+    }
+    assert_eq!(parse("topic://a.*.>"), Ok(Destination::Topic("a.*.#".to_owned())));
+    for text in ["topic/a", " /queue/a", "temp-queue://a", "events::billing"] {
+        assert_eq!(parse(text), Err(DestinationError::Ambiguous(text.to_owned())));
+    }
+    for text in ["topic://", "topic://a,b", "topic://a::b", "queue://a?consumer.exclusive=true", "queue://a.>"] {
+        assert!(matches!(parse(text), Err(DestinationError::Invalid(_))), "{text}");
     }
 }
 

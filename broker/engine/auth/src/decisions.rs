@@ -137,6 +137,12 @@ impl Decisions {
         is_due
     }
 
+    /// Forgets all answers, whatever their age.
+    pub fn forget(&self) {
+        let mut state = self.state.lock();
+        (state.answers, state.expiry) = (HashMap::new(), None);
+    }
+
     /// Forgets denials and failures, so that the next attempt asks again.
     pub fn forget_refusals(&self) {
         self.state.lock().answers.retain(|_, answer| *answer == Ok(true));

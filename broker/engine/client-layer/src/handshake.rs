@@ -43,15 +43,7 @@ enum Origin {
 pub struct Login {
     protocol: &'static Protocol,
     mechanism: String,
-    principal: Principal,
-}
-
-impl Login {
-    /// The name of the user who has logged in.
-    #[must_use]
-    pub fn user(&self) -> Option<&str> {
-        self.principal.user()
-    }
+    pub(crate) principal: Principal,
 }
 
 /// The parameters with which a client opens its connection.

@@ -1,4 +1,4 @@
-//! `ERROR` frames, with RabbitMQ's values for the `message` header.
+//! `ERROR` frames, with RabbitMQ's values for the `message` header, and its bodies where clients compare them.
 
 use std::fmt::{self, Display};
 
@@ -12,6 +12,8 @@ use warren_stomp::{Command, DestinationError, FrameError, Output};
 pub(crate) struct Fault {
     message: String,
     detail: String,
+    /// The header `cause`, for an explanation that RabbitMQ's body lacks.
+    cause: Option<String>,
     /// The receipt of the frame that failed.
     receipt: Option<Vec<u8>>,
     /// Whether the connection is closed. As in RabbitMQ, it survives a frame that is rejected before it has any effect.
@@ -21,7 +23,7 @@ pub(crate) struct Fault {
 impl Fault {
     /// An error that rejects one frame.
     pub(crate) fn new(message: &str, detail: impl Display) -> Self {
-        Self { message: message.to_owned(), detail: detail.to_string(), receipt: None, is_fatal: false }
+        Self { message: message.to_owned(), detail: detail.to_string(), cause: None, receipt: None, is_fatal: false }
     }
 
     /// An error that closes the connection.
@@ -32,6 +34,26 @@ impl Fault {
     /// An error that closes the connection, with one of RabbitMQ's error names, such as `NOT_FOUND`.
     pub(crate) fn of_code(code: &str, detail: impl Display) -> Self {
         Self::fatal(&code.to_ascii_lowercase(), format_args!("{code} - {detail}"))
+    }
+
+    /// The rejection of a destination.
+    pub(crate) fn of_destination(destination: &[u8], error: DestinationError) -> Self {
+        let text = String::from_utf8_lossy(destination);
+        let message = match error {
+            DestinationError::Invalid(_) => "Invalid destination",
+            DestinationError::Unknown | DestinationError::Ambiguous(_) => "Unknown destination",
+        };
+        let split = |kind| Some((kind, text.strip_prefix('/')?.strip_prefix(kind)?));
+        let known = ["queue", "topic", "exchange"].into_iter().find_map(split);
+        let detail = match known.filter(|_| error != DestinationError::Unknown) {
+            Some((kind, rest)) => format!("'{rest}' is not a valid {kind} destination\n"),
+            None => format!("'{text}' is not a valid destination\n"),
+        };
+        Self::new(message, detail).with_cause(error)
+    }
+
+    pub(crate) fn with_cause(self, cause: impl Display) -> Self {
+        Self { cause: Some(cause.to_string()), ..self }
     }
 
     /// Names the receipt of the frame that failed, unless one is named already.
@@ -47,14 +69,16 @@ impl Fault {
     /// Writes the frame with one further header.
     pub(crate) fn write_with(&self, out: &mut Output, header: Option<(&str, &[u8])>) {
         let usual = [("message", &*self.message), ("content-type", "text/plain"), ("version", "1.0,1.1,1.2")];
-        let headers: Vec<_> = usual.map(|(name, value)| (name, value.as_bytes())).into_iter().chain(header).collect();
+        let texts = usual.into_iter().chain(self.cause.as_deref().map(|cause| ("cause", cause)));
+        let headers: Vec<_> = texts.map(|(name, value)| (name, value.as_bytes())).chain(header).collect();
         out.frame(Command::Error, &headers, self.detail.as_bytes());
     }
 }
 
 impl Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.message, self.detail)
+        write!(f, "{}: {}", self.message, self.detail.trim_end())?;
+        self.cause.iter().try_for_each(|cause| write!(f, " ({cause})"))
     }
 }
 
@@ -66,12 +90,6 @@ impl From<FrameError> for Fault {
             }
             _ => Self::fatal("Malformed frame", error),
         }
-    }
-}
-
-impl From<DestinationError> for Fault {
-    fn from(error: DestinationError) -> Self {
-        Self::new(if error == DestinationError::Unknown { "Unknown destination" } else { "Invalid destination" }, error)
     }
 }
 

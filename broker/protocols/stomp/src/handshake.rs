@@ -6,7 +6,7 @@ use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::channel::Channel;
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::Driver;
-use warren_client_layer::handshake::{Handshake, Open};
+use warren_client_layer::handshake::{Handshake, Open, OpenError};
 use warren_client_layer::report::Tuning;
 use warren_client_layer::sasl::SaslError;
 use warren_config::StompConfig;
@@ -38,7 +38,7 @@ pub(crate) async fn negotiate(
     wire: &mut Wire,
     handshake: &Handshake,
 ) -> Result<Option<Opened>, Fault> {
-    let frame = loop {
+    let mut frame = loop {
         if let Some(frame) = wire.frames.next_frame()? {
             break frame;
         }
@@ -46,19 +46,23 @@ pub(crate) async fn negotiate(
             return Ok(None);
         }
     };
-    let connect = matches!(frame.command, Command::Connect | Command::Stomp).then_some(&frame);
-    if connect.is_none() && !server.config.implicit_connect {
+    let is_connect = matches!(frame.command, Command::Connect | Command::Stomp);
+    if !is_connect && !server.config.implicit_connect {
         return Err(Fault::fatal("Illegal command", "the first frame must be CONNECT"));
     }
-    let header = |name| connect.and_then(|frame| frame.header(name));
-    let version = Version::negotiate(header("accept-version"))
-        .ok_or_else(|| Fault::fatal("Version mismatch", "the supported versions are 1.0, 1.1 and 1.2"))?;
+    let version = Version::negotiate(frame.header("accept-version").filter(|_| is_connect))
+        .ok_or_else(|| Fault::fatal("Version mismatch", "Supported versions are 1.0,1.1,1.2\n"))?;
+    if version == Version::V1_0 {
+        frame.trim_values();
+    }
+    let header = |name| frame.header(name).filter(|_| is_connect);
     let intervals = Intervals::negotiate(header("heart-beat")).map_err(|error| Fault::fatal(BAD_CONNECT, error))?;
 
     let certificate_user = handshake.peer().and_then(|peer| peer.certificate_user.as_deref());
     let (mechanism, credentials) = credentials(&server.config, header("login"), header("passcode"), certificate_user);
+    let user = credentials.as_ref().map(|it| it.user.clone()).unwrap_or_default();
     let login = handshake.authenticate(server.transport.protocol(version), mechanism, credentials).await;
-    let login = login.map_err(|_| Fault::fatal(BAD_CONNECT, "access refused: the login failed"))?;
+    let login = login.map_err(|_| Fault::fatal(BAD_CONNECT, format_args!("Access refused for user '{user}'")))?;
 
     let max_body_size = server.config.max_frame_size.get().min(handshake.clients().settings().max_message_size);
     let tuning = Tuning {
@@ -67,9 +71,16 @@ pub(crate) async fn negotiate(
         ..Tuning::default()
     };
     let vhost = header("host").map_or(server.config.default_vhost.as_str().into(), String::from_utf8_lossy);
-    let properties = FieldTable::from([("product", Value::from("STOMP client"))]);
+    let session = format!("session-{}", Alphanumeric.sample_string(&mut rand::rng(), 12));
+    let properties =
+        FieldTable::from([("product", Value::from("STOMP client")), ("session_id", Value::text(session.clone()))]);
     let opened = handshake.open(login, Open { vhost: &vhost, properties, tuning, visitor: None }).await;
-    let mut connection = opened.map_err(|error| Fault::fatal(BAD_CONNECT, error))?;
+    let mut connection = opened.map_err(|error| match error {
+        OpenError::UnknownVhost(_) | OpenError::AccessRefused(_) => {
+            Fault::fatal(BAD_CONNECT, format_args!("Virtual host '{vhost}' access denied")).with_cause(error)
+        }
+        OpenError::Limit(_) | OpenError::Redirected(_) => Fault::fatal(BAD_CONNECT, error),
+    })?;
     let channel = match open_channel(&mut connection) {
         Ok(channel) => channel,
         Err(fault) => {
@@ -80,15 +91,14 @@ pub(crate) async fn negotiate(
 
     (wire.frames.version, wire.out.version) = (version, version);
     wire.frames.max_body_size = tuning.frame_max as usize;
-    let session = format!("session-{}", Alphanumeric.sample_string(&mut rand::rng(), 12));
-    if connect.is_some() {
+    if is_connect {
         let heartbeat = format!("{},{}", intervals.send, intervals.receive);
         let headers = [("version", version.name()), ("session", &session), ("heart-beat", &heartbeat)];
         let product = (!server.config.hide_server_info).then_some(("server", &*server.product));
         let headers: Vec<_> = headers.into_iter().chain(product).map(|(name, text)| (name, text.as_bytes())).collect();
         wire.out.frame(Command::Connected, &headers, b"");
     }
-    let first = connect.is_none().then_some(frame);
+    let first = (!is_connect).then_some(frame);
     Ok(Some(Opened { connection, channel, session, intervals, first }))
 }
 
@@ -96,6 +106,7 @@ fn open_channel(connection: &mut Connection) -> Result<Channel, Fault> {
     let opened = Channel::open(&mut connection.context, MAIN_CHANNEL);
     let mut channel = opened.map_err(|error| Fault::fatal(BAD_CONNECT, error))?;
     channel.enable_confirms()?;
+    channel.ignore_deleted_queues();
     Ok(channel)
 }
 

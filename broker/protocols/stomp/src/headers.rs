@@ -1,5 +1,7 @@
 //! The headers that configure queues and consumers.
 
+use std::borrow::Cow;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -10,7 +12,7 @@ use warren_broker::operations::queue_name;
 use warren_client_layer::channel::Declare;
 use warren_convert::stomp::{HeaderError, number};
 use warren_fields::{FieldTable, Value};
-use warren_stomp::{Destination, Frame};
+use warren_stomp::{Command, Destination, Frame, escape_name};
 
 use crate::fault::Fault;
 
@@ -94,9 +96,25 @@ fn selector(frame: &Frame) -> Option<(Bytes, Value)> {
     Some((Bytes::from("x-selector"), Value::LongStr(Bytes::copy_from_slice(text))))
 }
 
-/// The destination of a frame.
-pub(crate) fn destination(frame: &Frame) -> Result<&[u8], Fault> {
-    frame.header("destination").ok_or_else(|| Fault::new("Missing destination", "the header 'destination' is required"))
+/// The destination of a frame. Clients of Artemis mark a plain name as a topic with a further header.
+#[inline]
+pub(crate) fn destination(frame: &Frame) -> Result<Cow<'_, [u8]>, Fault> {
+    let missing = || Fault::new("Missing destination", "the header 'destination' is required");
+    let destination = frame.header("destination").ok_or_else(missing)?;
+    let kind = if frame.command == Command::Send { "destination-type" } else { "subscription-type" };
+    let is_plain = !destination.starts_with(b"/") && !destination.windows(2).any(|it| it == b"::" || it == b":/");
+    if !is_plain || frame.header(kind) != Some(b"MULTICAST") {
+        return Ok(destination.into());
+    }
+    let mut topic = b"/topic/".to_vec();
+    escape_name(destination, &mut topic);
+    Ok(topic.into())
+}
+
+/// Whether a frame has any header that [`shared_queue`] reads.
+pub(crate) fn configures_queue(frame: &Frame) -> bool {
+    let arguments = QUEUE_ARGUMENTS.iter().map(|(name, _)| *name);
+    arguments.chain(["durable", "exclusive", "auto-delete"]).any(|name| frame.header(name).is_some())
 }
 
 /// The declaration of a `/queue/` destination.
@@ -123,7 +141,7 @@ pub(crate) fn subscription_queue(frame: &Frame, destination: &Destination, key: 
             (queue_name(name), matches!(destination, Destination::Exchange(..)) && !durable)
         }
         (None, Some(id)) if durable && !auto_delete => (durable_name(key.as_bytes(), id), false),
-        (None, None) if durable && !auto_delete => {
+        (None, None) if durable => {
             return Err(Fault::new("Missing Header", "a durable subscription requires the header 'id'"));
         }
         // No later subscription can find this name, so the queue must not outlive the connection.

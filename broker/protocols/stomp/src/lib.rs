@@ -2,7 +2,8 @@
 //!
 //! A connection translates each frame into a few steps, such as declare, bind and consume, and runs them in order on one
 //! channel. It takes no further frame while a step waits. Receipts follow in the order of their frames, each after the
-//! confirms of all earlier publishes.
+//! confirms of all earlier publishes. Errors keep that order too, and no delivery overtakes the receipt of the frame that
+//! has caused it.
 
 mod fault;
 mod handshake;

@@ -20,6 +20,8 @@ pub(crate) struct Receipts {
     waiting: VecDeque<Receipt>,
     /// The IDs of `waiting`, concatenated.
     ids: BytesMut,
+    /// How many of `waiting` must precede the next delivery.
+    causes: usize,
 }
 
 #[derive(Debug)]
@@ -30,27 +32,31 @@ struct Receipt {
     is_rejected: bool,
     /// Whether the frame is that publish.
     is_publish: bool,
+    /// Whether the frame may cause deliveries on this connection.
+    is_cause: bool,
 }
 
 impl Receipts {
-    /// Records a publish, with its receipt if it has one.
+    /// Records a publish, with its receipt if it has one. With `is_cause`, deliveries wait for the receipt.
     #[inline]
-    pub(crate) fn on_publish(&mut self, id: Option<&[u8]>) {
+    pub(crate) fn on_publish(&mut self, id: Option<&[u8]>, is_cause: bool) {
         self.published += 1;
         if let Some(id) = id {
-            self.add(id, true);
+            self.add(id, true, is_cause);
         }
     }
 
     /// Adds the receipt of any other frame.
-    pub(crate) fn push(&mut self, id: &[u8]) {
-        self.add(id, false);
+    pub(crate) fn push(&mut self, id: &[u8], is_cause: bool) {
+        self.add(id, false, is_cause);
     }
 
     #[inline]
-    fn add(&mut self, id: &[u8], is_publish: bool) {
+    fn add(&mut self, id: &[u8], is_publish: bool, is_cause: bool) {
         self.ids.extend_from_slice(id);
-        self.waiting.push_back(Receipt { tag: self.published, id_len: id.len(), is_rejected: false, is_publish });
+        self.causes += usize::from(is_cause);
+        let (tag, id_len) = (self.published, id.len());
+        self.waiting.push_back(Receipt { tag, id_len, is_rejected: false, is_publish, is_cause });
     }
 
     /// As in RabbitMQ, the rejection of a publish without a receipt is not reported.
@@ -85,13 +91,20 @@ impl Receipts {
             }
             out.frame(Command::Receipt, &[("receipt-id", id)], b"");
             self.ids.advance(receipt.id_len);
+            self.causes -= usize::from(receipt.is_cause);
         }
         Ok(())
     }
 
-    /// Whether every publish is answered.
+    /// Whether every publish is answered, and every receipt is written.
     pub(crate) fn is_settled(&self) -> bool {
-        self.answered == self.published
+        self.answered == self.published && self.waiting.is_empty()
+    }
+
+    /// Whether a receipt is outstanding that must precede the next delivery.
+    #[inline]
+    pub(crate) fn holds_deliveries(&self) -> bool {
+        self.causes > 0
     }
 
     /// The memory that waits for an earlier publish, in bytes.
@@ -122,16 +135,16 @@ mod tests {
     #[test]
     fn receipts_keep_their_order_whatever_the_order_of_the_confirms() {
         let mut receipts = Receipts::default();
-        receipts.on_publish(None);
-        receipts.push(b"a");
+        receipts.on_publish(None, false);
+        receipts.push(b"a", true);
         for id in [b"b", b"c", b"d", b"e", b"f"] {
-            receipts.on_publish(Some(id));
+            receipts.on_publish(Some(id), false);
         }
         assert_eq!(after(&mut receipts, Confirm::Ack { tag: 2, multiple: false }), (String::new(), false));
         assert_eq!(after(&mut receipts, Confirm::Nack { tag: 5 }), (String::new(), false));
+        assert!(receipts.holds_deliveries());
         assert_eq!(after(&mut receipts, Confirm::Nack { tag: 1 }), ("ab".to_owned(), false));
-        assert!(!receipts.is_settled());
+        assert!(!receipts.is_settled() && !receipts.holds_deliveries());
         assert_eq!(after(&mut receipts, Confirm::Ack { tag: 6, multiple: true }), ("cd".to_owned(), true));
-        assert!(receipts.is_settled());
     }
 }

@@ -85,7 +85,7 @@ impl Subscriptions {
 
     pub(crate) fn add(&mut self, tag: &ShortStr, id: Option<&[u8]>, mode: AckMode) -> Result<&mut Subscription, Fault> {
         if self.by_tag.contains_key(tag) {
-            let detail = format_args!("a subscription with the ID '{}' exists", &tag.as_str()[2..]);
+            let detail = format_args!("A subscription identified by '{tag}' already exists.");
             return Err(Fault::fatal("Duplicated subscription identifier", detail));
         }
         if self.by_tag.len() == MAX_SUBSCRIPTIONS {

@@ -97,6 +97,35 @@ async fn an_unacknowledged_delivery_is_requeued_before_the_receipt_of_disconnect
 }
 
 #[tokio::test(start_paused = true)]
+async fn replies_and_deliveries_wait_for_the_confirms_of_earlier_frames() {
+    let node = node();
+    let mut client = Client::open(&node, "0,0").await;
+    node.broker.stall(true);
+    client.send("SEND\ndestination:/amq/queue/q\nreceipt:1\n\nhello").await;
+    client.send("SEND\ndestination:/nowhere/q\nreceipt:2\n\n").await;
+    client.send("SUBSCRIBE\ndestination:/amq/queue/q\nid:a\nreceipt:3\n\n").await;
+    client.pipe.expect_silence().await;
+    node.broker.stall(false);
+    client.expect(Command::Receipt, "receipt-id", "1").await;
+    client.expect(Command::Error, "receipt-id", "2").await;
+    client.expect(Command::Receipt, "receipt-id", "3").await;
+    client.expect(Command::Message, "subscription", "a").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fatal_error_follows_the_receipts_of_earlier_frames() {
+    let node = node();
+    let mut client = Client::open(&node, "0,0").await;
+    node.broker.stall(true);
+    client.send("SEND\ndestination:/amq/queue/q\nreceipt:1\n\n").await;
+    client.send("SEND\ndestination:/exchange/missing\n\n").await;
+    client.pipe.expect_silence().await;
+    node.broker.stall(false);
+    client.expect(Command::Receipt, "receipt-id", "1").await;
+    client.expect_error_and_end("not_found").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_subscription_with_invalid_arguments_declares_no_queue() {
     let node = node();
     for (headers, message) in [

@@ -13,6 +13,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("list_exchanges [<column>...]", "Lists the exchanges of a virtual host", exchanges),
     command("list_bindings [<column>...]", "Lists the bindings of a virtual host", bindings),
     command("list_connections [<column>...]", "Lists the connections of all nodes", connections),
+    command("list_stomp_connections [<column>...]", "Lists the STOMP connections of all nodes", stomp_connections),
     command("list_channels [<column>...]", "Lists the channels of all nodes", channels),
     command("list_consumers [<column>...]", "Lists the consumers of a virtual host", consumers),
 ];
@@ -125,6 +126,27 @@ fn connections(context: &Context) -> Result {
     print(context, &columns, &rows, |row, column| match column {
         "pid" => pid(&row["name"]),
         "protocol" if row[column] == "AMQP 0-9-1" => Cell { text: "{0,9,1}".to_owned(), json: json!([0, 9, 1]) },
+        _ => Cell::from(&row[column]),
+    })?;
+    context.require_all_nodes()
+}
+
+fn stomp_connections(context: &Context) -> Result {
+    let others = "name user vhost node connection connection_state version auth_login auth_mechanism peer_addr host port \
+        peer_host peer_port protocol connected_at channels channel_max frame_max client_properties ssl ssl_protocol \
+        ssl_key_exchange ssl_cipher ssl_hash";
+    let columns = columns(context, "session_id conn_name", others)?;
+    context.inform("Listing STOMP connections ...")?;
+    let mut rows = context.node.rows("/api/connections")?;
+    rows.retain(|row| text(&row["protocol"]).contains("STOMP"));
+    print(context, &columns, &rows, |row, column| match column {
+        "session_id" => Cell::from(&row["client_properties"][column]),
+        "conn_name" => Cell::from(&row["name"]),
+        "connection" => pid(&row["name"]),
+        "connection_state" => Cell::from(&row["state"]),
+        "version" => text(&row["protocol"]).rsplit(' ').next().unwrap_or_default().to_owned().into(),
+        "auth_login" => Cell::from(&row["user"]),
+        "peer_addr" => Cell::from(&row["peer_host"]),
         _ => Cell::from(&row[column]),
     })?;
     context.require_all_nodes()

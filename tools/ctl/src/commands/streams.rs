@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Command] = &[
     })
     .banner("Deleting a super stream..."),
     command("list_stream_connections [<column>...]", "Lists the stream connections of all nodes", |c| {
-        let others = "node peer_host peer_port host port ssl user vhost auth_mechanism frame_max heartbeat \
+        let others = "pid node peer_host peer_port host port ssl user vhost auth_mechanism frame_max heartbeat \
             client_properties connected_at connection_state";
         list(c, "connections", "/api/stream/connections", &columns(c, "conn_name", others)?)
     }),
@@ -90,6 +90,7 @@ fn list(context: &Context, kind: &str, path: &str, columns: &[&str]) -> Result {
     context.inform(&format!("Listing stream {kind} ..."))?;
     print(context, columns, &context.node.rows(path)?, |row, column| match column {
         "conn_name" => Cell::from(&row["name"]),
+        "pid" => pid(&row["name"]),
         "connection_state" => Cell::from(&row["state"]),
         "heartbeat" => Cell::from(&row["timeout"]),
         "connection_pid" => pid(&row["connection_details"]["name"]),

@@ -88,6 +88,18 @@ impl Access {
         }
     }
 
+    /// Replaces the client's login, unless the new one is of another user. Users of different backends are unrelated, even
+    /// if they have the same name. Returns whether it did.
+    #[must_use]
+    pub fn replace_login(&mut self, login: Principal) -> bool {
+        let is_same = matches!((&self.principal, &login), (Principal::User(old), Principal::User(new))
+            if old.name == new.name && old.backends() == new.backends());
+        if is_same {
+            self.principal = login;
+        }
+        is_same
+    }
+
     /// The client's user, or the link's owner.
     #[must_use]
     pub const fn principal(&self) -> &Principal {

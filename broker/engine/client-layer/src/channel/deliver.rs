@@ -74,6 +74,13 @@ impl Channel {
         sink.reply(Reply::Fetched(Some(Fetched { tag, redelivered, message, remaining })));
     }
 
+    /// Whether messages have arrived that the sink, the credit or a prefetch limit holds back.
+    #[inline]
+    #[must_use]
+    pub fn has_undelivered(&self) -> bool {
+        !self.parked.is_empty() || self.streams.has_backlog()
+    }
+
     /// Delivers, parks or requeues a message for a consumer.
     pub(super) fn on_arrival(&mut self, ctx: &mut Context, sink: &mut impl Sink, arrival: Arrival) {
         if !self.consumers.contains_key(&arrival.consumer) {

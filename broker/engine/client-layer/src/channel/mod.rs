@@ -88,6 +88,10 @@ pub struct Channel {
     is_confirming: bool,
     /// See [`Channel::ignore_deleted_queues`].
     ignores_deleted_queues: bool,
+    /// See [`Channel::is_echoed`].
+    is_echoed: bool,
+    /// See [`Channel::authorize_target`].
+    target: Option<Box<revocation::Target>>,
     schedule_commands: ScheduleCommands,
     /// Set if the channel is transactional.
     transaction: Option<Box<Transaction>>,
@@ -206,6 +210,8 @@ impl Channel {
             confirms: ConfirmTracker::new(ctx.first_sequence),
             is_confirming: false,
             ignores_deleted_queues: false,
+            is_echoed: false,
+            target: None,
             schedule_commands: ScheduleCommands::default(),
             transaction: None,
             consumers: FxHashMap::default(),

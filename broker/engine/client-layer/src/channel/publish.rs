@@ -164,6 +164,7 @@ impl Channel {
     #[inline]
     pub(super) fn send(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) {
         let Routed { queues, audience, replies, mut message, mandatory } = routed;
+        self.is_echoed = false;
         if self.confirms.is_lagging(&queues) {
             // Copied, because a slice would keep the read buffer alive, with the traffic of other queues in it.
             message = message.detached();
@@ -198,7 +199,7 @@ impl Channel {
 
     #[inline]
     fn send_to(&mut self, ctx: &mut Context, queue: QueueId, sequence: u64, message: Message) {
-        self.queues.insert(queue, false, |queue| ctx.queue_exists(queue));
+        self.is_echoed |= self.queues.insert(queue, false, |queue| ctx.queue_exists(queue));
         ctx.batch.publish(queue, self.session, sequence, message);
     }
 
@@ -240,6 +241,13 @@ impl Channel {
             self.is_confirming = true;
             ctx.confirming.push(self.number);
         }
+    }
+
+    /// Whether the last publish went to a queue that this channel has read from, so that it may be delivered here.
+    #[inline]
+    #[must_use]
+    pub fn is_echoed(&self) -> bool {
+        self.is_echoed
     }
 
     /// The number of publishes that wait for a queue.

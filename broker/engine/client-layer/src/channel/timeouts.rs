@@ -31,10 +31,10 @@ pub(super) struct Timeouts {
 }
 
 impl Channel {
-    /// Checks the consumers' permissions and timeouts, and the queue timeout.
+    /// Checks the permissions of the consumers and the target, the consumer timeouts, and the queue timeout.
     ///
     /// # Errors
-    /// A consumer has lost its permission, [`ChannelError::ConsumerTimeout`] or [`ChannelError::QueueTimeout`].
+    /// A permission was revoked, [`ChannelError::ConsumerTimeout`] or [`ChannelError::QueueTimeout`].
     pub fn check_timeouts(&mut self, ctx: &mut Context, now: Instant) -> Result<(), ChannelError> {
         self.check_permissions(ctx)?;
         self.check_deliveries(ctx, now)?;

@@ -16,14 +16,17 @@ pub(super) struct UsedQueues {
 }
 
 impl UsedQueues {
-    /// Records that the channel publishes to a queue or `reads` from it.
+    /// Records that the channel publishes to a queue or `reads` from it. Returns whether it has ever read from it.
     #[inline]
-    pub(super) fn insert(&mut self, queue: QueueId, reads: bool, exists: impl Fn(QueueId) -> bool) {
-        *self.was_read.entry(queue).or_default() |= reads;
+    pub(super) fn insert(&mut self, queue: QueueId, reads: bool, exists: impl Fn(QueueId) -> bool) -> bool {
+        let entry = self.was_read.entry(queue).or_default();
+        *entry |= reads;
+        let was_read = *entry;
         if self.was_read.len() >= self.sweep_at.max(MIN_SWEEP) {
             self.was_read.retain(|queue, _| exists(*queue));
             self.sweep_at = 2 * self.was_read.len();
         }
+        was_read
     }
 
     /// Each queue, and whether the channel has read from it.

@@ -1,4 +1,4 @@
-//! The expiry and renewal of a connection's access token.
+//! The expiry of a connection's access token, and the renewal of its credentials.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use tracing::warn;
 use warren_broker::auth::{self, Grants, TokenError};
 
 use super::Connection;
+use crate::handshake::Login;
 
 /// The longest single wait for an expiry.
 const MAX_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -17,17 +18,17 @@ const MAX_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 /// The pending verification of a new token.
 pub(super) type Renewal = Pin<Box<dyn Future<Output = Result<Grants, TokenError>> + Send>>;
 
-/// Why a new access token was rejected. The protocol must close the connection.
+/// Why new credentials were rejected. The protocol must close the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenewalError {
     /// The token is not valid.
     #[error(transparent)]
     Invalid(#[from] TokenError),
-    /// The token names another user.
-    #[error("the token belongs to user '{0}'")]
+    /// The credentials name another user, or a user of another backend.
+    #[error("the credentials belong to user '{0}'")]
     OtherUser(String),
-    /// The token does not cover the connection's virtual host.
-    #[error("the token grants no access to vhost '{0}'")]
+    /// The credentials do not cover the connection's virtual host.
+    #[error("the credentials grant no access to vhost '{0}'")]
     NoAccess(String),
 }
 
@@ -50,14 +51,35 @@ impl Connection {
     /// Starts to verify a new access token. Input is paused until [`Event::TokenRenewed`](super::Event::TokenRenewed),
     /// so that the new permissions apply to everything after the token.
     ///
-    /// Returns false, and does nothing, if the client did not log in with a token.
+    /// Returns false if the client did not log in with a token. Its secret is then not verified, but the permissions of its
+    /// login are determined again.
+    ///
+    /// In both cases, the protocol must then authorize its consumers and publishers again. For channels,
+    /// [`check_timeouts`](crate::channel::Channel::check_timeouts) does that.
     pub fn renew_token(&mut self, token: Bytes) -> bool {
         if self.context.access.token().is_none() {
+            self.forget_permissions();
             return false;
         }
         let broker = Arc::clone(&self.context.clients.broker);
         self.renewal = Some(Box::pin(async move { auth::renew(&*broker, &token).await }));
         true
+    }
+
+    /// Replaces the connection's login with a later one of the same user. The protocol must then authorize its consumers
+    /// and publishers again.
+    ///
+    /// # Errors
+    /// The login belongs to another user, or has no access to the virtual host.
+    pub fn renew_login(&mut self, login: Login) -> Result<(), RenewalError> {
+        let user = login.principal.user().unwrap_or_default().to_owned();
+        let result = match self.context.access.replace_login(login.principal) {
+            true => self.apply_credentials(),
+            false => Err(RenewalError::OtherUser(user)),
+        };
+        result.inspect_err(|error| {
+            warn!(user = self.context.access.user, why = error.to_string(), "rejected a new login")
+        })
     }
 
     pub(super) fn on_token_verified(&mut self, verified: Result<Grants, TokenError>) -> Result<(), RenewalError> {
@@ -73,9 +95,20 @@ impl Connection {
         if grants.user != context.access.user {
             return Err(RenewalError::OtherUser(grants.user));
         }
-        self.token_expiry = Some(expiry(&grants));
         context.access.renew(grants);
-        context.routes.renew();
+        self.apply_credentials()
+    }
+
+    /// Discards the results of earlier permission checks.
+    fn forget_permissions(&mut self) {
+        self.context.access.decisions().inspect(|decisions| decisions.forget());
+        self.context.routes.renew();
+    }
+
+    fn apply_credentials(&mut self) -> Result<(), RenewalError> {
+        self.forget_permissions();
+        let context = &self.context;
+        self.token_expiry = context.access.token().map(expiry);
         context.streams.iter().for_each(|streams| streams.renew(&context.access));
         if context.has_remote_permissions() {
             return Ok(());

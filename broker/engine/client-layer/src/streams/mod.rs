@@ -101,7 +101,7 @@ impl Streams {
         }))
     }
 
-    /// Applies a renewed access token.
+    /// Applies renewed credentials.
     pub(crate) fn renew(&self, renewed: &Access) {
         self.0.access.iter().for_each(|access| access.write().clone_from(renewed));
     }

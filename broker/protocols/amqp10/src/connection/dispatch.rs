@@ -27,7 +27,7 @@ impl Client {
                 }
                 body => self.on_session_frame(channel, body)?,
             }
-            self.renew_token();
+            self.renew_token()?;
         }
         // These frames may have exhausted a quota.
         Ok(self.update_alarm()?)

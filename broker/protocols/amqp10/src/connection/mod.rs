@@ -124,8 +124,7 @@ impl StateMachine for Client {
 
     fn advance(&mut self) -> Result<(), End> {
         self.send_confirms()?;
-        self.renew_token();
-        Ok(())
+        Ok(self.renew_token()?)
     }
 
     fn finish(self: Box<Self>, driver: Driver, end: End) -> impl Future<Output = ()> + Send {
@@ -142,7 +141,7 @@ impl Client {
             // An alarm withdraws credit instead of blocking the connection, so there is nothing to probe.
             Event::Alarm | Event::Probe => self.update_alarm()?,
             Event::TokenRenewed(Ok(())) => {
-                self.with_each_link(|| LinkInput::Reauthorize)?;
+                self.with_each_link(|| LinkInput::CheckTimeouts)?;
                 self.on_frames()?;
             }
             Event::TokenRenewed(Err(_)) => {
@@ -181,11 +180,12 @@ impl Client {
         Ok(())
     }
 
-    /// Passwords do not expire, so as in RabbitMQ their renewal succeeds without effect.
+    /// Passwords do not expire, so as in RabbitMQ a new one is not verified. The links are authorized again.
     #[inline]
-    fn renew_token(&mut self) {
-        if let Some(token) = self.wire.out.token.take() {
-            self.connection.renew_token(token);
+    fn renew_token(&mut self) -> Result<(), Fault> {
+        if self.wire.out.token.take().is_some_and(|token| !self.connection.renew_token(token)) {
+            self.with_each_link(|| LinkInput::CheckTimeouts)?;
         }
+        Ok(())
     }
 }

@@ -22,7 +22,6 @@ use tokio::time::Instant;
 use warren_amqp10::transport::{self, Attach, Flow, Transfer};
 use warren_amqp10::{condition, messaging};
 use warren_broker::direct;
-use warren_catalog::Verb;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, ClosingChannel, Disposition};
 use warren_client_layer::context::{Context, ProposalResult, QueueEvent};
@@ -54,10 +53,9 @@ pub(crate) enum Input<'a> {
     DirectReply(direct::Reply),
     /// Outcomes or credit may be due.
     Confirm,
+    /// Checks the timeouts and the permissions.
     CheckTimeouts,
     PollBarrier,
-    /// The connection has a new access token.
-    Reauthorize,
     /// The client is closing the connection.
     ClosedByClient,
 }
@@ -193,7 +191,6 @@ impl Link {
             }
             Input::CheckTimeouts => channel.check_timeouts(ctx, Instant::now()),
             Input::PollBarrier => channel.poll_barrier(ctx, sink),
-            Input::Reauthorize => reauthorize(ctx, sink),
             Input::ClosedByClient if sink.consumer.as_ref().is_some_and(|it| it.is_jms) => {
                 channel.release_all(ctx, sink)
             }
@@ -387,14 +384,5 @@ impl Link {
 
     pub(crate) fn respond(&mut self, turn: &mut Turn<'_>, response: Bytes) -> Result<(), Fault> {
         if let Role::Consumer(consumer) = &mut self.role { consumer.respond(turn, response) } else { Ok(()) }
-    }
-}
-
-/// Checks that a consumer may still read its queue. Each publish is checked anyway.
-fn reauthorize(ctx: &Context, sink: &Encoder<'_>) -> Result<(), ChannelError> {
-    let queue = sink.consumer.as_ref().and_then(|consumer| consumer.queue.as_ref());
-    match queue.filter(|_| !ctx.has_remote_permissions()) {
-        Some(queue) => Ok(ctx.operate(|operations| operations.queue(queue, Some(Verb::Read)).map(drop))?),
-        None => Ok(()),
     }
 }

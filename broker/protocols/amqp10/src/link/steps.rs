@@ -84,9 +84,7 @@ impl Link {
         self.call(turn, |channel, ctx, sink| {
             let is_stream = ctx.operate(|it| Ok(it.catalog.queue_named(&it.access.vhost, &name)?.1.is_stream()));
             match step {
-                Step::CheckExchange(exchange) => {
-                    Ok(ctx.operate(|it| it.access.check_publish(it.catalog, exchange.as_str()).map(drop))?)
-                }
+                Step::CheckExchange(exchange) => channel.authorize_target(ctx, &exchange),
                 Step::CheckNewConsumer { queue, source } => {
                     let source = source.as_ref().map(|(exchange, key)| (exchange.as_str(), key.as_str()));
                     Ok(ctx.operate(|it| it.check_new_consumer(&queue, source))?)

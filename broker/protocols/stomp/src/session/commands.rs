@@ -1,17 +1,22 @@
 //! Translates frames into steps. A frame is checked completely before its first step is added.
 
 use warren_broker::arguments::from_wire;
-use warren_catalog::Bind;
+use warren_broker::operations::OperationError;
+use warren_catalog::{Bind, Refusal, Resource};
+use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Consume, Disposition};
 use warren_convert::stomp::number;
 use warren_stomp::{Command, Destination, Frame};
 
-use super::Session;
 use super::steps::Step;
 use super::transactions::Action;
+use super::{Session, destinations};
 use crate::fault::Fault;
 use crate::headers;
 use crate::subscriptions::{AckMode, consumer_tag};
+
+/// How often a `SUBSCRIBE` starts again because its queue was deleted.
+const MAX_RESTARTS: u8 = 3;
 
 impl Session {
     /// Adds the steps of the current frame.
@@ -27,10 +32,10 @@ impl Session {
         match frame.command {
             Command::Send => return self.on_send(frame),
             Command::Ack | Command::Nack => return self.on_acknowledgement(frame),
-            Command::Subscribe => self.subscribe(frame)?,
-            Command::Unsubscribe => self.unsubscribe(frame)?,
+            Command::Subscribe => return self.subscribe(frame),
+            Command::Unsubscribe => return self.unsubscribe(frame),
+            Command::Commit => return self.commit(frame),
             Command::Begin => self.transactions.begin(frame)?,
-            Command::Commit => self.commit(frame)?,
             Command::Abort => drop(self.transactions.end(frame)?),
             Command::Disconnect => {
                 self.disconnect = Some(frame.header("receipt").map(<[u8]>::to_vec));
@@ -38,10 +43,13 @@ impl Session {
             }
             Command::Connect | Command::Stomp => return Err(Fault::new("Illegal command", "already connected")),
             Command::Connected | Command::Message | Command::Receipt | Command::Error | Command::Unknown => {
-                return Err(Fault::new("Bad command", "the frame does not begin with a client's command"));
+                let command = String::from_utf8_lossy(frame.command_line());
+                return Err(Fault::new("Bad command", format_args!("Could not interpret command \"{command}\"\n")));
             }
         }
-        self.state.steps.push_back(Step::Receipt);
+        if let Some(id) = frame.header("receipt") {
+            self.state.receipts.push(id, false);
+        }
         Ok(())
     }
 
@@ -57,29 +65,30 @@ impl Session {
         if frame.header("transaction").is_some() {
             return self.add_to_transaction(frame, Action::Settle(id, disposition));
         }
+        self.state.steps.extend(Step::receipt(frame));
         self.state.steps.push_back(Step::Settle(id, disposition));
-        self.state.steps.extend(frame.header("receipt").map(|_| Step::Receipt));
         Ok(())
     }
 
     fn subscribe(&mut self, frame: &Frame) -> Result<(), Fault> {
-        let (id, address) = (frame.header("id"), headers::destination(frame)?);
-        let (destination, tag) = (Destination::parse(address)?, consumer_tag(id, Some(address))?);
+        let (ctx, id) = (&self.connection.context, frame.header("id"));
+        let destination = destinations::parse(ctx, &headers::destination(frame)?)?;
+        let tag = consumer_tag(id, frame.header("destination"))?;
         let (mode, arguments) = (AckMode::of(frame)?, headers::consumer_arguments(frame, &destination)?);
         let prefetch = frame.header("prefetch-count").map_or(Ok(0), |count| number(b"prefetch-count", count))?;
         let bound = |exchange: &str, key: &str| {
             let declare = headers::subscription_queue(frame, &destination, key)?;
-            let ctx = &self.connection.context;
             let bind = Bind::queue(&ctx.info().vhost, exchange, &declare.name, key, ctx.owner());
             Ok::<_, Fault>((declare.name.clone(), Some(declare), Some(bind)))
         };
         let (queue, declare, bind) = match &destination {
-            Destination::Queue(name) => (name.clone(), Some(headers::shared_queue(frame, name)?), None),
+            Destination::Queue(name) => (name.clone(), self.declarations.required(ctx, frame, name)?, None),
             Destination::ExistingQueue(name) => (name.clone(), None, None),
             Destination::Topic(key) => bound(&self.state.server.config.topic_exchange, key)?,
             Destination::Exchange(exchange, key) => bound(exchange, key)?,
         };
         self.state.subscriptions.add(&tag, id, mode)?.owns_queue = bind.is_some();
+        self.state.steps.push_back(Step::AwaitConfirms);
         let (no_ack, declare) = (mode == AckMode::Auto, declare.map(Box::new));
         if let Some(declare) = declare.clone() {
             self.state.steps.push_back(Step::CheckNewConsumer(queue.clone(), bind.clone().map(Box::new)));
@@ -97,13 +106,32 @@ impl Session {
         Ok(())
     }
 
+    /// Starts the current `SUBSCRIBE` again if its queue has disappeared between two of its steps, as an auto-delete queue
+    /// does when its last subscriber leaves. Returns whether it did.
+    pub(super) fn restart_subscribe(&mut self, error: &ChannelError) -> bool {
+        let is_deleted = matches!(
+            error,
+            ChannelError::QueueDeleted(_)
+                | ChannelError::Operation(OperationError::Refused(Refusal::NotFound(Resource::Queue { .. })))
+        );
+        let frame = self.current.as_ref().filter(|frame| frame.command == Command::Subscribe);
+        let tag = frame.and_then(|frame| consumer_tag(frame.header("id"), frame.header("destination")).ok());
+        let Some(tag) = tag.filter(|_| is_deleted && self.restarts < MAX_RESTARTS) else { return false };
+        self.restarts += 1;
+        self.state.subscriptions.remove(&tag);
+        self.state.steps.retain(|step| matches!(step, Step::Forget(_)));
+        self.state.steps.push_back(Step::Translate);
+        true
+    }
+
     fn unsubscribe(&mut self, frame: &Frame) -> Result<(), Fault> {
         let tag = consumer_tag(frame.header("id"), frame.header("destination"))?;
         let subscription = self.state.subscriptions.get(&tag);
         let subscription = subscription.ok_or_else(|| Fault::new("No subscription found", "the ID is not in use"))?;
         let is_deleted = subscription.owns_queue && headers::is_durable(frame)? == Some(true);
         let delete = is_deleted.then(|| Step::Delete(subscription.queue.clone()));
-        self.state.steps.extend([Step::Cancel(tag.clone()), Step::Forget(tag)].into_iter().chain(delete));
+        self.state.steps.extend([Step::AwaitConfirms, Step::Cancel(tag.clone()), Step::Forget(tag)]);
+        self.state.steps.extend(delete.into_iter().chain(Step::receipt(frame)));
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! The state machine of an open connection.
 
 mod commands;
+mod destinations;
 mod send;
 mod sink;
 mod steps;
@@ -26,6 +27,7 @@ use crate::heartbeats::Intervals;
 use crate::receipts::Receipts;
 use crate::subscriptions::Subscriptions;
 use crate::wire::Wire;
+use destinations::Declarations;
 use send::Targets;
 use sink::{Encoder, State};
 use steps::Step;
@@ -48,7 +50,10 @@ pub(crate) struct Session {
     state: State,
     /// The frame whose steps are running.
     current: Option<Frame>,
+    /// How often that frame has started again.
+    restarts: u8,
     targets: Targets,
+    declarations: Declarations,
     transactions: Transactions,
     intervals: Intervals,
     /// Set once `DISCONNECT` was processed, with its receipt.
@@ -78,6 +83,8 @@ impl Session {
             receipts: Receipts::default(),
             steps: VecDeque::from_iter(first.is_some().then_some(Step::Translate)),
             declared: String::new(),
+            attach_receipt: None,
+            is_committing: false,
         };
         Self {
             wire,
@@ -86,7 +93,9 @@ impl Session {
             committer: None,
             state,
             current: first,
+            restarts: 0,
             targets: Targets::default(),
+            declarations: Declarations::default(),
             transactions: Transactions::default(),
             intervals,
             disconnect: None,
@@ -98,35 +107,65 @@ impl Session {
         self.main.is_waiting() || self.committer.as_ref().is_some_and(|channel| channel.is_waiting())
     }
 
+    /// Whether the next step or frame waits for receipts. No frame is taken while a delivery waits for one, because further
+    /// receipts could hold the delivery back forever.
+    #[inline]
+    fn awaits_receipts(&self) -> bool {
+        match self.state.steps.front() {
+            Some(Step::AwaitConfirms) => !self.state.receipts.is_settled(),
+            Some(_) => false,
+            None => self.state.holds_deliveries() && self.main.has_undelivered(),
+        }
+    }
+
     /// Runs steps, and translates further frames, until a step waits or the buffer is exhausted.
     fn run_steps(&mut self) -> Result<(), Fault> {
         self.targets.begin_turn();
-        while !self.is_waiting() && !self.connection.is_paused() {
-            if let Some(step) = self.state.steps.pop_front() {
-                self.run_step(step).or_else(|fault| self.reject(fault))?;
-                continue;
+        while !self.is_waiting() {
+            if self.awaits_receipts() {
+                self.send_receipts()?;
+                if self.awaits_receipts() {
+                    break;
+                }
             }
-            self.current = if self.disconnect.is_none() { self.wire.frames.next_frame()? } else { None };
-            if self.current.is_none() {
+            if self.connection.is_paused() && !self.state.steps.front().is_some_and(Step::ignores_alarms) {
                 break;
             }
-            self.translate().or_else(|fault| self.reject(fault))?;
+            if let Some(step) = self.state.steps.pop_front() {
+                self.run_step(step)?;
+                continue;
+            }
+            (self.current, self.restarts) = (None, 0);
+            let translated = match self.disconnect.is_none().then(|| self.wire.frames.next_frame()) {
+                None | Some(Ok(None)) => break,
+                Some(Ok(frame)) => {
+                    self.current = frame;
+                    self.translate()
+                }
+                Some(Err(error)) => Err(error.into()),
+            };
+            translated.unwrap_or_else(|fault| self.reject(fault));
         }
         Ok(())
     }
 
-    /// Reports the failure of the current frame. Returns the fault if it closes the connection.
+    /// Adds the receipt of the current frame to a fault.
+    fn with_receipt(&self, fault: Fault) -> Fault {
+        fault.with_receipt(self.current.as_ref().and_then(|frame| frame.header("receipt")))
+    }
+
+    /// Reports the failure of the current frame, after the receipts of the earlier ones. A client that missed those would
+    /// send their messages again.
     #[cold]
-    fn reject(&mut self, fault: Fault) -> Result<(), Fault> {
-        let fault = fault.with_receipt(self.current.as_ref().and_then(|frame| frame.header("receipt")));
+    fn reject(&mut self, fault: Fault) {
+        let mut fault = self.with_receipt(fault);
         // A transaction must not commit without one of its frames.
-        if fault.is_fatal || self.current.as_ref().is_some_and(|frame| self.transactions.includes(frame)) {
-            return Err(fault);
-        }
-        fault.write(&mut self.wire.out);
-        Ok(())
+        fault.is_fatal |= self.current.as_ref().is_some_and(|frame| self.transactions.includes(frame));
+        self.state.steps.push_front(Step::Fail(Box::new(fault)));
+        self.state.steps.push_front(Step::AwaitConfirms);
     }
 
+    /// Writes the receipts that are due, and then the deliveries that have waited for them.
     fn send_receipts(&mut self) -> Result<(), Fault> {
         while let Some(number) = self.connection.context.next_confirming_channel() {
             self.with_channel(number, |channel, ctx, sink| {
@@ -134,10 +173,18 @@ impl Session {
                 Ok(())
             })?;
         }
-        self.state.receipts.write_due(&mut self.wire.out)
+        self.state.receipts.write_due(&mut self.wire.out)?;
+        if !self.state.holds_deliveries() && self.main.has_undelivered() {
+            let mut sink = Encoder { out: &mut self.wire.out, state: &mut self.state };
+            self.main.resume(&mut self.connection.context, &mut sink);
+        }
+        Ok(())
     }
 
     /// Calls the channel with this number, if it is open.
+    ///
+    /// # Errors
+    /// The channel has failed for another reason than the step that it was waiting for.
     #[inline]
     fn with_channel(
         &mut self,
@@ -146,8 +193,14 @@ impl Session {
     ) -> Result<(), Fault> {
         let channel = if number == MAIN_CHANNEL { Some(&mut self.main) } else { self.committer.as_deref_mut() };
         let Some(channel) = channel else { return Ok(()) };
-        let mut sink = Encoder { out: &mut self.wire.out, state: &mut self.state };
-        call(channel, &mut self.connection.context, &mut sink).or_else(|error| self.reject(error.into()))
+        let (was_waiting, mut sink) =
+            (channel.is_waiting(), Encoder { out: &mut self.wire.out, state: &mut self.state });
+        let Err(error) = call(channel, &mut self.connection.context, &mut sink) else { return Ok(()) };
+        if !was_waiting || channel.is_waiting() {
+            return Err(self.with_receipt(error.into()));
+        }
+        self.on_step_failed(error);
+        Ok(())
     }
 
     fn with_each_channel(
@@ -203,7 +256,10 @@ impl StateMachine for Session {
     }
 
     fn may_read(&self) -> bool {
-        !self.is_waiting() && self.state.receipts.size() < RECEIPT_BUDGET && self.connection.may_read()
+        !self.is_waiting()
+            && !self.awaits_receipts()
+            && self.state.receipts.size() < RECEIPT_BUDGET
+            && self.connection.may_read()
     }
 
     fn heartbeats(&self) -> HeartbeatIntervals {
@@ -213,7 +269,7 @@ impl StateMachine for Session {
     fn on_input(&mut self, input: Input<Infallible>) -> Result<(), End> {
         match input {
             Input::Read(_) if self.disconnect.is_some() => self.wire.frames = warren_stomp::FrameReader::new(0),
-            Input::Event(event) => self.on_event(event)?,
+            Input::Event(event) => self.on_event(event).or_else(|fault| self.send_receipts().and(Err(fault)))?,
             Input::Heartbeat => self.wire.out.heartbeat(),
             Input::Lost(Lost::Closed) if self.disconnect.is_some() => {
                 // Without the confirms, there is no receipt to give.

@@ -4,13 +4,13 @@ use rustc_hash::FxHashMap;
 use warren_broker::operations::OperationError;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Consume, Declare, Publish, unique_name};
-use warren_convert::stomp::{HeaderError, ToProperties};
+use warren_convert::stomp::ToProperties;
 use warren_fields::ShortStr;
 use warren_stomp::{Destination, Frame, TEMP_QUEUE};
 
-use super::Session;
 use super::steps::Step;
 use super::transactions::Action;
+use super::{Session, destinations};
 use crate::fault::Fault;
 use crate::headers;
 use crate::subscriptions::{AckMode, consumer_tag};
@@ -50,7 +50,8 @@ impl Session {
     pub(super) fn on_send(&mut self, frame: &Frame) -> Result<(), Fault> {
         let destination = headers::destination(frame)?;
         if frame.header("message-id").is_some() {
-            return Err(HeaderError::new(b"message-id", "is set by the broker; use amqp-message-id").into());
+            let fault = Fault::new("Invalid header", "'message-id' is not allowed on 'SEND'.\n");
+            return Err(fault.with_cause("the broker sets this header; use amqp-message-id"));
         }
         let mut reply_queue = None;
         if let Some(name) = frame.header("reply-to").filter(|name| name.starts_with(TEMP_QUEUE.as_bytes())) {
@@ -67,7 +68,7 @@ impl Session {
         if in_transaction {
             self.transactions.check(frame)?;
         }
-        let (exchange, routing_key) = self.resolve(frame, destination)?;
+        let (exchange, routing_key) = self.resolve(frame, &destination)?;
         let publish = Publish { exchange, routing_key, properties, body: frame.body.clone(), ..Publish::default() };
         if in_transaction {
             return self.add_to_transaction(frame, Action::Publish(publish));
@@ -82,19 +83,20 @@ impl Session {
     /// use, or after its queue was deleted.
     #[inline]
     fn resolve(&mut self, frame: &Frame, destination: &[u8]) -> Result<(ShortStr, ShortStr), Fault> {
-        let Targets { by_destination, turn, .. } = &mut self.targets;
+        let (Targets { by_destination, turn, .. }, ctx) = (&mut self.targets, &self.connection.context);
         if let Some(target) = by_destination.get_mut(destination) {
-            let exists = || self.connection.context.operate(|it| it.queue(target.routing_key.as_str(), None)).is_ok();
+            let exists = || destinations::is_usable(ctx, target.routing_key.as_str());
             if target.checked_in.is_none_or(|checked| checked == *turn || exists()) {
                 target.checked_in = target.checked_in.and(Some(*turn));
                 return Ok((target.exchange.clone(), target.routing_key.clone()));
             }
         }
-        let parsed = Destination::parse(destination)?;
+        let parsed = destinations::parse(ctx, destination)?;
         let (exchange, routing_key, checked_in) = match &parsed {
             Destination::Queue(name) => {
-                let declare = Step::Declare(Box::new(headers::shared_queue(frame, name)?));
-                self.state.steps.extend([Step::CheckNewTarget(name.clone()), declare]);
+                if let Some(declare) = self.declarations.required(ctx, frame, name)? {
+                    self.state.steps.extend([Step::CheckNewTarget(name.clone()), Step::Declare(Box::new(declare))]);
+                }
                 ("", name, Some(*turn))
             }
             Destination::ExistingQueue(name) => ("", name, None),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
 use warren_fields::ShortStr;
 use warren_message::Message;
-use warren_stomp::Output;
+use warren_stomp::{Command, Output};
 
 use super::steps::Step;
 use crate::StompServer;
@@ -23,6 +23,18 @@ pub(super) struct State {
     pub(super) steps: VecDeque<Step>,
     /// The name of the last declared queue.
     pub(super) declared: String,
+    /// The receipt of the `SUBSCRIBE` whose consumer is being attached. All earlier receipts are written.
+    pub(super) attach_receipt: Option<Vec<u8>>,
+    /// Set while a commit waits for its queues, if receipts will follow it.
+    pub(super) is_committing: bool,
+}
+
+impl State {
+    /// Whether deliveries must wait for the receipt of a frame that may have caused them.
+    #[inline]
+    pub(super) fn holds_deliveries(&self) -> bool {
+        self.is_committing || self.receipts.holds_deliveries()
+    }
 }
 
 /// The [`Sink`] of a session's channels.
@@ -33,9 +45,20 @@ pub(super) struct Encoder<'a> {
 
 impl Sink for Encoder<'_> {
     fn reply(&mut self, reply: Reply<'_>) {
-        if let Reply::QueueDeclared { name, .. } = reply {
-            name.clone_into(&mut self.state.declared);
+        match reply {
+            Reply::QueueDeclared { name, .. } => name.clone_into(&mut self.state.declared),
+            Reply::Consuming(_) => {
+                if let Some(id) = self.state.attach_receipt.take() {
+                    self.out.frame(Command::Receipt, &[("receipt-id", &id)], b"");
+                }
+            }
+            _ => {}
         }
+    }
+
+    #[inline]
+    fn is_ready(&self) -> bool {
+        !self.state.holds_deliveries()
     }
 
     #[inline]

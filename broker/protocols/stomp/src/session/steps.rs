@@ -5,6 +5,7 @@ use warren_catalog::{Arguments, Bind, Verb};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, Consume, Declare, Delete, Disposition, Publish};
 use warren_fields::ShortStr;
+use warren_stomp::{Command, Frame};
 
 use super::sink::Encoder;
 use super::{COMMIT_CHANNEL, Session};
@@ -16,6 +17,10 @@ use crate::subscriptions::MessageId;
 pub(super) enum Step {
     /// Translates the current frame, which had to wait for the steps before this one.
     Translate,
+    /// Waits until all earlier publishes are confirmed, and all earlier receipts are written.
+    AwaitConfirms,
+    /// Reports the failure of the current frame.
+    Fail(Box<Fault>),
     /// Publishes the current frame's message.
     Publish(Publish),
     Settle(MessageId, Disposition),
@@ -42,33 +47,63 @@ pub(super) enum Step {
     Stage(Publish),
     /// Sends the staged publishes, and waits for their confirms.
     Commit,
-    /// Adds the current frame's receipt, if it has one.
-    Receipt,
-    /// Adds the receipt of a frame in a transaction.
-    EarlierReceipt(Vec<u8>),
+    /// Adds a receipt, which all later deliveries wait for.
+    Receipt(Vec<u8>),
+}
+
+impl Step {
+    /// The step for a frame's receipt, if it has one.
+    pub(super) fn receipt(frame: &Frame) -> Option<Self> {
+        frame.header("receipt").map(|id| Self::Receipt(id.to_vec()))
+    }
+
+    /// Whether the step only completes or answers a frame. An alarm must not stop it, because deliveries may wait for it.
+    pub(super) fn ignores_alarms(&self) -> bool {
+        matches!(self, Self::AwaitConfirms | Self::Fail(_) | Self::Settle(..) | Self::Forget(_) | Self::Receipt(_))
+    }
 }
 
 impl Session {
     /// Runs a step. It is put back if it has to wait for the authorization backend.
+    ///
+    /// # Errors
+    /// The connection must be closed now.
     #[inline]
     pub(super) fn run_step(&mut self, step: Step) -> Result<(), Fault> {
         match step {
-            Step::Translate => return self.translate(),
-            Step::Stage(_) if self.committer.is_none() => {
-                let channel = Channel::open(&mut self.connection.context, COMMIT_CHANNEL)?;
-                self.committer.insert(Box::new(channel)).enable_transactions()?;
+            Step::Translate => self.translate().unwrap_or_else(|fault| self.reject(fault)),
+            Step::Fail(fault) if fault.is_fatal => return Err(*fault),
+            Step::Fail(fault) => fault.write(&mut self.wire.out),
+            step => {
+                if matches!(step, Step::Stage(_)) && self.committer.is_none() {
+                    let channel = Channel::open(&mut self.connection.context, COMMIT_CHANNEL);
+                    let channel = channel.map_err(|error| self.with_receipt(error.into()))?;
+                    self.committer.insert(Box::new(channel)).enable_transactions()?;
+                }
+                self.execute_authorized(step).unwrap_or_else(|error| self.on_step_failed(error));
             }
-            _ => {}
         }
+        Ok(())
+    }
+
+    #[inline]
+    fn execute_authorized(&mut self, step: Step) -> Result<(), ChannelError> {
         if !self.connection.context.has_remote_permissions() {
-            return Ok(self.execute(step)?);
+            return self.execute(step);
         }
         let result = self.execute(step.clone());
         if self.main.must_repeat(&mut self.connection.context, result.is_err()) {
             self.state.steps.push_front(step);
             return Ok(());
         }
-        Ok(result?)
+        result
+    }
+
+    #[cold]
+    pub(super) fn on_step_failed(&mut self, error: ChannelError) {
+        if !self.restart_subscribe(&error) {
+            self.reject(error.into());
+        }
     }
 
     fn execute(&mut self, step: Step) -> Result<(), ChannelError> {
@@ -76,10 +111,10 @@ impl Session {
         let (ctx, sink) = (&mut self.connection.context, &mut Encoder { out: &mut self.wire.out, state });
         let receipt = || current.as_ref().and_then(|frame| frame.header("receipt"));
         match step {
-            Step::Translate => {}
+            Step::Translate | Step::AwaitConfirms | Step::Fail(_) => {}
             Step::Publish(publish) => {
                 main.publish(ctx, sink, publish)?;
-                sink.state.receipts.on_publish(receipt());
+                sink.state.receipts.on_publish(receipt(), main.is_echoed());
             }
             Step::Settle(id, disposition) => {
                 while let Some(tag) = sink.state.subscriptions.release_next(&id) {
@@ -108,6 +143,8 @@ impl Session {
                 if let Some(subscription) = sink.state.subscriptions.get(&consume.tag) {
                     subscription.queue.clone_from(&consume.queue);
                 }
+                let is_subscribe = current.as_ref().is_some_and(|frame| frame.command == Command::Subscribe);
+                sink.state.attach_receipt = receipt().filter(|_| is_subscribe).map(<[u8]>::to_vec);
                 main.set_consumer_prefetch(prefetch);
                 main.consume(ctx, sink, *consume)?;
             }
@@ -121,9 +158,14 @@ impl Session {
             Step::Stage(publish) => {
                 committer.as_mut().map_or(Ok(()), |channel| channel.publish(ctx, sink, publish).map(drop))?
             }
-            Step::Commit => committer.as_mut().map_or(Ok(()), |channel| channel.commit(ctx, sink))?,
-            Step::Receipt => receipt().into_iter().for_each(|id| sink.state.receipts.push(id)),
-            Step::EarlierReceipt(id) => sink.state.receipts.push(&id),
+            Step::Commit => {
+                sink.state.is_committing = sink.state.steps.iter().any(|step| matches!(step, Step::Receipt(_)));
+                committer.as_mut().map_or(Ok(()), |channel| channel.commit(ctx, sink))?;
+            }
+            Step::Receipt(id) => {
+                sink.state.is_committing = false;
+                sink.state.receipts.push(&id, true);
+            }
         }
         Ok(())
     }

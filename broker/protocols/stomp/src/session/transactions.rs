@@ -99,19 +99,24 @@ impl Session {
     }
 
     pub(super) fn commit(&mut self, frame: &Frame) -> Result<(), Fault> {
-        let (mut staged, mut later) = (Vec::new(), Vec::new());
+        let (mut staged, mut receipts, mut settled) = (Vec::new(), Vec::new(), Vec::new());
         for (action, receipt) in self.transactions.end(frame)?.actions {
             match action {
                 Action::Publish(publish) => staged.push(Step::Stage(publish)),
                 Action::Settle(id, disposition) => {
                     self.state.subscriptions.check(&id)?;
-                    later.push(Step::Settle(id, disposition));
+                    settled.push(Step::Settle(id, disposition));
                 }
             }
-            later.extend(receipt.map(Step::EarlierReceipt));
+            receipts.extend(receipt.map(Step::Receipt));
         }
-        let commit = (!staged.is_empty()).then_some(Step::Commit);
-        self.state.steps.extend(staged.into_iter().chain(commit).chain(later));
+        let steps = &mut self.state.steps;
+        if !staged.is_empty() {
+            // Queues keep the order only within a channel, and the commit has its own.
+            steps.push_back(Step::AwaitConfirms);
+            steps.extend(staged.into_iter().chain([Step::Commit]));
+        }
+        steps.extend(receipts.into_iter().chain(Step::receipt(frame)).chain(settled));
         Ok(())
     }
 }

@@ -107,7 +107,7 @@ impl Session {
             }
             Event::Probe => {}
             Event::TokenRenewed(Ok(())) => {
-                self.wire.out.send(0, &connection::UpdateSecretOk);
+                self.on_secret_updated()?;
                 self.on_frames()?;
             }
             Event::TokenRenewed(Err(_)) => {
@@ -165,9 +165,9 @@ impl Session {
                 self.close_deadline = Some(Instant::now() + self.connection.context.settings().close_timeout);
             }
             Payload::Method(Method::ConnectionUpdateSecret(update)) => {
-                // Passwords do not expire, so as in RabbitMQ their update succeeds without effect.
+                // Passwords do not expire, so as in RabbitMQ a new one is not verified.
                 if !self.connection.renew_token(update.new_secret) {
-                    self.wire.out.send(0, &connection::UpdateSecretOk);
+                    self.on_secret_updated()?;
                 }
             }
             Payload::Method(method) => {
@@ -178,6 +178,12 @@ impl Session {
             Payload::Header(_) | Payload::Body(_) => return Err(Fault::unexpected_frame("content on channel 0")),
         }
         Ok(())
+    }
+
+    /// Confirms the update, and closes the channels whose consumers have lost their permission.
+    fn on_secret_updated(&mut self) -> Result<(), Fault> {
+        self.wire.out.send(0, &connection::UpdateSecretOk);
+        self.check_timeouts()
     }
 
     fn send_alarm_notice(&mut self) {

@@ -98,3 +98,17 @@ async fn a_new_token_may_take_permissions_away() {
     let text = "ACCESS_REFUSED - access to exchange 'amq.default' in vhost '/' refused for user 'shop'";
     client.expect_channel_close(1, 403, text).await;
 }
+
+#[tokio::test]
+async fn a_new_token_ends_an_idle_consumer_without_permission() {
+    let node = Node::new();
+    let mut client = opened(&node, &token("shop", ALL, 60.0)).await;
+    client.declare(1, "q").await;
+    client.consume("q", "idle", false).await;
+    client.send(0, renewed(&token("shop", "rabbitmq.write:*/*", 60.0))).await;
+    assert!(matches!(client.method().await, (0, Method::ConnectionUpdateSecretOk(_))));
+    client.send(1, basic::Qos::default()).await;
+    client
+        .expect_channel_close(1, 403, "ACCESS_REFUSED - access to queue 'q' in vhost '/' refused for user 'shop'")
+        .await;
+}
