@@ -307,6 +307,12 @@ impl Membership {
         self.inner.core.lease.subscribe()
     }
 
+    /// The end of this node's last lease, if it has none now.
+    #[must_use]
+    pub fn expired_lease(&self) -> Option<Moment> {
+        Some(*self.inner.core.lease.borrow()).filter(|until| *until <= clock::now())
+    }
+
     /// The registered processes that seem alive, always including this one.
     #[must_use]
     pub fn live(&self) -> watch::Receiver<BTreeSet<Process>> {

@@ -107,6 +107,7 @@ TEST = [
         python("resources/spilling.py")], TWO_THREADS),
     Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python", [
         Unittest("queues.test_groups queues.test_selectors"),
+        Unittest("replication.outdated_node"),
         python("replication/forming.py"),
         python("migration/rabbitmq_server.py"),
         python("upgrade/released.py"),

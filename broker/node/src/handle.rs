@@ -31,7 +31,7 @@ use warren_http_server::{Certificate, Control};
 use warren_membership::{Membership, ProposeError, RaftRole, Usage, clock};
 use warren_message::RemoteQueue;
 use warren_oauth::Tokens;
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_replication::types::{Moment, NodeId, Process, QueueId};
 use warren_service::{BoxFuture, CertificateExpiry, Cluster, NodeStats};
 use warren_shard::step::Local;
 use warren_store::{Database, DiskSpace};
@@ -196,6 +196,20 @@ impl Broker for Node {
 
     fn catalog_changes(&self) -> watch::Receiver<u64> {
         self.membership.applied()
+    }
+
+    fn expired_lease(&self) -> Option<Moment> {
+        self.membership.expired_lease()
+    }
+
+    fn next_lease(&self) -> BoxFuture<'static, ()> {
+        let mut lease = self.membership.lease();
+        Box::pin(async move {
+            if lease.wait_for(|until| *until > clock::now()).await.is_err() {
+                // The node is stopping.
+                std::future::pending().await
+            }
+        })
     }
 
     fn routing(&self) -> Arc<dyn Routing> {

@@ -71,6 +71,7 @@ pub(super) fn clients(config: &Config, sockets: usize) -> warren_client_layer::S
         handshake_timeout: amqp.handshake_timeout.get(),
         consumer_timeout: amqp.consumer_timeout.get(),
         queue_timeout: amqp.queue_timeout.get(),
+        confirm_timeout: config.replication.confirm_timeout.get(),
         ..defaults
     }
 }

@@ -15,7 +15,7 @@ use warren_convert::Metadata;
 use warren_membership::Usage;
 pub use warren_membership::{Endpoint, Quorum};
 use warren_oauth::Tokens;
-use warren_replication::types::{Process, QueueId};
+use warren_replication::types::{Moment, Process, QueueId};
 use warren_shard::step::{Local, ToChannel};
 use warren_store::DiskSpace;
 
@@ -112,6 +112,16 @@ pub trait Broker: QueueAccess {
     /// Notifies of every change of the catalog.
     fn catalog_changes(&self) -> watch::Receiver<u64> {
         watch::channel(0).1
+    }
+
+    /// The end of this node's last lease, if it has none now. It may then lack acknowledged changes of the catalog.
+    fn expired_lease(&self) -> Option<Moment> {
+        None
+    }
+
+    /// Completes when this node holds a lease.
+    fn next_lease(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(std::future::ready(()))
     }
 
     /// The routing table of all virtual hosts. Each connection asks for it once.

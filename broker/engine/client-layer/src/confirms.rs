@@ -160,6 +160,12 @@ impl ConfirmTracker {
         sequence
     }
 
+    /// Records a publish that is sent to no queue and must not be confirmed.
+    pub(crate) fn reject(&mut self) {
+        self.due.push((self.next_sequence(), false));
+        self.slots.push_back(Slot { awaited: Awaited::None, rejected: true, bytes: 0 });
+    }
+
     /// Records a queue's answer to these publishes (inclusive ranges of sequence numbers).
     /// Unexpected and repeated answers are ignored.
     pub(crate) fn on_answer(&mut self, queue: QueueId, ranges: &[(u64, u64)], accepted: bool) {

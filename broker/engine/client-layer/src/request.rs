@@ -202,8 +202,8 @@ impl RequestChannel {
         &mut self,
         mut start: impl FnMut(&mut Channel, &mut Context, &mut Results) -> Result<(), ChannelError>,
     ) -> Result<Results, ChannelError> {
-        self.context.refresh();
         loop {
+            self.context.refresh();
             let started = start(&mut self.channel, &mut self.context, &mut self.results);
             if !self.channel.must_repeat(&mut self.context, started.is_err()) {
                 break started?;

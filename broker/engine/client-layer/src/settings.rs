@@ -34,6 +34,8 @@ pub struct Settings {
     pub consumer_timeout: Duration,
     /// How long an operation waits for a queue that has no leader.
     pub queue_timeout: Duration,
+    /// How long a publish or another operation waits for the node to hold a lease again.
+    pub confirm_timeout: Duration,
     /// The timeout for each step of closing a connection.
     pub close_timeout: Duration,
 }
@@ -55,6 +57,7 @@ impl Default for Settings {
             handshake_timeout: Duration::from_secs(10),
             consumer_timeout: Duration::from_secs(30 * 60),
             queue_timeout: Duration::from_secs(30),
+            confirm_timeout: Duration::from_secs(30),
             close_timeout: Duration::from_secs(10),
         }
     }

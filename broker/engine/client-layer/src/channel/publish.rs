@@ -15,7 +15,7 @@ use warren_message::Message;
 use warren_replication::types::{QueueId, SessionKind};
 
 use super::{Channel, Pending, Publish, Sink};
-use crate::context::Context;
+use crate::context::{Context, no_lease};
 use crate::error::ChannelError;
 
 /// The bytes that each publish costs its connection's budget in addition to its own size.
@@ -31,12 +31,14 @@ pub(super) struct Routed {
     replies: Vec<Address>,
     pub(super) message: Message,
     mandatory: bool,
+    /// The node has waited for a lease in vain, so destinations may be missing.
+    pub(super) is_uncertain: bool,
 }
 
 impl Routed {
     /// Whether the message will be returned to its publisher.
     pub(super) fn is_returned(&self) -> bool {
-        self.mandatory && !self.is_routed()
+        self.mandatory && !self.is_uncertain && !self.is_routed()
     }
 
     /// Whether the message has any destination.
@@ -56,6 +58,13 @@ impl<'a> Batch<'a> {
     pub(crate) const fn new(publishes: &'a [Publish]) -> Self {
         Self { routed: Vec::new(), rest: publishes }
     }
+}
+
+/// Whether a message's destination depends on no binding, so that even an outdated catalog routes it correctly.
+fn names_known_queue(ctx: &Context, message: &impl Incoming) -> bool {
+    let (exchange, routing_key) = message.address();
+    let is_queue = || ctx.broker().catalog().queue_named(&ctx.access.vhost, routing_key.as_str()).is_ok();
+    exchange.is_empty() && (Address::parse(routing_key.as_bytes()).is_some() || is_queue())
 }
 
 impl Channel {
@@ -90,7 +99,8 @@ impl Channel {
     /// destination. There is no reply.
     ///
     /// # Errors
-    /// The message is invalid or too large, the exchange does not exist, or the user may not publish to it.
+    /// The message is invalid or too large, the exchange does not exist, or the user may not publish to it. In a
+    /// transaction, also if the node has waited for a lease in vain.
     pub fn publish(
         &mut self,
         ctx: &mut Context,
@@ -128,6 +138,10 @@ impl Channel {
     #[inline]
     fn submit(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) -> Result<(), ChannelError> {
         match &mut self.transaction {
+            None if routed.is_uncertain && self.confirms.is_enabled() => {
+                self.confirms.reject();
+                self.schedule_confirms(ctx);
+            }
             None => self.send(ctx, sink, routed),
             Some(transaction) => transaction.publishes.add(ctx, routed)?,
         }
@@ -136,11 +150,15 @@ impl Channel {
 
     /// Authorizes and routes a message.
     #[inline]
-    pub(super) fn route(&mut self, ctx: &mut Context, mut message: impl Incoming) -> Result<Routed, OperationError> {
+    pub(super) fn route(&mut self, ctx: &mut Context, mut message: impl Incoming) -> Result<Routed, ChannelError> {
         if let Some(user) = message.raw_user_id() {
             ctx.operate(|operations| operations.access.check_user_id(operations.catalog, user))?;
         }
         OperationError::check_size("message", message.size() as u64, ctx.settings().max_message_size)?;
+        let is_uncertain = !ctx.has_lease() && !names_known_queue(ctx, &message);
+        if is_uncertain && ctx.repeat_with_lease() {
+            return Err(no_lease());
+        }
         let source = PublishSource {
             access: &ctx.access,
             reply_to: self.requester.as_ref().map(|requester| requester.address),
@@ -157,13 +175,14 @@ impl Channel {
             });
         }
         let (Destinations { queues, audience, replies }, mandatory) = (destinations?, message.is_mandatory());
-        Ok(Routed { queues, audience, replies, message: message.into_message(&mut self.scratch), mandatory })
+        let message = message.into_message(&mut self.scratch);
+        Ok(Routed { queues, audience, replies, message, mandatory, is_uncertain })
     }
 
     /// Sends a message to its destinations. A mandatory message without any is returned to the client.
     #[inline]
     pub(super) fn send(&mut self, ctx: &mut Context, sink: &mut impl Sink, routed: Routed) {
-        let Routed { queues, audience, replies, mut message, mandatory } = routed;
+        let Routed { queues, audience, replies, mut message, mandatory, .. } = routed;
         self.is_echoed = false;
         if self.confirms.is_lagging(&queues) {
             // Copied, because a slice would keep the read buffer alive, with the traffic of other queues in it.

@@ -79,8 +79,8 @@ pub(super) enum AfterProposal {
         name: String,
         request: Box<Declare>,
     },
-    /// An authorization backend has answered. The channel continues a declaration itself, so that a generated name
-    /// stays the same. The protocol repeats any other operation.
+    /// An authorization backend has answered, or the wait for a lease has ended. The channel continues a declaration
+    /// itself, so that a generated name stays the same. The protocol repeats any other operation.
     Authorized(Option<(String, Box<Declare>)>),
     /// An address of direct reply-to was declared.
     AddressFound(String),
@@ -114,7 +114,10 @@ impl Channel {
                 let is_removal = matches!(command, Command::DeleteExchange { .. } | Command::Unbind(_));
                 self.propose(ctx, command, AfterProposal::Changed { is_removal });
             }
-            None => sink.reply(Reply::Done),
+            None => {
+                ctx.require_lease()?;
+                sink.reply(Reply::Done);
+            }
         }
         Ok(())
     }
@@ -177,6 +180,7 @@ impl Channel {
         });
         let (queue, has_leader) = match found {
             Err(error) if error.is_not_found() => {
+                ctx.require_lease()?;
                 sink.reply(Reply::QueueDeleted(0));
                 return Ok(());
             }

@@ -12,7 +12,7 @@ use super::publish::Routed;
 use super::settle::{Disposition, dispose};
 use super::unacked::UnackedDelivery;
 use super::{Channel, Pending, Reply, Sink};
-use crate::context::{Context, Retained};
+use crate::context::{Context, Retained, no_lease};
 use crate::error::ChannelError;
 
 /// A commit pauses while this many bytes are unconfirmed, so that it does not monopolize the queues. The publishes of a
@@ -30,6 +30,9 @@ pub(super) struct Publishes {
 
 impl Publishes {
     pub(super) fn add(&mut self, ctx: &Context, mut routed: Routed) -> Result<(), ChannelError> {
+        if routed.is_uncertain {
+            return Err(no_lease());
+        }
         let budget = ctx.settings().transaction_budget;
         self.size += size_of::<Routed>() + routed.message.weight();
         if self.size > budget {

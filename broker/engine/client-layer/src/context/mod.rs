@@ -4,6 +4,7 @@
 //! touches no shared counter.
 
 mod firehose;
+mod lease;
 mod lock;
 mod retained;
 mod topology;
@@ -37,6 +38,8 @@ use crate::report::ConnectionInfo;
 use crate::settings::Settings;
 use crate::streams::Streams;
 use firehose::Firehose;
+use lease::Lapse;
+pub(crate) use lease::no_lease;
 pub use retained::Retained;
 pub use topology::Topology;
 use written::WrittenDeliveries;
@@ -102,6 +105,8 @@ pub struct Context {
     pub(crate) session_kind: SessionKind,
     /// Set while the virtual host is traced.
     firehose: Option<Box<Firehose>>,
+    /// Set while the node has no lease.
+    lapse: Option<Box<Lapse>>,
     /// Created on first use.
     pub(crate) streams: Option<Streams>,
 }
@@ -155,6 +160,7 @@ impl Context {
             sessions: 0,
             session_kind: SessionKind::Client,
             firehose: None,
+            lapse: None,
             streams: None,
             clients,
             info,
@@ -213,7 +219,11 @@ impl Context {
         operation: impl FnOnce(Operations<'_>) -> Result<T, OperationError>,
     ) -> Result<T, OperationError> {
         let catalog = self.broker().catalog();
-        operation(Operations { catalog: &catalog, access: &self.access, owner: self.owner() })
+        let result = operation(Operations { catalog: &catalog, access: &self.access, owner: self.owner() });
+        if result.as_ref().is_err_and(OperationError::is_not_found) {
+            self.repeat_with_lease();
+        }
+        result
     }
 
     /// Repeats a check of permissions if they may have changed since `checked_at`, and returns the refusal if they are
@@ -287,6 +297,7 @@ impl Context {
 
     /// Applies changes of routes, permissions, quotas and tracing. Called at the start of each turn.
     pub fn refresh(&mut self) {
+        self.refresh_lease();
         self.refresh_account();
         if self.routes.refresh() {
             self.update_tracing();
@@ -307,8 +318,14 @@ impl Context {
         self.account.allowance()
     }
 
-    /// Whether an LDAP or HTTP backend decides the user's permissions. If so, any operation may have to be repeated; see
-    /// [`must_repeat`](crate::channel::Channel::must_repeat).
+    /// Whether operations may have to be repeated; see [`must_repeat`](crate::channel::Channel::must_repeat).
+    #[must_use]
+    #[inline]
+    pub fn may_repeat(&self) -> bool {
+        self.has_remote_permissions() || !self.has_lease()
+    }
+
+    /// Whether an LDAP or HTTP backend decides the user's permissions.
     #[must_use]
     #[inline]
     pub fn has_remote_permissions(&self) -> bool {

@@ -1,13 +1,14 @@
 //! Checks and changes the catalog as a connection's user, in futures that do not borrow the connection.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use warren_broker::operations::{Access, Change, OperationError, Operations, Present};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_catalog::{Command, DeclareQueue, Outcome, Owner, Refusal};
 use warren_replication::types::QueueId;
 
-use super::Context;
+use super::{Context, no_lease};
 use crate::channel::Declare;
 use crate::error::ChannelError;
 
@@ -20,6 +21,8 @@ pub struct Topology {
     broker: Arc<dyn Broker>,
     access: Access,
     owner: Owner,
+    /// How long to wait for a lease.
+    timeout: Duration,
 }
 
 impl Context {
@@ -27,15 +30,21 @@ impl Context {
     /// exclusive queues, which costs a catalog write.
     pub fn topology(&mut self, is_exclusive: bool) -> Topology {
         self.owns_queues |= is_exclusive;
-        Topology { broker: Arc::clone(&self.clients.broker), access: self.access.clone(), owner: self.owner() }
+        let (broker, timeout) = (Arc::clone(&self.clients.broker), self.settings().confirm_timeout);
+        Topology { broker, access: self.access.clone(), owner: self.owner(), timeout }
     }
 }
 
 impl Topology {
     /// Runs an operation against this node's copy of the catalog. It is repeated if a backend had to be asked.
     pub async fn check<T>(&self, operation: impl Fn(Operations<'_>) -> T) -> T {
-        let Self { broker, access, owner } = self;
+        let Self { broker, access, owner, .. } = self;
         access.principal().resolve(|| operation(Operations { catalog: &broker.catalog(), access, owner: *owner })).await
+    }
+
+    /// Without a lease, this node's copy of the catalog cannot tell whether a change is needed.
+    async fn await_lease(&self) -> Result<(), ChannelError> {
+        tokio::time::timeout(self.timeout, self.broker.next_lease()).await.map_err(|_| no_lease())
     }
 
     /// Proposes the change that an operation returns, and waits until all nodes have applied it. Removing a binding that no
@@ -47,6 +56,7 @@ impl Topology {
         &self,
         operation: impl Fn(Operations<'_>) -> Result<Change, OperationError>,
     ) -> Result<(), ChannelError> {
+        self.await_lease().await?;
         let Some(command) = self.check(operation).await? else { return Ok(()) };
         let is_removal = matches!(command, Command::Unbind(_));
         match self.broker.propose(&self.access.user, command).await {
@@ -60,6 +70,7 @@ impl Topology {
     /// # Errors
     /// The declaration is invalid or not permitted, conflicts with the existing queue, or the catalog is unavailable.
     pub async fn declare_queue(&self, declare: Declare) -> Result<QueueId, ChannelError> {
+        self.await_lease().await?;
         let Declare { name, durable, exclusive, auto_delete, arguments, .. } = declare;
         let (vhost, owner, live) = (self.access.vhost.clone(), self.owner, self.broker.live());
         let declare =

@@ -134,14 +134,10 @@ impl Channel {
     }
 
     fn execute(&mut self, ctx: &mut Context, out: &mut Output, command: Command) -> Result<(), Fault> {
-        if ctx.has_remote_permissions() {
-            self.execute_or_defer(ctx, out, command)
-        } else {
-            self.run(ctx, out, command)
-        }
+        if ctx.may_repeat() { self.execute_or_defer(ctx, out, command) } else { self.run(ctx, out, command) }
     }
 
-    /// Executes a command, and defers it again if it needs an answer from the authorization backend.
+    /// Executes a command, and defers it again if it needs an answer from the authorization backend, or a lease.
     #[inline(never)]
     fn execute_or_defer(&mut self, ctx: &mut Context, out: &mut Output, command: Command) -> Result<(), Fault> {
         let result = self.run(ctx, out, command.clone());

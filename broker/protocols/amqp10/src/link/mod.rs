@@ -119,15 +119,15 @@ fn refuse(answer: Attach) -> Attach {
     }
 }
 
-/// Passes on the result of a channel's operation. `None` means that an authorization backend is being asked, and that
-/// the operation must be repeated when the channel no longer waits.
+/// Passes on the result of a channel's operation. `None` means that the operation must be repeated when the channel no
+/// longer waits; see [`Channel::must_repeat`].
 #[inline]
 pub(crate) fn decided<T>(
     channel: &mut Channel,
     ctx: &mut Context,
     result: Result<T, ChannelError>,
 ) -> Option<Result<T, ChannelError>> {
-    (!ctx.has_remote_permissions() || !channel.must_repeat(ctx, result.is_err())).then_some(result)
+    (!ctx.may_repeat() || !channel.must_repeat(ctx, result.is_err())).then_some(result)
 }
 
 impl Link {

@@ -194,6 +194,9 @@ pub(crate) async fn declare(api: &Api, user: &User, bind: Bind) -> ApiResult<()>
     if let Some(command) = change {
         let broker: Arc<dyn Broker> = api.cluster.clone();
         history::propose(&broker, &user.name, command).await?;
+    } else if let Some(outage) = api.cluster.outage() {
+        // The binding may have been removed without this node's knowledge.
+        return Err(ApiError::unavailable(outage));
     }
     Ok(())
 }

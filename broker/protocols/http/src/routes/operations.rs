@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
@@ -18,6 +19,9 @@ use crate::auth::access;
 use crate::auth::access::{Rule, Scope};
 use crate::error::ApiError;
 use crate::state::Api;
+
+/// How long a change waits for the node's lease. It then proceeds, because operators also act on nodes that are cut off.
+const LEASE_WAIT: Duration = Duration::from_secs(2);
 
 /// One operation of the API.
 #[derive(Clone, Copy, Debug)]
@@ -145,6 +149,10 @@ async fn guarded(api: Api, rules: Arc<Rules>, request: Request, next: Next) -> R
         Method::DELETE => "delete",
         _ => "",
     };
+    if method != "get" {
+        // Handlers skip a change that this node's catalog already has, so the catalog should be current.
+        let _ = tokio::time::timeout(LEASE_WAIT, api.cluster.next_lease()).await;
+    }
     match rules.get(&(route.as_str(), method)).copied() {
         Some(rule) => access::guard(api, &route, rule, request, next).await,
         None => StatusCode::METHOD_NOT_ALLOWED.into_response(),

@@ -179,7 +179,7 @@ impl Session {
     /// See [`Channel::must_repeat`].
     #[inline]
     pub(super) fn must_repeat(&mut self, has_failed: bool) -> Result<bool, Fault> {
-        if !self.connection.context.has_remote_permissions() {
+        if !self.connection.context.may_repeat() {
             return Ok(false);
         }
         Ok(self.with_channel(|channel, ctx, _| Ok(channel.must_repeat(ctx, has_failed)))??)

@@ -88,7 +88,7 @@ impl Session {
 
     #[inline]
     fn execute_authorized(&mut self, step: Step) -> Result<(), ChannelError> {
-        if !self.connection.context.has_remote_permissions() {
+        if !self.connection.context.may_repeat() {
             return self.execute(step);
         }
         let result = self.execute(step.clone());
