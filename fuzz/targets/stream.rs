@@ -8,7 +8,7 @@ use cap::Cap;
 use libfuzzer_sys::fuzz_target;
 use std::alloc::System;
 use warren_amqp::Properties;
-use warren_convert::{amqp10, amqp091, batch};
+use warren_convert::{amqp10, amqp091, batch, stream};
 use warren_message::{Envelope, Format, Message};
 use warren_stream::{Command, FrameReader};
 
@@ -34,9 +34,9 @@ fuzz_target!(|bytes: &[u8]| {
     while let Ok(Some(frame)) = reader.next_frame() {
         let Ok(Command::Publish(publish)) = Command::decode(&frame) else { continue };
         assert_eq!(publish.entries().count(), publish.count());
-        for entry in publish.entries().map(|published| published.entry) {
-            let messages = batch::split(&stored(Format::STREAM_BATCH, Some(entry.messages()), entry.encoded));
-            messages.into_iter().flatten().for_each(|(_, message)| convert(message));
+        for entry in publish.entries().map(|published| published.entry).filter(|entry| stream::check(entry).is_ok()) {
+            let messages = batch::messages(&stored(Format::STREAM_BATCH, Some(entry.messages()), entry.encoded));
+            messages.flatten().for_each(|(_, message)| convert(message));
         }
     }
 });

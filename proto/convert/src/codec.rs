@@ -8,7 +8,7 @@ use warren_message::{Annotation, Codec, Envelope, Format, Malformed, Message, Or
 use warren_selector::Selector;
 
 use crate::amqp091::origin;
-use crate::{amqp10, amqp091, kafka, keys, mqtt, select};
+use crate::{amqp10, amqp091, batch, kafka, keys, mqtt, select, stream};
 
 /// The codec for the formats of all protocols.
 pub const CODEC: &dyn Codec = &AllFormats;
@@ -47,6 +47,13 @@ impl Codec for AllFormats {
     }
 
     fn retain_records(&self, message: &Message, keep: &dyn Fn(u32) -> bool) -> Result<Bytes, Malformed> {
-        kafka::retain(message, keep)
+        match message.envelope.format() {
+            Format::STREAM_BATCH => stream::retain(message, keep),
+            _ => kafka::retain(message, keep),
+        }
+    }
+
+    fn last_record(&self, message: &Message) -> u32 {
+        batch::last_record(message)
     }
 }

@@ -1,9 +1,12 @@
-//! The keys by which streams are compacted. A message has the key that a Kafka consumer sees.
+//! The key of a message. Compaction and Kafka consumers both get it from here.
 
-use warren_amqp::encoded_header;
+use std::borrow::Cow;
+
+use warren_amqp::{Properties, encoded_header};
 use warren_message::{Format, Malformed, Message, VisitKey};
 
-use crate::{amqp091, kafka};
+use crate::headers::as_bytes;
+use crate::{amqp091, batch, kafka};
 
 /// The header for a message's key. Without it, the key is the routing key, unless the exchange is the default one.
 pub(crate) const KEY: &str = "x-kafka-key";
@@ -11,23 +14,37 @@ pub(crate) const KEY: &str = "x-kafka-key";
 pub(crate) const TOMBSTONE: &str = "x-kafka-tombstone";
 
 pub(crate) fn keys(message: &Message, visit: VisitKey<'_>) -> Result<(), Malformed> {
+    let mut visit_bare = |delta, bare: &Message| visit(delta, key(bare).as_deref(), is_tombstone(bare));
     match message.envelope.format() {
         Format::KAFKA_BATCH => return kafka::keys(message, visit),
-        Format::AMQP_091 => visit_amqp(message, visit),
-        // A batch of the stream protocol cannot lose single messages, because their offsets are implicit.
-        _ if message.envelope.is_batch() => {}
-        _ => visit_amqp(&amqp091::converted(message.clone()), visit),
+        _ if message.envelope.is_batch() => {
+            for single in batch::messages(message) {
+                let (delta, single) = single?;
+                visit_bare(delta, &amqp091::converted(single));
+            }
+        }
+        Format::AMQP_091 => visit_bare(0, message),
+        _ => visit_bare(0, &amqp091::converted(message.clone())),
     }
     Ok(())
 }
 
-fn visit_amqp(message: &Message, visit: VisitKey<'_>) {
-    let Message { exchange, routing_key, properties, body, .. } = message;
-    let is_tombstone = body.is_empty() && matches!(encoded_header(properties, TOMBSTONE), Some([b't', 1..=255]));
-    match encoded_header(properties, KEY) {
-        Some(_) => visit(0, amqp091::header(properties, KEY).as_deref(), is_tombstone),
-        None => visit(0, (!exchange.is_empty() && !routing_key.is_empty()).then_some(routing_key), is_tombstone),
+/// The key of a 0-9-1 message. A header that is null, a table or an array means that it has none.
+pub(crate) fn key(message: &Message) -> Option<Cow<'_, [u8]>> {
+    let Message { exchange, routing_key, properties, .. } = message;
+    if encoded_header(properties, KEY).is_none() {
+        // The default exchange routes by the stream's name, which would be a useless key.
+        return (!exchange.is_empty() && !routing_key.is_empty()).then_some(Cow::Borrowed(&routing_key[..]));
     }
+    amqp091::header(properties, KEY).or_else(|| {
+        let value = Properties::parse(properties).ok()?.headers()?.get(KEY)?;
+        Some(Cow::Owned(as_bytes(&value)??.into_owned()))
+    })
+}
+
+/// Whether a 0-9-1 message deletes its key.
+pub(crate) fn is_tombstone(message: &Message) -> bool {
+    message.body.is_empty() && matches!(encoded_header(&message.properties, TOMBSTONE), Some([b't', 1..=255]))
 }
 
 #[cfg(test)]
@@ -53,5 +70,7 @@ mod tests {
         let deleting = || FieldTable::from([(KEY, Value::from(7)), (TOMBSTONE, Value::Bool(true))]);
         assert_eq!(key_of("x", deleting(), ""), [(Some(b"7".into()), true)]);
         assert_eq!(key_of("", deleting(), "body"), [(Some(b"7".into()), false)]);
+        assert_eq!(key_of("x", FieldTable::from([(KEY, Value::Bool(true))]), ""), [(Some(b"true".into()), false)]);
+        assert_eq!(key_of("x", FieldTable::from([(KEY, Value::Void)]), ""), [(None, false)]);
     }
 }

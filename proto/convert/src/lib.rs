@@ -17,7 +17,7 @@ mod original;
 pub mod select;
 pub mod stomp;
 pub mod stored;
-mod stream;
+pub mod stream;
 
 pub use codec::CODEC;
 pub use incoming::{Incoming, Metadata};

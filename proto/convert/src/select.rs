@@ -40,10 +40,12 @@ pub fn evaluate(selector: &Selector, message: &Message, now: u64, steps: &mut us
             *steps += small_size(message.body.len()) / BYTES_PER_STEP;
             true
         }
-        _ if message.envelope.is_batch() => batch::split(message).ok().is_none_or(|all| {
-            *steps += all.iter().map(|(_, message)| message.weight()).sum::<usize>() / BYTES_PER_STEP;
-            all.iter().any(|(_, message)| evaluate(selector, message, now, steps))
-        }),
+        _ if message.envelope.is_batch() => {
+            batch::messages(message).collect::<Result<Vec<_>, _>>().ok().is_none_or(|all| {
+                *steps += all.iter().map(|(_, message)| message.weight()).sum::<usize>() / BYTES_PER_STEP;
+                all.iter().any(|(_, message)| evaluate(selector, message, now, steps))
+            })
+        }
         Format::AMQP_10 => {
             let sections = Sections::parse(&message.body).unwrap_or_default();
             let searched = message.body.len() - sections.body.len() + message.properties.len();

@@ -1,6 +1,8 @@
 //! The compression codecs of record batches, with a limit on the decompressed size.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Cursor, Read, Write};
+
+use bytes::Bytes;
 
 /// A compression codec.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,6 +78,25 @@ impl Compression {
             Ok(false) => Err(DecompressError::TooLarge(limit)),
             Err(error) => Err(DecompressError::Corrupt(self, error.to_string())),
         }
+    }
+
+    /// Decompresses `data` as it is read, and ends after `limit` bytes. Snappy has no incremental decoder for its blocks,
+    /// but expands at most 22 times.
+    ///
+    /// # Errors
+    /// As [`Self::decompress`]. Most errors are only found by reading.
+    pub fn reader(self, data: Bytes, limit: usize) -> Result<impl Read + Send + Sync + use<>, DecompressError> {
+        let reader: Box<dyn Read + Send + Sync> = match self {
+            Self::None => Box::new(Cursor::new(data)),
+            Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(Cursor::new(data))),
+            Self::Snappy => Box::new(Cursor::new(self.decompress(&data, limit)?)),
+            Self::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(Cursor::new(data))),
+            Self::Zstd => Box::new(
+                zstd::Decoder::with_buffer(Cursor::new(data))
+                    .map_err(|error| DecompressError::Corrupt(self, error.to_string()))?,
+            ),
+        };
+        Ok(reader.take(limit as u64))
     }
 
     /// Compresses `data` quickly, in a form that all Kafka clients read.

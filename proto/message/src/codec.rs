@@ -43,10 +43,16 @@ pub trait Codec: Debug + Sync + 'static {
     /// The batch cannot be decoded.
     fn visit_keys(&self, message: &Message, visit: VisitKey<'_>) -> Result<(), Malformed>;
 
+    /// The distance of the last record from the first offset. It can be before the last offset if key compaction has
+    /// removed records.
+    fn last_record(&self, message: &Message) -> u32 {
+        message.envelope.span() - 1
+    }
+
     /// The body of a batch with only the records that `keep` selects by their distance from the first offset. The
     /// records keep their offsets.
     ///
     /// # Errors
-    /// The batch cannot be decoded.
+    /// The batch cannot be decoded, or too much of it would remain to rewrite it.
     fn retain_records(&self, message: &Message, keep: &dyn Fn(u32) -> bool) -> Result<Bytes, Malformed>;
 }

@@ -82,6 +82,8 @@ pub struct Annotations {
     /// Set if a former active site hands the message over. It then supersedes no record of a compacted stream that was
     /// written since the takeover.
     pub is_late: bool,
+    /// Set if an AMQP 1.0 client has published the message. Stream clients use the same format, but no exchange.
+    pub is_routed: bool,
     /// Removed by the queue's leader before it stores the message.
     pub sender: Sender,
 }
@@ -134,6 +136,8 @@ const SPECIAL: u8 = 1;
 const BATCH: u8 = 2;
 const TIMED: u8 = 4;
 const TRANSACTIONAL: u8 = 8;
+const ROUTED: u8 = 16;
+const SKIPS: u8 = 32;
 /// The length of the format and the marks.
 const HEAD: usize = 2;
 
@@ -146,6 +150,7 @@ mod tag {
     pub(super) const TIMESTAMP: u8 = 6;
     pub(super) const MAX_TIMESTAMP: u8 = 7;
     pub(super) const TRANSACTION: u8 = 8;
+    pub(super) const SKIPPED: u8 = 9;
     pub(super) const DELAY: u8 = 32;
     pub(super) const SCHEDULE: u8 = 33;
     pub(super) const DEDUPLICATION_VALUE: u8 = 34;
@@ -187,6 +192,7 @@ impl Envelope {
             delivery_time,
             client,
             is_late,
+            is_routed,
             sender,
         } = annotations;
         // Quorum queues deliver priorities above 4 first, without any argument.
@@ -195,7 +201,8 @@ impl Envelope {
         let marks = (u8::from(is_special) * SPECIAL)
             | (u8::from(batch.is_some()) * BATCH)
             | (u8::from(max_timestamp.is_some()) * TIMED)
-            | (u8::from(transaction.is_some()) * TRANSACTIONAL);
+            | (u8::from(transaction.is_some()) * TRANSACTIONAL)
+            | (u8::from(*is_routed) * ROUTED);
         scratch.put_slice(&[format.0, marks]);
         for (tag, number) in [
             (tag::BATCH, batch.map(u64::from)),
@@ -394,6 +401,33 @@ impl EncodedEnvelope {
         transaction(marked(&self.0, TRANSACTIONAL, tag::TRANSACTION)?)
     }
 
+    /// Decodes only [`Annotations::is_routed`].
+    #[inline]
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.0.get(1).is_some_and(|marks| marks & ROUTED != 0)
+    }
+
+    /// The number of offsets at the start of a batch that its reader must not receive, because they are deleted or precede
+    /// the reader's position. Only a reader's copy of a batch has this field; see [`crate::Message::skip_to`].
+    #[inline]
+    #[must_use]
+    pub fn skipped(&self) -> u32 {
+        marked(&self.0, SKIPS, tag::SKIPPED).and_then(number).unwrap_or(0)
+    }
+
+    /// Raises [`Self::skipped`]. The new field comes first, and so hides an earlier one.
+    #[cold]
+    pub(crate) fn skip(&mut self, count: u32) {
+        let Some((&[format, marks], rest)) = self.0.split_first_chunk().filter(|_| count > self.skipped()) else {
+            return;
+        };
+        let mut out = BytesMut::from(&[format, marks | SKIPS][..]);
+        put_field(&mut out, tag::SKIPPED, &[count.into()], &[]);
+        out.put_slice(rest);
+        self.0 = out.freeze();
+    }
+
     #[inline]
     pub(crate) fn span(&self) -> u32 {
         span(&self.0)
@@ -404,6 +438,7 @@ impl EncodedEnvelope {
     pub fn decode(&self) -> Option<Envelope> {
         let mut envelope = Envelope { format: Format(*self.0.first()?), ..Envelope::default() };
         let annotations = &mut envelope.annotations;
+        annotations.is_routed = self.is_routed();
         for (_, tag, value) in fields(&self.0) {
             let bytes = || Some(self.0.slice_ref(value));
             match tag {

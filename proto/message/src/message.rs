@@ -96,6 +96,15 @@ impl Message {
         self.envelope.span().into()
     }
 
+    /// Hides the messages before the offset `from` from the reader of this copy of a batch, which begins at `offset`. The
+    /// body is not touched.
+    #[inline]
+    pub fn skip_to(&mut self, offset: u64, from: u64) {
+        if from > offset && self.envelope.is_batch() {
+            self.envelope.skip((from - offset).min(self.span()) as u32);
+        }
+    }
+
     /// Whether both have the same exchange and routing key.
     #[inline]
     #[must_use]
@@ -130,6 +139,16 @@ pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn skipping_only_advances_and_keeps_the_other_fields() {
+        let envelope = Envelope { batch: Some(10), max_timestamp: Some(5), ..Envelope::default() };
+        let mut batch = Message { envelope: envelope.encode(), ..Message::default() };
+        for (from, skipped) in [(90, 0), (103, 3), (102, 3), (107, 7), (200, 10)] {
+            batch.skip_to(100, from);
+            assert_eq!((batch.envelope.skipped(), batch.span(), &batch.envelope()), (skipped, 10, &envelope));
+        }
+    }
 
     #[test]
     fn a_detached_message_shares_only_a_large_body() {

@@ -145,12 +145,20 @@ pub struct StreamFilter {
     pub match_unfiltered: bool,
 }
 
+impl StreamFilter {
+    /// Whether a message with this filter value is wanted.
+    #[must_use]
+    pub fn accepts(&self, value: Option<&Bytes>) -> bool {
+        value.map_or(self.match_unfiltered, |value| self.values.contains(value))
+    }
+}
+
 /// `x-stream-offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReadFrom {
     /// The oldest retained message.
     First,
-    /// The newest message.
+    /// The newest message or batch that is neither a transaction marker nor aborted.
     Last,
     /// The next message to be published.
     Next,

@@ -19,7 +19,7 @@ pub struct Fetch {
     pub wait_ms: u32,
     /// Which messages of transactions are returned.
     pub isolation: Isolation,
-    /// Set to return only some of the messages.
+    /// Set to return only the matching messages, and the batches that may contain one.
     pub filter: Option<Box<StreamFilter>>,
 }
 
@@ -38,7 +38,7 @@ pub enum Start {
     First,
     /// The newest message that the isolation allows.
     Last,
-    /// The position after the message that `Last` selects.
+    /// The position after all messages that the isolation allows.
     Next,
     /// This offset, which must be within the [`Bounds`].
     Offset(Offset),

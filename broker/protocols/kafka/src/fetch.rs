@@ -199,16 +199,25 @@ impl Fetching {
                 return;
             }
             let timestamp = stored.timestamp().cast_signed();
-            let (offset, message) = (stored.offset.0, stored.message);
+            let (offset, mut message) = (stored.offset.0, stored.message);
+            if message.envelope.format() == Format::STREAM_BATCH {
+                // A large batch is converted in parts, and this fetch may continue one.
+                message.skip_to(offset, cursor.next);
+            }
             let mut push = |message| cursor.served.push(offset, timestamp, message, &mut self.scratch);
             let pushed = match message.envelope.format() {
                 Format::STREAM_BATCH => heavy::unpack(&message, || push(message.clone())),
                 _ => push(message),
             };
-            if let (Err(error), Some(stream)) = (pushed, &cursor.stream) {
-                stream.report_skipped(stored.offset, "a Kafka fetch", error);
-            }
             self.size += cursor.served.size() - before;
+            match (pushed, &cursor.stream) {
+                (Ok(Some(_)), _) => {
+                    cursor.is_full = true;
+                    return;
+                }
+                (Err(error), Some(stream)) => stream.report_skipped(stored.offset, "a Kafka fetch", error),
+                _ => {}
+            }
         }
         cursor.is_full |= cursor.served.size() >= cursor.max_bytes;
         cursor.next = cursor.next.max(fetched.next.0);

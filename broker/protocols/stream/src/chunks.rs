@@ -1,12 +1,12 @@
-//! Cuts fetched messages into chunks. Messages of the stream protocol are sent as they are stored, and all others are
-//! converted to AMQP 1.0.
+//! Cuts fetched messages into chunks. Messages and whole batches of the stream protocol are sent as they are stored, and
+//! all others are converted to AMQP 1.0.
 
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use warren_client_layer::streams::Stored;
-use warren_convert::{amqp10, batch};
-use warren_message::{Envelope, Format, Malformed, Message};
+use warren_client_layer::streams::{Selection, Stored, StreamFilter, Unpacker};
+use warren_convert::stream::{encode, is_native};
+use warren_message::{Format, Malformed, Message};
 use warren_replication::types::Offset;
 use warren_stream::entry::MESSAGE_HEADER;
 use warren_stream::{ChunkHeader, ChunkPart, Output};
@@ -15,12 +15,10 @@ use warren_stream::{ChunkHeader, ChunkPart, Output};
 #[derive(Debug, Default)]
 pub(crate) struct Chunks {
     messages: VecDeque<Stored>,
+    selection: Selection,
+    /// Set while the first batch in `messages` that is not native is unpacked in part.
+    unpacker: Option<Unpacker>,
     scratch: BytesMut,
-}
-
-/// Whether a chunk can contain the message's body as it is.
-fn is_native(message: &Message) -> bool {
-    matches!(message.envelope.format(), Format::AMQP_10 | Format::STREAM_BATCH)
 }
 
 /// The number of chunk entries in a native message.
@@ -30,13 +28,17 @@ fn entries(message: &Message) -> u64 {
 }
 
 impl Chunks {
+    pub(crate) fn new(filter: Option<Box<StreamFilter>>) -> Self {
+        Self { selection: Selection { filter, selector: None }, ..Self::default() }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
     /// Replaces the messages.
     pub(crate) fn fill(&mut self, messages: Vec<Stored>) {
-        (self.messages, self.scratch) = (messages.into(), BytesMut::new());
+        (self.messages, self.unpacker, self.scratch) = (messages.into(), None, BytesMut::new());
     }
 
     /// Writes the next chunk, if there is one. A chunk's messages have consecutive offsets and the same time, and its
@@ -50,12 +52,12 @@ impl Chunks {
         max_bytes: usize,
         skipped: impl Fn(Offset, Malformed),
     ) -> Option<ChunkHeader> {
-        self.split_first(skipped);
+        self.unpack_first(skipped);
         let &Stored { offset, time, .. } = self.messages.front()?;
         let (mut count, mut total, mut bytes, mut next) = (0, 0, 0, offset);
         for stored in &mut self.messages {
             let is_foreign = !is_native(&stored.message);
-            if stored.offset != next || stored.time != time || (is_foreign && is_batch(&stored.message)) {
+            if stored.offset != next || stored.time != time || (is_foreign && stored.message.envelope.is_batch()) {
                 break;
             }
             if is_foreign {
@@ -78,35 +80,35 @@ impl Chunks {
         Some(header)
     }
 
-    /// Replaces a leading batch of another protocol by its messages. Only one batch is decompressed at a time.
-    fn split_first(&mut self, skipped: impl Fn(Offset, Malformed)) {
-        let is_foreign_batch = |stored: &mut Stored| !is_native(&stored.message) && is_batch(&stored.message);
-        while let Some(Stored { offset, time, message }) = self.messages.pop_front_if(is_foreign_batch) {
-            let parts = warren_broker::heavy::unpack(&message, || batch::split(&message))
-                .map_err(|error| skipped(offset, error));
-            for (delta, message) in parts.unwrap_or_default().into_iter().rev() {
-                self.messages.push_front(Stored { offset: Offset(offset.0 + u64::from(delta)), time, message });
+    /// Puts the next part of a leading batch before it, unless the batch is native, and removes the batch after its last part.
+    fn unpack_first(&mut self, skipped: impl Fn(Offset, Malformed)) {
+        while let Some(batch) =
+            self.messages.front().filter(|it| it.message.envelope.is_batch() && !is_native(&it.message))
+        {
+            let unpacker = self.unpacker.get_or_insert_with(|| Unpacker::new(batch.offset, batch.message.clone()));
+            let (time, part) = (batch.time, unpacker.next_part(&self.selection, &skipped));
+            if self.unpacker.take_if(|unpacker| unpacker.is_done()).is_some() {
+                self.messages.pop_front();
             }
+            part.into_iter()
+                .rev()
+                .for_each(|(offset, message)| self.messages.push_front(Stored { offset, time, message }));
         }
     }
 }
 
-fn is_batch(message: &Message) -> bool {
-    message.envelope.is_batch()
-}
-
-/// Converts a single message to AMQP 1.0, by way of the form in which AMQP 0-9-1 clients see it.
+/// Makes a single message native. Formats other than AMQP 1.0 are converted by way of their AMQP 0-9-1 form.
 fn convert(message: &mut Message, scratch: &mut BytesMut) {
-    warren_broker::delivery::prepare(message, None, scratch);
-    scratch.reserve(message.weight() + 128);
-    amqp10::encode_from_091(message, scratch);
-    let body = scratch.split().freeze();
-    let envelope = Envelope { format: Format::AMQP_10, ..Envelope::default() }.encode_into(scratch);
-    *message = Message { envelope, body, ..Message::default() };
+    if message.envelope.format() != Format::AMQP_10 {
+        warren_broker::delivery::prepare(message, None, scratch);
+    }
+    *message = encode(std::mem::take(message), scratch);
 }
 
 #[cfg(test)]
 mod tests {
+    use warren_message::Envelope;
+
     use super::*;
 
     #[test]

@@ -106,17 +106,25 @@ impl Record {
     }
 }
 
-/// The records that a Kafka fetch returns for a stored message, each set with its base offset; `None` if the message is
-/// unreadable.
-pub(crate) fn decode(stored: &Stored) -> Option<Vec<(u64, RecordSet)>> {
+/// The records that a Kafka fetch returns for a stored message.
+pub(crate) struct Decoded {
+    /// Each with its base offset.
+    pub(crate) sets: Vec<(u64, RecordSet)>,
+    /// The offset at which a large batch continues.
+    pub(crate) rest: Option<u64>,
+}
+
+/// `None` if the message is unreadable.
+pub(crate) fn decode(stored: &Stored) -> Option<Decoded> {
     let (offset, mut served) = (stored.offset.0, Served::new(stored.offset.0));
-    served.push(offset, stored.timestamp().cast_signed(), stored.message.clone(), &mut BytesMut::new()).ok()?;
+    let rest =
+        served.push(offset, stored.timestamp().cast_signed(), stored.message.clone(), &mut BytesMut::new()).ok()?;
     let (mut bytes, mut sets) = (Bytes::from(served.finish(offset).0.concat()), Vec::new());
     while !bytes.is_empty() {
         let batch = Batch::split(&mut bytes).ok()?;
         sets.push((batch.base_offset().cast_unsigned(), batch.records().ok()?));
     }
-    Some(sets)
+    Some(Decoded { sets, rest })
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use warren_broker::heavy;
 use warren_client_layer::streams::{Fetch, Fetched, Offset, Start, Stored, Stream, StreamError, Streams, Verb};
 
-use crate::record::{Record, decode};
+use crate::record::{Decoded, Record, decode};
 
 /// The limits on the work of one request. They are checked between batches, so every request makes progress.
 const MAX_SCANNED_RECORDS: u64 = 100_000;
@@ -222,7 +222,7 @@ impl<'a> Scan<'a> {
         // The end is fixed, so that a busy partition does not keep the search from the following ones.
         let end = bounds.stable.0;
         while next < end {
-            let fetched = match fetch(stream, Start::Offset(Offset(next)), max_bytes).await {
+            let mut fetched = match fetch(stream, Start::Offset(Offset(next)), max_bytes).await {
                 // Retention has overtaken the search.
                 Err(StreamError::OutOfRange(bounds)) if bounds.first.0 > next => {
                     Fetched { next: bounds.first, bounds, ..Fetched::default() }
@@ -230,10 +230,9 @@ impl<'a> Scan<'a> {
                 Err(StreamError::OutOfRange(_)) => return Err(StreamError::Unavailable),
                 result => result?,
             };
-            // A batch is returned in full, even if its first records have been deleted.
-            let from = next.max(fetched.bounds.first.0);
-            for stored in fetched.messages.iter().take_while(|stored| stored.offset.0 < end) {
-                let flow = heavy::unpack(&stored.message, || self.examine(partition, stored, from));
+            for stored in fetched.messages.iter_mut().take_while(|stored| stored.offset.0 < end) {
+                stored.message.skip_to(stored.offset.0, next);
+                let flow = heavy::unpack(&stored.message, || self.examine(partition, stored));
                 let flow = if flow.is_break() { flow } else { self.proceed(stored.end().0, end) };
                 if flow.is_break() {
                     return Ok(flow);
@@ -259,10 +258,11 @@ impl<'a> Scan<'a> {
         self.limit().filter(|_| next < end).map_or(ControlFlow::Continue(()), |it| ControlFlow::Break((it, Some(next))))
     }
 
-    /// Collects the matching records of a message or batch that have at least the offset `from`.
-    fn examine(&mut self, partition: usize, stored: &Stored, from: u64) -> Flow {
+    /// Collects the matching records of a message or batch.
+    fn examine(&mut self, partition: usize, stored: &Stored) -> Flow {
+        let from = stored.offset.0 + u64::from(stored.message.envelope.skipped());
         self.scanned_bytes += stored.message.weight();
-        let Some(sets) = decode(stored) else { return self.skip(partition, stored) };
+        let Some(Decoded { sets, rest }) = decode(stored) else { return self.skip(partition, stored) };
         let time = if let Begin::Time(time) = self.search.begin { Some(time) } else { None };
         let mut decoded_bytes = 0;
         for (base, set) in &sets {
@@ -288,7 +288,9 @@ impl<'a> Scan<'a> {
         }
         // A compressed batch costs its decompressed size.
         self.scanned_bytes += decoded_bytes.saturating_sub(stored.message.weight());
-        ControlFlow::Continue(())
+        rest.map_or(ControlFlow::Continue(()), |rest| {
+            ControlFlow::Break((self.full().unwrap_or(Stop::ScanLimit), Some(rest)))
+        })
     }
 
     fn skip(&mut self, partition: usize, stored: &Stored) -> Flow {

@@ -95,6 +95,7 @@ impl Incoming for Amqp10Publish<'_> {
         }
         let mut envelope = envelope(source, sections, &view);
         envelope.annotations.client = topic_client;
+        envelope.annotations.is_routed = true;
         Message {
             exchange: exchange.into_bytes(),
             routing_key: routing_key.into_bytes(),

@@ -42,7 +42,7 @@ fn data(message: &Message) -> Result<Option<Batch>, Malformed> {
     Ok(Some(Batch::parse(message.body.clone()).map_err(malformed)?).filter(|batch| !batch.is_control()))
 }
 
-/// See [`crate::batch::split`].
+/// See [`crate::batch::messages`].
 pub(crate) fn split(message: &Message) -> Result<Vec<(u32, Message)>, Malformed> {
     let Some(batch) = data(message)? else { return Ok(Vec::new()) };
     let records = batch.records().map_err(malformed)?;

@@ -1,14 +1,12 @@
 //! Converts between one record and one AMQP 0-9-1 message.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_kafka::batch::{Builder, Record, RecordSet};
 use warren_message::Message;
 
 use crate::headers::as_bytes;
-use crate::keys::{KEY, TOMBSTONE};
+use crate::keys::{self, KEY, TOMBSTONE};
 
 /// The header that counts the headers that did not fit.
 const DROPPED: &str = "x-kafka-dropped-headers";
@@ -46,7 +44,9 @@ pub fn to_amqp(records: &RecordSet, record: &Record<'_>) -> (Bytes, Bytes) {
     let mut builder = PropertiesBuilder { delivery_mode: Some(2), timestamp, ..PropertiesBuilder::default() };
     let (mut headers, mut room, mut dropped) = (Vec::new(), MAX_HEADERS, 0);
     let key = record.key.map(|key| (KEY.as_bytes(), Some(key)));
-    for (name, value) in key.into_iter().chain(record.headers.clone()) {
+    // A header with the name of the key would give the record another key in other protocols.
+    let own = record.headers.clone().filter(|(name, _)| key.is_none() || *name != KEY.as_bytes());
+    for (name, value) in key.into_iter().chain(own) {
         let text = value.filter(|value| value.len() <= SHORT && std::str::from_utf8(value).is_ok());
         let property =
             string_properties(&mut builder).into_iter().find(|(known, slot)| *known == name && slot.is_none());
@@ -71,17 +71,10 @@ pub fn to_amqp(records: &RecordSet, record: &Record<'_>) -> (Bytes, Bytes) {
 pub(super) fn push(batch: &mut Builder, offset_delta: u32, timestamp: i64, message: &Message) {
     let mut properties = Properties::parse(&message.properties).map(|parsed| parsed.to_builder()).unwrap_or_default();
     let fields: Vec<_> = properties.headers.iter().flat_map(FieldTable::iter).collect();
-    // The default exchange routes by the stream's name, which would be a useless key.
-    let is_keyed = !message.exchange.is_empty() && !message.routing_key.is_empty();
-    let mut key = is_keyed.then(|| Cow::Borrowed(&message.routing_key[..]));
-    let (mut value, mut headers) = (Some(&message.body[..]), Vec::new());
-    for (name, field) in &fields {
-        match as_bytes(field) {
-            Some(bytes) if name == KEY => key = bytes,
-            _ if name == TOMBSTONE && *field == Value::Bool(true) && message.body.is_empty() => value = None,
-            bytes => headers.extend(bytes.map(|bytes| (&name[..], bytes))),
-        }
-    }
+    let (key, is_tombstone) = (keys::key(message), keys::is_tombstone(message));
+    let value = (!is_tombstone).then_some(&message.body[..]);
+    let own = fields.iter().filter(|(name, _)| name != KEY && !(is_tombstone && name == TOMBSTONE));
+    let headers: Vec<_> = own.filter_map(|(name, field)| Some((&name[..], as_bytes(field)?))).collect();
     let strings = string_properties(&mut properties);
     let strings = strings.iter().filter_map(|(name, slot)| Some((*name, Some(slot.as_deref()?))));
     let headers: Vec<_> = strings.chain(headers.iter().map(|(name, bytes)| (*name, bytes.as_deref()))).collect();

@@ -11,6 +11,8 @@ use crate::{amqp091, batch};
 
 /// The largest offset delta of a batch.
 const MAX_DELTA: u64 = i32::MAX as u64;
+/// The bytes after which the conversion of one stored batch ends. The next fetch must decompress the batch again.
+const MAX_CONVERTED: usize = 16 << 20;
 
 /// The batches of one partition in a response. A stored batch is not copied. Consecutive messages of other formats are
 /// converted into one batch.
@@ -41,28 +43,35 @@ impl Served {
 
     /// Adds the next message of the stream. `timestamp` is for messages of other formats, in milliseconds since 1970.
     ///
+    /// If only a part of a large batch is added, the result is the offset of the rest, and nothing more may be added.
+    ///
     /// # Errors
-    /// The message is a batch that cannot be read. It is left out, because it would block the consumer.
+    /// The message is a batch that cannot be read. Its rest is left out, because it would block the consumer.
     pub fn push(
         &mut self,
         offset: u64,
         timestamp: i64,
         message: Message,
         scratch: &mut BytesMut,
-    ) -> Result<(), Malformed> {
+    ) -> Result<Option<u64>, Malformed> {
         if message.envelope.format() == Format::KAFKA_BATCH {
             let batch = Batch::parse(message.body).map_err(super::malformed)?;
             self.close();
             self.size += batch.as_bytes().len();
             self.records.0.extend(batch.at_offset(offset.cast_signed(), scratch));
         } else if message.envelope.is_batch() {
-            for (delta, single) in batch::split(&message)? {
+            let full = self.size() + MAX_CONVERTED;
+            for single in batch::messages(&message) {
+                let (delta, single) = single?;
+                if self.size() >= full {
+                    return Ok(Some(offset + u64::from(delta)));
+                }
                 self.convert(offset + u64::from(delta), timestamp, single);
             }
         } else {
             self.convert(offset, timestamp, message);
         }
-        Ok(())
+        Ok(None)
     }
 
     fn convert(&mut self, offset: u64, timestamp: i64, message: Message) {

@@ -29,7 +29,9 @@ fn read(records: &Records) -> Vec<Seen> {
 
 fn serve(messages: impl IntoIterator<Item = (u64, Message)>) -> Vec<Seen> {
     let mut served = Served::new(0);
-    messages.into_iter().for_each(|(offset, message)| served.push(offset, 0, message, &mut BytesMut::new()).unwrap());
+    for (offset, message) in messages {
+        assert_eq!(served.push(offset, 0, message, &mut BytesMut::new()), Ok(None));
+    }
     read(&served.finish(0))
 }
 

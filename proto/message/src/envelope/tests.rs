@@ -39,13 +39,13 @@ prop_compose! {
         (delay, schedule, deduplication_ttl, notify) in any::<(Option<u32>, Option<u32>, Option<u64>, Option<Option<u64>>)>(),
         (id, group, deduplication_value, filter_value) in (of(bytes(200)), of(bytes(9)), of(bytes(9)), of(bytes(9))),
         batch in of(1..=Envelope::MAX_BATCH),
-        (sender, (delivery_time, is_late), client) in (sender(), any::<(Option<u64>, bool)>(), of(bytes(9))),
+        (sender, (delivery_time, is_late, is_routed), client) in (sender(), any::<(Option<u64>, bool, bool)>(), of(bytes(9))),
         (max_timestamp, transaction) in (any::<Option<u64>>(), of((any::<(u64, u64)>(), 0..3u64))),
     ) -> Envelope {
         let (schedule, notify) = (schedule.map(ScheduleCommand::from_code), notify.map(|check_after| Notify { check_after }));
         let annotations = Annotations {
             delay, schedule, deduplication_value, deduplication_ttl, notify, filter_value, delivery_time, client, is_late,
-            sender,
+            is_routed, sender,
         };
         let transaction = transaction
             .and_then(|((producer, epoch), part)| Some(Transactional { producer, epoch, part: Part::from_code(part)? }));

@@ -2,20 +2,18 @@
 //! its messages, and reports the batch as written and acknowledged only once.
 
 use std::collections::VecDeque;
-use std::time::UNIX_EPOCH;
 
 use rustc_hash::FxHashMap;
-use warren_broker::heavy;
 use warren_convert::amqp091::{mark, notify};
-use warren_convert::{batch, select};
 use warren_message::{Malformed, Message};
-use warren_queue_messages::ReadFrom;
+use warren_queue_messages::{ReadFrom, Reading};
 use warren_replication::types::{Offset, QueueId};
 use warren_selector::Selector;
 
 use super::deliver::Arrival;
 use super::{Channel, Sink};
 use crate::context::Context;
+use crate::streams::{Selection, Unpacker};
 
 /// The approximate bytes of batches that a consumer may have unacknowledged. The delivery window cannot limit them,
 /// because it counts their compressed size.
@@ -30,18 +28,18 @@ pub(super) struct StreamConsumers {
 
 #[derive(Debug, Default)]
 struct StreamConsumer {
-    /// Earlier messages of its first batch are skipped.
+    /// The requested offset. Leaders of releases before 0.4.0 do not mark the earlier messages of its batch as skipped.
     from: Offset,
-    /// The leader sends a batch if any of its messages matches.
-    selector: Option<Selector>,
+    selection: Selection,
     prefetch: u32,
     unacked: u32,
     /// The number of acknowledgements that the leader does not expect, because their messages share a batch with others.
     surplus: u32,
     /// Messages and batches from the leader. The delivery window bounds them.
     stored: VecDeque<(Offset, Message)>,
-    /// The rest of the current batch.
+    /// The current batch: its next messages, which are empty only at its end, and its further parts.
     unpacked: VecDeque<(Offset, Message)>,
+    unpacker: Option<Unpacker>,
 }
 
 /// A consumer's next delivery.
@@ -57,32 +55,35 @@ impl StreamConsumer {
         !self.stored.is_empty() || !self.unpacked.is_empty()
     }
 
-    fn unpack(&mut self, first: Offset, batch: &Message) -> Result<(), Malformed> {
-        let messages = batch::split(batch)?.into_iter().map(|(nth, it)| (Offset(first.0 + u64::from(nth)), it));
-        let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-        let matches = |message: &Message| self.selector.as_ref().is_none_or(|it| select::matches(it, message, now));
-        self.unpacked.extend(messages.filter(|(offset, message)| *offset >= self.from && matches(message)));
-        Ok(())
+    /// Unpacks the next part of the current batch if the previous one has been delivered.
+    fn unpack(&mut self, skipped: impl FnOnce(Offset, Malformed)) {
+        if let Some(unpacker) = self.unpacker.as_mut().filter(|_| self.unpacked.is_empty()) {
+            self.unpacked = unpacker.next_part(&self.selection, skipped).into();
+            self.unpacker.take_if(|unpacker| unpacker.is_done());
+        }
     }
 
     /// `skipped` is called for an unreadable batch.
-    fn next(&mut self, skipped: impl FnOnce(Offset, Malformed)) -> Option<Next> {
+    fn next(&mut self, skipped: impl Fn(Offset, Malformed)) -> Option<Next> {
         if self.unacked >= self.prefetch {
             return None;
         }
         if self.unpacked.is_empty() {
-            let (first, message) = self.stored.pop_front()?;
+            let (first, mut message) = self.stored.pop_front()?;
             if !message.envelope.is_batch() {
                 self.unacked += 1;
                 return Some(Next::Message(first, message, true));
             }
-            heavy::unpack(&message, || self.unpack(first, &message)).unwrap_or_else(|error| skipped(first, error));
+            message.skip_to(first.0, self.from.0);
+            self.unpacker = Some(Unpacker::new(first, message));
+            self.unpack(&skipped);
         }
         let Some((_, message)) = self.unpacked.front() else { return Some(Next::Skipped) };
         if message.weight().saturating_mul(self.unacked as usize) > MAX_UNPACKED {
             return None;
         }
         let (offset, message) = self.unpacked.pop_front()?;
+        self.unpack(&skipped);
         self.unacked += 1;
         self.surplus += u32::from(!self.unpacked.is_empty());
         Some(Next::Message(offset, message, self.unpacked.is_empty()))
@@ -94,13 +95,14 @@ impl StreamConsumers {
         &mut self,
         number: u64,
         (queue, name): (QueueId, &str),
-        from: ReadFrom,
+        reading: &Reading,
         prefetch: u32,
         selector: Option<Selector>,
     ) {
-        let from = if let ReadFrom::Offset(offset) = from { offset } else { Offset(0) };
+        let from = if let ReadFrom::Offset(offset) = reading.from { offset } else { Offset(0) };
+        let selection = Selection { filter: reading.filter.clone(), selector };
         self.names.insert(queue, name.to_owned());
-        self.consumers.insert(number, StreamConsumer { from, selector, prefetch, ..StreamConsumer::default() });
+        self.consumers.insert(number, StreamConsumer { from, selection, prefetch, ..StreamConsumer::default() });
     }
 
     pub(super) fn remove(&mut self, number: u64) {

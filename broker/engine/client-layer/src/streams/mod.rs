@@ -11,6 +11,7 @@ mod named;
 mod port;
 mod read;
 mod subscriber;
+mod unpack;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -37,6 +38,7 @@ pub use index::{Indexed, PositionIndex};
 use port::Port;
 pub use read::Reader;
 pub use subscriber::Subscriber;
+pub use unpack::{Selection, Unpacker};
 
 /// One client's access to the streams of a virtual host. Clones share the publish budget.
 #[derive(Clone)]

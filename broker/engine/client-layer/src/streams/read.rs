@@ -23,7 +23,8 @@ pub struct Reader {
 }
 
 impl Stream {
-    /// Fetches stored messages and batches, as slices of the log. Dropping the future cancels the fetch.
+    /// Fetches stored messages and batches, as slices of the log. The first batch may begin before the requested
+    /// offset, and [skips](warren_message::Message::skip_to) its deleted messages. Dropping the future cancels the fetch.
     ///
     /// # Errors
     /// [`StreamError::OutOfRange`] if [`Start::Offset`] is outside the stream's bounds.
@@ -32,7 +33,7 @@ impl Stream {
         let make = |connection, channel, request| Local::Fetch { connection, channel, request, fetch };
         let (stream, request) = (self.clone(), self.check(Verb::Read).map(|()| self.port().ask(self.0.id, wait, make)));
         async move {
-            let fetched = match request?.answer().await {
+            let mut fetched = match request?.answer().await {
                 Some(ToChannel::Fetched { fetched, .. }) => *fetched,
                 Some(_) => return Err(stream.not_found()),
                 None => return Err(StreamError::Unavailable),
@@ -55,6 +56,9 @@ impl Stream {
             // The permission may have been revoked while the fetch waited.
             if !wait.is_zero() && !fetched.messages.is_empty() {
                 stream.check(Verb::Read)?;
+            }
+            if let Some(stored) = fetched.messages.first_mut() {
+                stored.message.skip_to(stored.offset.0, fetched.bounds.first.0);
             }
             let delivered = fetched.messages.iter().map(|stored| stored.message.span()).sum();
             stream.0.streams.count(Counters { delivered, delivered_no_ack: delivered, ..Counters::default() });

@@ -65,6 +65,8 @@ pub(crate) struct Cleaner {
     expired: Offset,
     /// When to consider a pass again.
     due: Option<Moment>,
+    /// Whether all nodes read storage format 4.
+    pub(crate) format_4: bool,
 }
 
 /// Whether every replica has all committed entries. One that catches up later might miss a tombstone.
@@ -168,7 +170,8 @@ impl Cleaner {
             // back older records.
             (self.expired, self.clean) = (expired, Clean::default());
         }
-        self.pass = Some((Arc::new(Pass::new(self.clean, self.expired, newest, replica).into()), taken));
+        let pass = Pass::new(self.clean, self.expired, newest, self.format_4, replica);
+        self.pass = Some((Arc::new(pass.into()), taken));
         self.due = None;
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use warren_message::{Codec, Message, Part};
+use warren_message::{Codec, Format, Message, Part};
 use warren_replication::keys::Key;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record::{self, Edit};
@@ -54,6 +54,8 @@ pub(super) struct Pass {
     offsets: FxHashMap<Key, Offset>,
     /// Tombstones before this offset are removed.
     expired: Offset,
+    /// Earlier releases cannot read a batch of the stream protocol from which messages were removed.
+    format_4: bool,
     outcome: Outcome,
     read: Read,
 }
@@ -91,7 +93,7 @@ fn aborted_in(entries: &[Bytes], state: &QueueState) -> BTreeSet<Offset> {
 }
 
 impl Pass {
-    pub(super) fn new(clean: Clean, expired: Offset, newest: u64, replica: &Replica) -> Self {
+    pub(super) fn new(clean: Clean, expired: Offset, newest: u64, format_4: bool, replica: &Replica) -> Self {
         Self {
             next: clean.last.index.next().max(replica.locate(bounds(replica.queue_state()).first)),
             // A record may supersede another only if it survives a crash.
@@ -102,6 +104,7 @@ impl Pass {
             has_rewritten: false,
             offsets: FxHashMap::default(),
             expired,
+            format_4,
             outcome: Outcome { clean, ..Outcome::default() },
             read: Read::default(),
         }
@@ -229,12 +232,13 @@ impl Pass {
             }
         });
         let keep = |nth| removed.binary_search(&nth).is_err();
-        let edit = read.and_then(|()| match (removed.is_empty(), has_others) {
-            (true, _) => Ok(Edit::Keep),
-            (false, false) => Ok(Edit::Remove),
-            (false, true) => codec.retain_records(message, &keep).map(Edit::ReplaceBody),
+        let edit = read.ok().and_then(|()| match (removed.is_empty(), has_others) {
+            (true, _) => Some(Edit::Keep),
+            _ if message.envelope.format() == Format::STREAM_BATCH && !self.format_4 => None,
+            (false, false) => Some(Edit::Remove),
+            (false, true) => codec.retain_records(message, &keep).map(Edit::ReplaceBody).ok(),
         });
-        edit.unwrap_or_else(|_| {
+        edit.unwrap_or_else(|| {
             // The batch may have a record that a later tombstone deletes.
             self.expired = Offset(0);
             Edit::Keep

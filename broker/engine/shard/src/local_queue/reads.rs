@@ -169,6 +169,7 @@ impl LocalQueue {
         if let (true, Some(Leading::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
             stream.compacted(turn.budget);
         }
+        cleaner.format_4 = self.rules.format_4;
         if let Some(first) =
             cleaner.next_read(turn.cluster.clock(), (rules, settings), &copy.replica, &mut turn.reads.cleaner)
         {

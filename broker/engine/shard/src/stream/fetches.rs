@@ -7,6 +7,7 @@ use warren_queue_messages::{Bounds, Fetch, Fetched, Isolation, Start, Stored, To
 use warren_replication::replica::Replica;
 use warren_replication::types::{Moment, Offset, Process};
 
+use super::last::Last;
 use super::searches::{Searcher, Searches, Target};
 use super::{bounds, filter};
 use crate::leading::Outboxes;
@@ -159,6 +160,9 @@ impl Open {
         let next = match (self.next, self.fetch.from) {
             (Some(next), _) => next,
             (None, Start::First) => 0,
+            (None, Start::Last) if self.fetch.isolation == Isolation::Visible && bounds.first.0 < limit => {
+                return Step::Search(Target::Last(Last::message(limit)));
+            }
             (None, Start::Last) => limit.saturating_sub(1),
             (None, Start::Next) => limit,
             (None, Start::Offset(next)) if (bounds.first..=bounds.end).contains(&next) => next.0,

@@ -1,16 +1,18 @@
-//! Selects the messages that a reader gets. The leader compares each message with a stream filter, so there are no
-//! false positives, and messages that do not match use neither the network nor the consumer's prefetch.
+//! Selects the messages that a reader gets. The leader compares each envelope with a stream filter, so messages that do
+//! not match use neither the network nor the consumer's prefetch.
 
-use warren_message::{Message, Part};
+use warren_message::{Format, Message, Part};
 use warren_queue_messages::{Stored, StreamFilter};
 use warren_replication::queue_state::QueueState;
 use warren_replication::types::Offset;
 
-/// Whether a consumer with this filter gets the message.
+/// Whether a consumer with this filter gets the message. Each record of a Kafka batch has its own filter value, so the
+/// consumer's node applies the filter when it unpacks the batch.
 pub(super) fn matches(filter: Option<&StreamFilter>, message: &Message) -> bool {
-    let Some(filter) = filter else { return true };
-    let value = message.envelope().annotations.filter_value;
-    value.map_or(filter.match_unfiltered, |value| filter.values.contains(&value))
+    filter.is_none_or(|filter| {
+        message.envelope.format() == Format::KAFKA_BATCH
+            || filter.accepts(message.envelope().annotations.filter_value.as_ref())
+    })
 }
 
 /// The producer and first offset of the message's transaction, if the message is data and that was aborted.

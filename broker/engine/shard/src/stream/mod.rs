@@ -7,11 +7,13 @@
 //! - `fetches` answers single reads, and `serving` delivers to consumers
 //! - `subscribers` elects the single active consumers among those that fetch
 //! - `filter` selects the messages that a reader gets
+//! - `last` finds the newest message that readers see
 //! - `retention` removes the messages that exceed the limits
 //! - `late` keeps the records of a former active site from superseding newer ones
 
 mod fetches;
 mod filter;
+mod last;
 mod late;
 mod retention;
 mod searches;
@@ -43,6 +45,7 @@ use crate::settings::Settings;
 use crate::wakeup::Wakeup;
 use crate::{dedup_keys, standby};
 use fetches::Fetches;
+use last::Last;
 use late::{Late, Publish, is_late};
 use retention::{Expiry, RETENTION_INTERVAL};
 use searches::{Searcher, Searches, Target};
@@ -293,28 +296,29 @@ impl Stream {
         }
         let (first, end) = (first(replica.queue_state()), readers.end());
         let next = match from {
-            ReadFrom::First => Some(first),
-            ReadFrom::Last => Some(end.saturating_sub(1).max(first)),
-            ReadFrom::Next => Some(end),
-            ReadFrom::Offset(offset) => Some(offset.0.max(first)),
-            ReadFrom::Time(_) => None,
+            ReadFrom::First => Ok(first),
+            ReadFrom::Last if first < end => Err(Target::Last(Last::batch(end))),
+            ReadFrom::Last | ReadFrom::Next => Ok(end),
+            ReadFrom::Offset(offset) => Ok(offset.0.max(first)),
+            ReadFrom::Time(time) => Err(Target::Appended(time)),
         };
         self.searches.forget(Searcher::Reader(spec.key));
-        readers.attach(spec.key, next, spec.prefetch, unacked);
+        readers.attach(spec.key, next.ok(), spec.prefetch, unacked);
         if let Some(flow) = &spec.flow {
             readers.grant(&spec.key, 0, flow.credit);
             self.common.drains.update(spec.key, flow);
         }
-        match (from, next) {
-            (ReadFrom::Time(time), _) => {
-                // The page that has the position need not be large.
-                self.searches.start(Searcher::Reader(spec.key), Target::Appended(time), 1 << 16, &self.pages, replica);
-            }
-            (ReadFrom::Offset(_), _) | (_, None) => {}
-            // Sends the position to the entry node, so that the next leader can resume there even if this node fails
-            // before the first delivery.
-            (_, Some(next)) => _ = self.common.outboxes.to(spec.key.process).read(spec.key, next, Vec::new()),
+        if let Err(target) = next {
+            // The page that has the position need not be large.
+            self.searches.start(Searcher::Reader(spec.key), target, 1 << 16, &self.pages, replica);
         }
+        // Sends the position to the entry node, so that the next leader can resume there even if this node fails before
+        // the first delivery. Until the last batch is found, the last offset ensures that no later message is missed.
+        let position = match (from, next) {
+            (ReadFrom::Offset(_) | ReadFrom::Time(_), _) => return,
+            (_, next) => next.unwrap_or(end.saturating_sub(1)),
+        };
+        self.common.outboxes.to(spec.key.process).read(spec.key, position, Vec::new());
     }
 
     /// An entry is committed.

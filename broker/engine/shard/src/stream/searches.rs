@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use warren_message::Codec;
 use warren_queue_messages::{ConsumerKey, Stored};
 use warren_replication::record::Entry;
 use warren_replication::replica::Replica;
@@ -14,6 +15,7 @@ use warren_replication::types::{Index, Offset};
 
 use super::bounds;
 use super::fetches::FetchKey;
+use super::last::{Last, Scanned};
 use crate::pages::{Page, Pages};
 
 /// The maximum number of concurrent reads per stream.
@@ -34,19 +36,20 @@ pub(super) enum Searcher {
     Retention,
 }
 
-/// The message that a search looks for: the first one with at least this value.
+/// The message that a search looks for: the first one with at least this value, or the newest visible one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Offset(u64),
     Appended(u64),
     Timestamp(u64),
+    Last(Last),
 }
 
 impl Target {
     /// Whether no entry before this one has the message.
     fn is_from(self, entry: &Entry) -> bool {
         match self {
-            Self::Offset(offset) => entry.first_offset.0 <= offset,
+            Self::Offset(offset) | Self::Last(Last { from: offset, .. }) => entry.first_offset.0 <= offset,
             Self::Appended(time) => entry.time < time,
             Self::Timestamp(time) => entry.max_timestamp() < time,
         }
@@ -55,7 +58,7 @@ impl Target {
     /// Where reading begins, if that is in the page. `first` is the oldest retained offset.
     fn find(self, page: &Page, first: u64) -> Option<u64> {
         let is_wanted = |stored: &&Stored| match self {
-            Self::Offset(_) => true,
+            Self::Offset(_) | Self::Last(_) => true,
             Self::Appended(time) => stored.time >= time,
             Self::Timestamp(time) => stored.timestamp() >= time,
         };
@@ -99,6 +102,7 @@ impl Searches {
             Target::Offset(offset) => {
                 pages.entry_after(offset).map_or_else(|| replica.around(Offset(offset)), |index| index..index)
             }
+            Target::Last(last) => replica.around(Offset(last.from)),
             Target::Appended(time) => replica.around_time(time),
             Target::Timestamp(_) => replica.locate(bounds(replica.queue_state()).first)..replica.commit().next(),
         };
@@ -148,6 +152,7 @@ impl Searches {
         request: u64,
         entries: &[Bytes],
         replica: &Replica,
+        codec: &dyn Codec,
         mut found: impl FnMut(Searcher, Target, u64),
     ) -> Option<Page> {
         let Read { first, is_probe, searches } = self.reads.remove(&request)?;
@@ -165,11 +170,23 @@ impl Searches {
         }
         let (page, bounds) = (Page::of(entries, replica.commit()), bounds(replica.queue_state()));
         let then = page.as_ref().map_or(first, |page| page.then);
-        for search in searches {
-            let at_end = (then > replica.commit()).then_some(bounds.end.0);
-            match page.as_ref().and_then(|page| search.target.find(page, bounds.first.0)).or(at_end) {
+        let at_end = (then > replica.commit()).then_some(bounds.end.0);
+        for mut search in searches {
+            search.among = then..then;
+            let offset = match &mut search.target {
+                Target::Last(last) => match last.scan(page.as_ref(), at_end.is_some(), replica.queue_state(), codec) {
+                    Scanned::Found(offset) => Some(offset),
+                    Scanned::Continues => None,
+                    Scanned::Restarts => {
+                        search.among = replica.around(Offset(last.from));
+                        None
+                    }
+                },
+                target => page.as_ref().and_then(|page| target.find(page, bounds.first.0)).or(at_end),
+            };
+            match offset {
                 Some(offset) => found(search.by, search.target, offset),
-                None => self.waiting.push_back(Search { among: then..then, ..search }),
+                None => self.waiting.push_back(search),
             }
         }
         page

@@ -20,15 +20,15 @@ impl Stream {
         let (Some(readers), state) = (&mut self.readers, replica.queue_state()) else { return };
         let mut allowance = Allowance::new(settings.scan_steps);
         while let Some(turn) = readers.turn() {
-            let (next, limit) = (turn.next.max(first(state)), readers.end());
-            if next >= limit {
-                readers.sent(&turn.key, std::iter::empty(), next, false);
+            let (from, limit) = (turn.next.max(first(state)), readers.end());
+            if from >= limit {
+                readers.sent(&turn.key, std::iter::empty(), from, false);
                 continue;
             }
-            let Some((page, end)) = self.pages.from(next) else {
-                readers.sent(&turn.key, std::iter::empty(), next, true);
+            let Some((page, end)) = self.pages.from(from) else {
+                readers.sent(&turn.key, std::iter::empty(), from, true);
                 let by = Searcher::Reader(turn.key);
-                self.searches.start(by, Target::Offset(next), settings.read_bytes, &self.pages, replica);
+                self.searches.start(by, Target::Offset(from), settings.read_bytes, &self.pages, replica);
                 continue;
             };
             let (values, selector) =
@@ -38,7 +38,7 @@ impl Stream {
             for stored in page.iter().take_while(|stored| stored.offset.0 < limit) {
                 is_postponed = selector.is_some() && allowance.is_spent();
                 if messages.len() >= turn.messages || bytes >= turn.bytes || is_postponed {
-                    next = stored.offset.0.max(turn.next);
+                    next = stored.offset.0.max(from);
                     break;
                 }
                 if filter::is_visible(state, stored)
@@ -47,7 +47,9 @@ impl Stream {
                 {
                     bytes += stored.message.weight() as u64;
                     self.common.totals.delivered += stored.message.span();
-                    messages.push((stored.offset, stored.message.clone()));
+                    let mut message = stored.message.clone();
+                    message.skip_to(stored.offset.0, from);
+                    messages.push((stored.offset, message));
                 }
             }
             readers.sent(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, is_postponed);
@@ -92,16 +94,18 @@ impl Stream {
     ) {
         let Some(readers) = &mut self.readers else { return };
         let mut unexpired = None;
-        let page = self.searches.answered(request, entries, replica, |by, target, offset| match (by, target) {
-            (Searcher::Reader(key), Target::Offset(_)) => readers.fetched(&key, offset),
-            (Searcher::Reader(key), _) => {
-                readers.found(&key, offset);
-                self.common.outboxes.to(key.process).read(key, offset, Vec::new());
+        let page = self.searches.answered(request, entries, replica, settings.codec, |by, target, offset| {
+            match (by, target) {
+                (Searcher::Reader(key), Target::Offset(_)) => readers.fetched(&key, offset),
+                (Searcher::Reader(key), _) => {
+                    readers.found(&key, offset);
+                    self.common.outboxes.to(key.process).read(key, offset, Vec::new());
+                }
+                (Searcher::Fetch(key), _) => self.fetches.found(key, offset),
+                (Searcher::ReadAhead, _) => {}
+                (Searcher::Late, _) => self.late.iter_mut().for_each(|late| late.found(offset)),
+                (Searcher::Retention, _) => unexpired = Some(offset),
             }
-            (Searcher::Fetch(key), _) => self.fetches.found(key, offset),
-            (Searcher::ReadAhead, _) => {}
-            (Searcher::Late, _) => self.late.iter_mut().for_each(|late| late.found(offset)),
-            (Searcher::Retention, _) => unexpired = Some(offset),
         });
         if let (Some(offset), Some(expiry)) = (unexpired, &mut self.expiry) {
             let found = page.iter().flat_map(|page| &page.messages).find(|stored| stored.end().0 > offset);

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use tracing::debug;
+use tracing::{debug, warn};
 use warren_catalog::Verb;
 use warren_client_layer::report::PublisherReport;
 use warren_client_layer::streams::{Stream, StreamError};
+use warren_message::Malformed;
 use warren_replication::types::Offset;
 use warren_stream::{Code, Output, Publish};
 
@@ -131,7 +132,14 @@ impl Session {
         for published in publish.entries() {
             let entry = published.entry;
             let stored = if entry.sub_batch.is_some() { entry.encoded } else { entry.data };
-            if stored.len() as u64 > max_size {
+            let checked = match stored.len() as u64 > max_size {
+                true => Err(Malformed("the message exceeds amqp.max-message-size")),
+                false => warren_convert::stream::check(&entry),
+            };
+            if let Err(error) = checked {
+                if publisher.report.errored == 0 {
+                    warn!(stream = publisher.stream.name(), %error, "refusing a publish; further errors of this publisher are only counted");
+                }
                 publisher.report.errored += 1;
                 out.publish_error(id, [published.publishing_id], Code::PreconditionFailed);
                 continue;

@@ -2,7 +2,7 @@
 
 use tracing::warn;
 use warren_catalog::Verb;
-use warren_client_layer::streams::{Author, Fetch, Stream, StreamError};
+use warren_client_layer::streams::{Author, Fetch, Fetched, Start, Stream, StreamError};
 use warren_replication::types::Offset;
 use warren_stream::{Code, OffsetSpec, Output};
 
@@ -95,20 +95,19 @@ impl Session {
         });
     }
 
-    /// Chunks are cut at delivery, so the ID of the last chunk is reported as the offset of the last message.
+    /// Chunks are cut at delivery, so the ID of the last chunk is reported as the offset of the last visible message.
     pub(super) fn stream_stats(&mut self, reply: Reply, stream: String) {
-        self.query(
-            reply,
-            (stream, Verb::Read),
-            |stream| stream.bounds(),
-            move |out, bounds| {
-                let is_empty = bounds.first >= bounds.stable;
-                let [first, last] =
-                    if is_empty { [-1; 2] } else { [bounds.first.0, bounds.stable.0 - 1].map(u64::cast_signed) };
-                let names = ["committed_chunk_id", "last_chunk_id", "committed_offset"];
-                let stats = [[("first_chunk_id", first)].as_slice(), &names.map(|name| (name, last))].concat();
-                out.stats(reply.correlation, &stats);
-            },
-        );
+        let ask = |stream: Stream| async move {
+            // A deposed leader would answer a fetch, but not this request.
+            stream.bounds().await?;
+            stream.fetch(Fetch { max_bytes: 0, ..Fetch::new(Start::Last) }).await
+        };
+        self.query(reply, (stream, Verb::Read), ask, move |out, Fetched { next, bounds, .. }| {
+            let is_empty = next >= bounds.stable;
+            let [first, last] = if is_empty { [-1; 2] } else { [bounds.first.0, next.0].map(u64::cast_signed) };
+            let names = ["committed_chunk_id", "last_chunk_id", "committed_offset"];
+            let stats = [[("first_chunk_id", first)].as_slice(), &names.map(|name| (name, last))].concat();
+            out.stats(reply.correlation, &stats);
+        });
     }
 }

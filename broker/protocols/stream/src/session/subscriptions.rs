@@ -73,8 +73,10 @@ impl Subscription {
         {
             (self.source, is_ready) = (Source::Idle(reader), true);
             match result {
-                Ok(Fetched { messages, bounds, .. }) => {
-                    self.committed = bounds.stable.0.saturating_sub(1);
+                Ok(Fetched { messages, bounds, next, .. }) => {
+                    // Clients wait for this offset, so it must not be that of a final transaction marker.
+                    let last = messages.last().filter(|_| next >= bounds.stable && self.fetch.filter.is_none());
+                    self.committed = last.map_or(bounds.stable, |stored| stored.end()).0.saturating_sub(1);
                     self.chunks.fill(messages);
                 }
                 Err(error) => {
@@ -161,7 +163,7 @@ impl Session {
                 credit: credit.into(),
                 ..SubscriptionReport::default()
             };
-            let (chunks, changes) = Default::default();
+            let (chunks, changes) = (Chunks::new(fetch.filter.clone()), Vec::new());
             let (committed, is_lost, update) = (0, false, None);
             Ok(Subscription { stream, subscriber, fetch, source, chunks, committed, changes, is_lost, update, report })
         };
@@ -199,7 +201,8 @@ impl Session {
         let mut lost = Vec::new();
         for (id, subscription) in &mut self.work.subscriptions {
             for is_active in subscription.changes.drain(..) {
-                (subscription.source, subscription.chunks) = (Source::None, Chunks::default());
+                subscription.source = Source::None;
+                subscription.chunks.fill(Vec::new());
                 self.last_correlation = self.last_correlation.wrapping_add(1);
                 subscription.update = Some((self.last_correlation, Instant::now()));
                 subscription.report.is_active = is_active;
