@@ -17,8 +17,8 @@ MECHANISMS = 'kafka.mechanisms=["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "EXTE
 class KafkaCluster(Cluster):
     """Clients without SASL are `guest`. A node gets a new Kafka port at each start."""
 
-    def __init__(self, *settings: str, nodes: int = 3):
-        super().__init__("kafka.listen=127.0.0.1:0", MECHANISMS, *settings, nodes=nodes)
+    def __init__(self, *settings: str, nodes: int = 3, program: str | None = None):
+        super().__init__("kafka.listen=127.0.0.1:0", MECHANISMS, *settings, nodes=nodes, program=program)
         self.wait_for_brokers()
 
     def wait_for_brokers(self) -> None:
