@@ -4,6 +4,7 @@ import tempfile
 import time
 import unittest
 
+from tests.amqp10.activemq import LARGE
 from tests.amqp10.cases import bodies, declare, take
 from tests.amqp10.harness import Broker
 from tests.amqp10.wire import Described, Raw, long, message, symbolic, symbols, timestamp
@@ -45,6 +46,10 @@ class Copies(unittest.TestCase):
         receiver = client.receiver("news", **SUBSCRIPTION)
         client.send("detach", handle=receiver.handle, closed=False)
         client.receive("detach", receiver.handle)
+        self.assertEqual(client.request("PUT", "/exchanges/selecting", {"type": "x-jms-topic"})[0], 204)
+        declare(client, "large")
+        binding = {"source": "selecting", "destination_queue": "large", "binding_key": "", "arguments": LARGE}
+        self.assertEqual(client.request("POST", "/bindings", binding)[0], 204)
         self.due = int(time.time() * 1000) + 3000
         messages = news(0, due=1 << 60), news(1), news(2, keep=False), news(3, due=self.due)
         self.assertEqual(client.sender("news", capabilities=symbols("topic")).publish(*messages), ["accepted"] * 4)
@@ -54,6 +59,8 @@ class Copies(unittest.TestCase):
             self.assertEqual([(it.bare, it.annotations["x-opt-own"]) for it in take(receiver, 3)], [(bare, 1) for bare in BARE])
         (annotated,) = take(client.receiver("/queues/annotated"), 1)
         self.assertEqual((annotated.header.delivery_count, annotated.annotations.get("x-opt-reason")), (1, "busy"))
+        sized = (message(b"", application={"size": long(size)}) for size in (5, 6))
+        self.assertEqual(client.sender("/exchanges/selecting").publish(*sized), ["released", "accepted"])
         # The subscription has its binding and its selector before its consumer returns.
         self.assertEqual(client.sender("news", capabilities=symbols("topic")).publish(news(4, keep=False), news(5)), ["accepted"] * 2)
         receiver = client.receiver("news", **SUBSCRIPTION)

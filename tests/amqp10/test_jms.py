@@ -2,6 +2,7 @@
 
 import unittest
 
+from tests.amqp10.activemq import ActiveMq
 from tests.amqp10.cases import attempt, bodies, declare, filled, take
 from tests.amqp10.harness import Broker
 from tests.amqp10.wire import Described, Sender, composite, long, message, symbolic, symbols, timestamp
@@ -29,7 +30,7 @@ class Transaction:
         return self.link.publish(message(value=composite("discharge", txn=self.id, fail=fail)))[0]
 
 
-class Jms(unittest.TestCase):
+class Jms(ActiveMq, unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(Cluster('amqp.transaction-budget="100KB"'))

@@ -32,6 +32,10 @@ def exchange(kind, arguments=None):
     return Feature(arguments or {}, kind)
 
 
+BINDING_ARGUMENTS = {
+    "headers": {"kind": "wanted"},
+    "x-jms-topic": {"rjms_erlang_selector": """{'=',{'ident',<<"kind">>},<<"wanted">>}."""},
+}
 # The features behind each row of the table.
 ROWS = {
     "Classic and quorum queues": [Feature(), Feature({"x-queue-type": "quorum"})],
@@ -52,6 +56,7 @@ ROWS = {
     "Prepared messages": [Feature(settings=PREPARED)],
     "Direct": [
         *map(exchange, ["direct", "fanout", "topic", "headers", "x-consistent-hash", "x-modulus-hash", "x-random", "x-recent-history"]),
+        exchange("x-jms-topic"),
         exchange("x-delayed-message", {"x-delayed-type": "direct"}),
         exchange("x-message-deduplication", {"x-cache-size": 1000}),
         exchange("direct", {"alternate-exchange": "unrouted"}),
@@ -98,7 +103,7 @@ class Cell:
                 channel.exchange_declare(alternate, "fanout", durable=True)
             if alternate and self.mode == "federation":
                 alternate = None
-            channel.queue_bind(self.name, alternate or self.name, self.key, {"kind": "wanted"} if feature.exchange_type == "headers" else None)
+            channel.queue_bind(self.name, alternate or self.name, self.key, BINDING_ARGUMENTS.get(feature.exchange_type))
 
 
 def cells(modes):

@@ -157,7 +157,7 @@ fn range_from<'a>(bindings: &'a BTreeSet<Binding>, destination: &Destination) ->
     bindings.range(first..)
 }
 
-fn binding_change(vhost: &str, exchange: &str, binding: Binding) -> BindingChange {
+pub(super) fn binding_change(vhost: &str, exchange: &str, binding: Binding) -> BindingChange {
     let Binding { destination, routing_key, arguments } = binding;
     BindingChange { vhost: vhost.to_owned(), exchange: exchange.to_owned(), destination, routing_key, arguments }
 }

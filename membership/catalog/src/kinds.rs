@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::queues::Queue;
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
-use super::{deduplication, history};
+use super::{deduplication, history, jms};
 
 /// The type of an exchange: how it routes messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -33,6 +33,8 @@ pub enum ExchangeKind {
     ModulusHash,
     /// To all bindings. A new binding also gets the latest messages.
     RecentHistory,
+    /// To bindings whose JMS selector matches the message's headers.
+    JmsTopic,
 }
 
 /// The argument with the type by whose rules a delayed-message exchange routes.
@@ -58,7 +60,7 @@ pub enum HashOn {
 }
 
 impl ExchangeKind {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Direct,
         Self::Fanout,
         Self::Topic,
@@ -70,6 +72,7 @@ impl ExchangeKind {
         Self::LocalRandom,
         Self::ModulusHash,
         Self::RecentHistory,
+        Self::JmsTopic,
     ];
 
     /// The name that clients use.
@@ -87,13 +90,18 @@ impl ExchangeKind {
             Self::LocalRandom => "x-local-random",
             Self::ModulusHash => "x-modulus-hash",
             Self::RecentHistory => "x-recent-history",
+            Self::JmsTopic => "x-jms-topic",
         }
     }
 
     /// The catalog version that introduced this type.
     #[must_use]
     pub const fn version(self) -> u32 {
-        if matches!(self, Self::LocalRandom | Self::ModulusHash | Self::RecentHistory) { 8 } else { 0 }
+        match self {
+            Self::JmsTopic => 9,
+            Self::LocalRandom | Self::ModulusHash | Self::RecentHistory => 8,
+            _ => 0,
+        }
     }
 
     /// Finds the type by the name that clients use.
@@ -196,6 +204,7 @@ pub(super) fn check_binding(
 ) -> Result<(), Refusal> {
     match kind {
         ExchangeKind::LocalRandom => check_local_binding(routing_key, queue),
+        ExchangeKind::JmsTopic => jms::binding_selector(arguments).map(drop),
         ExchangeKind::Headers => check_headers_binding(arguments),
         ExchangeKind::ConsistentHash => hash_weight(routing_key).map(drop),
         _ => Ok(()),

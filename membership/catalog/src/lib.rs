@@ -7,7 +7,7 @@
 //! - `nodes.rs`: the nodes of the cluster
 //! - `users.rs`: users and their permissions; `limits.rs`: the limits of vhosts and users
 //! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`: de-duplicating exchanges;
-//!   `history.rs`: recent-history exchanges; `bindings.rs`: bindings
+//!   `history.rs`: recent-history exchanges; `bindings.rs`: bindings; `jms.rs`: those of JMS subscriptions
 //! - `queues.rs`: queues; `arguments.rs`: their arguments; `streams.rs`: the arguments of streams
 //! - `topics.rs`: streams and super streams as topics; `assigned.rs`: streams whose replicas a client chooses
 //! - `distribution.rs`: the arguments and policy keys for message groups and partitions
@@ -51,6 +51,7 @@ mod groups;
 mod handover;
 pub mod history;
 mod invariants;
+pub mod jms;
 pub mod kinds;
 pub mod limits;
 pub mod links;

@@ -33,7 +33,8 @@ use super::unclean::Takeover;
 /// `rabbit@` in the node lists of policies.
 ///
 /// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links,
-/// `min-in-sync` for quorum queues and streams, and replicas that clients assign.
+/// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`, and
+/// ActiveMQ's addresses.
 pub const VERSION: u32 = 9;
 
 /// The first version whose nodes can read storage format 4.
@@ -138,6 +139,12 @@ impl State {
         self.version >= 9
     }
 
+    /// Whether every node understands ActiveMQ's addresses. Until then, they are ordinary names on all nodes.
+    #[must_use]
+    pub const fn has_activemq_addresses(&self) -> bool {
+        self.version >= 9
+    }
+
     /// Whether every node knows the commands with [quotas](crate::Quota).
     pub(crate) const fn has_quotas(&self) -> bool {
         self.version >= 9
@@ -182,6 +189,7 @@ impl State {
             let changes_format = reaches_eight || (self.version < 9 && to >= 9);
             if self.version < 9 && to >= 9 {
                 self.remove_unchecked_taps();
+                self.bind_prefixed_subscriptions(changes);
             }
             self.version = to;
             if may_have_orphans && self.deletes_policies_with_vhost() {

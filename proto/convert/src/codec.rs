@@ -34,6 +34,11 @@ impl Codec for AllFormats {
         }
     }
 
+    fn implied_priority(&self, message: &Message) -> u8 {
+        let is_default = message.envelope.format() == Format::AMQP_10 && amqp10::omits_priority(message);
+        if is_default { select::DEFAULT_PRIORITY } else { 0 }
+    }
+
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
         amqp10::annotate(message, annotations);
     }

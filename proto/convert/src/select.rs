@@ -11,7 +11,7 @@ use warren_selector::{Field, Selector, Value};
 use crate::{amqp091, batch};
 
 /// The priority of a message that has none, in JMS and AMQP 1.0.
-const DEFAULT_PRIORITY: u8 = 4;
+pub(crate) const DEFAULT_PRIORITY: u8 = 4;
 
 /// The bytes of a message that one step of a selector searches or converts.
 const BYTES_PER_STEP: usize = 4;
@@ -106,7 +106,9 @@ fn of_amqp091(properties: &Properties, headers: &FieldTable, field: &Field) -> O
     text.map(Value::Bytes)
 }
 
-fn of_header(header: Header) -> Option<Value> {
+/// The selector's form of an AMQP 0-9-1 header; `None` for void and for compound values.
+#[must_use]
+pub fn of_header(header: Header) -> Option<Value> {
     Some(match header {
         Header::Bool(truth) => Value::Bool(truth),
         Header::F32(number) => Value::Float(number.into()),

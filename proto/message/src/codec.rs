@@ -31,6 +31,10 @@ pub trait Codec: Debug + Sync + 'static {
     /// properties count as headers.
     fn header<'a>(&self, message: &Row<'a>, name: &str) -> Option<Cow<'a, [u8]>>;
 
+    /// The priority that a message's protocol implies if its envelope has none. It is derived instead of stored, so that
+    /// the messages of earlier releases keep their order with newer ones.
+    fn implied_priority(&self, message: &Message) -> u8;
+
     /// Adds or replaces annotations.
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]);
 

@@ -45,7 +45,11 @@ pub fn weight(message: &QueueMessage) -> usize {
         QueueMessage::ToLeader(_, message) => match message {
             ToLeader::Publish { messages, .. } => messages.iter().map(|(_, message)| message.weight() + ROW).sum(),
             ToLeader::Block(published) => published.block.as_bytes().len() + published.runs.len() * 4,
-            ToLeader::Claim { consumers, held, .. } => consumers.len() * 2 * MESSAGE + held.len() * ROW,
+            ToLeader::Claim { consumers, held, declined, .. } => {
+                let declined: usize = declined.iter().map(|it| MESSAGE + it.offsets.len() * 2).sum();
+                consumers.len() * 2 * MESSAGE + held.len() * ROW + declined
+            }
+            ToLeader::Decline(declined) => declined.offsets.len() * 2,
             ToLeader::Named { named, .. } => match &**named {
                 NamedRequest::StorePosition { name, position, .. }
                 | NamedRequest::StorePositionAs { name, position, .. } => {
@@ -146,10 +150,12 @@ fn encode_to_leader(message: ToLeader) -> Kind {
         }
         ToLeader::Block(published) => Kind::Block(lists::block_out(published)),
         ToLeader::EndSession { session } => Kind::EndSession(session_out(session)),
-        ToLeader::Claim { node, consumers, held } => {
+        ToLeader::Claim { node, consumers, held, declined } => {
+            let declined = declined.iter().map(lists::declined_out).collect();
             let consumers = consumers.into_iter().map(spec_out).collect();
-            Kind::Claim(wire::Claim { node: node.0, consumers, held: held_out(&held) })
+            Kind::Claim(wire::Claim { node: node.0, consumers, held: held_out(&held), declined })
         }
+        ToLeader::Decline(declined) => Kind::Decline(lists::declined_out(&declined)),
         ToLeader::Consume { spec } => Kind::Consume(spec_out(spec)),
         ToLeader::Cancel { consumer } => Kind::Cancel(key_out(consumer)),
         ToLeader::Written { consumer, messages } => {
@@ -216,7 +222,9 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
             node: NodeId(claim.node),
             consumers: claim.consumers.into_iter().map(spec_in).collect::<Result<_, _>>()?,
             held: held_in(&claim.held)?,
+            declined: claim.declined.into_iter().map(lists::declined_in).collect::<Result<_, _>>()?,
         },
+        Kind::Decline(declined) => ToLeader::Decline(lists::declined_in(declined)?),
         Kind::Consume(spec) => ToLeader::Consume { spec: spec_in(spec)? },
         Kind::Cancel(key) => ToLeader::Cancel { consumer: key_in(Some(key))? },
         Kind::Written(written) => ToLeader::Written { consumer: key_in(written.consumer)?, messages: written.messages },

@@ -134,6 +134,10 @@ fn spec() -> impl Strategy<Value = ConsumerSpec> {
     )
 }
 
+fn declined() -> impl Strategy<Value = warren_queue_messages::Declined> {
+    (key(), vec(offset(), 0..10)).prop_map(|(consumer, offsets)| warren_queue_messages::Declined { consumer, offsets })
+}
+
 fn offset() -> impl Strategy<Value = Offset> {
     prop_oneof![0..1000u64, any::<u64>()].prop_map(Offset)
 }
@@ -228,8 +232,9 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
         (session(), any::<u64>(), any::<u64>(), vec((any::<u64>(), message()), 0..20))
             .prop_map(|(session, floor, prev, messages)| ToLeader::Publish { session, floor, prev, messages }),
         session().prop_map(|session| ToLeader::EndSession { session }),
-        (any::<u64>(), vec(spec(), 0..4), vec((offset(), any::<u32>(), key()), 0..10)).prop_map(
-            |(node, consumers, held)| ToLeader::Claim {
+        (any::<u64>(), vec(spec(), 0..4), vec((offset(), any::<u32>(), key()), 0..10), vec(declined(), 0..3)).prop_map(
+            |(node, consumers, held, declined)| ToLeader::Claim {
+                declined,
                 node: NodeId(node),
                 consumers,
                 held: held
@@ -248,6 +253,7 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
         vec((offset(), any::<u32>()), 0..30).prop_map(|offsets| ToLeader::Release { offsets }),
         (key(), share()).prop_map(|(consumer, share)| ToLeader::Share { consumer, share }),
         key().prop_map(|key| ToLeader::Get { key }),
+        declined().prop_map(ToLeader::Decline),
         any::<u64>().prop_map(|request| ToLeader::Purge { request }),
         any::<u64>().prop_map(|request| ToLeader::Count { request }),
         any::<(u64, bool, bool)>().prop_map(|(request, if_unused, if_empty)| ToLeader::Close {
@@ -451,7 +457,7 @@ proptest! {
             Kind::Settled(table.clone()),
             Kind::Return(wire::Return { table: table.clone(), unused: true }),
             Kind::Confirmed(wire::Sequences { session: Some(session), ranges: table.clone(), offsets: table.clone(), further_partitions: 0 }),
-            Kind::Claim(wire::Claim { node: 0, consumers: vec![], held: table }),
+            Kind::Claim(wire::Claim { node: 0, consumers: vec![], held: table, declined: vec![] }),
         ];
         let framed = kinds.into_iter().map(|kind| wire::QueueMessage { queue: 1, epoch: 1, kind: Some(kind), bodies: Bytes::new() });
         for (queue, message) in framed.chain(turn.messages).filter_map(|message| messages::decode(message).ok()) {

@@ -178,3 +178,12 @@ pub struct ClaimedMessage {
     /// The consumer that has it.
     pub consumer: ConsumerKey,
 }
+
+/// Messages that a consumer does not want to receive again. They stay in the queue for other consumers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Declined {
+    /// The consumer.
+    pub consumer: ConsumerKey,
+    /// The messages.
+    pub offsets: Vec<Offset>,
+}

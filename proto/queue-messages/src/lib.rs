@@ -13,7 +13,8 @@ use warren_replication::message::MirrorMessage;
 use warren_replication::types::Epoch;
 
 pub use consumer::{
-    ClaimedMessage, ConsumerKey, ConsumerSpec, Flow, ReadFrom, Reading, Share, Standing, StreamFilter, Subscriber,
+    ClaimedMessage, ConsumerKey, ConsumerSpec, Declined, Flow, ReadFrom, Reading, Share, Standing, StreamFilter,
+    Subscriber,
 };
 pub use fetch::{Bounds, Fetch, Fetched, Isolation, Start, Stored};
 pub use import::Import;

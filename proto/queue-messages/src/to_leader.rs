@@ -7,7 +7,7 @@ use warren_replication::message::SettleReason;
 use warren_replication::step::PublishedBlock;
 use warren_replication::types::{NodeId, Offset, Session};
 
-use crate::consumer::{ClaimedMessage, ConsumerKey, ConsumerSpec, Flow, Share};
+use crate::consumer::{ClaimedMessage, ConsumerKey, ConsumerSpec, Declined, Flow, Share};
 use crate::fetch::Fetch;
 use crate::named::NamedRequest;
 
@@ -52,6 +52,8 @@ pub enum ToLeader {
         consumers: Vec<ConsumerSpec>,
         /// Messages that were delivered and neither settled nor returned.
         held: Vec<ClaimedMessage>,
+        /// The messages that its consumers have [declined](Self::Decline).
+        declined: Vec<Declined>,
     },
     /// `basic.consume`; answered by [`ToEntry::Consuming`](crate::ToEntry::Consuming).
     Consume {
@@ -165,6 +167,9 @@ pub enum ToLeader {
         /// Only without ready messages.
         if_empty: bool,
     },
+    /// Keeps messages from a consumer that is about to return or release them. The leader reports their settles with
+    /// [`ToEntry::Settled`](crate::ToEntry::Settled), and until then every claim lists them. Requires storage format 4.
+    Decline(Declined),
 }
 
 impl ToLeader {

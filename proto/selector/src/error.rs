@@ -1,7 +1,7 @@
 //! Why a selector is refused.
 
 use crate::properties::MAX_ENTRIES;
-use crate::{MAX_CONDITIONS, MAX_DEPTH, MAX_LENGTH, MAX_TOKENS};
+use crate::{MAX_CONDITIONS, MAX_TOKENS};
 
 /// An invalid selector.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,12 +17,12 @@ pub struct SelectorError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Problem {
-    #[error("longer than {MAX_LENGTH} bytes")]
-    TooLong,
+    #[error("longer than {0} bytes")]
+    TooLong(usize),
     #[error("more than {MAX_TOKENS} tokens")]
     TooManyTokens,
-    #[error("nested more than {MAX_DEPTH} deep")]
-    TooDeep,
+    #[error("nested more than {0} deep")]
+    TooDeep(usize),
     #[error("more than {MAX_CONDITIONS} conditions")]
     TooManyConditions,
     #[error("a property filter needs 1 to {MAX_ENTRIES} entries")]

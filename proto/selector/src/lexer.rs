@@ -20,7 +20,7 @@ pub(crate) enum Token {
 /// The tokens with their byte offsets.
 pub(crate) fn tokenize(dialect: Dialect, text: &str, max_tokens: usize) -> Result<Vec<(usize, Token)>, SelectorError> {
     if text.len() > MAX_LENGTH {
-        return Err(Problem::TooLong.at(MAX_LENGTH));
+        return Err(Problem::TooLong(MAX_LENGTH).at(MAX_LENGTH));
     }
     let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
     while let Some(first) = rest.chars().next() {

@@ -3,6 +3,7 @@
 //! A [`Selector`] lists the [`Field`]s that it reads, and is evaluated against their [`Value`]s, so this crate knows
 //! no message format. The limits in this module bound the cost of parsing and of each evaluation.
 
+mod compiled;
 mod error;
 mod expression;
 mod field;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use compiled::CompiledSelector;
 pub use error::{Problem, SelectorError};
 use expression::{Evaluation, Expression};
 pub use field::{Field, Value};
@@ -30,6 +32,10 @@ pub const MAX_LENGTH: usize = 16_384;
 pub const MAX_TOKENS: usize = 1_024;
 /// The deepest nesting of parentheses, `NOT` and signs.
 pub const MAX_DEPTH: usize = 32;
+/// The longest [`CompiledSelector`], in bytes.
+pub const MAX_COMPILED_LENGTH: usize = 65_536;
+/// The deepest nesting of a [`CompiledSelector`]. Each `AND` or `OR` of a chain adds a level.
+pub const MAX_COMPILED_DEPTH: usize = 256;
 /// The most conditions in a selector.
 pub const MAX_CONDITIONS: usize = 9;
 /// The most steps that all `LIKE` patterns of a selector may take for one message. After that, they are unknown.

@@ -86,7 +86,7 @@ impl Parser<'_> {
 
     fn nested(&mut self, parse: fn(&mut Self) -> Parsed) -> Parsed {
         if self.depth == MAX_DEPTH {
-            return Err(Problem::TooDeep.at(self.position()));
+            return Err(Problem::TooDeep(MAX_DEPTH).at(self.position()));
         }
         self.depth += 1;
         let expression = parse(self);

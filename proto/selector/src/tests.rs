@@ -92,11 +92,11 @@ fn errors_name_the_cause_and_the_position() {
 fn limits_bound_parsing_and_evaluation() {
     let problem = |source: String| Selector::parse(Jms, &source).err().map(|error| error.problem);
     let nested = |depth| format!("{}a{}", "(".repeat(depth), ")".repeat(depth));
-    assert_eq!([MAX_DEPTH, MAX_DEPTH + 1].map(nested).map(problem), [None, Some(Problem::TooDeep)]);
-    assert_eq!(problem("NOT ".repeat(100)), Some(Problem::TooDeep));
-    assert_eq!(problem("-".repeat(100)), Some(Problem::TooDeep));
+    assert_eq!([MAX_DEPTH, MAX_DEPTH + 1].map(nested).map(problem), [None, Some(Problem::TooDeep(MAX_DEPTH))]);
+    assert_eq!(problem("NOT ".repeat(100)), Some(Problem::TooDeep(MAX_DEPTH)));
+    assert_eq!(problem("-".repeat(100)), Some(Problem::TooDeep(MAX_DEPTH)));
     assert_eq!(problem("a OR ".repeat(MAX_TOKENS / 2) + "a"), Some(Problem::TooManyTokens));
-    assert_eq!(problem(format!("a = '{}'", "b".repeat(MAX_LENGTH))), Some(Problem::TooLong));
+    assert_eq!(problem(format!("a = '{}'", "b".repeat(MAX_LENGTH))), Some(Problem::TooLong(MAX_LENGTH)));
     let half = (Sql, "a OR ".repeat(MAX_TOKENS / 4) + "a");
     assert_eq!(Selector::try_from(vec![half; 2]).unwrap_err().problem, Problem::TooManyTokens);
     let costly = format!("long LIKE '%{}b'", "a".repeat(100));

@@ -262,6 +262,7 @@ impl Queues {
                 self.tell_channel(session.connection, session.channel, event);
             }
             Local::Annotate(..)
+            | Local::Decline { .. }
             | Local::Flow { .. }
             | Local::Named { .. }
             | Local::Fetch { .. }

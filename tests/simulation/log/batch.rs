@@ -42,6 +42,10 @@ impl Codec for BatchCodec {
         CODEC.header(message, name)
     }
 
+    fn implied_priority(&self, message: &Message) -> u8 {
+        CODEC.implied_priority(message)
+    }
+
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
         CODEC.annotate(message, annotations);
     }

@@ -38,7 +38,7 @@ pub const PLUGINS: &[(&str, Support)] = &[
     ("rabbitmq_federation_common", BuiltIn),
     ("rabbitmq_federation_management", BuiltIn),
     ("rabbitmq_federation_prometheus", BuiltIn),
-    ("rabbitmq_jms_topic_exchange", Unsupported("the JMS topic exchange")),
+    ("rabbitmq_jms_topic_exchange", BuiltIn),
     ("rabbitmq_management", BuiltIn),
     ("rabbitmq_management_agent", BuiltIn),
     ("rabbitmq_mqtt", BuiltIn),

@@ -175,7 +175,7 @@ impl RequestChannel {
     pub async fn settle_all(&mut self, disposition: Disposition) -> Result<(), ChannelError> {
         let settle = |channel: &mut Channel, context: &mut Context, results: &mut Results| match disposition {
             Disposition::Requeue => channel.recover(context, results),
-            Disposition::Ack | Disposition::Reject | Disposition::Release => {
+            Disposition::Ack | Disposition::Reject | Disposition::Release | Disposition::Decline { .. } => {
                 channel.settle_all(context, results, disposition)
             }
         };

@@ -129,9 +129,26 @@ impl Ready {
         self.update_selections(|selections, _| selections.release(id));
     }
 
-    pub(crate) fn selection_head(&self, id: SelectionId) -> Option<(u64, &Selector)> {
+    pub(crate) fn selection_head(&self, id: SelectionId) -> Option<(u64, Option<&Selector>)> {
         let selection = self.selections.as_ref()?.by_id.get(&id)?;
-        Some((selection.head(self.unblocked(), self.all.is_turn_of_oldest())?, &selection.selector))
+        Some((selection.head(self.unblocked(), self.all.is_turn_of_oldest())?, selection.selector.as_ref()))
+    }
+
+    /// See [`Selections::decline`].
+    pub(crate) fn decline(&mut self, slot: u32, current: Option<SelectionId>, offset: u64) -> SelectionId {
+        let lanes = self.grouping.as_ref().map_or(&self.all, |grouping| &grouping.unblocked);
+        self.selections.get_or_insert_default().decline(slot, current, offset, lanes)
+    }
+
+    pub(crate) fn is_declined(&self, id: SelectionId, offset: u64) -> bool {
+        let declined = self.selections.as_ref().and_then(|selections| selections.by_id.get(&id)?.declined.as_ref());
+        declined.is_some_and(|declined| declined.offsets.contains(&offset))
+    }
+
+    /// See [`Selections::forget_declined`].
+    #[inline]
+    pub(crate) fn forget_declined(&mut self, offset: u64) -> Option<Vec<(u32, Option<Selector>)>> {
+        Some(self.selections.as_mut()?.forget_declined(offset))
     }
 
     pub(crate) fn skip(&mut self, id: SelectionId, offset: u64) {

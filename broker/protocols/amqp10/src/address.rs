@@ -6,7 +6,7 @@ use warren_fields::ShortStr;
 
 use crate::fault::Fault;
 
-const TOPIC_EXCHANGE: ShortStr = ShortStr::from_static("amq.topic");
+pub(crate) const TOPIC_EXCHANGE: ShortStr = ShortStr::from_static(warren_catalog::jms::TOPIC_EXCHANGE);
 
 /// The node that an address names.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 //! A connection is one task with its sessions. A session owns the windows and the delivery IDs that its links share.
 //! Each link has its own [`Channel`](warren_client_layer::channel::Channel), so it waits and fails independently.
 
+mod activemq;
 mod address;
 mod connection;
 mod fault;

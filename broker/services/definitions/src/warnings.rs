@@ -31,8 +31,9 @@ const OWN_FEATURES: [&str; 7] = [
 ];
 
 /// The plugins that provide exchange types and parameter components.
-const PLUGINS: [(&str, &str); 10] = [
+const PLUGINS: [(&str, &str); 11] = [
     ("x-consistent-hash", "rabbitmq_consistent_hash_exchange"),
+    ("x-jms-topic", "rabbitmq_jms_topic_exchange"),
     ("x-random", "rabbitmq_random_exchange"),
     ("x-recent-history", "rabbitmq_recent_history_exchange"),
     ("x-modulus-hash", "rabbitmq_sharding"),

@@ -148,6 +148,12 @@ pub fn envelope(source: &Bytes, sections: &Sections<'_>, view: &Bytes) -> Envelo
     envelope
 }
 
+/// Whether neither the header of a stored message nor its view has a priority.
+pub(crate) fn omits_priority(message: &Message) -> bool {
+    Sections::parse_head(&message.body).is_ok_and(|sections| sections.header.field(header::PRIORITY) == Value::Null)
+        && warren_amqp::Properties::parse(&message.properties).ok().and_then(|view| view.priority()).is_none()
+}
+
 /// The string in what AMQP 0-9-1 calls a header, or the decimal digits of its integer.
 pub(crate) fn header<'a>(message: &'a [u8], name: &str) -> Option<Cow<'a, [u8]>> {
     let sections = Sections::parse(message).ok()?;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_message::Message;
 use warren_message::block::Block;
-use warren_queue_messages::{ClaimedMessage, ConsumerKey, Delivery, ToEntry};
+use warren_queue_messages::{ClaimedMessage, ConsumerKey, Declined, Delivery, ToEntry};
 use warren_replication::reserved::Reservation;
 use warren_replication::step::PublishedBlock;
 use warren_replication::types::{Confirm, Offset, Session};
@@ -34,6 +34,14 @@ pub(super) fn offsets_in(table: &[u8]) -> Result<Vec<Offset>, MessageError> {
         offsets.push(Offset(rows.delta()?));
     }
     Ok(offsets)
+}
+
+pub(super) fn declined_out(declined: &Declined) -> wire::Declined {
+    wire::Declined { consumer: Some(key_out(declined.consumer)), offsets: offsets_out(&declined.offsets) }
+}
+
+pub(super) fn declined_in(declined: wire::Declined) -> Result<Declined, MessageError> {
+    Ok(Declined { consumer: key_in(declined.consumer)?, offsets: offsets_in(&declined.offsets)? })
 }
 
 pub(super) fn sequences_out(session: Session, ranges: impl ExactSizeIterator<Item = (u64, u64)>) -> wire::Sequences {

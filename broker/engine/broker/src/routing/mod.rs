@@ -3,7 +3,7 @@
 //! thousand queues as with one.
 //!
 //! - `table.rs`: the exchanges of all vhosts
-//! - `direct.rs`, `fanout.rs`, `topic.rs`, `headers.rs`, `hashed.rs`, `one_of.rs`: the kinds of
+//! - `direct.rs`, `fanout.rs`, `topic.rs`, `headers.rs`, `hashed.rs`, `one_of.rs`, `jms_topic.rs`: the kinds of
 //!   exchange; `locality.rs`: which queues are on this node
 //! - `message.rs`: the parts of a message that exchanges read; `copies.rs`: routing keys in `CC` and `BCC`
 //! - `targets.rs`: the destinations of bindings
@@ -23,6 +23,7 @@ mod direct;
 mod fanout;
 mod hashed;
 mod headers;
+mod jms_topic;
 mod locality;
 mod message;
 mod one_of;

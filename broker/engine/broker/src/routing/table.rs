@@ -14,6 +14,7 @@ use super::direct::Direct;
 use super::fanout::Fanout;
 use super::hashed::ConsistentHash;
 use super::headers::Headers;
+use super::jms_topic::JmsTopic;
 use super::locality::Localities;
 use super::message::RoutingInput;
 use super::one_of::OneOf;
@@ -63,6 +64,7 @@ enum Kind {
     Fanout(Fanout),
     Topic(Topic),
     Headers(Headers),
+    JmsTopic(JmsTopic),
     ConsistentHash(ConsistentHash),
     Random(OneOf),
     LocalRandom(OneOf),
@@ -80,6 +82,7 @@ impl Exchange {
             }
             ExchangeKind::Topic => Kind::Topic(Topic::default()),
             ExchangeKind::Headers => Kind::Headers(Headers::default()),
+            ExchangeKind::JmsTopic => Kind::JmsTopic(JmsTopic::default()),
             ExchangeKind::ConsistentHash => Kind::ConsistentHash(ConsistentHash::new(HashOn::of(&declared.arguments))),
             ExchangeKind::Random => Kind::Random(OneOf::default()),
             ExchangeKind::LocalRandom => Kind::LocalRandom(OneOf::default()),
@@ -114,6 +117,7 @@ impl Exchange {
             Kind::Fanout(fanout) => fanout.insert(destination),
             Kind::Topic(topic) => topic.insert(key, destination),
             Kind::Headers(headers) => headers.insert(arguments, destination),
+            Kind::JmsTopic(selectors) => selectors.insert(arguments, destination),
             Kind::ConsistentHash(hash) => hash.insert(key, destination),
             Kind::Random(one_of) | Kind::LocalRandom(one_of) | Kind::ModulusHash(one_of) => one_of.insert(destination),
         }
@@ -142,6 +146,7 @@ impl Exchange {
             Kind::Fanout(fanout) => fanout.remove(destination),
             Kind::Topic(topic) => topic.remove(key, destination),
             Kind::Headers(headers) => headers.remove(arguments, destination),
+            Kind::JmsTopic(selectors) => selectors.remove(arguments, destination),
             Kind::ConsistentHash(hash) => hash.remove(key, destination),
             Kind::Random(one_of) | Kind::LocalRandom(one_of) | Kind::ModulusHash(one_of) => one_of.remove(destination),
         }
@@ -152,7 +157,7 @@ impl Exchange {
         self.delay_queue.is_some()
             || self.history.is_some()
             || match &self.kind {
-                Kind::Headers(_) | Kind::Random(_) | Kind::LocalRandom(_) => true,
+                Kind::Headers(_) | Kind::JmsTopic(_) | Kind::Random(_) | Kind::LocalRandom(_) => true,
                 Kind::ConsistentHash(hash) => hash.reads_properties(),
                 Kind::Direct(_) | Kind::Fanout(_) | Kind::Topic(_) | Kind::ModulusHash(_) => false,
             }
@@ -181,6 +186,7 @@ impl Exchange {
             Kind::Fanout(fanout) => fanout.route(found),
             Kind::Topic(topic) => message.keys.iter().for_each(|key| topic.route(key, found)),
             Kind::Headers(headers) => headers.route(message.arguments(), found),
+            Kind::JmsTopic(selectors) => selectors.route(message.headers(), found),
             Kind::ConsistentHash(hash) => hash.route(message, found),
             Kind::Random(one_of) => one_of.at_random(found),
             Kind::LocalRandom(one_of) => one_of.locally(&localities.read(), found),

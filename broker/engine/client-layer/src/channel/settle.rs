@@ -25,6 +25,12 @@ pub enum Disposition {
     Requeue,
     /// The same, but the delivery does not count, because the client has not processed it. Requires storage format 3.
     Release,
+    /// The message is dead-lettered if the queue has a dead-letter exchange. Otherwise it returns to the queue, and this
+    /// consumer does not receive it again.
+    Decline {
+        /// Whether the delivery counts.
+        is_counted: bool,
+    },
 }
 
 /// Sends a disposition to the message's queue. A stream cannot remove or requeue a message, so there every disposition
@@ -49,6 +55,13 @@ pub(super) fn dispose(
         Disposition::Reject => ctx.batch.settle(delivery.queue, delivery.offset, SettleReason::Rejected),
         Disposition::Requeue => ctx.batch.give_back(delivery.queue, delivery.offset),
         Disposition::Release => ctx.batch.release(delivery.queue, delivery.offset),
+        Disposition::Decline { is_counted } => match delivery.consumer {
+            Some(number) => {
+                let (consumer, offsets) = (ctx.consumer_key(channel, number), vec![delivery.offset]);
+                ctx.batch.push(delivery.queue, Local::Decline { consumer, offsets, is_counted });
+            }
+            None => ctx.batch.give_back(delivery.queue, delivery.offset),
+        },
     }
 }
 
@@ -89,7 +102,9 @@ impl Channel {
     #[inline]
     pub(super) fn count_settled(&mut self, ctx: &mut Context, disposition: Disposition, settled: u64) {
         match disposition {
-            Disposition::Requeue | Disposition::Release => self.count(ctx, |counters| counters.requeued += settled),
+            Disposition::Requeue | Disposition::Release | Disposition::Decline { .. } => {
+                self.count(ctx, |counters| counters.requeued += settled)
+            }
             Disposition::Ack | Disposition::Reject => self.count(ctx, |counters| counters.acked += settled),
         }
     }

@@ -66,6 +66,21 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.selective.contains_key(&id)
     }
 
+    /// The slot of an attached consumer that is not a link of another site.
+    pub(crate) fn slot_of_consumer(&self, key: &K) -> Option<u32> {
+        self.consumer(key).filter(|consumer| consumer.options.site.is_none()).and(self.by_key.get(key).copied())
+    }
+
+    /// Moves the consumer in this slot to another selection. Returns its previous one.
+    pub(crate) fn change_selection(&mut self, slot: u32, selection: Option<SelectionId>) -> Option<SelectionId> {
+        self.leave_rotation(slot);
+        let before = std::mem::replace(&mut self.get_mut(slot)?.consumer.as_mut()?.selection, selection);
+        selection.into_iter().for_each(|id| self.selective.entry(id).or_default().attached += 1);
+        self.leave_selection(before);
+        self.enter_rotation(slot);
+        before
+    }
+
     /// Releases the selection of a consumer that is in no wait list.
     pub(super) fn leave_selection(&mut self, selection: Option<SelectionId>) {
         let Some((id, selective)) = selection.and_then(|id| Some((id, self.selective.get_mut(&id)?))) else { return };

@@ -449,6 +449,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     #[inline]
     fn remove(&mut self, offset: u64) -> Option<K> {
         self.notifications.forget(offset);
+        self.forget_declined(offset);
         let was_reserved = self.reserved.forget(offset);
         if let Some(hold) = self.holds.remove(&offset) {
             self.ready.forget(offset);

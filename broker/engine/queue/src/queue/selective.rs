@@ -1,5 +1,5 @@
-//! Consumers with selectors. The caller evaluates a selector for the head of its selection, and then delivers or skips
-//! that message. Selective consumers get nothing before the queue is open.
+//! Consumers with selectors or declined messages. The caller examines the head of a selection, and then delivers or
+//! skips that message. Selective consumers get nothing before the queue is open.
 
 use std::cmp::Reverse;
 use std::hash::Hash;
@@ -44,7 +44,39 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         }
     }
 
-    /// Whether any consumer has a selector.
+    /// Keeps a message of the queue from a consumer, until the message is settled or the consumer is attached again.
+    /// It is ignored if the consumer is not attached, or is a link of another site.
+    pub fn decline(&mut self, key: &K, offset: u64) {
+        let Some(slot) = self.consumers.slot_of_consumer(key) else { return };
+        let current = self.consumers.selection(key);
+        let private = Some(self.ready.decline(slot, current, offset));
+        if private != current {
+            self.change_selection(slot, private);
+        }
+    }
+
+    /// Whether the consumer of this selection has [declined](Self::decline) the message.
+    #[must_use]
+    pub fn is_declined(&self, id: SelectionId, offset: u64) -> bool {
+        self.ready.is_declined(id, offset)
+    }
+
+    /// A message has left the queue. Consumers that have declined no other message no longer need their own selection.
+    #[inline]
+    pub(super) fn forget_declined(&mut self, offset: u64) {
+        let Some(emptied) = self.ready.forget_declined(offset) else { return };
+        for (slot, selector) in emptied {
+            let shared = selector.map(|selector| self.ready.acquire_selection(&selector));
+            self.change_selection(slot, shared);
+        }
+    }
+
+    fn change_selection(&mut self, slot: u32, selection: Option<SelectionId>) {
+        let before = self.consumers.change_selection(slot, selection);
+        self.release_if_unused(before);
+    }
+
+    /// Whether any consumer has a selector or has declined a message.
     #[must_use]
     pub fn is_selective(&self) -> bool {
         self.selections().next().is_some()
@@ -55,15 +87,15 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.selections()
     }
 
-    /// The selection of a consumer that has a selector.
+    /// The selection of a consumer that has a selector or has declined a message.
     #[must_use]
     pub fn selection_of(&self, key: &K) -> Option<SelectionId> {
         self.consumers.selection(key)
     }
 
-    /// The next deliverable message that the selection's selector has not rejected, and that selector.
+    /// The next deliverable message that the selection has not skipped, and its selector.
     #[must_use]
-    pub fn selection_head(&self, id: SelectionId) -> Option<(u64, &Selector)> {
+    pub fn selection_head(&self, id: SelectionId) -> Option<(u64, Option<&Selector>)> {
         self.ready.selection_head(id)
     }
 
@@ -93,7 +125,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.selections().any(|id| self.is_pending(Some(id)))
     }
 
-    /// The selector rejects the head of its selection, which has this offset.
+    /// The head of the selection, which has this offset, is declined or does not match.
     pub fn skip(&mut self, id: SelectionId, offset: u64) {
         self.ready.skip(id, offset);
     }

@@ -5,6 +5,7 @@
 mod ack_delay;
 mod channels;
 mod credit;
+mod declined;
 mod deliveries;
 mod held;
 mod inspection;
@@ -26,6 +27,7 @@ use crate::settings::Settings;
 use crate::step::ToChannel;
 use ack_delay::AckDelay;
 use channels::Channels;
+use declined::DeclinedMessages;
 use held::{HeldMessages, HeldState};
 use publishers::Publishers;
 use queries::Query;
@@ -73,6 +75,7 @@ pub(crate) struct QueueClient {
     /// Consumers that have written something in this turn.
     wrote: Vec<u64>,
     held: HeldMessages,
+    declined: DeclinedMessages,
     /// Local clients that received a message before its current holder, and have not answered since. This happens when
     /// this node was cut off and its claim came too late (§2.7). A return does not identify its delivery.
     outdated: FxHashMap<u64, Vec<ConsumerKey>>,
@@ -161,6 +164,7 @@ impl QueueClient {
                 replies.push((key.connection, key.channel, ToChannel::Cancelled { consumer: key.number }));
             }
             consumer.cancelled = true;
+            self.declined.forget(&key);
             if !consumer.spec.no_ack {
                 for offset in self.channels.delivered((key.connection, key.channel)) {
                     if self.held.get(offset).is_some_and(|held| held.key == key) {
@@ -212,6 +216,7 @@ impl QueueClient {
                 .iter()
                 .map(|(o, h)| ClaimedMessage { offset: Offset(*o), count: h.count, consumer: h.key })
                 .collect(),
+            declined: self.declined.all(),
         });
         let mut settles: BTreeMap<SettleReason, Vec<Offset>> = BTreeMap::new();
         let (mut returns, mut unused) = (Vec::new(), Vec::new());
@@ -269,6 +274,7 @@ impl QueueClient {
             }
             ToEntry::Read { consumer, next, messages } => self.read(queue, consumer, next, messages, replies),
             ToEntry::Settled { offsets } => {
+                self.declined.settled(&offsets);
                 for offset in offsets {
                     self.held.remove(offset.0);
                     if !self.outdated.is_empty() {

@@ -76,6 +76,7 @@ impl QueueClient {
             Local::GiveBack(offsets) => self.returned(offsets, false),
             Local::Annotate(offset, annotations) => self.send(ToLeader::Annotate { offset, annotations }),
             Local::Release(offsets) => self.release(offsets),
+            Local::Decline { consumer, offsets, is_counted } => self.decline(consumer, offsets, is_counted),
             Local::Get(key) => {
                 self.wait_for(key);
                 self.send(ToLeader::Get { key });
@@ -117,6 +118,7 @@ impl QueueClient {
     fn cancel(&mut self, key: ConsumerKey) {
         let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
         consumer.cancelled = true;
+        self.declined.forget(&key);
         self.attaching.remove(&key.number);
         if consumer.unsettled.is_empty() {
             self.remove_consumer(key);
@@ -140,6 +142,7 @@ impl QueueClient {
         for number in &had.consumers {
             self.attaching.remove(number);
             if let Some(consumer) = self.consumers.remove(number).filter(|consumer| !consumer.cancelled) {
+                self.declined.forget(&consumer.spec.key);
                 self.send(ToLeader::Cancel { consumer: consumer.spec.key });
             }
         }

@@ -60,9 +60,10 @@ impl Leader {
             (ToLeader::Settle { .. }, Some(blocker)) => {
                 blocker == Blocker::Claims || self.takeover.delivers_early(&self.shared, cluster)
             }
-            (ToLeader::Return { .. } | ToLeader::Release { .. } | ToLeader::Annotate { .. }, Some(blocker)) => {
-                blocker == Blocker::Claims
-            }
+            (
+                ToLeader::Return { .. } | ToLeader::Release { .. } | ToLeader::Annotate { .. } | ToLeader::Decline(_),
+                Some(blocker),
+            ) => blocker == Blocker::Claims,
             _ => false,
         }
     }
@@ -91,12 +92,14 @@ impl Leader {
             lifecycle.note_usage(shared, log);
         }
         match message {
-            ToLeader::Claim { consumers, held, .. } => {
+            ToLeader::Claim { consumers, held, declined, .. } => {
                 takeover.fence.claimed(from);
                 retirement.departed.claimed(from);
                 shared.queries.forget(|process| process == from);
                 lifecycle.consumer_left(dispatch.claim(from, consumers, &held, shared, log, cluster));
+                declined.iter().for_each(|declined| retirement.decline(from, declined, shared, log));
             }
+            ToLeader::Decline(declined) => retirement.decline(from, &declined, shared, log),
             ToLeader::Consume { spec } => {
                 dispatch.consume(from, &spec, shared, cluster);
                 // A browser does not count as use.

@@ -195,7 +195,7 @@ impl Intake {
         }
         let is_delayed = |at: &u64| *at > time && rules.kind == Kind::Queue && !queue.contains(offset);
         let delivery_time = envelope.annotations.delivery_time.filter(is_delayed);
-        queue.arrived(arrival(rules, stored, &envelope));
+        queue.arrived(arrival(rules, codec, stored, &envelope));
         if delivery_time.is_some() {
             queue.delay(offset, delivery_time);
         }
@@ -222,8 +222,16 @@ fn for_each_message(entry: &Bytes, mut take: impl FnMut(u64, u64, &Message)) {
     }
 }
 
-fn arrival(rules: &Rules, (time, offset, message): (u64, u64, &Message), envelope: &Envelope) -> Arrival {
-    let priority = envelope.priority;
+fn arrival(
+    rules: &Rules,
+    codec: &dyn Codec,
+    (time, offset, message): (u64, u64, &Message),
+    envelope: &Envelope,
+) -> Arrival {
+    let priority = match envelope.priority {
+        0 if rules.max_priority > 0 => codec.implied_priority(message),
+        stated => stated,
+    };
     let wait = match rules.kind {
         Kind::Delayed => Some(envelope.annotations.delay.unwrap_or(0).into()),
         _ => envelope.ttl.into_iter().chain(rules.message_ttl).min(),

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use warren_queue::Rules;
 use warren_queue_messages::{QueueMessage, ToEntry, ToLeader};
+use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
@@ -241,7 +242,10 @@ impl LocalQueue {
         match &mut self.client {
             Some(client) => client.attach(node, turn.cluster.now, &turn.cluster.settings),
             // The leader waits for an empty claim, too.
-            None => self.send_to_leader(ToLeader::Claim { node, consumers: Vec::new(), held: Vec::new() }, turn),
+            None => self.send_to_leader(
+                ToLeader::Claim { node, consumers: Vec::new(), held: Vec::new(), declined: Vec::new() },
+                turn,
+            ),
         }
     }
 
@@ -284,6 +288,14 @@ impl LocalQueue {
     pub(crate) fn request(&mut self, mut request: ClientRequest, turn: &mut Turn<'_>) {
         if let ClientRequest::Local(Local::Publish { session, messages }) = &mut request {
             formats::from_client(*session, messages, &self.rules, turn.cluster.settings.codec);
+        }
+        if let ClientRequest::Local(Local::Decline { offsets, .. }) = &mut request {
+            if self.rules.dead_letter.is_some() {
+                request = ClientRequest::Local(Local::Settle(std::mem::take(offsets), SettleReason::Rejected));
+            } else if !self.rules.format_4 {
+                // The leader may be of a release that would deliver the messages to the same consumer again.
+                return;
+            }
         }
         let client = self.client_or_new(turn);
         client.request(turn.cluster.now, request);

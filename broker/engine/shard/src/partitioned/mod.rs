@@ -158,7 +158,8 @@ impl Partitioned {
             Local::Settle(ref offsets, _)
             | Local::Return(ref offsets)
             | Local::GiveBack(ref offsets)
-            | Local::Release(ref offsets) => {
+            | Local::Release(ref offsets)
+            | Local::Decline { ref offsets, .. } => {
                 let released = self.consumers.release(partition, offsets);
                 ctx.request(partition, local);
                 released.into_iter().for_each(|consumer| self.consumers.rebalance_if_unstable(consumer, ctx));

@@ -93,6 +93,16 @@ pub enum Local {
     GiveBack(Vec<Offset>),
     /// Requeues messages as if they had not been delivered. Requires storage format 3.
     Release(Vec<Offset>),
+    /// A consumer gives up on messages. They are rejected if the queue has a dead-letter exchange, and otherwise
+    /// requeued for other consumers. Before storage format 4, they stay with the consumer until its channel closes.
+    Decline {
+        /// The consumer.
+        consumer: ConsumerKey,
+        /// The messages.
+        offsets: Vec<Offset>,
+        /// Whether their deliveries count.
+        is_counted: bool,
+    },
     /// Adds annotations to a delivered message, before it is returned or rejected. Requires
     /// [`warren_queue::Rules::format_3`].
     Annotate(Offset, Vec<Annotation>),

@@ -277,7 +277,7 @@ impl Stream {
                 self.common.outboxes.to(from).returned.extend(offsets.into_iter().map(|(offset, _)| offset));
             }
             // A channel-wide prefetch that is set later is enforced by the channel alone.
-            ToLeader::Share { .. } | ToLeader::Release { .. } | ToLeader::Annotate { .. } => {}
+            ToLeader::Share { .. } | ToLeader::Release { .. } | ToLeader::Annotate { .. } | ToLeader::Decline(_) => {}
             ToLeader::Publish { .. } | ToLeader::Block(_) | ToLeader::EndSession { .. } | ToLeader::Named { .. } => {}
         }
     }

@@ -27,8 +27,10 @@ use warren_client_layer::channel::{Channel, ClosingChannel, Disposition};
 use warren_client_layer::context::{Context, ProposalResult, QueueEvent};
 use warren_client_layer::report::LinkReport;
 
+use crate::activemq::{Destination, Resolver};
 use crate::connection::Shared;
 use crate::fault::Fault;
+use crate::jms;
 use crate::management::Management;
 use crate::session::Transport;
 use consumer::Consumer;
@@ -44,6 +46,13 @@ pub(crate) struct Turn<'a> {
     pub(crate) ctx: &'a mut Context,
     pub(crate) shared: &'a mut Shared,
     pub(crate) transport: &'a mut Transport,
+}
+
+impl Turn<'_> {
+    /// See [`Resolver::resolve`].
+    fn resolve(&self, address: &str, marked: Option<jms::Kind>) -> Result<Destination, Fault> {
+        Resolver { catalog: &self.ctx.broker().catalog(), vhost: &self.ctx.info().vhost }.resolve(address, marked)
+    }
 }
 
 /// An input for a link that is not a frame.
@@ -254,6 +263,13 @@ impl Link {
         Ok(turn.in_transaction(id, |turn, work| {
             self.call(turn, |channel, ctx, sink| channel.settle_in(ctx, sink, work, tag, disposition))
         })??)
+    }
+
+    /// Whether the link receives from one of RabbitMQ's addresses, and not for a JMS client.
+    pub(crate) fn has_rabbitmq_source(&self) -> bool {
+        let address = self.description.as_ref().and_then(|report| report.address.as_deref());
+        matches!(&self.role, Role::Consumer(consumer) if !consumer.is_jms)
+            && address.is_some_and(|it| it.starts_with('/'))
     }
 
     /// Adds annotations to a delivery before it is settled.

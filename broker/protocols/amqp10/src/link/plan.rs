@@ -12,7 +12,7 @@ use super::coordinator::{self, Coordinator};
 use super::publisher::PublishingLink;
 use super::steps::Step;
 use super::{Inbound, Link, Phase, Role, Turn, filters, subscriptions};
-use crate::address::Address;
+use crate::address::{Address, TOPIC_EXCHANGE};
 use crate::fault::Fault;
 use crate::jms;
 use crate::management::{self, Management};
@@ -96,7 +96,10 @@ impl Link {
             // A temporary topic is only a routing key.
             target.address = kind.filter(|kind| kind.is_topic()).map(|_| unique_name("temporary-topic"));
         }
-        let address = target.address.as_deref().map(|address| jms::address(address, kind)).transpose()?;
+        let destination = target.address.as_deref().map(|address| turn.resolve(address, kind)).transpose()?;
+        let kind = destination.as_ref().map_or(kind, |it| it.kind);
+        let literal = target.address.clone().filter(|_| destination.as_ref().is_some_and(|it| it.is_literal));
+        let address = destination.map(|it| it.address);
         match &address {
             None if target.dynamic => {
                 self.steps.push_back(temporary_queue(false));
@@ -117,6 +120,7 @@ impl Link {
             Inbound::new(attach, turn.ctx.settings().max_message_size),
             address,
             kind,
+            literal,
         ))))
     }
 
@@ -128,15 +132,19 @@ impl Link {
             self.steps.push_back(Step::ConsumeReplies);
             return Ok(Role::Consumer(Consumer::new(attach, Kind::Replies)));
         }
-        let (kind, mut consumer) = (jms::Kind::of_terminus(&source.capabilities), Consumer::new(attach, Kind::Queue));
+        let (marked, mut consumer) = (jms::Kind::of_terminus(&source.capabilities), Consumer::new(attach, Kind::Queue));
         let no_local = subscriptions::take_no_local(&mut source.filter);
         let (mut arguments, mut exclusive) = (filters::apply(&mut source.filter)?, false);
         let address = source.address.as_deref().unwrap_or_default();
-        match (!source.dynamic).then(|| jms::address(address, kind)).transpose()? {
+        let destination = (!source.dynamic).then(|| turn.resolve(address, marked)).transpose()?;
+        let (kind, missing_binding) =
+            destination.as_ref().map_or((marked, None), |it| (it.kind, it.missing_binding.clone()));
+        match destination.map(|it| it.address) {
             None => self.steps.push_back(temporary_queue(true)),
             Some(Address::Queue { name, is_declared }) => {
                 self.queue = name.to_string();
                 self.steps.extend(is_declared.then_some(Step::EnsureQueue { is_jms: kind.is_some() }));
+                self.steps.extend(missing_binding.map(|key| Step::Bind { exchange: TOPIC_EXCHANGE, key }));
                 // Every consumer of a stream receives copies.
                 let is_stream =
                     turn.ctx.operate(|it| Ok(it.catalog.queue_named(&it.access.vhost, &self.queue)?.1.is_stream()));
@@ -160,7 +168,7 @@ impl Link {
                 return Err(Fault::link(condition::INVALID_FIELD, format_args!("invalid source address '{address}'")));
             }
         }
-        (consumer.is_jms, consumer.is_settled) = (kind.is_some(), consumer.is_settled || consumer.is_browser);
+        (consumer.is_jms, consumer.is_settled) = (marked.is_some(), consumer.is_settled || consumer.is_browser);
         if consumer.is_browser {
             arguments.push(("x-browse", Field::Bool(true)));
         } else if consumer.is_jms {
@@ -183,7 +191,7 @@ impl Link {
         let is_missing = turn.ctx.broker().catalog().queue_named(&turn.ctx.info().vhost, &self.queue).is_err();
         let declares = |step: &Step| match step {
             Step::EnsureQueue { .. } => is_missing && !direct::Address::is_reserved(&self.queue),
-            step => matches!(step, Step::Declare(_)),
+            step => matches!(step, Step::Declare(_) | Step::Bind { .. }),
         };
         if self.steps.iter().any(declares) {
             let source = self.steps.iter().find_map(|step| match step {

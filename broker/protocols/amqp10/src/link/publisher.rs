@@ -7,7 +7,7 @@ use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::section::property;
 use warren_amqp10::transaction::TransactionalState;
 use warren_amqp10::transport::{Error, Transfer};
-use warren_amqp10::{FrameWriter, Sections, Value, condition};
+use warren_amqp10::{FrameWriter, Sections, condition};
 use warren_catalog::Resource;
 use warren_client_layer::channel::{Channel, Confirm};
 use warren_convert::amqp10::Amqp10Publish;
@@ -15,6 +15,7 @@ use warren_fields::ShortStr;
 
 use super::window::{Amount, Window};
 use super::{Encoder, Inbound, Received, Turn, decided};
+use crate::activemq::Destination;
 use crate::address::{Address, short};
 use crate::fault::Fault;
 use crate::session::Transport;
@@ -62,7 +63,7 @@ impl Confirms {
 }
 
 /// A `to` with the kind of its JMS destination, and their meaning.
-type LastTo = (Vec<u8>, Option<jms::Kind>, Address);
+type LastTo = (Vec<u8>, Option<jms::Kind>, Destination);
 
 /// A link on which the client publishes.
 #[derive(Debug)]
@@ -73,6 +74,8 @@ pub(crate) struct PublishingLink {
     address: Option<Address>,
     /// Set if the target is a JMS destination.
     kind: Option<jms::Kind>,
+    /// The target's address while it [is taken literally](Destination::is_literal).
+    literal: Option<String>,
     /// The last `to` of a message, because publishers tend to repeat it.
     last_to: Option<LastTo>,
     /// Messages that wait for an authorization backend or for the declaration of their queue. The credit bounds them.
@@ -83,12 +86,18 @@ pub(crate) struct PublishingLink {
 }
 
 impl PublishingLink {
-    pub(super) fn new(inbound: Inbound, address: Option<Address>, kind: Option<jms::Kind>) -> Self {
+    pub(super) fn new(
+        inbound: Inbound,
+        address: Option<Address>,
+        kind: Option<jms::Kind>,
+        literal: Option<String>,
+    ) -> Self {
         Self {
             inbound,
             confirms: Confirms::default(),
             address,
             kind,
+            literal,
             last_to: None,
             deferred: VecDeque::new(),
             deferred_bytes: 0,
@@ -211,10 +220,20 @@ impl PublishingLink {
     fn route(&mut self, channel: &mut Channel, turn: &mut Turn<'_>, received: &Received) -> Result<Routed, Fault> {
         let sections = Sections::parse(&received.payload)?;
         sections.validate()?;
-        let kind = if self.address.is_some() { self.kind } else { jms::Kind::of_message(&sections) };
-        let route = self.exchange_and_key(&sections, kind)?;
-        if let (None, Some((_, Some(jms::Kind::Queue), Address::Queue { name, is_declared: true }))) =
-            (&self.address, &self.last_to)
+        // Later subscribers use the address's new meaning, so this link must not keep the literal one.
+        if let Some(literal) = &self.literal {
+            let Destination { address, kind, is_literal, .. } = turn.resolve(literal, self.kind)?;
+            if !is_literal {
+                (self.address, self.kind, self.literal) = (Some(address), kind, None);
+            }
+        }
+        let (address, kind) = match &self.address {
+            Some(address) => (address, self.kind),
+            None => resolve(turn, &mut self.last_to, &sections).map(|to| (&to.address, to.kind))?,
+        };
+        let route = exchange_and_key(address, &sections)?;
+        if let (None, Some(jms::Kind::Queue), Address::Queue { name, is_declared: true }) =
+            (&self.address, kind, address)
             && turn.ctx.broker().catalog().queue_named(&turn.ctx.info().vhost, name.as_str()).is_err()
         {
             channel.declare_queue(turn.ctx, jms::declaration(turn.ctx, name.to_string(), true))?;
@@ -237,27 +256,19 @@ impl PublishingLink {
         let routed = if sink.is_unroutable { Routed::Unroutable } else { Routed::Sent };
         Ok(decided(channel, ctx, result).transpose()?.map_or(Routed::Undecided, |_| routed))
     }
+}
 
-    #[inline]
-    fn exchange_and_key(
-        &mut self,
-        sections: &Sections<'_>,
-        kind: Option<jms::Kind>,
-    ) -> Result<(ShortStr, ShortStr), Fault> {
-        let address = match &self.address {
-            Some(address) => address,
-            None => resolve(&mut self.last_to, sections.properties.field(property::TO), kind)?,
-        };
-        Ok(match address {
-            Address::Queue { name, .. } => (ShortStr::default(), name.clone()),
-            Address::Exchange { name, key: Some(key), .. } => (name.clone(), key.clone()),
-            Address::Exchange { name, key: None, .. } => {
-                let key = short(sections.properties.field(property::SUBJECT).as_str().unwrap_or_default());
-                let too_long = || Fault::link(condition::PRECONDITION_FAILED, "the subject is longer than 255 bytes");
-                (name.clone(), key.ok_or_else(too_long)?)
-            }
-        })
-    }
+#[inline]
+fn exchange_and_key(address: &Address, sections: &Sections<'_>) -> Result<(ShortStr, ShortStr), Fault> {
+    Ok(match address {
+        Address::Queue { name, .. } => (ShortStr::default(), name.clone()),
+        Address::Exchange { name, key: Some(key), .. } => (name.clone(), key.clone()),
+        Address::Exchange { name, key: None, .. } => {
+            let key = short(sections.properties.field(property::SUBJECT).as_str().unwrap_or_default());
+            let too_long = || Fault::link(condition::PRECONDITION_FAILED, "the subject is longer than 255 bytes");
+            (name.clone(), key.ok_or_else(too_long)?)
+        }
+    })
 }
 
 enum Routed {
@@ -269,15 +280,23 @@ enum Routed {
     Undecided,
 }
 
-/// Parses the `to` of a message on an anonymous link.
-fn resolve<'a>(last: &'a mut Option<LastTo>, to: Value<'_>, kind: Option<jms::Kind>) -> Result<&'a Address, Fault> {
+/// Resolves the `to` of a message on an anonymous link.
+fn resolve<'a>(
+    turn: &Turn<'_>,
+    last: &'a mut Option<LastTo>,
+    sections: &Sections<'_>,
+) -> Result<&'a Destination, Fault> {
     let missing = || Fault::link(condition::PRECONDITION_FAILED, "anonymous terminus requires 'to' address to be set");
-    let to = to.as_str().ok_or_else(missing)?;
-    let known = match last.take().filter(|known| known.0 == to.as_bytes() && known.1 == kind) {
+    let (to, kind) =
+        (sections.properties.field(property::TO).as_str().ok_or_else(missing)?, jms::Kind::of_message(sections));
+    let known = match last.take().filter(|known| known.0 == to.as_bytes() && known.1 == kind && !known.2.is_literal) {
         Some(known) => known,
         None => {
-            let invalid = |_| Fault::link(condition::PRECONDITION_FAILED, format_args!("bad 'to' address: {to}"));
-            (to.as_bytes().to_vec(), kind, jms::address(to, kind).map_err(invalid)?)
+            let invalid = |fault: Fault| {
+                let cause = fault.error.description.as_deref().unwrap_or(to);
+                Fault::link(condition::PRECONDITION_FAILED, format_args!("bad 'to' address: {cause}"))
+            };
+            (to.as_bytes().to_vec(), kind, turn.resolve(to, kind).map_err(invalid)?)
         }
     };
     Ok(&last.insert(known).2)

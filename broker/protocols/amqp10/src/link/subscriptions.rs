@@ -9,6 +9,7 @@ use warren_amqp10::transport::Attach;
 use warren_amqp10::{Fields, Symbols, Value as Amqp10, condition};
 use warren_broker::operations::SELECTOR;
 use warren_catalog::Value;
+use warren_catalog::jms::{TOPIC_ARGUMENT, strip_topic_prefix};
 use warren_client_layer::channel::Declare;
 use warren_fields::{ShortStr, Value as Field};
 
@@ -18,8 +19,6 @@ use crate::address::short;
 use crate::fault::Fault;
 use crate::jms;
 
-/// The argument of a subscription's queue that records its exchange and binding key.
-const TOPIC: &str = "x-jms-topic";
 const SHARED: &str = "shared";
 const GLOBAL: &str = "global";
 const NO_LOCAL: (u64, &str) = (0x0000_468c_0000_0003, "apache.org:no-local-filter:list");
@@ -67,7 +66,7 @@ impl Link {
             auto_delete: !is_durable,
             ..jms::declaration(turn.ctx, self.queue.clone(), is_shared)
         };
-        declare.arguments.insert(TOPIC.to_owned(), Value::text(&format!("{exchange}/{key}")));
+        declare.arguments.insert(TOPIC_ARGUMENT.to_owned(), Value::text(&format!("{exchange}/{key}")));
         let selectors = arguments.extract_if(.., |(name, it)| *name == SELECTOR && it.as_str().is_some());
         let mut conditions: Vec<String> =
             selectors.filter_map(|(_, it)| Some(it.as_str()?.trim().to_owned())).collect();
@@ -83,8 +82,16 @@ impl Link {
         // A subscription whose topic or selector changes begins again, without its messages.
         let catalog = turn.ctx.broker().catalog();
         let existing = catalog.queue_named(&turn.ctx.info().vhost, &self.queue).ok().map(|(_, queue)| &queue.arguments);
+        // Earlier releases recorded the prefix of an address as part of the key.
+        let is_same_topic = |recorded: &str| {
+            let known = recorded.strip_prefix(exchange.as_str()).and_then(|rest| rest.strip_prefix('/'));
+            known.is_some_and(|known| known == key.as_str() || strip_topic_prefix(known) == Some(key.as_str()))
+        };
         match existing {
-            Some(known) if [TOPIC, SELECTOR].iter().all(|name| known.get(*name) == declare.arguments.get(*name)) => {
+            Some(known)
+                if known.get(TOPIC_ARGUMENT).and_then(Value::as_str).is_some_and(is_same_topic)
+                    && known.get(SELECTOR) == declare.arguments.get(SELECTOR) =>
+            {
                 declare.arguments = (**known).clone();
             }
             Some(_) => self.steps.push_back(Step::DeleteUnusedQueue),

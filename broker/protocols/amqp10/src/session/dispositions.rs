@@ -29,9 +29,11 @@ impl Session {
         let Some(disposition) = disposition(state, frame.settled)? else { return Ok(()) };
         let range = (frame.first, frame.last.unwrap_or(frame.first));
         let (deliveries, are_oldest) = self.transport.take_unsettled(range.0, range.1);
-        if let Some(DeliveryState::Modified(modified)) = state
-            && !modified.message_annotations.0.is_empty()
-        {
+        let annotated = match state {
+            Some(DeliveryState::Modified(modified)) if !modified.message_annotations.0.is_empty() => Some(modified),
+            _ => None,
+        };
+        if let Some(modified) = annotated {
             for delivery in &deliveries {
                 self.with_link(ctx, shared, delivery.handle, |link, turn| {
                     link.annotate(turn, delivery.tag, annotations(&modified.message_annotations)?);
@@ -43,6 +45,9 @@ impl Session {
             // If no earlier delivery remains, the last tag of a run stands for all of them.
             let run = if are_oldest && transaction.is_none() { &run[run.len() - 1..] } else { run };
             self.with_link(ctx, shared, run[0].handle, |link, turn| {
+                // RabbitMQ's clients implement `discard` with annotations in this way, because `rejected` has none.
+                let is_discard = annotated.is_some_and(|it| it.undeliverable_here) && link.has_rabbitmq_source();
+                let disposition = if is_discard { Disposition::Reject } else { disposition };
                 run.iter().try_for_each(|delivery| match transaction {
                     Some(id) => link.settle_in(turn, id, delivery.tag, disposition),
                     None => link.settle(turn, delivery.tag, are_oldest, disposition),
@@ -81,7 +86,9 @@ fn disposition(state: Option<&DeliveryState>, is_settled: bool) -> Result<Option
     Ok(match state {
         Some(DeliveryState::Accepted) => Some(Disposition::Ack),
         Some(DeliveryState::Rejected(_)) => Some(Disposition::Reject),
-        Some(DeliveryState::Modified(modified)) if modified.undeliverable_here => Some(Disposition::Reject),
+        Some(DeliveryState::Modified(modified)) if modified.undeliverable_here => {
+            Some(Disposition::Decline { is_counted: modified.delivery_failed })
+        }
         Some(DeliveryState::Modified(modified)) if modified.delivery_failed => Some(Disposition::Requeue),
         Some(DeliveryState::Modified(_) | DeliveryState::Released) => Some(Disposition::Release),
         None | Some(DeliveryState::Received(_)) => is_settled.then_some(Disposition::Release),

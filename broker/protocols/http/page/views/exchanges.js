@@ -20,6 +20,7 @@ const TYPES = [
   ['x-random', 'x-random: one queue, chosen at random'],
   ['x-local-random', 'x-local-random: one queue on the publisher’s node'],
   ['x-recent-history', 'x-recent-history: all bound queues; new bindings get the latest messages'],
+  ['x-jms-topic', 'x-jms-topic: JMS selector match'],
   ['x-delayed-message', 'x-delayed-message: delayed by the x-delay header'],
 ];
 

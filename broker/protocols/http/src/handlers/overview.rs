@@ -114,6 +114,7 @@ pub(crate) fn exchange_types() -> Value {
         ("topic", "AMQP topic exchange, as per the AMQP specification"),
         ("x-consistent-hash", "Consistent hash exchange"),
         ("x-delayed-message", "Delayed message exchange"),
+        ("x-jms-topic", "JMS selector exchange"),
         ("x-local-random", "Local random exchange"),
         ("x-message-deduplication", "Message deduplication exchange"),
         ("x-modulus-hash", "Modulus hash exchange"),

@@ -1,6 +1,6 @@
-//! Serves a queue that has consumers with selectors, or browsers. Each distinct selector has a cursor per priority in
-//! the ready messages. The leader evaluates the message at a cursor, and delivers it or advances the cursor. Nothing of
-//! this is logged.
+//! Serves a queue that has consumers with selectors or declined messages, or browsers. Each selection has a cursor per
+//! priority in the ready messages. The leader evaluates the message at a cursor, and delivers it or advances the cursor.
+//! Nothing of this is logged.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -53,7 +53,11 @@ impl Dispatch {
         scan.allowance.begin_run();
         loop {
             let (offset, selector) = cx.shared.queue.selection_head(id)?;
-            match scan.find(offset, Some(selector), &cx.shared.bodies, cx.cluster) {
+            if cx.shared.queue.is_declined(id, offset) {
+                cx.shared.queue.skip(id, offset);
+                continue;
+            }
+            match scan.find(offset, selector, &cx.shared.bodies, cx.cluster) {
                 Found::Match(message) => return Some((offset, message)),
                 Found::Other => cx.shared.queue.skip(id, offset),
                 Found::Later => return None,

@@ -6,7 +6,7 @@ use std::ops::Range;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Leave, Reason};
-use warren_queue_messages::ToEntry;
+use warren_queue_messages::{Declined, ToEntry};
 use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
@@ -165,6 +165,22 @@ impl Retirement {
             queries.returning(from, propose_return(returned, by_client, queue, rules, log));
         }
         self.retire_for_client(from, &dead, Reason::DeliveryLimit, shared, log);
+    }
+
+    /// Keeps messages from a consumer. Its entry node remembers them until it is notified of their settles.
+    pub(crate) fn decline(&mut self, from: Process, declined: &Declined, shared: &mut Shared, log: &Log<'_>) {
+        for offset in &declined.offsets {
+            // After a takeover, the log has messages that the queue has not examined yet.
+            if !log.queue_state().live().contains(offset.0) {
+                shared.common.outboxes.to(from).settled.push(*offset);
+                continue;
+            }
+            shared.queue.decline(&declined.consumer, offset.0);
+            let waiters = self.acks.waiters.entry(offset.0).or_default();
+            if !waiters.contains(&from) {
+                waiters.push(from);
+            }
+        }
     }
 
     /// Retires messages on a request of `from`. That process and any other holder are notified once they are settled.

@@ -151,7 +151,7 @@ impl Node {
     pub(super) fn peer_claims(&mut self, epoch: u64) {
         let key = ConsumerKey { process: PEER, ..key(1) };
         let spec = ConsumerSpec::new(key);
-        let claim = ToLeader::Claim { node: PEER.node, consumers: vec![spec], held: Vec::new() };
+        let claim = ToLeader::Claim { node: PEER.node, consumers: vec![spec], held: Vec::new(), declined: Vec::new() };
         let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(epoch), claim))];
         self.turn([Input::Peer { from: PEER, messages }]);
     }

@@ -268,3 +268,46 @@ fn a_released_message_is_not_counted_as_delivered() {
     let replies = node.request(Local::Return(vec![Offset(0)]));
     assert!(matches!(replies[..], [ToChannel::Deliver { redelivered: true, count: Some(1), .. }]), "{replies:?}");
 }
+
+fn decline(consumer: ConsumerKey, offset: u64, is_counted: bool) -> Local {
+    Local::Decline { consumer, offsets: vec![Offset(offset)], is_counted }
+}
+
+#[test]
+fn a_declined_message_goes_to_other_consumers_also_after_a_failover() {
+    for (is_counted, selector) in [(true, None), (false, None), (true, selector("n < 9"))] {
+        let mut node = Node::new(Rules { format_3: true, format_4: true, ..Rules::default() });
+        let first = node.consume_with(|spec| spec.selector = selector.clone());
+        node.send_numbers(0..2);
+        assert_eq!(offsets(&node.request(decline(first, 0, is_counted))), []);
+        assert_eq!(offsets(&node.request(decline(first, 1, is_counted))), []);
+        node.elect();
+        node.pass(3_000);
+        assert_eq!(offsets(&node.replies), []);
+        assert_eq!(received(&node.send_numbers(2..3)), [(first.number, 2)]);
+        let (second, replies) = node.select("n < 9", |_| {});
+        assert_eq!(received(&replies), [(second.number, 0), (second.number, 1)]);
+        node.ack(0);
+        assert_eq!(received(&node.request(Local::Return(vec![Offset(1)]))), [(second.number, 1)]);
+        node.ack(1);
+        // Without declined messages, the first consumer has its own selector again.
+        node.request(Local::Cancel(second));
+        assert_eq!(offsets(&node.send_numbers(8..10)), if selector.is_some() { vec![3] } else { vec![3, 4] });
+    }
+}
+
+#[test]
+fn a_declined_message_is_dead_lettered_or_stays_with_its_consumer_during_an_upgrade() {
+    let mut node = Node::dead_lettering(Rules::default());
+    let key = node.consume();
+    node.send_numbers(0..1);
+    node.request(decline(key, 0, true));
+    assert!(matches!(node.moved[..], [Moved { reason: Reason::Rejected, .. }]));
+
+    let mut node = Node::new(Rules::default());
+    let key = node.consume();
+    node.send_numbers(0..1);
+    assert_eq!(offsets(&node.request(decline(key, 0, true))), []);
+    node.request(Local::ChannelClosed { session: Session::new(ME, key.connection, key.channel, 0) });
+    assert_eq!(offsets(&node.select("n = 0", |_| {}).1), [0]);
+}
