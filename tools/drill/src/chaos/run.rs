@@ -14,7 +14,7 @@ use super::relay::Relay;
 use super::schedule::{Action, Schedule, Step};
 use super::site::{Site, supports};
 use super::topology::Topology;
-use super::workload::{Clients, Flow, Running, SECOND_VHOST, between_sites};
+use super::workload::{Clients, Flow, Running, SECOND_VHOST, Workload, between_sites, rebound};
 use crate::local::{Disk, Setup};
 use crate::{Damage, DrillError, FaultError, Local};
 
@@ -127,6 +127,9 @@ impl<'a> Run<'a> {
         let sites = topology.sites().iter().map(site).collect::<Result<_, _>>()?;
 
         let mut flows: Vec<Flow> = schedule.workloads.iter().flat_map(|workload| workload.flows()).collect();
+        // Earlier releases route by outdated bindings, and a switchover waits for the definitions to stop changing.
+        let rebinds = chaos.upgrade_from.is_none() && topology != Topology::Standby;
+        flows.extend((rebinds && schedule.workloads.contains(&Workload::Queues)).then(rebound));
         if topology == Topology::Sites {
             flows.extend(between_sites());
         }

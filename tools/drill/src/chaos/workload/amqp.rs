@@ -8,9 +8,10 @@ use warren_amqp::{FieldTable, Method, Payload, Properties, PropertiesBuilder, Sh
 use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Connection as _};
 
 use super::flow::{Client, OPTIONS};
-use crate::chaos::ledger::Delivery;
+use crate::chaos::ledger::{Delivery, Message};
 
 const PREFETCH: u16 = 32;
+const DIRECT: ShortStr = ShortStr::from_static("amq.direct");
 /// The longest delay of a scheduled message in milliseconds.
 const MAX_DELAY: u64 = 2000;
 
@@ -59,9 +60,19 @@ async fn publish_batch(
 ) -> Result<(), ClientError> {
     let routing_key = ShortStr::truncated(client.name());
     let exchange = if target == Target::Exchange { routing_key.clone() } else { ShortStr::default() };
-    let method = basic::Publish { exchange, routing_key, ..Default::default() };
+    let messages = client.next_batch().await;
+    send(client, connection, tag, &basic::Publish { exchange, routing_key, ..Default::default() }, messages).await
+}
+
+async fn send(
+    client: &mut Client,
+    connection: &mut Connection,
+    tag: &mut u64,
+    method: &basic::Publish,
+    messages: Vec<Message>,
+) -> Result<(), ClientError> {
     let mut unanswered = BTreeMap::new();
-    for message in client.next_batch().await {
+    for message in messages {
         // Every message has a priority, a group and a delay. Each queue ignores those that it does not use.
         let delay = Value::from(i64::try_from(client.random.random_range(0..MAX_DELAY)).unwrap_or_default());
         let headers = FieldTable::from([("x-group-id", Value::text(message.key.to_string())), ("x-delay", delay)]);
@@ -69,7 +80,7 @@ async fn publish_batch(
         let properties =
             PropertiesBuilder { delivery_mode: Some(2), priority, headers: Some(headers), ..Default::default() };
         let frame_max = connection.frame_max();
-        connection.out.publish(CHANNEL, &method, &properties.encode(), &message.body, frame_max);
+        connection.out.publish(CHANNEL, method, &properties.encode(), &message.body, frame_max);
         *tag += 1;
         unanswered.insert(*tag, message.sequence);
     }
@@ -126,6 +137,23 @@ pub(super) async fn recycle(mut client: Client) -> Result<(), ClientError> {
         if !client.running.is_draining() {
             ledger.confirmed().collect::<Vec<_>>().into_iter().for_each(|sequence| ledger.remove(sequence));
         }
+    }
+}
+
+/// Publishes each batch by a new binding, which another connection has just created through any node.
+pub(super) async fn rebind(mut client: Client) -> Result<(), ClientError> {
+    let (mut publisher, mut tag) = (open_publisher(&client).await?, 0);
+    client.choose_node();
+    let mut binder = Connection::connect(&client.uri, &OPTIONS).await?;
+    loop {
+        let messages = client.next_batch().await;
+        let routing_key = ShortStr::truncated(&format!("{}.{}", client.name(), client.ledger().published()));
+        let (queue, key) = (ShortStr::truncated(client.name()), routing_key.clone());
+        let bind = queue::Bind { queue: queue.clone(), exchange: DIRECT, routing_key: key, ..Default::default() };
+        binder.call(CHANNEL, &bind).await?;
+        let method = basic::Publish { exchange: DIRECT, routing_key: routing_key.clone(), ..Default::default() };
+        send(&mut client, &mut publisher, &mut tag, &method, messages).await?;
+        binder.call(CHANNEL, &queue::Unbind { queue, exchange: DIRECT, routing_key, ..Default::default() }).await?;
     }
 }
 

@@ -22,7 +22,7 @@ use warren_amqp_client::Uri;
 
 use self::flow::{Client, Phase, Session};
 pub(super) use self::flow::{Flow, Running};
-pub(super) use self::queues::{SECOND_VHOST, between_sites};
+pub(super) use self::queues::{SECOND_VHOST, between_sites, rebound};
 
 /// The pause before a client connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
@@ -31,7 +31,8 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
-    /// Classic and quorum queues in two virtual hosts, and a queue that is purged, deleted and declared again.
+    /// Classic and quorum queues in two virtual hosts, a queue that is purged, deleted and declared again, and one that
+    /// is bound anew for every batch.
     Queues,
     /// Queues that keep a backlog of small or large messages until the faults have ended.
     Idle,

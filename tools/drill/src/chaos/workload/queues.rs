@@ -38,6 +38,11 @@ pub(super) fn plain() -> Vec<Flow> {
     ]
 }
 
+/// A flow whose binding changes with every batch.
+pub(in crate::chaos) fn rebound() -> Flow {
+    Flow { publisher: |client| Box::pin(amqp::rebind(client)), ..queue("rebound", &json!({})) }
+}
+
 pub(super) fn idle() -> Vec<Flow> {
     let idle = |name: &str, backlog, max_size| Flow {
         backlog,
