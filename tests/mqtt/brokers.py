@@ -33,7 +33,10 @@ class MqttCluster(Cluster):
 
 
 class Mosquitto:
-    """A private Mosquitto on loopback, with the user guest."""
+    """A private Mosquitto on loopback, with the user guest. `settings` are further lines of its configuration."""
+
+    def __init__(self, *settings):
+        self.settings = settings
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:
@@ -44,7 +47,8 @@ class Mosquitto:
                 f"password_file {directory}/users\nlog_dest none\nmax_packet_size 1048576\n"
                 + "user root\n" * (os.geteuid() == 0)
                 + f"listener {self.listeners['mqtt']} 127.0.0.1\n"
-                + f"listener {self.listeners['http/web-mqtt']} 127.0.0.1\nsocket_domain ipv4\nprotocol websockets\n")
+                + f"listener {self.listeners['http/web-mqtt']} 127.0.0.1\nsocket_domain ipv4\nprotocol websockets\n"
+                + "".join(f"{line}\n" for line in self.settings))
             program = shutil.which("mosquitto", path=os.environ["PATH"] + ":/usr/sbin") or "mosquitto"
             stack.callback(stack.enter_context(subprocess.Popen([program, "-c", directory / "config"])).terminate)
             for port in self.listeners.values():

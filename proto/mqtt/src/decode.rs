@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use crate::error::Problem::{self, Malformed, Protocol};
 use crate::error::ensure;
-use crate::packet::Kind;
+use crate::packet::{BRIDGE, Kind};
 use crate::property::{self, Place};
 use crate::wire::Input;
 use crate::{
     Ack, ConnAck, Connect, Packet, Properties, Publish, QoS, Reason, Status, SubAck, Subscribe, SubscriptionOptions,
-    Unsubscribe, Version, Will,
+    Unsubscribe, Version, Will, topic,
 };
 
 const INVALID_QOS: Problem = Malformed("the QoS is 3");
@@ -17,11 +17,12 @@ const INVALID_QOS: Problem = Malformed("the QoS is 3");
 /// The version that the body of a `CONNECT` declares.
 pub(crate) fn connect_version(body: &[u8]) -> Result<Version, Problem> {
     let mut input = Input(body);
-    match (input.binary()?, input.u8()?) {
+    let (name, level) = (input.binary()?, input.u8()?);
+    match (name, level & !BRIDGE) {
         (b"MQIsdp", 3) => Ok(Version::V3_1),
         (b"MQTT", 4) => Ok(Version::V3_1_1),
         (b"MQTT", 5) => Ok(Version::V5),
-        (b"MQTT" | b"MQIsdp", level) => Err(Problem::UnsupportedVersion(level)),
+        (b"MQTT" | b"MQIsdp", _) => Err(Problem::UnsupportedVersion(level)),
         _ => Err(Malformed("the protocol name is not MQTT")),
     }
 }
@@ -42,9 +43,7 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn packet(mut self, first_byte: u8) -> Result<Packet, Problem> {
-        // MQTT 3.1 sets DUP on every packet that it retransmits.
-        let ignored = if self.version == Version::V3_1 { 8 } else { 0 };
-        let has_valid_flags = self.kind == Kind::Publish || first_byte & !ignored == self.kind.first_byte();
+        let has_valid_flags = self.kind == Kind::Publish || first_byte == self.kind.first_byte() || self.is_lenient();
         ensure(has_valid_flags, Malformed("the fixed header has invalid flags"))?;
         let packet = match self.kind {
             Kind::Connect => Packet::Connect(Box::new(self.connect()?)),
@@ -78,6 +77,25 @@ impl<'a> Decoder<'a> {
 
     fn is_v5(&self) -> bool {
         self.version == Version::V5
+    }
+
+    /// MQTT 3.1 calls bits unused that later versions reserve, and its clients do set them.
+    fn is_lenient(&self) -> bool {
+        self.version == Version::V3_1
+    }
+
+    /// Whether the user name or password that a flag announces is present. MQTT 3.1 allows `CONNECT` to end before it.
+    fn has_field(&self, is_announced: bool) -> bool {
+        is_announced && !(self.is_lenient() && self.input.is_empty())
+    }
+
+    /// The topic of a message, which subscribers will have to accept.
+    #[inline]
+    fn topic(&mut self) -> Result<&'a str, Problem> {
+        let topic = self.input.string()?;
+        let is_accepted = !self.is_from_client || topic::is_portable(topic);
+        ensure(is_accepted, Malformed("the topic contains a control character or a Unicode noncharacter"))?;
+        Ok(topic)
     }
 
     #[inline]
@@ -124,22 +142,26 @@ impl<'a> Decoder<'a> {
     }
 
     fn connect(&mut self) -> Result<Connect, Problem> {
-        self.input.take(2 + self.version.protocol_name().len() + 1)?;
+        self.input.take(2 + self.version.protocol_name().len())?;
+        let is_bridge = self.input.u8()? & BRIDGE != 0 && !self.is_v5();
         let flags = self.input.u8()?;
         let is_set = |bit: u8| flags & 1 << bit != 0;
         let (has_will, has_password, has_user) = (is_set(2), is_set(6), is_set(7));
-        ensure(!is_set(0), Malformed("the reserved flag is set"))?;
-        ensure(has_will || flags & 0x38 == 0, Malformed("it has a will QoS or will retain flag without a will"))?;
+        if !self.is_lenient() {
+            ensure(!is_set(0), Malformed("the reserved flag is set"))?;
+            ensure(has_will || flags & 0x38 == 0, Malformed("it has a will QoS or will retain flag without a will"))?;
+        }
         ensure(has_user || !has_password || self.is_v5(), Malformed("it has a password without a user name"))?;
         Ok(Connect {
             version: self.version,
+            is_bridge,
             clean_start: is_set(1),
             keep_alive: self.input.u16()?,
             properties: self.properties()?,
             client_id: self.input.string()?.to_owned(),
             will: has_will.then(|| self.will(flags)).transpose()?,
-            user: has_user.then(|| self.input.string().map(str::to_owned)).transpose()?,
-            password: has_password.then(|| self.binary()).transpose()?,
+            user: self.has_field(has_user).then(|| self.input.string().map(str::to_owned)).transpose()?,
+            password: self.has_field(has_password).then(|| self.binary()).transpose()?,
         })
     }
 
@@ -148,7 +170,7 @@ impl<'a> Decoder<'a> {
             qos: QoS::from_u8(flags >> 3 & 3).ok_or(INVALID_QOS)?,
             retain: flags & 0x20 != 0,
             properties: self.properties_of(Place::Will)?,
-            topic: self.input.string()?.to_owned(),
+            topic: self.topic()?.to_owned(),
             payload: self.binary()?,
         })
     }
@@ -171,8 +193,9 @@ impl<'a> Decoder<'a> {
     #[inline]
     fn publish(&mut self, flags: u8) -> Result<Publish, Problem> {
         let (dup, qos) = (flags & 8 != 0, QoS::from_u8(flags >> 1 & 3).ok_or(INVALID_QOS)?);
-        ensure(!dup || qos != QoS::AtMostOnce, Malformed("DUP is set at QoS 0"))?;
-        let topic = self.body.slice_ref(self.input.string()?.as_bytes());
+        ensure(!dup || qos != QoS::AtMostOnce || self.is_lenient(), Malformed("DUP is set at QoS 0"))?;
+        let dup = dup && qos != QoS::AtMostOnce;
+        let topic = self.body.slice_ref(self.topic()?.as_bytes());
         let id = if qos == QoS::AtMostOnce { 0 } else { self.id()? };
         let properties = self.properties()?;
         let has_topic = !topic.is_empty() || properties.topic_alias().is_some();
@@ -201,7 +224,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn options(&mut self) -> Result<SubscriptionOptions, Problem> {
-        let byte = self.input.u8()?;
+        let byte = self.input.u8()? & if self.is_lenient() { 3 } else { u8::MAX };
         ensure(byte < if self.is_v5() { 0x40 } else { 4 }, Malformed("a subscription option has a reserved bit"))?;
         SubscriptionOptions::from_byte(byte).ok_or(Protocol("a subscription's QoS or retain handling is 3"))
     }

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::packet::Kind;
+use crate::packet::{BRIDGE, Kind};
 use crate::wire::{clamp, put_binary, put_string, put_varint, varint_size};
 use crate::{Connect, Packet, Properties, Property, Publish, QoS, Reason, Version};
 
@@ -181,9 +181,9 @@ fn put_status(out: &mut BytesMut, version: Version, reason: Reason, properties: 
 }
 
 fn put_connect(out: &mut BytesMut, connect: &Connect) {
-    let Connect { version, clean_start, keep_alive, client_id, will, user, password, properties } = connect;
+    let Connect { version, is_bridge, clean_start, keep_alive, client_id, will, user, password, properties } = connect;
     put_string(out, version.protocol_name());
-    out.put_u8(version.level());
+    out.put_u8(version.level() | if *is_bridge { BRIDGE } else { 0 });
     let will_flags = will.as_ref().map_or(0, |will| 4 | (will.qos as u8) << 3 | u8::from(will.retain) << 5);
     let login_flags = u8::from(password.is_some()) << 6 | u8::from(user.is_some()) << 7;
     out.put_u8(u8::from(*clean_start) << 1 | will_flags | login_flags);

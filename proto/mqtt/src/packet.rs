@@ -6,6 +6,9 @@ use bytes::Bytes;
 
 use crate::{Properties, Reason};
 
+/// The bit of the protocol level that marks a bridge.
+pub(crate) const BRIDGE: u8 = 0x80;
+
 /// A version of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Version {
@@ -140,6 +143,9 @@ impl Kind {
 pub struct Connect {
     /// The version of all packets on the connection.
     pub version: Version,
+    /// Whether the client is a bridge, which Mosquitto marks in the protocol level of MQTT 3. Its subscriptions have the
+    /// options No Local and Retain As Published.
+    pub is_bridge: bool,
     /// Clean Start, or Clean Session in MQTT 3.
     pub clean_start: bool,
     /// The longest interval between the client's packets, in seconds; 0 for no limit.
@@ -162,6 +168,7 @@ impl Connect {
     pub fn new(version: Version, client_id: impl Into<String>) -> Self {
         Self {
             version,
+            is_bridge: false,
             clean_start: true,
             keep_alive: 0,
             client_id: client_id.into(),
@@ -177,6 +184,7 @@ impl fmt::Debug for Connect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connect")
             .field("version", &self.version)
+            .field("is_bridge", &self.is_bridge)
             .field("clean_start", &self.clean_start)
             .field("keep_alive", &self.keep_alive)
             .field("client_id", &self.client_id)

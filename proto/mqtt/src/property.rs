@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes};
 use crate::error::Problem::{self, Malformed, Protocol};
 use crate::error::ensure;
 use crate::packet::Kind;
+use crate::topic::is_portable;
 use crate::wire::{Input, put_binary, put_string, put_varint};
 
 const USER: u8 = 0x26;
@@ -115,6 +116,18 @@ properties! { 'a
     0x29 SubscriptionIdsAvailable(bool) subscription_ids_available flag put_flag,
     /// Whether the server supports shared subscriptions.
     0x2a SharedSubscriptionAvailable(bool) shared_subscription_available flag put_flag,
+}
+
+impl Property<'_> {
+    /// Whether the property's text, if a message can carry it to subscribers, is [portable](is_portable).
+    #[must_use]
+    pub fn is_portable(&self) -> bool {
+        match *self {
+            Self::ContentType(text) | Self::ResponseTopic(text) => is_portable(text),
+            Self::User(name, value) => is_portable(name) && is_portable(value),
+            _ => true,
+        }
+    }
 }
 
 impl Input<'_> {
@@ -256,11 +269,16 @@ impl Place {
 /// Checks that each property is well formed, allowed in `place`, within its range, and not repeated unless it may be.
 pub(crate) fn validate(encoded: &[u8], place: Place, is_from_client: bool) -> Result<(), Problem> {
     let is_publish = place == Place::Packet(Kind::Publish);
+    let is_forwarded = is_from_client && (is_publish || place == Place::Will);
     let (mut input, mut seen) = (Input(encoded), 0u64);
     while !input.is_empty() {
         let property = Property::decode(&mut input)?;
         let id = property.id();
         ensure(place.allows(id), Malformed("a property is not allowed in this packet"))?;
+        ensure(
+            !is_forwarded || property.is_portable(),
+            Malformed("a property contains a control character or a Unicode noncharacter"),
+        )?;
         let may_repeat = id == USER || (is_publish && matches!(property, Property::SubscriptionId(_)));
         ensure(may_repeat || seen & 1 << id == 0, Problem::Property(id, "is repeated"))?;
         seen |= 1 << id;

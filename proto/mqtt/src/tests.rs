@@ -67,6 +67,7 @@ fn examples() -> Vec<(Version, Packet, &'static str)> {
         properties: properties([Property::SessionExpiry(3)]),
         ..Connect::new(V5, "")
     };
+    let bridge = Connect { is_bridge: true, ..Connect::new(V3_1_1, "c") };
     let plain = Publish { topic: "a/b".into(), payload: "x".into(), ..Publish::default() };
     let flagged = Publish { dup: true, qos: QoS::AtLeastOnce, retain: true, id: 258, ..plain.clone() };
     let aliased = Publish { properties: properties([Property::TopicAlias(1)]), ..Publish::default() };
@@ -84,6 +85,7 @@ fn examples() -> Vec<(Version, Packet, &'static str)> {
     let method = properties([Property::AuthenticationMethod("m")]);
     vec![
         (V3_1, Packet::Connect(Connect::new(V3_1, "c").into()), "10 0 6 'MQIsdp 3 2 0 0 0 1 'c"),
+        (V3_1_1, Packet::Connect(bridge.into()), "10 0 4 'MQTT 84 2 0 0 0 1 'c"),
         (V3_1_1, Packet::Connect(login.into()), "10 0 4 'MQTT 4 f6 0 a 0 1 'c 0 1 'w 0 1 'p 0 1 'u 0 1 's"),
         (V5, Packet::Connect(delayed.into()), "10 0 4 'MQTT 5 34 0 0 5 11 0 0 0 3 0 0 5 18 0 0 0 2 0 1 'w 0 1 'p"),
         (V3_1_1, Packet::ConnAck(ConnAck { session_present: true, ..ConnAck::default() }), "20 1 0"),
@@ -151,6 +153,10 @@ fn invalid_packets_have_the_specified_reason_codes() {
         (V5, "30 0 0 0", 0x82),
         (V5, "30 0 1 0 0", 0x81),
         (V5, "30 0 3 ed a0 80 0", 0x81),
+        (V3_1_1, "30 0 2 'a d", 0x81),
+        (V5, "30 0 2 c2 85 0", 0x81),
+        (V5, "30 0 3 ef bf bf 0", 0x81),
+        (V5, "30 0 1 'a 7 26 0 1 'k 0 1 a", 0x81),
         (V5, "30 0 1 'a 80 0", 0x81),
         (V5, "30 0 1 'a 3 23 0 0", 0x94),
         (V5, "30 0 1 'a 2 b 1", 0x82),
@@ -183,6 +189,18 @@ fn invalid_packets_have_the_specified_reason_codes() {
     assert!(read(connected(V3_1_1), &bytes("c0 80 0")).is_ok());
     assert!(read(connected(V5), &bytes("c0 80 0")).is_err());
     assert!(read(connected(V3_1_1), &bytes("30 ff ff ff ff")).is_err());
+}
+
+#[test]
+fn version_3_1_ignores_unused_bits_and_missing_credentials() {
+    for (sloppy, exact) in [("80 0 1 0 1 'a f1", "82 0 1 0 1 'a 1"), ("38 0 1 'a", "30 0 1 'a"), ("c2", "c0")] {
+        assert_eq!(encoded(&read(connected(V3_1), &packet(sloppy)).unwrap().unwrap(), V3_1), packet(exact));
+        assert!(read(connected(V3_1_1), &packet(sloppy)).is_err(), "{sloppy}");
+    }
+    for flags in ["3", "a", "22", "82", "c2"] {
+        let connect = read(PacketReader::server(100), &packet(&format!("10 0 6 'MQIsdp 3 {flags} 0 0 0 1 'c")));
+        assert_eq!(connect, Ok(Some(Packet::Connect(Connect::new(V3_1, "c").into()))), "{flags}");
+    }
 }
 
 #[test]

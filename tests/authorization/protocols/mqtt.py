@@ -174,6 +174,8 @@ def rows(version: int) -> list[Row]:
         subscription("SUBSCRIBE (QoS 0)", SUBSCRIBE, direct, OK, changes="subscriptions"),
         subscription("SUBSCRIBE (wildcards)", topic(read, "amq.topic", "k.#"), lambda t: subscribe(clean(t), "k/#", 0), OK,
                      changes="subscriptions"),
+        subscription("SUBSCRIBE (statistics)", topic(read, "amq.topic", "$SYS.broker.uptime"),
+                     lambda t: message(subscribe(clean(t), "$SYS/broker/uptime", 0)), OK, changes="subscriptions"),
         subscription("SUBSCRIBE (retained)", SUBSCRIBE, receive_retained, HIDDEN, given=(retain,)),
         subscription("SUBSCRIBE (QoS 1)", SUBSCRIBE + everything(QUEUE), lambda t: subscribe(clean(t), "k", 1), OK,
                      changes="subscriptions queues bindings"),

@@ -33,6 +33,7 @@ fn limits(t: &mut Translation<'_>) {
     t.map("mqtt.max_packet_size_unauthenticated", "mqtt.max-connect-size", Translation::bytes);
     t.map("mqtt.prefetch", "mqtt.prefetch", Translation::number::<u16>);
     t.map("mqtt.topic_alias_maximum", "mqtt.topic-alias-maximum", Translation::number::<u16>);
+    t.set_default("mqtt.max-session-expiry", Period::secs(86_400));
     // The first key is in milliseconds. RabbitMQ 3.13 replaced it with the second.
     for (key, per_second) in [("mqtt.subscription_ttl", 1000), ("mqtt.max_session_expiry_interval_seconds", 1)] {
         let Some(entry) = t.take(key) else { continue };
@@ -71,6 +72,7 @@ mod tests {
         assert_eq!((&*mqtt.default_vhost, mqtt.prefetch, mqtt.max_connect_size.get()), ("v", 7, 5000));
         assert_eq!(web.path, "/mqtt");
         for (conf, seconds) in [
+            ("", 86_400),
             ("mqtt.subscription_ttl = 1500", 2),
             ("mqtt.subscription_ttl = undefined", u32::MAX),
             ("mqtt.max_session_expiry_interval_seconds = 60", 60),

@@ -6,6 +6,7 @@ use warren_client_layer::channel::Confirm;
 use warren_mqtt::{QoS, Reason};
 
 use crate::progress::Ticket;
+use crate::subscriptions::Paths;
 
 /// The answer to a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +16,15 @@ pub(crate) struct Answer {
     pub(crate) reason: Reason,
     /// The change of the session's progress that must be stored first.
     pub(crate) after: Ticket,
+    /// The paths on which the message returns to its publisher.
+    pub(crate) echoes: Paths,
+}
+
+impl Answer {
+    #[inline]
+    pub(crate) fn new(id: u16, qos: QoS) -> Self {
+        Self { id, qos, reason: Reason::SUCCESS, after: Ticket::default(), echoes: Paths::default() }
+    }
 }
 
 #[derive(Debug)]
@@ -90,10 +100,6 @@ impl Acks {
 mod tests {
     use super::*;
 
-    fn answer(id: u16, qos: QoS) -> Answer {
-        Answer { id, qos, reason: Reason::SUCCESS, after: Ticket::default() }
-    }
-
     fn due(acks: &mut Acks) -> Vec<(u16, bool)> {
         std::iter::from_fn(|| acks.pop_due(Ticket::default())).map(|(answer, is_ok)| (answer.id, is_ok)).collect()
     }
@@ -101,10 +107,10 @@ mod tests {
     #[test]
     fn answers_keep_the_order_of_the_publishes() {
         let mut acks = Acks::default();
-        acks.on_routed(answer(1, QoS::AtLeastOnce));
-        acks.on_routed(answer(0, QoS::AtMostOnce));
-        acks.on_skipped(answer(2, QoS::ExactlyOnce));
-        (3..=5).for_each(|id| acks.on_routed(answer(id, QoS::AtLeastOnce)));
+        acks.on_routed(Answer::new(1, QoS::AtLeastOnce));
+        acks.on_routed(Answer::new(0, QoS::AtMostOnce));
+        acks.on_skipped(Answer::new(2, QoS::ExactlyOnce));
+        (3..=5).for_each(|id| acks.on_routed(Answer::new(id, QoS::AtLeastOnce)));
         // The second tag is that of the QoS 0 publish.
         [Confirm::Nack { tag: 2 }, Confirm::Nack { tag: 3 }].into_iter().for_each(|nack| acks.on_confirm(nack));
         acks.on_confirm(Confirm::Ack { tag: 5, multiple: false });

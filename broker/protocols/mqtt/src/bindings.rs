@@ -21,6 +21,9 @@ pub(crate) struct Bindings {
     pub(crate) exchange: String,
     /// The name of the session's queue.
     pub(crate) queue: String,
+    /// Whether a binding's key differs from that of its filter, as is possible after an import. A filter's bindings can
+    /// then be found only by reading all of them.
+    pub(crate) has_foreign_keys: bool,
 }
 
 impl Bindings {
@@ -63,16 +66,20 @@ impl Bindings {
         self.topology.check(|it| it.access.check(it.catalog, verb, &it.access.queue(queue))).await
     }
 
-    /// The session's subscriptions, if it has a queue.
-    pub(crate) async fn load(&self) -> Result<Option<Vec<(String, Options)>>, OperationError> {
-        let load = |operations: Operations<'_>| {
+    /// The session's subscriptions, if it has a queue. Also sets [`Self::has_foreign_keys`].
+    pub(crate) async fn load(&mut self) -> Result<Option<Vec<(String, Options)>>, OperationError> {
+        let load = |operations: Operations<'_>| -> Result<_, OperationError> {
             if operations.catalog.queue_named(&operations.access.vhost, &self.queue).is_err() {
                 return Ok(None);
             }
             let queue = operations.queue(&self.queue, Some(Verb::Read))?;
-            Ok(Some(self.of_queue(operations, queue).map(subscription).collect()))
+            let all: Vec<_> = self.of_queue(operations, queue, None).map(subscription).collect();
+            let mut pairs = self.of_queue(operations, queue, None).zip(&all);
+            Ok(Some((pairs.any(|(binding, (filter, _))| binding.routing_key != key(filter)), all)))
         };
-        self.topology.check(load).await
+        let Some((has_foreign_keys, all)) = self.topology.check(load).await? else { return Ok(None) };
+        self.has_foreign_keys = has_foreign_keys;
+        Ok(Some(all))
     }
 
     /// Creates the session's queue. That of a clean session ends with its connection.
@@ -112,12 +119,15 @@ impl Bindings {
     /// Removes the bindings with this filter, except the one with the arguments `kept`. This needs no permission for the
     /// topic, so a client can leave a subscription that it may no longer make.
     pub(crate) async fn unbind(&self, filter: &str, kept: Option<&Arguments>) -> Result<(), ChannelError> {
+        let key = (!self.has_foreign_keys).then(|| key(filter));
         let next = |operations: Operations<'_>| -> Result<Change, OperationError> {
             let queue = operations.queue(&self.queue, Some(Verb::Write))?;
             let is_stale = |binding: &&Binding| Some(&binding.arguments) != kept && subscription(binding).0 == filter;
-            Ok(self.of_queue(operations, queue).find(is_stale).map(|Binding { routing_key, arguments, .. }| {
-                Command::Unbind(self.request(operations, &self.queue, routing_key.clone(), arguments.clone()))
-            }))
+            Ok(self.of_queue(operations, queue, key.as_deref()).find(is_stale).map(
+                |Binding { routing_key, arguments, .. }| {
+                    Command::Unbind(self.request(operations, &self.queue, routing_key.clone(), arguments.clone()))
+                },
+            ))
         };
         // There is more than one only after a failure in the middle of a replacement.
         let mut previous = None;
@@ -129,13 +139,20 @@ impl Bindings {
         Ok(())
     }
 
-    fn of_queue<'a>(&self, operations: Operations<'a>, queue: QueueId) -> impl Iterator<Item = &'a Binding> + use<'a> {
-        let destination = Destination::Queue(queue);
-        let first =
-            Binding { destination: destination.clone(), routing_key: String::new(), arguments: Arguments::new() };
+    /// The bindings of a queue: all, or those with this key.
+    fn of_queue<'a, 'k>(
+        &self,
+        operations: Operations<'a>,
+        queue: QueueId,
+        key: Option<&'k str>,
+    ) -> impl Iterator<Item = &'a Binding> + use<'a, 'k> {
+        let (destination, routing_key) = (Destination::Queue(queue), key.unwrap_or_default().to_owned());
+        let first = Binding { destination: destination.clone(), routing_key, arguments: Arguments::new() };
         let exchange = operations.catalog.exchange(&operations.access.vhost, &self.exchange).ok();
         let from_first = exchange.map(|exchange| exchange.bindings.range(first..));
-        from_first.into_iter().flatten().take_while(move |binding| binding.destination == destination)
+        from_first.into_iter().flatten().take_while(move |binding| {
+            binding.destination == destination && key.is_none_or(|key| binding.routing_key == key)
+        })
     }
 
     fn request(&self, operations: Operations<'_>, queue: &str, routing_key: String, arguments: Arguments) -> Bind {
@@ -150,6 +167,11 @@ fn declaration(name: &str, argument: Option<(&str, Value)>) -> Declare {
     let arguments = [("x-queue-type", Value::text("classic"))].into_iter().chain(argument);
     let arguments = arguments.map(|(name, value)| (name.to_owned(), value)).collect();
     Declare { name: name.to_owned(), arguments, ..Declare::default() }
+}
+
+/// The key of the binding for a filter.
+fn key(filter: &str) -> String {
+    Subscription { filter: filter.to_owned(), ..Subscription::default() }.binding_key()
 }
 
 fn without_group(filter: &str) -> &str {

@@ -7,7 +7,7 @@ use warren_catalog::Refusal;
 use warren_client_layer::connection::CloseReason;
 use warren_client_layer::handshake::OpenError;
 use warren_client_layer::{ChannelError, LimitError};
-use warren_mqtt::{DecodeError, Properties, Property, Reason};
+use warren_mqtt::{DecodeError, Properties, Property, Reason, topic};
 use warren_mqtt_state::{Eviction, StateError};
 
 /// Why a packet is rejected or a connection is closed.
@@ -36,9 +36,10 @@ impl Fault {
         self.reason == Reason::SERVER_BUSY
     }
 
-    /// The properties of a `CONNACK` or `DISCONNECT`.
+    /// The properties of a `CONNACK` or `DISCONNECT`. The text may quote names with characters that the client rejects.
     pub(crate) fn properties(&self) -> Properties {
-        [Property::ReasonString(&self.text)].into_iter().collect()
+        let text = self.text.replace(|character| !topic::is_portable_char(character), "\u{fffd}");
+        [Property::ReasonString(&text)].into_iter().collect()
     }
 }
 

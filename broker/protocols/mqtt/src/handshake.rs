@@ -37,6 +37,8 @@ pub(crate) struct Resumed {
     pub(crate) permitted: Vec<(String, Options)>,
     /// Whether others were removed, because the user may no longer make them.
     pub(crate) has_revoked: bool,
+    /// See [`Bindings::has_foreign_keys`].
+    pub(crate) has_foreign_keys: bool,
 }
 
 /// Performs the handshake. Returns `None` after a client was rejected or has disconnected.
@@ -206,7 +208,8 @@ async fn claim(
     session_expiry: u32,
 ) -> Result<(Claim, Option<Resumed>), Fault> {
     let (exchange, queue) = (server.config.exchange.clone(), queues::session_queue(&connect.client_id));
-    let bindings = Bindings { topology: connection.context.topology(false), exchange, queue };
+    let mut bindings =
+        Bindings { topology: connection.context.topology(false), exchange, queue, has_foreign_keys: false };
     if let Some(will) = &connect.will {
         bindings.topology.check(|operations| operations.check_publication(&bindings.exchange, &will.topic)).await?;
     }
@@ -216,7 +219,7 @@ async fn claim(
     if !claim.session_present() {
         return Ok((claim, None));
     }
-    match permitted_subscriptions(&bindings, connection).await {
+    match permitted_subscriptions(&mut bindings, connection).await {
         Ok(subscriptions) => Ok((claim, subscriptions)),
         Err(fault) => {
             claim.end(Ending { publishes_will: false, session_expiry: None }).await;
@@ -226,7 +229,10 @@ async fn claim(
 }
 
 /// Loads a session's subscriptions, and removes those that its user may no longer make.
-async fn permitted_subscriptions(bindings: &Bindings, connection: &mut Connection) -> Result<Option<Resumed>, Fault> {
+async fn permitted_subscriptions(
+    bindings: &mut Bindings,
+    connection: &mut Connection,
+) -> Result<Option<Resumed>, Fault> {
     let Some(stored) = bindings.load().await? else { return Ok(None) };
     let (count, mut permitted) = (stored.len(), Vec::new());
     for (filter, options) in stored {
@@ -240,7 +246,7 @@ async fn permitted_subscriptions(bindings: &Bindings, connection: &mut Connectio
         warn!(filter, %error, "removing a subscription of a resumed session");
         bindings.unbind(&filter, None).await?;
     }
-    Ok(Some(Resumed { has_revoked: permitted.len() < count, permitted }))
+    Ok(Some(Resumed { has_revoked: permitted.len() < count, permitted, has_foreign_keys: bindings.has_foreign_keys }))
 }
 
 fn will(connect: &Connect) -> Option<warren_mqtt_state::Will> {

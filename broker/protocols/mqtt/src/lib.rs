@@ -14,14 +14,17 @@
 mod acks;
 mod aliases;
 mod bindings;
+mod echoes;
 mod fault;
 mod handshake;
 mod keep_alive;
 mod outbound;
+mod portable;
 mod progress;
 mod replays;
 mod session;
 mod subscriptions;
+mod sys;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::panic)]
 mod tests;

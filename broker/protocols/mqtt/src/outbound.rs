@@ -12,11 +12,12 @@ use warren_convert::mqtt::Publication;
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason};
 
 use crate::aliases::OutboundAliases;
+use crate::echoes::Echoes;
 use crate::fault::Fault;
-use crate::now_millis;
 use crate::replays::Unacknowledged;
-use crate::subscriptions::Selection;
+use crate::subscriptions::{Path, Selection};
 use crate::wire::Output;
+use crate::{now_millis, portable};
 
 /// The identifiers up to this one belong to the session's queue.
 const QUEUE_IDS: u16 = 49_152;
@@ -78,26 +79,48 @@ struct Flight {
     number: u64,
 }
 
+/// How far the session's connections have got in its queue.
+///
+/// After a restart or a failover, a queue marks thousands of messages as redelivered that it merely could have delivered.
+/// Only the connections know which of them have reached the client.
+#[derive(Debug)]
+struct Frontier {
+    /// The offset after the highest one that was sent.
+    next: Offset,
+    /// Whether that includes the earlier connections.
+    is_complete: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Outbound {
     in_flight: FxHashMap<u16, Flight>,
     quota: u16,
     last_id: u16,
     sent: u64,
-    /// The message that waits for the quota or for its identifier.
+    /// The message that waits for the quota, for its identifier, or for the answer to its publish.
     blocked: Option<Box<Outgoing>>,
     aliases: OutboundAliases,
+    frontier: Frontier,
+    pub(crate) echoes: Echoes,
     /// The delivery tags to acknowledge.
     pub(crate) finished: Vec<u64>,
 }
 
 impl Outbound {
-    /// `quota` must be between 1 and [`MAX_IN_FLIGHT`].
-    pub(crate) fn new(quota: u16, alias_maximum: u16) -> Self {
+    /// `quota` must be between 1 and [`MAX_IN_FLIGHT`]. `first_unsent` is the previous connection's [`Self::first_unsent`].
+    pub(crate) fn new(quota: u16, alias_maximum: u16, publisher: u64, first_unsent: Option<Offset>) -> Self {
         // After a crash, the client may still hold identifiers of retained messages that nothing has stored.
         let last_id = rand::random_range(QUEUE_IDS..u16::MAX);
         let (in_flight, aliases) = (FxHashMap::default(), OutboundAliases::new(alias_maximum));
-        Self { in_flight, quota, last_id, sent: 0, blocked: None, aliases, finished: Vec::new() }
+        let frontier = Frontier { next: first_unsent.unwrap_or(Offset(0)), is_complete: first_unsent.is_some() };
+        let echoes = Echoes::new(publisher);
+        Self { in_flight, quota, last_id, sent: 0, blocked: None, aliases, frontier, echoes, finished: Vec::new() }
+    }
+
+    /// The offset in the session's queue from which no connection has sent a message, if it is known.
+    #[inline]
+    pub(crate) fn first_unsent(&self) -> Option<Offset> {
+        self.frontier.is_complete.then_some(self.frontier.next)
     }
 
     pub(crate) fn quota(&self) -> u16 {
@@ -116,12 +139,21 @@ impl Outbound {
         let Some(id) = (if qos == QoS::AtMostOnce { Some(0) } else { self.free_id(&message.source) }) else {
             return self.blocked = Some(Box::new(message));
         };
+        let publication = message.publication.as_deref().and_then(Publication::parse);
+        if let Source::Session { offset, .. } = message.source {
+            if !self.echoes.admit(Path::Queue, publication.into_iter()) {
+                return self.blocked = Some(Box::new(message));
+            }
+            self.frontier.next = self.frontier.next.max(Offset(offset.0 + 1));
+            // A queue delivers in order, so no connection has got beyond a message that is delivered for the first time.
+            self.frontier.is_complete |= !message.dup;
+        }
         let awaited = match &message.publication {
             None => {
                 out.send(&Packet::PubRel(Ack::new(id, Reason::SUCCESS)));
                 Some(Awaited::Comp)
             }
-            Some(encoded) => Publication::parse(encoded)
+            Some(_) => publication
                 .filter(|publication| self.write(out, publication, &message.selection, id, message.dup))
                 .and([None, Some(Awaited::Ack), Some(Awaited::Rec)][qos as usize]),
         };
@@ -161,9 +193,24 @@ impl Outbound {
         }
     }
 
-    /// Encodes a `PUBLISH`. Returns false if the message has expired or is too large for the client.
+    /// Encodes a client's message. Returns false if it has expired, or if the subscriber would not accept it.
     #[inline]
     pub(crate) fn write(
+        &mut self,
+        out: &mut Output,
+        publication: &Publication<'_>,
+        selection: &Selection,
+        id: u16,
+        dup: bool,
+    ) -> bool {
+        portable::properties(publication).is_some_and(|properties| {
+            self.write_unchecked(out, &Publication { properties: &properties, ..*publication }, selection, id, dup)
+        })
+    }
+
+    /// Encodes a message whose text is valid. Returns false if it has expired or is too large for the client.
+    #[inline]
+    pub(crate) fn write_unchecked(
         &mut self,
         out: &mut Output,
         publication: &Publication<'_>,
@@ -200,6 +247,7 @@ impl Outbound {
         }
         head.encode(version, payload.len(), &mut out.buffer.tail);
         out.buffer.tail.extend_from_slice(payload);
+        out.sent.publishes += 1;
         true
     }
 
@@ -278,7 +326,7 @@ mod tests {
 
     #[test]
     fn a_message_waits_for_its_identifier_and_for_the_quota() {
-        let (mut outbound, mut out) = (Outbound::new(2, 0), Output::new(Version::V3_1_1));
+        let (mut outbound, mut out) = (Outbound::new(2, 0, 1, None), Output::new(Version::V3_1_1));
         let wrapped = 5 + u64::from(QUEUE_IDS);
         outbound.send(&mut out, message(5, "a"));
         outbound.send(&mut out, message(wrapped, "b"));
@@ -293,7 +341,7 @@ mod tests {
 
     #[test]
     fn an_oversized_message_is_skipped_without_using_an_alias() {
-        let (mut outbound, mut out) = (Outbound::new(9, 1), Output::new(Version::V5));
+        let (mut outbound, mut out) = (Outbound::new(9, 1, 1, None), Output::new(Version::V5));
         out.max_packet_size = 16;
         for (offset, topic) in (0..).zip(["much/too/long/for/the/client", "a", "b", "a"]) {
             outbound.send(&mut out, message(offset, topic));

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 use warren_mqtt_state::{Pending, Retained};
 
@@ -11,7 +12,7 @@ use warren_mqtt_state::{Pending, Retained};
 const MAX_SAVED: usize = 256 << 10;
 
 /// A filter whose retained messages are sent, in the order of their topics.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Replay {
     pub(crate) filter: String,
     /// The last topic that was taken.
@@ -79,19 +80,20 @@ impl Replays {
         self.pending.iter()
     }
 
-    /// Adds a replay, unless an equal one has yet to begin.
-    pub(crate) fn push(&mut self, replay: Replay) {
+    /// Adds distinct replays, except those of which an equal one has yet to begin.
+    pub(crate) fn extend(&mut self, mut replays: Vec<Replay>) {
         let begun = usize::from(!matches!(self.current, Current::NotStarted));
-        if !self.pending.iter().skip(begun).any(|pending| *pending == replay) {
-            self.pending.push_back(replay);
-        }
+        let waiting: FxHashSet<&Replay> = self.pending.iter().skip(begun).collect();
+        replays.retain(|replay| !waiting.contains(replay));
+        self.pending.extend(replays);
     }
 
-    pub(crate) fn cancel(&mut self, filter: &str) {
-        if self.pending.front().is_some_and(|first| first.filter == filter) {
+    /// Cancels the replays of the filters that `is_kept` rejects.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        if self.pending.front().is_some_and(|first| !is_kept(&first.filter)) {
             self.current = Current::NotStarted;
         }
-        self.pending.retain(|replay| replay.filter != filter);
+        self.pending.retain(|replay| is_kept(&replay.filter));
     }
 
     /// Ready when a search has ended.

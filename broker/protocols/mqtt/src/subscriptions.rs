@@ -20,6 +20,14 @@ pub(crate) enum Path {
     Direct,
 }
 
+/// A set of paths, indexed by [`Path`].
+pub(crate) type Paths = [bool; 2];
+
+/// The memory that a filter counts for, in bytes. Each level is a node in an index.
+pub(crate) fn weight(filter: &str) -> usize {
+    filter.len() + 128 * filter.split('/').count()
+}
+
 /// The granted options of a subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
@@ -83,6 +91,7 @@ pub(crate) struct Subscriptions {
     shared: FxHashMap<ShortStr, (String, Options)>,
     direct: u32,
     individual: u32,
+    weight: usize,
 }
 
 impl Subscriptions {
@@ -92,6 +101,11 @@ impl Subscriptions {
 
     pub(crate) fn len(&self) -> usize {
         self.own.len() + self.shared.len()
+    }
+
+    /// The total [`weight`] of the filters.
+    pub(crate) fn weight(&self) -> usize {
+        self.weight
     }
 
     pub(crate) fn get(&self, filter: &str) -> Option<Options> {
@@ -128,6 +142,7 @@ impl Subscriptions {
         }
         self.direct += u32::from(options.path == Path::Direct);
         self.individual += u32::from(options.is_individual());
+        self.weight += weight(filter);
         previous
     }
 
@@ -136,6 +151,7 @@ impl Subscriptions {
             if is_shared(filter) { self.shared.remove(&group_tag(filter))?.1 } else { self.own.remove(filter)? };
         self.direct -= u32::from(options.path == Path::Direct);
         self.individual -= u32::from(options.is_individual());
+        self.weight -= weight(filter);
         Some(options)
     }
 
@@ -159,6 +175,16 @@ impl Subscriptions {
             }
         });
         selection
+    }
+
+    /// The paths on which the client receives its own message with this topic, apart from shared subscriptions.
+    #[inline]
+    pub(crate) fn echoes(&self, topic: &str) -> Paths {
+        let mut paths = Paths::default();
+        if !self.own.is_empty() {
+            self.own.for_matching_filters(topic, |options| paths[options.path as usize] |= !options.no_local);
+        }
+        paths
     }
 
     /// Whether any filter matches, whatever its options.

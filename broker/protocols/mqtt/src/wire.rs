@@ -4,6 +4,7 @@ use bytes::{Buf, BytesMut};
 use warren_buffer::WriteBuffer;
 use warren_client_layer::driver::Buffers;
 use warren_mqtt::{MAX_PACKET_SIZE, Packet, PacketReader, Version};
+use warren_mqtt_state::Packets;
 
 /// No further message is encoded while this many bytes are unwritten.
 const DELIVERY_BUDGET: usize = 256 << 10;
@@ -23,17 +24,19 @@ pub(crate) struct Output {
     pub(crate) version: Version,
     /// The largest packet that the client accepts, in bytes.
     pub(crate) max_packet_size: usize,
+    /// The packets that were added in this turn.
+    pub(crate) sent: Packets,
 }
 
 impl Output {
     pub(crate) fn new(version: Version) -> Self {
-        Self { buffer: WriteBuffer::default(), version, max_packet_size: MAX_PACKET_SIZE }
+        Self { buffer: WriteBuffer::default(), version, max_packet_size: MAX_PACKET_SIZE, sent: Packets::default() }
     }
 
-    /// Adds a packet, unless it is too large for the client.
+    /// Adds a packet other than `PUBLISH`, unless it is too large for the client.
     #[inline]
     pub(crate) fn send(&mut self, packet: &Packet) {
-        packet.encode_within(self.version, self.max_packet_size, &mut self.buffer.tail);
+        self.sent.others += u64::from(packet.encode_within(self.version, self.max_packet_size, &mut self.buffer.tail));
     }
 
     #[inline]

@@ -325,20 +325,9 @@ impl MqttState {
     /// This node's statistics.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
-        let totals = |follower: &Arc<Follower>| {
-            let state = follower.state.read();
-            Totals {
-                vhost: follower.vhost.clone(),
-                sessions: state.sessions.len() as u64,
-                session_bytes: state.sessions.bytes(),
-                connected: state.sessions.owners().map(|(_, count)| count as u64).sum(),
-                retained: state.retained.len() as u64,
-                retained_bytes: state.retained.bytes(),
-            }
-        };
         let counters = &self.node().counters;
         Statistics {
-            vhosts: self.followers().iter().filter(|it| it.leader_epoch().is_some()).map(totals).collect(),
+            vhosts: self.followers().iter().filter(|it| it.leader_epoch().is_some()).map(|it| it.totals()).collect(),
             retained_limit: self.node().settings.max_retained_size,
             takeovers: counters.takeovers.load(Relaxed),
             wills_published: counters.wills_published.load(Relaxed),
@@ -349,6 +338,18 @@ impl MqttState {
 }
 
 impl Follower {
+    pub(crate) fn totals(&self) -> Totals {
+        let state = self.state.read();
+        Totals {
+            vhost: self.vhost.clone(),
+            sessions: state.sessions.len() as u64,
+            session_bytes: state.sessions.bytes(),
+            connected: state.sessions.owners().map(|(_, count)| count as u64).sum(),
+            retained: state.retained.len() as u64,
+            retained_bytes: state.retained.bytes(),
+        }
+    }
+
     /// A takeover with a clean start closes the connection, publishes its will and deletes its queue, in the right order.
     async fn delete_session(self: Arc<Self>, client_id: Box<str>) -> Result<(), StateError> {
         let opened = Opened { client_id, user: None, clean_start: true, session_expiry: 0, will: None };

@@ -22,10 +22,11 @@ use crate::Pending;
 use crate::error::StateError;
 use crate::follower::Follower;
 use crate::queues::{find_session_queue, session_queue};
-use crate::record::{Ended, Id, Key, Opened, Record, StoredWill, User};
+use crate::record::{Ended, Id, Key, Opened, Record, StoredWill, Unsent, User};
 use crate::retaining::Source;
 use crate::service::MqttState;
 use crate::state::{Eviction, Retained, Standing};
+use crate::summary::{Packets, Summary};
 
 /// The longest wait for a claim, which includes a failover and the timeout of a takeover.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -116,6 +117,10 @@ struct ClaimState {
     /// Set once the claim is granted.
     epoch: Option<u64>,
     session_present: bool,
+    /// See [`Claim::first_unsent`].
+    inherited_unsent: Option<Offset>,
+    /// See [`Claim::set_first_unsent`].
+    final_unsent: Option<Offset>,
     has_ended: bool,
 }
 
@@ -188,6 +193,8 @@ impl Claim {
             has_will: opened.will.is_some(),
             epoch: None,
             session_present: false,
+            inherited_unsent: None,
+            final_unsent: None,
             has_ended: false,
         });
         let admitted = timeout(CONNECT_TIMEOUT, held.admit(id, opened)).await;
@@ -204,6 +211,31 @@ impl Claim {
     #[must_use]
     pub fn session_present(&self) -> bool {
         self.0.session_present
+    }
+
+    /// The offset in the session's queue from which no earlier connection has sent a message to the client. `None` if
+    /// that is unknown, because the previous connection has ended without [`Self::set_first_unsent`].
+    #[must_use]
+    pub fn first_unsent(&self) -> Option<Offset> {
+        self.0.inherited_unsent
+    }
+
+    /// Sets the next connection's [`Self::first_unsent`]. This connection must not send another message.
+    pub fn set_first_unsent(&mut self, offset: Option<Offset>) {
+        self.0.final_unsent = offset;
+    }
+
+    /// Adds to the packets that the virtual host's clients have exchanged with this node.
+    #[inline]
+    pub fn count_packets(&self, received: Packets, sent: Packets) {
+        self.0.follower.received.add(received);
+        self.0.follower.sent.add(sent);
+    }
+
+    /// The statistics of the connection's virtual host. The caller checks permissions.
+    #[must_use]
+    pub fn summary(&self) -> Summary {
+        self.0.follower.summary()
     }
 
     /// A number that is higher for each later connection with this client ID.
@@ -297,12 +329,12 @@ impl ClaimState {
         let decided = poll_fn(|cx| {
             slot.poll(cx, |standing| match standing {
                 Standing::Waiting => None,
-                Standing::Admitted { epoch, resumes } => Some(Ok((epoch, resumes))),
+                Standing::Admitted { epoch, resumes, unsent } => Some(Ok((epoch, resumes, unsent))),
                 Standing::Evicted(Eviction::LeaseLost) => Some(Err("this node is cut off from the cluster")),
                 Standing::Evicted(_) => Some(Err("a newer connection has claimed the client ID")),
             })
         });
-        let (epoch, resumes) = tokio::select! {
+        let (epoch, resumes, unsent) = tokio::select! {
             decided = decided => decided.map_err(StateError::unavailable)?,
             Err(error) = appended => return Err(error.into()),
         };
@@ -312,6 +344,10 @@ impl ClaimState {
             self.follower.node.delete_queue(queue).await?;
         }
         self.session_present = !clean_start && (queue.is_some() || resumes && !had_queue);
+        self.inherited_unsent = match queue.filter(|_| !clean_start) {
+            Some(queue) => unsent.filter(|unsent| unsent.queue == queue).map(|unsent| Offset(unsent.from)),
+            None => Some(Offset(0)),
+        };
         self.epoch = Some(epoch);
         Ok(())
     }
@@ -327,9 +363,12 @@ impl ClaimState {
         // A connection that leaves nothing behind does not need the sweeper.
         let is_finished =
             self.epoch.is_some() && session_expiry == 0 && !(publishes_will && self.has_will) && self.queue().is_none();
+        let is_storable = self.follower.node.broker.catalog().reads_format_4();
+        let unsent = self.final_unsent.filter(|_| is_storable && session_expiry > 0);
+        let unsent = unsent.and_then(|from| Some(Unsent { queue: self.queue()?, from: from.0 }));
         self.follower.record_end(match is_finished {
             true => Record::Deleted(Key::Opened(id)),
-            false => Record::Ended(id, Ended { publishes_will, session_expiry }),
+            false => Record::Ended(id, Ended { publishes_will, session_expiry, unsent }),
         })
     }
 }

@@ -23,6 +23,7 @@ use crate::record::{Id, Key, Lineage, Owner, Record};
 use crate::search::Searches;
 use crate::service::{Node, TICK};
 use crate::state::{Eviction, Standing, State};
+use crate::summary::PacketCounters;
 use crate::sweeper;
 
 /// `Streams` needs a protocol, although it counts no messages of the node itself.
@@ -49,6 +50,9 @@ pub(crate) struct Follower {
     pub(crate) imported_at: AtomicU64,
     /// The local connections by their numbers.
     pub(crate) slots: Mutex<HashMap<u64, Arc<Slot>>>,
+    /// The packets of the local connections.
+    pub(crate) received: PacketCounters,
+    pub(crate) sent: PacketCounters,
     stream: Stream,
     /// The number of requests for the stream's end, and the number and result of the last finished one.
     syncs_started: AtomicU64,
@@ -71,6 +75,8 @@ impl Follower {
             applied: watch::Sender::new(None),
             imported_at: AtomicU64::new(0),
             slots: Mutex::default(),
+            received: PacketCounters::default(),
+            sent: PacketCounters::default(),
             syncs_started: AtomicU64::new(0),
             last_sync: tokio::sync::Mutex::new((0, Ok(Offset(0)))),
             unrecorded: AtomicUsize::new(0),

@@ -14,6 +14,7 @@
 //! - `claim.rs`: the interface of a connection; `retaining.rs`: the order of its retained messages
 //! - `sweeper.rs`, `wills.rs`: the leader's work
 //! - `queues.rs`: the queues of sessions and shared subscriptions; `admin.rs`: listings and deletions for operators
+//! - `summary.rs`: the statistics that clients read
 
 mod admin;
 mod claim;
@@ -25,6 +26,7 @@ mod retaining;
 mod search;
 mod service;
 mod state;
+mod summary;
 mod sweeper;
 mod wills;
 
@@ -35,6 +37,7 @@ pub use claim::{Claim, Connect, Ending, Will};
 pub use error::StateError;
 pub use service::{HasLease, MqttState, Settings};
 pub use state::{Eviction, Retained};
+pub use summary::{Packets, Summary};
 
 /// A future in a box, which keeps the futures of idle connections small.
 pub type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;

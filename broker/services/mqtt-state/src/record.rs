@@ -9,7 +9,7 @@ use warren_amqp::{FieldTable, PropertiesBuilder, Value, encoded_header};
 use warren_broker::authorization::Principal;
 use warren_convert::mqtt::Publication;
 use warren_message::{Envelope, Message, Producer};
-use warren_replication::types::Process;
+use warren_replication::types::{Process, QueueId};
 
 /// The headers that key compaction reads.
 const KEY: &str = "x-kafka-key";
@@ -79,6 +79,17 @@ pub(crate) struct Ended {
     pub(crate) publishes_will: bool,
     /// Replaces [`Opened::session_expiry`].
     pub(crate) session_expiry: u32,
+    /// Stored after the other fields, and only if it is known. Requires storage format 4.
+    #[serde(skip)]
+    pub(crate) unsent: Option<Unsent>,
+}
+
+/// The part of a session's queue that none of the session's connections has sent to the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unsent {
+    pub(crate) queue: QueueId,
+    /// The first offset of that part.
+    pub(crate) from: u64,
 }
 
 /// The sweeper's progress with a connection. The connection has ended, even if its owner has not recorded that.
@@ -143,6 +154,7 @@ impl Record {
     pub(crate) fn encode(&self, lineage: Lineage, producer: Option<Producer>) -> Message {
         let body = match self {
             Self::Opened(_, opened) => to_bytes(opened),
+            Self::Ended(_, ended @ Ended { unsent: Some(unsent), .. }) => to_bytes(&(ended, unsent)),
             Self::Ended(_, ended) => to_bytes(ended),
             Self::Swept(_, swept) => to_bytes(swept),
             Self::Retained(_, publication) | Self::Expiring(_, publication) => publication.clone(),
@@ -178,7 +190,10 @@ impl Record {
         let record = match key {
             key if body.is_empty() => Self::Deleted(key),
             Key::Opened(id) => Self::Opened(id, postcard::from_bytes(body).ok()?),
-            Key::Ended(id) => Self::Ended(id, postcard::from_bytes(body).ok()?),
+            Key::Ended(id) => {
+                let (ended, rest) = postcard::take_from_bytes(body).ok()?;
+                Self::Ended(id, Ended { unsent: postcard::from_bytes(rest).ok(), ..ended })
+            }
             Key::Swept(id) => Self::Swept(id, postcard::from_bytes(body).ok()?),
             Key::Retained(topic) => Self::Retained(topic, Bytes::copy_from_slice(body)),
             Key::Expiring(id) => Self::Expiring(id, Bytes::copy_from_slice(body)),

@@ -56,6 +56,7 @@ pub(crate) struct Node {
     pub(crate) has_lease: HasLease,
     pub(crate) counters: Counters,
     pub(crate) stop: CancellationToken,
+    pub(crate) started_at: Instant,
     last_number: AtomicU64,
 }
 
@@ -92,7 +93,16 @@ impl MqttState {
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, clients: Arc<Clients>, settings: Settings, has_lease: HasLease) -> Self {
         let (counters, stop, last_number) = Default::default();
-        let node = Arc::new(Node { broker, clients, settings, has_lease, counters, stop, last_number });
+        let node = Arc::new(Node {
+            broker,
+            clients,
+            settings,
+            has_lease,
+            counters,
+            stop,
+            started_at: Instant::now(),
+            last_number,
+        });
         Self(Arc::new(Service { node, followers: Mutex::default() }))
     }
 

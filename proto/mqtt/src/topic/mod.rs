@@ -144,8 +144,28 @@ pub fn from_key(routing_key: &str) -> Option<String> {
 
 /// Whether every client accepts this string. Clients may disconnect when they receive control characters or Unicode
 /// noncharacters (MQTT 5, section 1.5.4).
+#[inline]
 #[must_use]
 pub fn is_portable(text: &str) -> bool {
-    let is_noncharacter = |code: u32| code & 0xfffe == 0xfffe || (0xfdd0..=0xfdef).contains(&code);
-    text.len() <= usize::from(u16::MAX) && !text.chars().any(|it| it.is_control() || is_noncharacter(it.into()))
+    // Without an early exit, the compiler vectorizes the loop.
+    let is_printable_ascii = text.bytes().fold(true, |all, byte| all & (b' '..=b'~').contains(&byte));
+    text.len() <= usize::from(u16::MAX) && (is_printable_ascii || text.chars().all(is_portable_char))
+}
+
+/// Whether every client accepts this character in a string.
+#[must_use]
+pub fn is_portable_char(character: char) -> bool {
+    let code = u32::from(character);
+    !(character.is_control() || code & 0xfffe == 0xfffe || (0xfdd0..=0xfdef).contains(&code))
+}
+
+/// Whether clients must not publish to this topic name: it belongs to the broker's statistics, or is the filter of a
+/// shared subscription. Bridges report their state to `$SYS/broker/connection/ID/state`, which is not reserved.
+#[inline]
+#[must_use]
+pub fn is_reserved(topic: &str) -> bool {
+    match topic.strip_prefix("$SYS/broker/") {
+        Some(rest) => !rest.strip_prefix("connection/").is_some_and(|bridge| bridge.ends_with("/state")),
+        None => topic.starts_with(SHARE),
+    }
 }

@@ -110,7 +110,9 @@ impl Session {
 
     /// Returns the unacknowledged messages to their queues, and then gives up the client ID.
     pub(super) async fn release(self: Box<Self>, driver: Driver) {
-        let Self { mut wire, connection, claim, client_id, is_persistent, channel, task, closing, .. } = *self;
+        let Self { mut wire, connection, mut claim, client_id, is_persistent, channel, task, closing, state, .. } =
+            *self;
+        claim.set_first_unsent(state.outbound.first_unsent());
         let timeout = connection.context.settings().close_timeout;
         let release = |ending| async move {
             // The task may still create the exclusive queue that closing has to delete.

@@ -1,8 +1,10 @@
 //! Sends messages from the session's queue, the groups' queues, direct subscriptions and the retained messages.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
 use warren_broker::mqtt::{Run, publication_of};
 use warren_client_layer::channel::{
     Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink,
@@ -11,16 +13,18 @@ use warren_client_layer::streams::Offset;
 use warren_convert::mqtt::Publication;
 use warren_fields::ShortStr;
 use warren_message::{Format, Message};
-use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version};
+use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version, topic};
 
 use super::Session;
 use super::steps::Step;
 use crate::acks::Acks;
 use crate::fault::Fault;
 use crate::outbound::{Outbound, Outgoing, Source};
+use crate::portable;
 use crate::progress::{Next, POSITION, Progress, Ticket};
 use crate::replays::{Replays, Unacknowledged, Unfinished};
 use crate::subscriptions::{Options, Path, Selection, Subscriptions, qos};
+use crate::sys::SysTopics;
 use crate::wire::Output;
 
 /// The consumer tag of the session's queue.
@@ -38,6 +42,10 @@ pub(super) struct State {
     /// The deliveries of the previous connection that are still to be completed: `PUBREL` packets, then retained messages.
     releases: VecDeque<Offset>,
     resends: VecDeque<Unacknowledged>,
+    /// Direct messages that wait for the answers to the client's own publishes among them.
+    pub(super) held_run: Option<Arc<Run>>,
+    /// Set while a subscription may match one of the broker's statistics.
+    pub(super) sys: Option<Box<SysTopics>>,
     /// The steps that have yet to run.
     pub(super) steps: VecDeque<Step>,
     /// Set until a resumed session's progress is loaded, and during `SUBSCRIBE`: no message may precede its `SUBACK`, or a
@@ -52,8 +60,8 @@ pub(super) struct State {
     must_read: bool,
     /// A fault that was found while the channel was running.
     pub(super) fault: Option<Fault>,
-    /// The messages of this turn that were settled without a delivery, because they are malformed.
-    pub(super) skipped: Vec<Place>,
+    /// The messages of this turn that were settled without a delivery, each with the cause.
+    pub(super) skipped: Vec<(Place, &'static str)>,
 }
 
 impl State {
@@ -67,6 +75,8 @@ impl State {
             replays: Replays::default(),
             releases: VecDeque::new(),
             resends: VecDeque::new(),
+            held_run: None,
+            sys: None,
             steps: VecDeque::new(),
             is_paused: false,
             is_closing: false,
@@ -76,6 +86,14 @@ impl State {
             fault: None,
             skipped: Vec::new(),
         }
+    }
+
+    /// Adds or replaces a subscription, and returns the previous one.
+    pub(super) fn subscribe(&mut self, filter: &str, options: Options) -> Option<Options> {
+        if SysTopics::match_filter(filter) {
+            self.sys.get_or_insert_with(|| Box::new(SysTopics::new(Instant::now())));
+        }
+        self.subscriptions.insert(filter, options)
     }
 
     /// Inserts steps before those that are waiting.
@@ -112,8 +130,9 @@ impl State {
 
     #[inline]
     fn outgoing(&mut self, delivery: &Delivery<'_>, place: Place) -> Option<Outgoing> {
-        let Delivery { consumer_tag, tag, redelivered: dup, .. } = *delivery;
+        let Delivery { consumer_tag, tag, redelivered, .. } = *delivery;
         let is_shared = *consumer_tag != SESSION_TAG;
+        let dup = redelivered && (is_shared || self.outbound.first_unsent().is_none_or(|first| place.offset < first));
         let source =
             if is_shared { Source::Group { tag } } else { Source::Session { tag: Some(tag), offset: place.offset } };
         if !is_shared {
@@ -127,9 +146,13 @@ impl State {
             // A routing key that is not a valid topic merely matches no subscription.
             let Message { envelope, body, .. } = &delivery.message;
             let is_malformed = envelope.format() == Format::MQTT && Publication::parse(body).is_none();
-            self.skipped.extend(is_malformed.then_some(place));
+            self.skipped.extend(is_malformed.then_some((place, "the message is malformed")));
             return None;
         };
+        if !topic::is_portable(publication.topic) {
+            self.skipped.push((place, "its topic contains a control character or a Unicode noncharacter"));
+            return None;
+        }
         let selection = match is_shared {
             true => self.subscriptions.of_group(consumer_tag)?.1.select(&publication),
             false => self.select(&publication, dup)?,
@@ -199,7 +222,7 @@ impl Sink for Encoder<'_> {
             Ok(Next::Read) => state.must_read = true,
             Ok(Next::Resume(Unfinished { messages, replays })) => {
                 (state.releases, state.resends) = (state.progress.incomplete().collect(), messages.into());
-                replays.into_iter().for_each(|replay| state.replays.push(replay));
+                state.replays.extend(replays);
             }
             Err(fault) => (state.fault, state.is_closing) = (Some(fault), true),
         }
@@ -241,12 +264,42 @@ impl Session {
                 Ok(())
             })??;
         }
+        self.send_statistics();
         while self.state.may_send(&self.wire.out)
-            && let Some(run) = self.subscriber.as_ref().and_then(|subscriber| subscriber.take())
+            && let Some(run) = self.take_run()
         {
+            if !self.state.outbound.echoes.admit(Path::Direct, run.publications()) {
+                self.state.held_run = Some(run);
+                break;
+            }
             self.send_direct(&run);
         }
         Ok(())
+    }
+
+    #[inline]
+    fn take_run(&mut self) -> Option<Arc<Run>> {
+        self.state.held_run.take().or_else(|| self.subscriber.as_ref()?.take())
+    }
+
+    /// Sends the `$SYS` topics that are due.
+    #[inline]
+    fn send_statistics(&mut self) {
+        if self.state.sys.is_none() || !self.state.may_send(&self.wire.out) {
+            return;
+        }
+        let (State { sys, subscriptions, outbound, .. }, now) = (&mut self.state, Instant::now());
+        let Some(topics) = sys.as_mut().filter(|topics| topics.is_due(now)) else { return };
+        topics.take_due(now, &self.claim.summary(), |topic, payload, is_requested| {
+            let publication =
+                Publication { topic, retain: true, payload: payload.as_bytes(), ..Publication::default() };
+            let select = |path| subscriptions.select(&publication, path);
+            if let Some(mut selection) = select(Path::Queue).or_else(|| select(Path::Direct)) {
+                selection.retain |= is_requested;
+                outbound.write_unchecked(&mut self.wire.out, &publication, &selection, 0, false);
+            }
+        });
+        sys.take_if(|_| !SysTopics::names().any(|name| subscriptions.matches(name)));
     }
 
     /// Sends the next packet that must precede all new messages. Returns false if there is none.
@@ -284,12 +337,12 @@ impl Session {
         true
     }
 
-    /// Stops the direct delivery for a filter that now has a binding, and sends the messages that were routed before.
+    /// Stops the direct delivery for a filter, and sends the messages that were routed before.
     pub(super) fn finish_direct(&mut self, filter: &str) {
         self.subscriber.iter_mut().for_each(|subscriber| subscriber.unsubscribe(filter));
         // They must not precede retained messages that were looked up earlier.
         while self.state.replays.is_empty()
-            && let Some(run) = self.subscriber.as_ref().and_then(|subscriber| subscriber.take())
+            && let Some(run) = self.take_run()
         {
             self.send_direct(&run);
         }
@@ -300,6 +353,7 @@ impl Session {
         let (State { subscriptions, outbound, .. }, out) = (&mut self.state, &mut self.wire.out);
         if run.is_plain() && !subscriptions.has_individual() && run.max_len() <= out.max_packet_size {
             let version = out.version;
+            out.sent.publishes += run.count() as u64;
             return out.buffer.put(run.packets(version == Version::V5, |run| encode(run, version)));
         }
         for publication in run.publications() {
@@ -335,12 +389,10 @@ impl Session {
 /// The QoS 0 packets that all subscribers of one version can share.
 fn encode(run: &Run, version: Version) -> Bytes {
     let mut packets = BytesMut::new();
-    for Publication { topic, properties, payload, .. } in run.publications() {
-        PublishHead { topic: topic.as_bytes(), properties, ..PublishHead::default() }.encode(
-            version,
-            payload.len(),
-            &mut packets,
-        );
+    for publication @ Publication { topic, payload, .. } in run.publications() {
+        let Some(properties) = portable::properties(&publication) else { continue };
+        let head = PublishHead { topic: topic.as_bytes(), properties: &properties, ..PublishHead::default() };
+        head.encode(version, payload.len(), &mut packets);
         packets.extend_from_slice(payload);
     }
     packets.freeze()

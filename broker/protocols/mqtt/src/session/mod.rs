@@ -1,7 +1,7 @@
 //! The state machine of an open connection.
 //!
 //! Publishes and acknowledgements never wait for each other. Everything else is a sequence of [`Step`]s, and the next
-//! packet is taken when they have run.
+//! packet is taken when they have run. A change of the subscriptions first waits for the publishes before it.
 
 mod closing;
 mod deliver;
@@ -59,6 +59,10 @@ pub(crate) struct Session {
     /// Whether `CONNECT` asked for that, so that `DISCONNECT` may change the expiry.
     may_change_expiry: bool,
     has_queue: bool,
+    /// See [`crate::bindings::Bindings::has_foreign_keys`].
+    has_foreign_keys: bool,
+    /// See [`warren_mqtt::Connect::is_bridge`].
+    is_bridge: bool,
     /// The state of the permissions when the subscriptions were last checked.
     authorized_at: u64,
     /// Opened for the first publish or consumer.
@@ -88,7 +92,8 @@ impl StateMachine for Session {
     type End = ();
 
     fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Work> + Send) {
-        let (has_room, is_open) = (self.state.may_send(&self.wire.out), self.closing.is_none());
+        let has_room = self.state.may_send(&self.wire.out) && self.state.held_run.is_none();
+        let is_open = self.closing.is_none();
         let Self { wire, connection, claim, subscriber, state, inbound, task, .. } = self;
         let work = async move {
             tokio::select! {
@@ -111,7 +116,11 @@ impl StateMachine for Session {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        self.closing.as_ref().map_or(self.keep_alive.deadline, |closing| Some(closing.deadline))
+        if let Some(closing) = &self.closing {
+            return Some(closing.deadline);
+        }
+        let sys = self.state.sys.as_ref().filter(|_| self.state.may_send(&self.wire.out));
+        self.keep_alive.deadline.into_iter().chain(sys.map(|sys| sys.next_update())).min()
     }
 
     fn reads_before(&self, work: &Work) -> bool {
@@ -135,8 +144,8 @@ impl StateMachine for Session {
                 break;
             }
         }
-        for place in std::mem::take(&mut self.state.skipped) {
-            let cause = "the message is malformed";
+        self.claim.count_packets(std::mem::take(&mut self.inbound.received), std::mem::take(&mut self.wire.out.sent));
+        for (place, cause) in std::mem::take(&mut self.state.skipped) {
             self.connection.context.broker().incidents().skipped(place.queue, place.offset, "an MQTT session", cause);
         }
         if std::mem::take(&mut self.state.has_deliveries) && self.wire.out.buffer.is_empty() {
@@ -155,15 +164,15 @@ impl Session {
         let Opened { connection, connect, claim, is_persistent, subscriptions } = opened;
         let (config, properties, publisher) = (&server.config, &connect.properties, publisher_id(&connect.client_id));
         let quota = properties.receive_maximum().unwrap_or(u16::MAX).min(config.prefetch).clamp(1, MAX_IN_FLIGHT);
-        let outbound =
-            Outbound::new(quota, properties.topic_alias_maximum().unwrap_or(0).min(config.topic_alias_maximum));
+        let aliases = properties.topic_alias_maximum().unwrap_or(0).min(config.topic_alias_maximum);
+        let outbound = Outbound::new(quota, aliases, publisher, claim.first_unsent());
         let mut state = State::new(Subscriptions::new(publisher), outbound, Progress::new(is_persistent));
         if let Some(subscriptions) = &subscriptions {
             state.steps.extend([Step::ConsumeSession, Step::LoadProgress]);
             state.is_paused = true;
             state.has_revoked = subscriptions.has_revoked;
             for (filter, options) in &subscriptions.permitted {
-                if state.subscriptions.insert(filter, *options).is_none() && is_shared(filter) {
+                if state.subscribe(filter, *options).is_none() && is_shared(filter) {
                     state.steps.push_back(Step::Join(filter.clone()));
                 }
             }
@@ -176,6 +185,8 @@ impl Session {
             is_persistent,
             may_change_expiry: properties.session_expiry().is_some_and(|seconds| seconds > 0),
             has_queue: subscriptions.is_some(),
+            has_foreign_keys: subscriptions.is_some_and(|resumed| resumed.has_foreign_keys),
+            is_bridge: connect.is_bridge,
             authorized_at: 0,
             channel: None,
             on_failure: OnFailure::Close,
@@ -224,7 +235,7 @@ impl Session {
     /// Whether the current step waits.
     #[inline]
     fn is_waiting(&self) -> bool {
-        self.task.is_some() || self.is_channel_waiting() || self.state.progress.is_loading()
+        self.task.is_some() || self.is_channel_waiting() || self.state.progress.is_loading() || self.awaits_publishes()
     }
 
     #[inline]
@@ -243,9 +254,15 @@ impl Session {
         }
         self.state.fault.take().map_or(Ok(()), Err)?;
         self.route_held()?;
-        self.take_packets()?;
-        self.route_held()?;
-        self.send_answers()?;
+        loop {
+            self.take_packets()?;
+            self.route_held()?;
+            self.send_answers()?;
+            // No event follows if this has completed the publishes that a step waits for.
+            if self.state.steps.is_empty() || self.is_waiting() {
+                break;
+            }
+        }
         self.send_messages()?;
         self.store_progress()?;
         // A write that turns out to be unnecessary releases its packets immediately.
@@ -274,6 +291,8 @@ impl Session {
 
     #[inline]
     fn on_packet(&mut self, packet: Packet) -> Result<(), Fault> {
+        let received = &mut self.inbound.received;
+        *(if matches!(packet, Packet::Publish(_)) { &mut received.publishes } else { &mut received.others }) += 1;
         match packet {
             Packet::Publish(publish) => self.on_publish(publish)?,
             Packet::PubRel(ack) => self.on_release(ack.id),
@@ -286,7 +305,7 @@ impl Session {
                 }
             }
             Packet::Subscribe(subscribe) => self.on_subscribe(subscribe)?,
-            Packet::Unsubscribe(unsubscribe) => self.on_unsubscribe(unsubscribe)?,
+            Packet::Unsubscribe(unsubscribe) => self.on_unsubscribe(unsubscribe),
             Packet::PingReq => self.wire.out.send(&Packet::PingResp),
             Packet::Disconnect(status) => self.on_disconnect(&status)?,
             other => return Err(Fault::protocol(format_args!("unexpected {}", other.name()))),

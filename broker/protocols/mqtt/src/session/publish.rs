@@ -8,11 +8,11 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, MaybeDone};
-use tracing::warn;
+use tracing::{debug, warn};
 use warren_convert::mqtt::{Expiry, MqttPublish, Publication};
 use warren_message::Sender;
 use warren_mqtt::{Ack, Packet, Publish, QoS, Reason, topic};
-use warren_mqtt_state::StateError;
+use warren_mqtt_state::{Packets, StateError};
 
 use super::Session;
 use super::steps::Step;
@@ -20,7 +20,7 @@ use crate::acks::Answer;
 use crate::aliases::InboundAliases;
 use crate::fault::Fault;
 use crate::now_millis;
-use crate::progress::{Receipt, Ticket};
+use crate::progress::Receipt;
 
 /// The bytes that each held message costs the publish budget in addition to its own size.
 const OVERHEAD: usize = 256;
@@ -33,6 +33,8 @@ pub(super) struct Inbound {
     held_bytes: usize,
     /// The publishes that count against the server's Receive Maximum.
     unanswered: u32,
+    /// The packets that were taken in this turn.
+    pub(super) received: Packets,
 }
 
 /// A publish that waits for its own commits or for those of an earlier one.
@@ -52,7 +54,16 @@ impl HeldPublish {
 
 impl Inbound {
     pub(super) fn new(publisher: u64) -> Self {
-        Self { publisher, aliases: InboundAliases::default(), held: VecDeque::new(), held_bytes: 0, unanswered: 0 }
+        // The first packet was CONNECT.
+        let received = Packets { publishes: 0, others: 1 };
+        Self {
+            publisher,
+            aliases: InboundAliases::default(),
+            held: VecDeque::new(),
+            held_bytes: 0,
+            unanswered: 0,
+            received,
+        }
     }
 
     #[inline]
@@ -101,8 +112,10 @@ impl Session {
             properties: &publish.properties.forwarded(),
             payload: &publish.payload,
         };
-        let answer = Answer { id, qos, reason: Reason::SUCCESS, after: Ticket::default() };
-        if publish.retain {
+        let answer = Answer::new(id, qos);
+        if topic::is_reserved(name) {
+            self.discard(answer, name);
+        } else if publish.retain {
             self.state.steps.push_back(Step::Retain(answer, publication.encode()));
         } else if qos == QoS::ExactlyOnce {
             self.state.steps.push_back(Step::Prepare(answer, publication.encode()));
@@ -115,6 +128,15 @@ impl Session {
             });
         }
         Ok(())
+    }
+
+    /// Answers a publish to a reserved topic. The connection stays open, because a bridge that forwards its own broker's
+    /// statistics would otherwise never forward anything else.
+    #[cold]
+    fn discard(&mut self, answer: Answer, topic: &str) {
+        debug!(client_id = self.client_id, topic, "publish discarded: the topic is reserved");
+        let answer = Answer { reason: Reason::NOT_AUTHORIZED, ..answer };
+        self.inbound.hold(HeldPublish { answer, publication: None, is_repeat: false, retaining: None });
     }
 
     /// Authorizes a retained or QoS 2 message, starts its commits, and holds it.
@@ -208,6 +230,10 @@ impl Session {
                 if !has_subscribers && !is_repeat {
                     answer.reason = Reason::NO_MATCHING_SUBSCRIBERS;
                 }
+                if answer.qos != QoS::AtMostOnce {
+                    answer.echoes = self.state.subscriptions.echoes(publication.topic);
+                    self.state.outbound.echoes.on_routed(answer.echoes);
+                }
                 self.state.acks.on_routed(answer);
             }
             Err(error) => self.refuse(answer, error.into())?,
@@ -257,9 +283,10 @@ impl Session {
                 Ok(())
             })??;
         }
-        while let Some((Answer { id, qos, mut reason, .. }, is_accepted)) =
+        while let Some((Answer { id, qos, mut reason, echoes, .. }, is_accepted)) =
             self.state.acks.pop_due(self.state.progress.stored())
         {
+            self.state.outbound.echoes.on_answered(echoes);
             let is_exactly_once = qos == QoS::ExactlyOnce;
             if !is_accepted {
                 // Other queues may have the message. Only a resend in the same session can complete it exactly once.

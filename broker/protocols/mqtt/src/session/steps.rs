@@ -7,7 +7,7 @@ use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, Consume, Delete};
 use warren_client_layer::context::Context;
 use warren_convert::mqtt::Publication;
-use warren_mqtt::Packet;
+use warren_mqtt::{Packet, Unsubscribe};
 use warren_mqtt_state::queues;
 
 use super::Session;
@@ -25,6 +25,10 @@ pub(crate) enum Step {
     Retain(Answer, Bytes),
     /// Starts the commits of a retained or QoS 2 publish.
     Prepare(Answer, Bytes),
+    /// Waits until the earlier publishes are retained and routed.
+    AwaitRouted,
+    /// Also waits until their queues have confirmed them.
+    AwaitConfirmed,
     CreateQueue,
     LoadProgress,
     /// Consumes from the session's queue, which exists.
@@ -33,19 +37,20 @@ pub(crate) enum Step {
     DropAbandonedGroup(String),
     /// Authorizes the subscriptions, and stores those that need a queue.
     Subscribe(Box<Request>),
+    Unsubscribe(Box<Unsubscribe>),
     /// Creates the queue of this shared filter if it is missing, and consumes from it.
     Join(String),
     ConsumeGroup(String),
     /// Cancels the consumer of this shared filter.
     Leave(String),
     Add(String, Options),
-    Remove(String),
+    Remove(Vec<String>),
     /// Waits until all nodes route to the direct subscriptions.
     AwaitRoutes,
     /// Waits until this node has all retained messages that are committed.
     AwaitRetained,
-    /// Queues the retained messages of this filter.
-    Replay(String),
+    /// Queues the retained messages of these filters.
+    Replay(Vec<String>),
     /// Sends `SUBACK` or `UNSUBACK`, and resumes the deliveries.
     Reply(Packet),
     Fail(Fault),
@@ -72,6 +77,8 @@ impl Session {
                 }
             }
             Step::Prepare(answer, publication) => self.prepare(answer, publication)?,
+            // See `awaits_publishes`.
+            Step::AwaitRouted | Step::AwaitConfirmed => {}
             Step::CreateQueue => {
                 let (bindings, is_persistent) = (self.bindings(true), self.is_persistent);
                 self.start(async move {
@@ -97,6 +104,7 @@ impl Session {
                 let bindings = self.bindings(request.needs_queue());
                 self.start(request.run(bindings));
             }
+            Step::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe)?,
             Step::Join(filter) if self.state.subscriptions.get(&filter).is_some() => {
                 let bindings = self.bindings(false);
                 self.start(async move {
@@ -119,16 +127,19 @@ impl Session {
                 if previous.is_some_and(|previous| previous.path != options.path) {
                     self.finish_direct(&filter);
                 }
-                self.state.subscriptions.insert(&filter, options);
+                self.state.subscribe(&filter, options);
                 self.update_subscriber(&filter, options.path);
                 if previous.is_none() && is_shared(&filter) {
                     self.state.steps.push_front(Step::ConsumeGroup(filter));
                 }
             }
-            Step::Remove(filter) => {
-                self.state.subscriptions.remove(&filter);
-                self.state.replays.cancel(&filter);
-                self.update_subscriber(&filter, Path::Queue);
+            Step::Remove(filters) => {
+                for filter in &filters {
+                    self.finish_direct(filter);
+                    self.state.subscriptions.remove(filter);
+                    self.update_subscriber(filter, Path::Queue);
+                }
+                self.state.replays.retain(|filter| self.state.subscriptions.get(filter).is_some());
             }
             Step::AwaitRoutes => {
                 if let Some(installed) = self.subscriber.as_deref().map(Subscriber::installed) {
@@ -136,7 +147,12 @@ impl Session {
                 }
             }
             Step::AwaitRetained => self.start(self.claim.sync().map(|result| Ok(result.map(|()| Vec::new())?))),
-            Step::Replay(filter) => self.state.replays.push(Replay { filter, after: None }),
+            Step::Replay(filters) => {
+                if let Some(sys) = &mut self.state.sys {
+                    filters.iter().for_each(|filter| sys.request(filter));
+                }
+                self.state.replays.extend(filters.into_iter().map(|filter| Replay { filter, after: None }).collect());
+            }
             Step::Reply(packet) => {
                 self.wire.out.send(&packet);
                 self.state.is_paused = false;
@@ -144,6 +160,19 @@ impl Session {
             Step::Fail(fault) => return Err(fault),
         }
         Ok(())
+    }
+
+    /// Whether the next step waits for earlier publishes.
+    #[inline]
+    pub(super) fn awaits_publishes(&self) -> bool {
+        let is_holding = self.inbound.held_bytes() > 0;
+        match self.state.steps.front() {
+            Some(Step::AwaitRouted) => is_holding,
+            Some(Step::AwaitConfirmed) => {
+                is_holding || self.state.acks.len() > 0 || self.channel.as_ref().is_some_and(|it| it.unconfirmed() > 0)
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn start(&mut self, task: impl Future<Output = Result<Vec<Step>, Fault>> + Send + 'static) {
@@ -157,6 +186,7 @@ impl Session {
             topology,
             exchange: self.server.config.exchange.clone(),
             queue: queues::session_queue(&self.client_id),
+            has_foreign_keys: self.has_foreign_keys,
         }
     }
 

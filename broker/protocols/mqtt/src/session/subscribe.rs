@@ -9,7 +9,12 @@ use super::Session;
 use super::steps::Step;
 use crate::bindings::Bindings;
 use crate::fault::Fault;
-use crate::subscriptions::{Options, Path, is_shared};
+use crate::subscriptions::{Options, Path, is_shared, weight};
+
+/// The average [`weight`] that a client's filters may have when it reaches the limit on their number.
+const AVERAGE_WEIGHT: usize = 1 << 10;
+/// The total weight that is allowed however low that limit is.
+const MIN_TOTAL_WEIGHT: usize = 96 << 20;
 
 /// A valid `SUBSCRIBE`.
 #[derive(Clone, Debug)]
@@ -34,9 +39,11 @@ struct Wanted {
 impl Session {
     pub(super) fn on_subscribe(&mut self, subscribe: Subscribe) -> Result<(), Fault> {
         let (subscriptions, config) = (&self.state.subscriptions, &self.server.config);
-        let mut room = (config.max_subscriptions as usize).saturating_sub(subscriptions.len());
+        let max_count = config.max_subscriptions as usize;
+        let max_weight = max_count.saturating_mul(AVERAGE_WEIGHT).max(MIN_TOTAL_WEIGHT);
+        let (mut count, mut total_weight) = (subscriptions.len(), subscriptions.weight());
         let (mut wanted, mut slots) = (Vec::<Wanted>::new(), Vec::new());
-        let (mut indexes, mut steps) = (FxHashMap::default(), Vec::new());
+        let (mut indexes, mut steps) = (FxHashMap::default(), vec![Step::AwaitRouted]);
         for (filter, asked) in &subscribe.filters {
             let is_shared = check_filter(filter)?;
             if is_shared && asked.no_local {
@@ -45,17 +52,18 @@ impl Session {
             let qos = if is_shared { asked.qos.min(QoS::AtLeastOnce) } else { asked.qos };
             let previous = subscriptions.get(filter);
             if previous.is_none() && !indexes.contains_key(filter) {
-                let Some(left) = room.checked_sub(1) else {
+                if count >= max_count || total_weight + weight(filter) > max_weight {
                     slots.push((None, qos));
                     continue;
-                };
-                room = left;
+                }
+                (count, total_weight) = (count + 1, total_weight + weight(filter));
                 steps.extend(is_shared.then(|| Step::DropAbandonedGroup(filter.clone())));
             }
             // A subscription never leaves its queue, where messages may be waiting for it.
             let needs_queue = self.is_persistent || is_shared || qos != QoS::AtMostOnce;
             let path = if needs_queue { Path::Queue } else { previous.map_or(Path::Direct, |previous| previous.path) };
-            let (no_local, retain_as_published) = (asked.no_local, asked.retain_as_published);
+            let (no_local, retain_as_published) =
+                (asked.no_local || self.is_bridge && !is_shared, asked.retain_as_published || self.is_bridge);
             let options = Options {
                 qos,
                 no_local,
@@ -76,7 +84,10 @@ impl Session {
             slots.push((Some(index), qos));
         }
         if slots.iter().any(|(index, _)| index.is_none()) {
-            warn!(client_id = self.client_id, "subscription rejected: mqtt.max-subscriptions is reached");
+            warn!(
+                client_id = self.client_id,
+                "subscription rejected: the filters exceed mqtt.max-subscriptions or their total size"
+            );
         }
         let (has_queue, is_persistent) = (self.has_queue, self.is_persistent);
         let disconnects_unauthorized = config.disconnect_on_unauthorized;
@@ -87,7 +98,12 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn on_unsubscribe(&mut self, unsubscribe: Unsubscribe) -> Result<(), Fault> {
+    /// The client's earlier publishes still reach the subscriptions that it ends.
+    pub(super) fn on_unsubscribe(&mut self, unsubscribe: Unsubscribe) {
+        self.state.steps.extend([Step::AwaitConfirmed, Step::Unsubscribe(Box::new(unsubscribe))]);
+    }
+
+    pub(super) fn unsubscribe(&mut self, unsubscribe: &Unsubscribe) -> Result<(), Fault> {
         let (mut reasons, mut steps, mut bound, mut seen) = (Vec::new(), Vec::new(), Vec::new(), FxHashSet::default());
         for filter in &unsubscribe.filters {
             let is_shared = check_filter(filter)?;
@@ -98,8 +114,8 @@ impl Session {
             reasons.push(Reason::SUCCESS);
             bound.extend((options.path == Path::Queue).then(|| filter.clone()));
             steps.extend(is_shared.then(|| Step::Leave(filter.clone())));
-            steps.push(Step::Remove(filter.clone()));
         }
+        steps.push(Step::Remove(seen.into_iter().cloned().collect()));
         steps.push(Step::Reply(Packet::UnsubAck(SubAck::new(unsubscribe.id, reasons))));
         let bindings = self.bindings(false);
         self.start(async move {
@@ -156,9 +172,10 @@ impl Request {
         steps.extend(granted().map(|wanted| Step::Add(wanted.filter.clone(), wanted.options)));
         steps.extend(granted().any(|wanted| wanted.options.path == Path::Direct).then_some(Step::AwaitRoutes));
         // The lookup follows the installation, so each value is found by the lookup or is routed here.
-        steps.extend(granted().any(|wanted| wanted.wants_retained).then_some(Step::AwaitRetained));
-        steps
-            .extend(granted().filter(|wanted| wanted.wants_retained).map(|wanted| Step::Replay(wanted.filter.clone())));
+        let replayed: Vec<_> = granted().filter(|it| it.wants_retained).map(|it| it.filter.clone()).collect();
+        if !replayed.is_empty() {
+            steps.extend([Step::AwaitRetained, Step::Replay(replayed)]);
+        }
         let reason = |(index, qos): &(Option<usize>, QoS)| match index.map(|index| &results[index]) {
             Some(Ok(())) => Reason::granted(*qos),
             Some(Err(fault)) => fault.reason,

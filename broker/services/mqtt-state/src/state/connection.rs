@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::record::{Ended, Id, Key, Opened, Owner, Record, StoredWill, Swept};
+use crate::record::{Ended, Id, Key, Opened, Owner, Record, StoredWill, Swept, Unsent};
 
 /// How long a live node may take to close a connection that is taken over, in milliseconds.
 pub(super) const TAKEOVER_TIMEOUT: u64 = 10_000;
@@ -26,10 +26,12 @@ pub enum Eviction {
 pub(crate) enum Standing {
     /// Older connections have yet to be swept.
     Waiting,
-    /// It is the only connection. `resumes` is set if it continues the previous connection's session.
+    /// It is the only connection. `resumes` is set if it continues the previous connection's session, and `unsent` if that
+    /// connection has also recorded how far it got.
     Admitted {
         epoch: u64,
         resumes: bool,
+        unsent: Option<Unsent>,
     },
     Evicted(Eviction),
 }
@@ -49,6 +51,8 @@ pub(crate) struct Connection {
     pub(super) swept: Option<Swept>,
     /// Set when the predecessor is removed. A node that replays a compacted log may miss it, but only the owner reads it.
     pub(super) resumes: bool,
+    /// Inherited from the predecessor at the same time.
+    pub(super) unsent: Option<Unsent>,
 }
 
 /// A will that has to be published.
@@ -83,7 +87,17 @@ fn after(time: u64, seconds: u32) -> u64 {
 
 impl Connection {
     pub(super) fn new(id: Id, epoch: u64, opened_at: u64, opened: Opened) -> Self {
-        Self { id, epoch, opened_at, size: size(&opened), opened, ended: None, swept: None, resumes: false }
+        Self {
+            id,
+            epoch,
+            opened_at,
+            size: size(&opened),
+            opened,
+            ended: None,
+            swept: None,
+            resumes: false,
+            unsent: None,
+        }
     }
 
     /// `None` while it is open.

@@ -68,6 +68,9 @@ impl Sessions {
             orphans.extend(removed.other_keys());
             if let Some(next) = connections.get_mut(index) {
                 next.resumes = removed.is_continued_by(next);
+                // A record from a backup or another site describes another copy of the queue.
+                let is_comparable = next.resumes && index == 0 && removed.id.owner.lineage == next.id.owner.lineage;
+                next.unsent = removed.ended.and_then(|(_, ended)| ended.unsent).filter(|_| is_comparable);
             }
         });
         self.orphans.extend(orphans);
@@ -112,7 +115,11 @@ impl Sessions {
                 Some(_) => Standing::Evicted(Eviction::TakenOver),
                 None if connection.ended_at().is_some() => Standing::Evicted(Eviction::LeaseLost),
                 None if index > 0 => Standing::Waiting,
-                None => Standing::Admitted { epoch: connection.epoch, resumes: connection.resumes },
+                None => Standing::Admitted {
+                    epoch: connection.epoch,
+                    resumes: connection.resumes,
+                    unsent: connection.unsent,
+                },
             };
             (connection.id, standing)
         })

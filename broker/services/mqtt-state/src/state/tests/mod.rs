@@ -36,7 +36,7 @@ fn steps(state: &State, now: u64) -> Vec<Step> {
 fn after_failure(session_expiry: u32, will_delay: u32) -> State {
     let mut state = State::default();
     state.apply(0, 0, Record::Opened(id(1), opened("c", "ann", session_expiry, Some(will_delay))));
-    state.apply(1, 1_000, Record::Ended(id(1), Ended { publishes_will: true, session_expiry }));
+    state.apply(1, 1_000, Record::Ended(id(1), Ended { publishes_will: true, session_expiry, unsent: None }));
     state
 }
 
@@ -78,7 +78,10 @@ fn only_a_timely_resumption_by_the_same_user_cancels_a_will() {
         let step = steps(&state, time).pop().unwrap();
         assert_eq!((step.will.is_some(), step.ends_session), (publishes, ends_session), "{delay} {time} {next:?}");
         step.records.into_iter().for_each(|record| _ = state.apply(3, time, record));
-        assert_eq!(state.sessions.standing(id(2)), Some(Standing::Admitted { epoch: 2, resumes: !ends_session }));
+        assert_eq!(
+            state.sessions.standing(id(2)),
+            Some(Standing::Admitted { epoch: 2, resumes: !ends_session, unsent: None })
+        );
     }
 }
 

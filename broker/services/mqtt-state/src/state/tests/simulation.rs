@@ -107,7 +107,8 @@ impl World {
     fn close(&mut self, epoch: u64, publishes_will: bool) {
         let (id, client) = self.clients.get_mut(&epoch).unwrap();
         client.phase = Phase::Closed { publishes_will };
-        let record = Record::Ended(*id, Ended { publishes_will, session_expiry: client.opened.session_expiry });
+        let record =
+            Record::Ended(*id, Ended { publishes_will, session_expiry: client.opened.session_expiry, unsent: None });
         self.append([record]);
     }
 
@@ -255,7 +256,9 @@ impl World {
         }
         let sessions = |state: &State| {
             let describe = |(id, _): &(Id, Client)| match state.sessions.standing(*id) {
-                Some(Standing::Admitted { epoch, .. }) => Some(Standing::Admitted { epoch, resumes: false }),
+                Some(Standing::Admitted { epoch, .. }) => {
+                    Some(Standing::Admitted { epoch, resumes: false, unsent: None })
+                }
                 other => other,
             };
             let standings: Vec<_> = self.clients.values().map(describe).collect();
