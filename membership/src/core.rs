@@ -21,6 +21,7 @@ use crate::peers::Peers;
 use crate::propose::{Proposal, Write};
 use crate::raft::Raft;
 use crate::raft::machine::Catalog;
+use crate::read_index::Readers;
 use crate::waiting::Waiting;
 
 /// One process's membership, shared by its tasks.
@@ -46,6 +47,7 @@ pub(crate) struct Core {
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) proposals: mpsc::Sender<Proposal>,
     pub(crate) writes: mpsc::Sender<Write>,
+    pub(crate) readers: Readers,
     /// The nodes to which this node has a link.
     pub(crate) links: Mutex<BTreeSet<NodeId>>,
     /// Serializes changes of the Raft membership.
@@ -93,6 +95,7 @@ impl Core {
             stopping: watch::channel(false).0,
             proposals,
             writes,
+            readers: Readers::default(),
             links: Mutex::default(),
             membership_lock: tokio::sync::Mutex::default(),
             since: Instant::now(),

@@ -12,7 +12,7 @@
 //! * `endpoints.rs`: the addresses that nodes advertise to clients.
 //! * `probe.rs`: queries a node from outside the cluster.
 //! * `recover.rs`: recovery of a cluster that has lost its majority permanently.
-//! * `propose.rs`: batching of commands and their forwarding to the leader.
+//! * `propose.rs`: batching of commands and their forwarding to the leader. `read_index.rs`: current reads.
 //!
 //! Membership has its own small runtime and its own address (UDP for gossip, TCP for the catalog), so that a busy
 //! broker delays neither heartbeats nor leases.
@@ -37,6 +37,7 @@ mod probe;
 mod propose;
 mod raft;
 mod raft_leader;
+mod read_index;
 mod recover;
 mod removal;
 mod rollback;
@@ -239,6 +240,13 @@ impl Membership {
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.core.catalog.applied()
+    }
+
+    /// Waits until this node has applied all changes that were committed before the call, and has notified its observer.
+    /// Returns `false` if the Raft leader does not confirm that within a lease. Requires catalog version 9.
+    pub async fn try_catch_up(&self) -> bool {
+        let core = &self.inner.core;
+        tokio::time::timeout(core.config.timing.lease, core.readers.catch_up()).await.unwrap_or(false)
     }
 
     /// Proposes a command. Returns when every lease holder has applied it (§6.7), and this node has applied it and

@@ -2,15 +2,18 @@
 //! leader responds ([`forward`]). The leader combines the batches of all nodes into log entries ([`write()`]). One
 //! round trip and one write therefore serve many commands.
 //!
-//! A batch is proposed again if its response is lost. Commands are designed to make this harmless: declarations are
-//! idempotent, and a compare-and-set fails the second time.
+//! A batch is proposed again if its response is late or lost. Its commands have IDs, so the catalog applies each only
+//! once and repeats its result. Before catalog version 9 they have none, and a repetition is applied again. The commands
+//! with which a node joins and leaves need none, because they are idempotent.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
-use warren_catalog::{Command, Outcome, Refusal};
+use warren_catalog::{Command, Outcome, ProposalId, Refusal};
 use warren_peer::catalog::{ForgetRequest, Payload};
 use warren_replication::types::NodeId;
 
@@ -81,25 +84,39 @@ pub(crate) struct BatchResponse {
 /// Sends this node's proposals to the leader.
 pub(crate) async fn forward(core: Arc<Core>, mut inbox: mpsc::Receiver<Proposal>) {
     let permits = Arc::new(Semaphore::new(MAX_BATCHES_IN_FLIGHT));
+    // The number of the next command, and that of the first command of each batch in flight.
+    let (mut next, in_flight) = (0, Arc::new(Mutex::new(BTreeSet::new())));
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let mut batch = Vec::new();
         if inbox.recv_many(&mut batch, MAX_BATCH).await == 0 {
             return;
         }
-        let core = core.clone();
+        let (core, in_flight, first) = (core.clone(), in_flight.clone(), next);
+        next += batch.len() as u64;
+        let floor = {
+            let mut in_flight = in_flight.lock();
+            in_flight.insert(first);
+            in_flight.first().copied().unwrap_or(first)
+        };
         let submitted = tokio::spawn(async move {
-            submit_batch(&core, batch).await;
+            submit_batch(&core, batch, ProposalId { process: core.process, number: first, floor }).await;
+            in_flight.lock().remove(&first);
             drop(permit);
         });
         let _ = tokio::time::timeout(LINGER, submitted).await;
     }
 }
 
-/// Proposes a batch and sends each outcome to its caller.
-async fn submit_batch(core: &Core, batch: Vec<Proposal>) {
+/// Proposes a batch and sends each outcome to its caller. The commands get consecutive IDs from `first` on.
+async fn submit_batch(core: &Core, batch: Vec<Proposal>, first: ProposalId) {
     let Some(deadline) = batch.iter().map(|proposal| proposal.deadline).max() else { return };
-    let commands: Vec<Command> = batch.iter().map(|proposal| proposal.command.clone()).collect();
+    let has_ids = core.catalog.state().identifies_proposals();
+    let identified = |(number, proposal): (u64, &Proposal)| match proposal.command.clone() {
+        command if has_ids => Command::Identified { id: ProposalId { number, ..first }, command: Box::new(command) },
+        command => command,
+    };
+    let commands = (first.number..).zip(&batch).map(identified).collect();
     let result = match propose_with_retries(core, commands, deadline).await {
         // The caller expects to read its write on this node. But the leader waits only for lease holders, and this node
         // may have lost its lease.
@@ -176,7 +193,7 @@ impl Core {
     }
 
     /// Waits until this node has applied the catalog up to an index.
-    async fn await_applied(&self, index: u64) {
+    pub(crate) async fn await_applied(&self, index: u64) {
         // This fails only when the node stops.
         let _ = self.catalog.applied().wait_for(|applied| *applied >= index).await;
     }
@@ -197,6 +214,7 @@ impl Core {
 
 /// Asks the leader to remove a node from the cluster.
 pub(crate) async fn forget(core: &Core, node: NodeId, force: bool, deadline: Instant) -> Result<(), ProposeError> {
+    let was_member = core.catalog.state().node(node).is_some();
     loop {
         let asked = async {
             let leader = core.leader().ok_or_else(|| Denied::Unavailable("no leader is known".to_owned()))?;
@@ -212,7 +230,9 @@ pub(crate) async fn forget(core: &Core, node: NodeId, force: bool, deadline: Ins
         match answered.unwrap_or_else(|_| Err(Denied::Unavailable("no response".to_owned()))) {
             Ok(outcomes) => {
                 let refusal = outcomes.into_iter().find_map(Result::err);
-                return refusal.map_or(Ok(()), |refusal| Err(ProposeError::Refused(refusal)));
+                // An attempt whose response was lost may have removed the node.
+                let is_removed = was_member && core.catalog.state().node(node).is_none();
+                return refusal.filter(|_| !is_removed).map_or(Ok(()), |refusal| Err(ProposeError::Refused(refusal)));
             }
             Err(Denied::Refused(why)) => return Err(ProposeError::Denied(why)),
             Err(denied) if Instant::now() + RETRY_DELAY >= deadline => {

@@ -107,7 +107,6 @@ impl Core {
     /// index.
     pub(crate) async fn grant(&self, process: Process, applied: u64) -> Result<u64, Denied> {
         let term = self.leading().ok_or(Denied::NotLeader)?;
-        let raft = self.raft().ok_or(Denied::NotLeader)?;
         let grant = {
             let state = self.catalog.state();
             if !state.is_registered(&process) {
@@ -119,19 +118,20 @@ impl Core {
                 table.request(process, clock::now())
             })
         };
-        match raft.get_read_log_id().await {
-            Ok((read, _)) => {
-                let read = read.map_or(0, |id| id.index);
-                self.leases.change(|table| table.confirm(grant, read));
-                Ok(read)
-            }
-            Err(error) => {
-                self.leases.change(|table| table.refuse(grant));
-                Err(match error {
-                    RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_)) => Denied::NotLeader,
-                    other => Denied::Unavailable(other.to_string()),
-                })
-            }
+        let confirmed = self.read_index().await;
+        self.leases.change(|table| match confirmed {
+            Ok(read) => table.confirm(grant, read),
+            Err(_) => table.refuse(grant),
+        });
+        confirmed
+    }
+
+    /// An index at or above all that were committed before the call. A majority confirms that this node still leads.
+    pub(crate) async fn read_index(&self) -> Result<u64, Denied> {
+        match self.raft().ok_or(Denied::NotLeader)?.get_read_log_id().await {
+            Ok((read, _)) => Ok(read.map_or(0, |id| id.index)),
+            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(Denied::NotLeader),
+            Err(other) => Err(Denied::Unavailable(other.to_string())),
         }
     }
 

@@ -150,6 +150,11 @@ impl Catalog for Service {
         Ok(Response::new(LeaseReply { read_index }))
     }
 
+    async fn read_index(&self, request: Request<WireProcess>) -> Result<Response<LeaseReply>, Status> {
+        self.check(request.into_inner().header)?;
+        Ok(Response::new(LeaseReply { read_index: self.core.read_index().await? }))
+    }
+
     async fn applied(&self, request: Request<AppliedReport>) -> Result<Response<Nothing>, Status> {
         let request = request.into_inner();
         let (process, header) = from_wire(request.process)?;

@@ -113,6 +113,7 @@ pub(crate) async fn run(
     });
     tokio::spawn(propose::forward(core.clone(), proposals));
     tokio::spawn(propose::write(core.clone(), writes));
+    tokio::spawn(crate::read_index::serve(core.clone()));
     tokio::spawn(liveness::run(core.clone()));
     tokio::spawn(rollback::exchange_watermarks(core.clone()));
     tokio::spawn(elections::run(core.clone(), led));

@@ -6,6 +6,7 @@ Each case fills a queue and observes it. An observation that changes the queue i
 import contextlib
 import dataclasses
 import functools
+import struct
 import tempfile
 import time
 import unittest
@@ -15,10 +16,12 @@ import pika
 from tests.kafka import wire
 from tests.kafka.harness import KafkaCluster, read_to_end
 from tests.kafka.test_operations import LONG_LEASE
+from tests.kafka.wire import string
 from tests.support.cluster import NotYet, eventually
 
 HOUR = 3_600_000
 EARLIEST, LATEST = -2, -1
+IMPORT_RECORDS = 22000
 
 
 class Site(KafkaCluster):
@@ -205,6 +208,14 @@ def compacted(site, topic):
         site.produce(topic, [{"key": key, "value": key} for key in keys])
 
 
+def imported_without_records(site, topic):
+    """As after the migration of a partition that has only aborted records."""
+    site.create(topic)
+    request = string(topic) + bytes(4) + string("source") + struct.pack(">qqqi", 0, 0, 2, 0)
+    with wire.Client(site.bootstrap) as client:
+        assert client.call(IMPORT_RECORDS, 0, request)[:2] == bytes(2)
+
+
 def log(site, topic):
     """The bounds, the number of messages, the records, and the result of a search for each timestamp."""
     records = site.records(topic)
@@ -215,6 +226,7 @@ def log(site, topic):
 
 CASES = {
     "compacted": Case(compacted, log),
+    "imported": Case(imported_without_records, log),
     "stream": Case(stream(20), log),
     "truncated": Case(stream(20, deleted=7), log),
     "emptied": Case(stream(5, deleted=5), log),

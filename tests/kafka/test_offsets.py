@@ -8,7 +8,7 @@ import unittest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from tests.kafka import wire
-from tests.kafka.groups import answered, checked, commit, coordinator, listed, retried
+from tests.kafka.groups import COORDINATOR_STREAM, answered, checked, commit, coordinator, listed, retried
 from tests.kafka.harness import KafkaCluster, poll
 from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.wire import array, string
@@ -16,6 +16,13 @@ from tests.stream import wire as stream
 from tests.support.cluster import PATIENCE, eventually
 
 STREAM_LISTENER = "stream.listen=127.0.0.1:0"
+SINGLE_COORDINATOR = """
+[[policy]]
+name = "single"
+pattern = "coordinator"
+mode = "mirror"
+mirror = { replicas = 1 }
+"""
 FETCH, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, JOIN, HEARTBEAT, SYNC = 1, 8, 9, 10, 11, 12, 14
 
 
@@ -53,6 +60,11 @@ class Outage(unittest.TestCase):
         cluster.nodes[1].warren("groups", "reset", "reset", "--to", "earliest")
 
         victim = coordinator(cluster)
+        log_index = lambda: victim.report("queues", "verify", COORDINATOR_STREAM)[0]["index"]
+        before = log_index()
+        for _ in range(20):
+            offsets(cluster, "billing")
+        self.assertLess(log_index() - before, 20, "reading offsets has written to the coordinator's log")
         healthy = {it for it in partitions if cluster.leader("clicks", it) is not victim}
         self.assertLess(len(healthy), 6)
         victim.kill()
@@ -84,6 +96,21 @@ class Outage(unittest.TestCase):
 
         expected = {"before-the-coordinator": {1}, "after-the-coordinator": {2}, "billing": {4}, "new": {4}, "reset": {0}}
         eventually("written to the streams", lambda: in_streams() == expected)
+
+    def test_a_restore_succeeds_while_the_coordinator_is_down(self):
+        cluster, backup = self.enterContext(KafkaCluster()), self.enterContext(tempfile.TemporaryDirectory())
+        cluster.nodes[0].apply(SINGLE_COORDINATOR)
+        cluster.create("saved")
+        alter(cluster, "saver", "saved", {0: 0})
+        victim = cluster.named(cluster.nodes[0].queue(COORDINATOR_STREAM)["leader"])
+        node = cluster.others(victim)[0]
+        node.report("backup", backup, "--queue", "saved")
+        cluster.admin.delete_topics(["saved"])["saved"].result()
+        victim.kill()
+        eventually("noticed", lambda: not node.queue(COORDINATOR_STREAM)["leader"])
+        self.assertTrue(node.report("restore", backup)["queues"][0]["is_index_pending"])
+        cluster.restart(victim)
+        eventually("indexed", lambda: offsets(cluster, "saver") == {0: 0})
 
 
 class OneNode(unittest.TestCase):
@@ -147,6 +174,35 @@ class OneNode(unittest.TestCase):
         self.assertEqual(offsets(cluster, "saver"), {})
         cluster.nodes[0].report("restore", backup)
         self.assertEqual(offsets(cluster, "saver"), {0: 1, 1: 0})
+
+    def test_partitions_keep_their_numbers_while_others_are_deleted_and_restored(self):
+        cluster, node, backup = self.cluster, self.cluster.nodes[0], self.enterContext(tempfile.TemporaryDirectory())
+
+        def check(*present: int) -> None:
+            listed = cluster.admin.list_topics("holes", PATIENCE).topics["holes"].partitions
+            self.assertEqual([n in present for n in range(3)], [listed[n].leader >= 0 for n in sorted(listed)])
+            self.assertEqual(offsets(cluster, "filler"), {n: n for n in present})
+            view = node.get("/api/streams/%2F/holes")
+            self.assertEqual((view["partition_count"], view["unavailable"]), (3, 3 - len(present)))
+            self.assertEqual({it["partition"]: (it["name"], it["end"]) for it in view["partitions"]},
+                             {n: (f"holes-{n}", n + 1) for n in present})
+
+        cluster.create("holes", 3)
+        cluster.produce("holes", [{"value": "x", "partition": n} for n in range(3) for _ in range(n + 1)])
+        alter(cluster, "filler", "holes", {n: n for n in range(3)})
+        node.report("backup", backup, "--queue", "holes")
+        for name in ("holes-0", "holes-2"):
+            self.assertEqual(node.status("DELETE", f"/api/queues/%2F/{name}"), 204)
+        check(1)
+        self.assertEqual(self.client.produce("holes", wire.batch(wire.record(0)))[0], KafkaError.UNKNOWN_TOPIC_OR_PART)
+        self.assertEqual(node.report("restore", backup, "--queue", "holes")["skipped"], ["holes-1"])
+        check(0, 1, 2)
+        self.assertEqual(self.client.delete("holes"), 0)
+        node.report("restore", backup, "--queue", "holes-1")
+        check(1)
+        node.report("restore", backup, "--queue", "holes")
+        check(0, 1, 2)
+        self.assertEqual(node.get("/api/exchanges/%2F/holes")["arguments"], {"x-super-stream": True})
 
     def test_the_topic_of_offsets_is_refused(self):
         name = "__consumer_offsets"

@@ -4,11 +4,13 @@ import os
 import signal
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
 from tests.kafka import flexible, wire
 from tests.kafka.harness import KafkaCluster
+from tests.kafka.test_tools import call
 from tests.support.cluster import PATIENCE, eventually
 
 # On a busy machine, a node would lose the default lease and refuse commands.
@@ -55,6 +57,10 @@ class Topics(unittest.TestCase):
 
     def placement(self, topic: str) -> list[tuple]:
         return [(it.leader, it.replicas) for it in self.partitions(topic)]
+
+    def quorum(self) -> dict:
+        response = call(self.client, "DescribeQuorum", 2, topics=[{"topic_name": "__cluster_metadata", "partitions": [{}]}])
+        return response["topics"][0]["partitions"][0]
 
     def test_a_topic_that_a_request_names_twice_is_left_unchanged(self):
         self.assertEqual([self.client.create("twice", times=2), self.client.create("twice")], [KafkaError.INVALID_REQUEST, 0])
@@ -152,13 +158,12 @@ class Topics(unittest.TestCase):
                 cluster.produce("safe", [{"value": "v"}], {"message.timeout.ms": 1000})
             self.assertEqual(flexible.elect(self.client, "pairs"), KafkaError.PREFERRED_LEADER_NOT_AVAILABLE)
             self.assertEqual(flexible.elect(self.client, "single", is_unclean=True), KafkaError.ELIGIBLE_LEADERS_NOT_AVAILABLE)
-            # This outlasts the killed node's long lease. A creation would be repeated meanwhile, and find its own topic.
-            cluster.add_user("outsider", "^other$", "^other$", "^other$")
             self.assertEqual(self.create("changelog", 2, 3), 0)
             cluster.produce("changelog", [{"value": "v"}])
 
             self.assertEqual((self.assign("waiting", [a, b]), flexible.reassign(self.client, "waiting", [a, c])), (0, 0))
             self.assertEqual(flexible.reassignments(self.client), {"waiting": [(0, [a, c, b], [c], [b])]})
+            cluster.add_user("outsider", "^other$", "^other$", "^other$")
             with wire.Client(cluster.address(cluster.nodes[0])) as outsider:
                 outsider.call(17, 1, wire.string("PLAIN"))
                 outsider.call(36, 1, flexible.int32(16) + b"\0outsider\0secret")
@@ -172,6 +177,36 @@ class Topics(unittest.TestCase):
         eventually("elected", lambda: flexible.elect(self.client, "pairs") == 0)
         eventually("led by the first replica", lambda: self.placement("pairs")[0] == (c, [c, a]))
         self.assertEqual(len(cluster.consume("pairs", 2, 2)), 2)
+
+    def test_a_change_that_outlasts_the_timeout_of_its_proposal_is_applied_once(self):
+        cluster, node = self.cluster, self.cluster.nodes[0]
+        cluster.add_user("leaving")
+        self.assertEqual(self.create("growing", 2), 0)
+        # Changes wait until the lease of the frozen node expires, which takes longer than one attempt.
+        leader = self.quorum()["leader_id"]
+        frozen = next(it for it, broker in zip(cluster.nodes[1:], self.brokers[1:], strict=True) if broker != leader)
+        creator, grower = (self.enterContext(wire.Client(cluster.address(node))) for _ in range(2))
+        os.kill(frozen.pid, signal.SIGSTOP)
+        try:
+            with ThreadPoolExecutor() as pool:
+                changes = [pool.submit(creator.create, "slow"), pool.submit(grower.grow, "growing", 3),
+                           pool.submit(node.status, "DELETE", "/api/users/leaving")]
+            self.assertEqual([it.result() for it in changes], [0, 0, 204])
+        finally:
+            os.kill(frozen.pid, signal.SIGCONT)
+        eventually("back", lambda: all(it["alive"] for other in cluster.nodes for it in other.get("/api/nodes")["nodes"]))
+        cluster.wait_for_brokers()
+
+    def test_the_topics_of_one_request_share_their_writes(self):
+        def writes(request, topics: list) -> int:
+            before = self.quorum()["high_watermark"]
+            for future in request(topics).values():
+                future.result(PATIENCE)
+            return self.quorum()["high_watermark"] - before
+
+        admin, names = self.cluster.admin, [f"many.{n}" for n in range(30)]
+        self.assertLess(writes(admin.create_topics, [NewTopic(name, 1, 1) for name in names]), 20)
+        self.assertLess(writes(admin.delete_topics, names), 20)
 
     def test_without_its_peers_a_node_still_lists_them(self):
         alone, *others = self.cluster.nodes
@@ -190,7 +225,7 @@ class Copies(unittest.TestCase):
             return {name: [len(topic.partitions[n].replicas) for n in sorted(topic.partitions)] for name, topic in listed}
 
         def check(cluster: KafkaCluster) -> None:
-            eventually("copied", lambda: topics(cluster) == {"a": [2, 1, 1], "a-1": [1], "a-2": [1]})
+            eventually("copied", lambda: topics(cluster) == {"a": [2, 1, 1], "a-1": [1], "a-2": [1], "gaps": [0, 1, 0]})
             for name, count in (("a", 3), ("a-1", 1), ("a-2", 1)):
                 self.assertEqual([it.value().decode() for it in cluster.consume(name, count, count)], [name] * count)
 
@@ -202,6 +237,9 @@ class Copies(unittest.TestCase):
                 self.assertEqual(error_of(active.admin.create_topics([NewTopic(name, count, 1)])), 0)
                 active.produce(name, [{"value": name, "partition": index} for index in range(count)])
             eventually("declared", lambda: standby.nodes[0].queue("a-0"))
+            self.assertEqual(error_of(active.admin.create_topics([NewTopic("gaps", 3, 1)])), 0)
+            for stream in ("gaps-0", "gaps-2"):
+                self.assertEqual(active.nodes[0].status("DELETE", f"/api/queues/%2F/{stream}"), 204)
             with wire.Client(active.address(active.nodes[0])) as client:
                 self.assertEqual(flexible.reassign(client, "a", list(active.admin.list_topics(timeout=PATIENCE).brokers)), 0)
             active.nodes[0].report("backup", backup)

@@ -179,6 +179,10 @@ impl Broker for Node {
         self.membership.endpoints(listener)
     }
 
+    fn try_catch_up(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.membership.try_catch_up())
+    }
+
     fn quorum(&self) -> Option<ports::Quorum> {
         self.membership.quorum()
     }

@@ -277,7 +277,7 @@ async fn serve(
     starting.abort();
     let api = warren_http_server::Server::new(
         services::start(&node, Arc::clone(&client_layer), mqtt.clone(), stall, &tasks),
-        settings::http(config, &database),
+        settings::http(config, &database, metrics.is_some()),
         trust.clone(),
     );
     if let Some(control) = &mut control {

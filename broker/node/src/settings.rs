@@ -279,13 +279,18 @@ async fn address_towards(seeds: &[String], any: IpAddr) -> Option<IpAddr> {
 }
 
 /// The settings of the HTTP API.
-pub(super) fn http(config: &Config, database: &warren_store::Database) -> warren_http_server::Settings {
+pub(super) fn http(
+    config: &Config,
+    database: &warren_store::Database,
+    has_metrics_listener: bool,
+) -> warren_http_server::Settings {
     use warren_config::Dialect;
     let http = &config.http;
     let by_age = if database.is_of_first_release() { Dialect::First } else { Dialect::RabbitMq };
     warren_http_server::Settings {
         dialect: http.dialect.unwrap_or(by_age),
         public_metrics: http.public_metrics,
+        has_metrics_listener,
         per_object_metrics: http.per_object_metrics,
         trusted_proxies: http.trusted_proxies.clone(),
         drills: http.drills.clone().filter(|_| http.listen.ip().is_loopback()),

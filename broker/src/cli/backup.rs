@@ -26,7 +26,7 @@ pub(super) struct Args {
     /// Back up this virtual host only.
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
-    /// Back up this queue only. Its virtual host is / unless --vhost is given.
+    /// Back up this queue or topic only. Its virtual host is / unless --vhost is given.
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
     #[command(flatten)]

@@ -20,7 +20,7 @@ pub(super) struct Args {
     /// Restore this virtual host only.
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
-    /// Restore this queue only. Its virtual host is / unless --vhost is given.
+    /// Restore this queue or topic only. Its virtual host is / unless --vhost is given.
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
     /// Verify the backup and show its contents without restoring it.
@@ -45,20 +45,22 @@ struct Told {
     /// What is to be said of definitions.
     definitions: Vec<String>,
     queues: Vec<QueueOutcome>,
+    /// The partitions of the selected topic that the cluster has not lost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<String>,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let source = Source::open(&args.from)?;
     let mut manifest = source.manifest()?;
     let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
-    manifest.queues.retain(|queue| scope.has(&queue.vhost, &queue.name));
-    if scope.queue.is_some() && manifest.queues.is_empty() {
-        return Err(CliError::Failed(format!("{} does not contain {scope}", args.from.display())));
-    }
     let client = (!args.check).then(|| Client::new(&args.target));
     let number = if args.again { rand::random() } else { manifest.number };
     let restore = Restore { source: &source, client: client.as_ref(), number };
-    let mut told = Told::default();
+    let mut told = Told { skipped: restore.select(&mut manifest.queues, &scope)?, ..Told::default() };
+    if scope.queue.is_some() && manifest.queues.is_empty() && told.skipped.is_empty() {
+        return Err(CliError::Failed(format!("{} does not contain {scope}", args.from.display())));
+    }
     if let Some(client) = client.as_ref().filter(|_| !args.messages_only) {
         told.definitions = restore.restore_definitions(client, &scope)?;
     }
@@ -68,6 +70,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let is_whole = told.queues.iter().all(|back| back.problem().is_none());
     output::show(&told, |told| {
         told.definitions.iter().try_for_each(|says| output::say(says))?;
+        if !told.skipped.is_empty() {
+            output::say(&format!("these streams still exist and are left unchanged: {}", told.skipped.join(", ")))?;
+        }
         tell(args, &told.queues)
     })?;
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -89,6 +94,12 @@ fn tell(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
         if let Some(says) = back.problem() {
             output::say(&format!("queue '{}' in vhost '{}': {says}", back.name, back.vhost))?;
         }
+    }
+    if done.iter().any(|back| back.is_index_pending) {
+        output::say(
+            "warning: the Kafka coordinator is unavailable, and gets the restored offsets when it returns. \
+             Repeat the restore if this node restarts before that",
+        )?;
     }
     let sum = |of: fn(&QueueOutcome) -> u64| done.iter().map(of).sum::<u64>();
     let all = sum(|back| back.messages);

@@ -107,6 +107,7 @@ impl State {
                 self.apply_conditional((subject, expected), command, changes)
             }
             Command::ChangePolicies(change) => self.change_policies(change, changes),
+            Command::Identified { id, command } => self.apply_identified(*id, command, changes),
         }
     }
 

@@ -10,6 +10,7 @@ use super::kinds::{self, ExchangeKind};
 use super::outcome::{BindingChange, Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
+use super::topics::order;
 use super::topology::{Binding, Destination, Vhost};
 
 impl State {
@@ -29,6 +30,9 @@ impl State {
                 vhost.exchanges.get_mut(name).map(|exchange| exchange.bound_to.insert(source))
             }
         };
+        if self.partition_bound_by(&bind.vhost, &bind.exchange, &binding).is_some() {
+            self.note_partition(&bind.vhost, &bind.exchange, &binding, true);
+        }
         let destination = binding.destination.clone();
         changes.push(Change::Bound(binding_change(&bind.vhost, &bind.exchange, binding)));
         self.report_deduplication_changes(&bind.vhost, [&destination], changes);
@@ -38,7 +42,11 @@ impl State {
     pub(super) fn unbind(&mut self, bind: &Bind, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
         let (_, binding) = self.check_bind(bind)?;
         let destination = binding.destination.clone();
-        self.unbind_from(&bind.vhost, &bind.exchange, |known| *known == binding, &destination, changes);
+        let is_partition = self.partition_bound_by(&bind.vhost, &bind.exchange, &binding).is_some();
+        let removed = self.unbind_from(&bind.vhost, &bind.exchange, |known| *known == binding, &destination, changes);
+        if is_partition && !removed.is_empty() {
+            self.note_partition(&bind.vhost, &bind.exchange, &binding, false);
+        }
         Ok(Outcome::Done)
     }
 
@@ -68,7 +76,12 @@ impl State {
     /// Removes the bindings of a queue that was already removed from the state.
     pub(super) fn unbind_queue(&mut self, id: QueueId, queue: &Queue, changes: &mut Vec<Change>) {
         for exchange in &queue.bound_to {
-            self.unbind_from(&queue.vhost, exchange, |_| true, &Destination::Queue(id), changes);
+            let removed = self.unbind_from(&queue.vhost, exchange, |_| true, &Destination::Queue(id), changes);
+            // A stream with several bindings is the partition of the first.
+            let first = removed.iter().filter(|it| order(it).is_some()).min_by_key(|it| order(it));
+            if let Some(binding) = first.filter(|_| queue.is_stream()) {
+                self.note_partition(&queue.vhost, exchange, binding, false);
+            }
         }
     }
 
@@ -97,7 +110,7 @@ impl State {
     }
 
     /// Removes the bindings from an exchange to a destination that `is_selected` selects. Deletes an auto-delete exchange
-    /// with its last binding.
+    /// with its last binding. Returns the removed bindings.
     fn unbind_from(
         &mut self,
         vhost: &str,
@@ -105,8 +118,10 @@ impl State {
         is_selected: impl Fn(&Binding) -> bool,
         destination: &Destination,
         changes: &mut Vec<Change>,
-    ) {
-        let Some(exchange) = self.vhosts.get_mut(vhost).and_then(|v| v.exchanges.get_mut(source)) else { return };
+    ) -> Vec<Binding> {
+        let Some(exchange) = self.vhosts.get_mut(vhost).and_then(|v| v.exchanges.get_mut(source)) else {
+            return Vec::new();
+        };
         let has_destination = |binding: &Binding| binding.destination == *destination;
         let removed: Vec<Binding> = range_from(&exchange.bindings, destination)
             .take_while(|b| has_destination(b))
@@ -123,10 +138,11 @@ impl State {
         if !removed.is_empty() {
             self.report_deduplication_changes(vhost, [destination], changes);
         }
-        changes.extend(removed.into_iter().map(|binding| Change::Unbound(binding_change(vhost, source, binding))));
+        changes.extend(removed.iter().cloned().map(|binding| Change::Unbound(binding_change(vhost, source, binding))));
         if unused {
             self.remove_exchange(vhost, source, changes);
         }
+        removed
     }
 
     fn leads_to(&self, vhost: &str, source: &str, destination: &Destination) -> bool {

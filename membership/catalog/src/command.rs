@@ -555,4 +555,11 @@ pub enum Command {
         /// The quota.
         quota: crate::Quota,
     },
+    /// Applies a command, or returns its first result if the proposal is a repetition. Since version 9.
+    Identified {
+        /// The proposal.
+        id: crate::ProposalId,
+        /// The command.
+        command: Box<Command>,
+    },
 }

@@ -4,6 +4,7 @@
 //!
 //! - `command.rs`: the commands; `outcome.rs`: their outcomes and changes; `refusal.rs`: why a command is refused
 //! - `conditional.rs`: compare-and-set for commands that are computed from the catalog
+//! - `receipts.rs`: applies a repeated proposal only once
 //! - `nodes.rs`: the nodes of the cluster
 //! - `users.rs`: users and their permissions; `limits.rs`: the limits of vhosts and users
 //! - `topology.rs`: vhosts and exchanges; `kinds.rs`: exchange types; `deduplication.rs`: de-duplicating exchanges;
@@ -34,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_policy::Group;
-use warren_replication::types::{Member, NodeId, QueueId};
+use warren_replication::types::{Member, NodeId, Process, QueueId};
 
 mod apply;
 mod arguments;
@@ -67,6 +68,7 @@ pub mod policies;
 pub mod policy_change;
 pub mod queues;
 mod reads;
+mod receipts;
 mod reconfigure;
 pub mod recovery;
 pub mod refusal;
@@ -103,6 +105,7 @@ pub use partitions::{PartitionCommand, Partitions};
 pub use pattern::{Pattern, PatternError, UnsupportedPattern};
 pub use policy_change::{PolicyChange, Removal};
 pub use queues::Queue;
+pub use receipts::ProposalId;
 pub use reconfigure::next_reconfiguration;
 pub use refusal::{Refusal, Resource};
 pub use topology::{Binding, Destination, Exchange, Vhost};
@@ -148,6 +151,9 @@ pub struct State {
     /// The streams that are moving to the nodes that a client has assigned. Stored after the rest, like the version.
     #[serde(skip)]
     reassignments: BTreeMap<QueueId, Reassignment>,
+    /// The results of each process's latest proposals. Stored after the rest, like the version.
+    #[serde(skip)]
+    receipts: BTreeMap<Process, receipts::Receipts>,
 }
 
 impl State {
@@ -161,7 +167,7 @@ impl State {
         Self { index: queues::Index::of(&self.queues), ..self }
     }
 
-    /// Applies one command of the log. A refused command changes nothing, with one exception: an
+    /// Applies one command of the log. A refused command changes nothing but its receipt, with one exception: an
     /// invalid change of an in-sync set still raises the queue's version if it named the current
     /// one, because every such proposal must end with a higher version (§4.3).
     pub fn apply(&mut self, command: &Command) -> (Result<Outcome, Refusal>, Vec<Change>) {

@@ -8,7 +8,7 @@ const FORMAT_1: u8 = 1;
 const FORMAT_2: u8 = 2;
 /// The same, followed by the parts that exist since cluster version 8.
 const FORMAT_3: u8 = 3;
-/// The same, followed by the quotas and reassignments, which exist since cluster version 9.
+/// The same, followed by the quotas, reassignments and receipts, which exist since cluster version 9.
 const FORMAT_4: u8 = 4;
 
 /// Why a snapshot cannot be encoded or decoded.
@@ -29,8 +29,9 @@ pub enum SnapshotError {
 pub fn encode(state: &State) -> Result<Vec<u8>, SnapshotError> {
     let quotas = state.quotas();
     Ok(match (state.since_one(), state.since_eight()) {
-        (Some(one), eight) if !quotas.is_empty() || !state.reassignments.is_empty() => {
-            postcard::to_stdvec(&(FORMAT_4, state, one, eight.unwrap_or_default(), quotas, &state.reassignments))?
+        (Some(one), eight) if !quotas.is_empty() || !state.reassignments.is_empty() || !state.receipts.is_empty() => {
+            let since_nine = (quotas, &state.reassignments, &state.receipts);
+            postcard::to_stdvec(&(FORMAT_4, state, one, eight.unwrap_or_default(), since_nine))?
         }
         (Some(one), Some(eight)) => postcard::to_stdvec(&(FORMAT_3, state, one, eight))?,
         (Some(one), None) => postcard::to_stdvec(&(FORMAT_2, state, one))?,
@@ -54,9 +55,9 @@ pub fn decode(data: &[u8]) -> Result<State, SnapshotError> {
             state.with(since_one).with_eight(since_eight)
         }
         Some((&FORMAT_4, all)) => {
-            let (state, since_one, since_eight, quotas, reassignments): (State, _, _, _, _) =
+            let (state, since_one, since_eight, (quotas, reassignments, receipts)): (State, _, _, (_, _, _)) =
                 postcard::from_bytes(all)?;
-            State { reassignments, ..state.with(since_one).with_eight(since_eight).with_quotas(quotas) }
+            State { reassignments, receipts, ..state.with(since_one).with_eight(since_eight).with_quotas(quotas) }
         }
         other => return Err(SnapshotError::UnknownFormat(other.map(|(format, _)| *format))),
     };

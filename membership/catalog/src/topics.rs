@@ -1,8 +1,9 @@
 //! Topics: streams and super streams.
 //!
 //! A stream is a topic of one partition. A super stream is a topic of several, in RabbitMQ's layout: a direct exchange
-//! whose bindings to streams have the argument [`PARTITION_ORDER`]. The catalog stores nothing else about a topic, so
-//! definitions, backups and standby sites need no knowledge of topics.
+//! whose bindings to streams have the argument [`PARTITION_ORDER`]. A partition's number is its rank among these
+//! bindings and the exchange's [`MISSING_PARTITIONS`]. The catalog stores nothing else about a topic, so definitions
+//! carry all of it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,11 +18,18 @@ use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::{Refusal, Resource};
 use super::streams;
-use super::topology::{Binding, Destination};
+use super::topology::{Binding, Destination, Exchange};
 use super::value::{Arguments, Value};
 
 /// The binding argument that orders the partitions of a super stream.
 pub const PARTITION_ORDER: &str = "x-stream-partition-order";
+
+/// The exchange argument that lists the [`PARTITION_ORDER`] of each partition that has lost its stream or its binding.
+/// Keys and clients depend on the numbers of the others, and on the total. The catalog maintains the argument.
+pub const MISSING_PARTITIONS: &str = "x-missing-partitions";
+
+/// The most missing partitions of one super stream. It bounds the state that binding and unbinding can leave behind.
+const MAX_MISSING: usize = 1000;
 
 /// The exchange argument with which RabbitMQ marks a super stream. It is informational.
 const SUPER_STREAM: &str = "x-super-stream";
@@ -82,22 +90,74 @@ pub enum SuperStreamCommand {
     },
     /// Returns a stream to the nodes that it had before its reassignment. Refused as stale if none is in progress.
     CancelReassignment(QueueId),
+    /// Replaces or removes the [`MISSING_PARTITIONS`] of an exchange, as a standby site does to follow the active one.
+    SetMissing {
+        /// The virtual host.
+        vhost: String,
+        /// The exchange's name.
+        name: String,
+        /// The argument's value.
+        missing: Option<Value>,
+    },
 }
 
 /// The position of a binding's stream in its super stream. The management page of RabbitMQ sets it as a string.
-fn order(binding: &Binding) -> Option<i64> {
+pub(super) fn order(binding: &Binding) -> Option<i64> {
     let value = binding.arguments.get(PARTITION_ORDER)?;
     value.as_integer().or_else(|| value.as_str()?.parse().ok())
 }
 
+/// The orders of a super stream's missing partitions.
+fn missing(exchange: &Exchange) -> BTreeSet<i64> {
+    let Some(Value::Array(orders)) = exchange.arguments.get(MISSING_PARTITIONS) else { return BTreeSet::new() };
+    orders.iter().take(MAX_MISSING).filter_map(Value::as_integer).collect()
+}
+
 impl State {
-    /// The partitions of a super stream in order; empty if there is no super stream of this name.
+    /// The existing partitions of a super stream in order; empty if there is no super stream of this name.
     #[must_use]
     pub fn super_stream(&self, vhost: &str, name: &str) -> Vec<(QueueId, &Queue)> {
+        self.sorted_bindings(vhost, name).into_iter().map(|(_, id, queue)| (id, queue)).collect()
+    }
+
+    /// The first binding of each stream, by ascending order.
+    fn sorted_bindings(&self, vhost: &str, name: &str) -> Vec<(i64, QueueId, &Queue)> {
         let mut partitions: Vec<_> = self.ordered_bindings(vhost, name).collect();
         partitions.sort_by_key(|(order, id, _)| (*order, *id));
         let mut seen = BTreeSet::new();
-        partitions.into_iter().filter(|(_, id, _)| seen.insert(*id)).map(|(_, id, queue)| (id, queue)).collect()
+        partitions.retain(|(_, id, _)| seen.insert(*id));
+        partitions
+    }
+
+    fn missing_orders(&self, vhost: &str, name: &str) -> BTreeSet<i64> {
+        self.exchange(vhost, name).ok().filter(|_| self.keeps_partition_numbers()).map(missing).unwrap_or_default()
+    }
+
+    /// Updates the missing partitions of a direct exchange, after a binding to a stream was added or removed.
+    pub(super) fn note_partition(&mut self, vhost: &str, name: &str, binding: &Binding, is_bound: bool) {
+        let Some(order) = order(binding).filter(|_| self.keeps_partition_numbers()) else { return };
+        let mut orders = self.missing_orders(vhost, name);
+        // A binding can be replaced by adding the new one first.
+        let is_replaced =
+            |(other, id, _): (i64, QueueId, &Queue)| other == order || binding.destination == Destination::Queue(id);
+        let has_changed = if is_bound {
+            orders.remove(&order)
+        } else {
+            orders.len() < MAX_MISSING && !self.ordered_bindings(vhost, name).any(is_replaced) && orders.insert(order)
+        };
+        if has_changed {
+            let value = (!orders.is_empty()).then(|| Value::Array(orders.into_iter().map(Value::I64).collect()));
+            self.set_missing(vhost, name, value);
+        }
+    }
+
+    fn set_missing(&mut self, vhost: &str, name: &str, missing: Option<Value>) {
+        let exchange = self.vhosts.get_mut(vhost).and_then(|vhost| vhost.exchanges.get_mut(name));
+        let Some(exchange) = exchange.filter(|exchange| exchange.kind == ExchangeKind::Direct) else { return };
+        match missing {
+            Some(missing) => exchange.arguments.insert(MISSING_PARTITIONS.to_owned(), missing),
+            None => exchange.arguments.remove(MISSING_PARTITIONS),
+        };
     }
 
     fn ordered_bindings(&self, vhost: &str, name: &str) -> impl Iterator<Item = (i64, QueueId, &Queue)> {
@@ -132,16 +192,35 @@ impl State {
         queue.bound_to.iter().find(has_partition).map(String::as_str)
     }
 
-    /// The partitions of a topic in order; empty if there is no such topic. A super stream hides a stream of the same
-    /// name, and its partitions are not topics themselves.
+    /// The partitions of a topic by number, with `None` for a missing one; empty if no partition exists. A super stream
+    /// hides a stream of the same name, and its partitions are not topics themselves.
     #[must_use]
-    pub fn topic(&self, vhost: &str, name: &str) -> Vec<(QueueId, &Queue)> {
-        let partitions = self.super_stream(vhost, name);
-        if !partitions.is_empty() {
-            return partitions;
+    pub fn topic(&self, vhost: &str, name: &str) -> Vec<Option<(QueueId, &Queue)>> {
+        let bound = self.sorted_bindings(vhost, name);
+        if bound.is_empty() {
+            let stream = self.queue_named(vhost, name).ok();
+            let is_topic = |(id, queue): &(QueueId, &Queue)| queue.is_stream() && self.super_stream_of(*id).is_none();
+            return stream.filter(is_topic).into_iter().map(Some).collect();
         }
-        let stream = self.queue_named(vhost, name).ok();
-        stream.filter(|(id, queue)| queue.is_stream() && self.super_stream_of(*id).is_none()).into_iter().collect()
+        let (mut missing, mut partitions) = (self.missing_orders(vhost, name).into_iter().peekable(), Vec::new());
+        for (order, id, queue) in bound {
+            while let Some(earlier) = missing.next_if(|missing| *missing <= order) {
+                partitions.extend((earlier < order).then_some(None));
+            }
+            partitions.push(Some((id, queue)));
+        }
+        partitions.extend(missing.map(|_| None));
+        partitions
+    }
+
+    /// The existing partitions of a [topic](Self::topic), each with its number.
+    pub fn numbered_partitions<'a>(
+        &'a self,
+        vhost: &str,
+        name: &str,
+    ) -> impl Iterator<Item = (usize, QueueId, &'a Queue)> + use<'a> {
+        let partitions = self.topic(vhost, name).into_iter().enumerate();
+        partitions.filter_map(|(number, partition)| partition.map(|(id, queue)| (number, id, queue)))
     }
 
     /// If a name belongs both to a super stream and to a partition of another one: the name of that other super stream,
@@ -179,9 +258,10 @@ impl State {
             }
             SuperStreamCommand::Reassign { stream, replicas } => self.reassign(*stream, replicas, changes)?,
             SuperStreamCommand::CancelReassignment(stream) => self.cancel_reassignment(*stream, changes)?,
+            SuperStreamCommand::SetMissing { vhost, name, missing } => self.set_missing(vhost, name, missing.clone()),
             SuperStreamCommand::Delete { vhost, name, partitions } => {
                 let current: Vec<_> = self.super_stream(vhost, name).into_iter().map(|(id, _)| id).collect();
-                // A proposal is repeated if its first answer is late.
+                // Before version 9, a proposal is applied again if its first answer is late.
                 if current.is_empty() {
                     return Ok(Outcome::Done);
                 }
@@ -254,7 +334,7 @@ impl State {
         }
         let adopted = (last.is_none() && existing == 1).then_some((name, "0"));
         let added = partitions.iter().map(|(declare, key)| (declare.name.as_str(), key.as_str()));
-        let mut order = last.unwrap_or(-1);
+        let mut order = last.max(self.missing_orders(vhost, name).last().copied()).unwrap_or(-1);
         for (stream, key) in adopted.into_iter().chain(added) {
             order = order.saturating_add(1);
             let bind = Bind {

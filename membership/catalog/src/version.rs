@@ -33,8 +33,8 @@ use super::unclean::Takeover;
 /// `rabbit@` in the node lists of policies.
 ///
 /// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links,
-/// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`, and
-/// ActiveMQ's addresses.
+/// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`,
+/// ActiveMQ's addresses, IDs of proposals, and missing partitions of topics.
 pub const VERSION: u32 = 9;
 
 /// The first version whose nodes can read storage format 4.
@@ -142,6 +142,18 @@ impl State {
     /// Whether every node understands ActiveMQ's addresses. Until then, they are ordinary names on all nodes.
     #[must_use]
     pub const fn has_activemq_addresses(&self) -> bool {
+        self.version >= 9
+    }
+
+    /// Whether every node knows [`crate::Command::Identified`].
+    #[must_use]
+    pub const fn identifies_proposals(&self) -> bool {
+        self.version >= 9
+    }
+
+    /// Whether a partition of a topic keeps its number while others are [missing](crate::topics::MISSING_PARTITIONS).
+    #[must_use]
+    pub const fn keeps_partition_numbers(&self) -> bool {
         self.version >= 9
     }
 

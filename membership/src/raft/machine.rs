@@ -118,7 +118,7 @@ impl Catalog {
             outcomes.reserve(batch.0.len());
             for command in &batch.0 {
                 let (outcome, changed) = state.apply(command);
-                self.watched.note(command, &changed);
+                self.watched.note(command.without_id(), &changed);
                 outcomes.push(outcome);
                 changes.extend(changed);
             }

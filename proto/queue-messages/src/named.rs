@@ -66,6 +66,9 @@ pub enum NamedRequest {
     /// Appends a part of another system's log to a stream. The answer is `Bounds`, or `Conflict` if the stream has other
     /// messages. Requires storage format 4.
     Import(Box<Import>),
+    /// Answers a lookup without adding a record to the log. The answer is current only if the sender's catalog was brought
+    /// up to date first (§4.10). Requires storage format 4.
+    Unlogged(Box<NamedRequest>),
 }
 
 /// The condition for storing a position.

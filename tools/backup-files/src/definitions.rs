@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 use warren_http_client::model::NATIVE_POLICY;
 
 use super::manifest::Scope;
+use super::topics;
 
 /// The fields that identify each kind of definition.
 const KEYS: [(&str, &[&str]); 9] = [
@@ -26,9 +27,11 @@ const CHANGEABLE: [(&str, &str); 3] = [("users", "user"), ("policies", "policy")
 /// The definitions that belong to this scope. Users, and what they may do, belong to the cluster.
 pub(super) fn within(mut all: Value, scope: &Scope) -> Value {
     let Some(vhost) = &scope.vhost else { return all };
-    let queue = scope.queue.as_ref();
-    let is_bound =
-        |row: &Value| queue.is_some_and(|queue| row["destination"] == **queue && row["destination_type"] == "queue");
+    let (queue, orders) = (scope.queue.as_ref(), topics::orders(&all));
+    let partitions = queue.into_iter().flat_map(|name| topics::streams_of(&all, vhost, name));
+    let queues: BTreeSet<String> = partitions.map(str::to_owned).chain(queue.cloned()).collect();
+    let is_selected = |name: &Value| name.as_str().is_some_and(|name| queues.contains(name));
+    let is_bound = |row: &Value| is_selected(&row["destination"]) && row["destination_type"] == "queue";
     let bindings =
         all["bindings"].as_array().into_iter().flatten().filter(|row| row["vhost"] == **vhost && is_bound(row));
     let sources: BTreeSet<String> = bindings.filter_map(|row| row["source"].as_str().map(str::to_owned)).collect();
@@ -39,12 +42,13 @@ pub(super) fn within(mut all: Value, scope: &Scope) -> Value {
             ("users" | "permissions" | "topic_permissions" | "global_parameters", _) => false,
             _ if row["vhost"] != **vhost => false,
             (_, None) => true,
-            ("queues", Some(queue)) => row["name"] == **queue,
+            ("queues", Some(_)) => is_selected(&row["name"]),
             ("bindings", Some(_)) => is_bound(row),
             ("exchanges", Some(_)) => row["name"].as_str().is_some_and(|name| sources.contains(name)),
             _ => false,
         });
     }
+    topics::list_omitted(&mut all, orders);
     all
 }
 

@@ -2,7 +2,7 @@
 //!
 //! - `manifest`: the list of queues and files; `definitions`: selects the definitions in a scope
 //! - `storage`: a directory or a tar archive; `parts`: splits a queue's messages into files
-//! - `save`, `restore`: the transfer from and to a cluster; `topics`: finds partitions that a restore would misplace
+//! - `save`, `restore`: the transfer from and to a cluster; `topics`: keeps partitions in their places
 //!
 //! The manifest is written last and completes a backup. Until then, the directory holds the previous one.
 

@@ -35,7 +35,7 @@ pub struct Scope {
     /// Only this virtual host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
-    /// Only this queue of it.
+    /// Only this queue of it, and the partitions of the super stream with this name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
 }
@@ -48,9 +48,8 @@ impl Scope {
         Self { vhost, queue: queue.cloned() }
     }
 
-    /// Whether a queue belongs to it.
-    #[must_use]
-    pub fn has(&self, vhost: &str, queue: &str) -> bool {
+    /// Whether it covers a queue, other than as a partition.
+    pub(super) fn has(&self, vhost: &str, queue: &str) -> bool {
         let is_meant = |said: &Option<String>, name: &str| said.as_ref().is_none_or(|said| said == name);
         is_meant(&self.vhost, vhost) && is_meant(&self.queue, queue)
     }

@@ -1,5 +1,6 @@
 //! Publishes the messages of a backup to a cluster.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Mutex;
 
@@ -7,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::Value;
 use warren_broker::backup::{Record, decode, take};
-use warren_http_client::model::{Imported, Restored};
+use warren_http_client::model::{Imported, QueueRow, Restored, StandbyView};
 use warren_http_client::{Client, ClientError, encode};
 use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
@@ -54,6 +55,9 @@ pub struct QueueOutcome {
     pub missing: Vec<(u64, u64)>,
     /// Why the restore stopped early.
     pub error: Option<String>,
+    /// Whether Kafka's groups do not see the restored offsets yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_index_pending: bool,
 }
 
 /// Why the state of a queue was not restored.
@@ -63,6 +67,8 @@ enum StateError {
     Damaged(String),
     #[error("its delivery counts, retry delays and deduplication keys are lost: {0} is damaged or missing")]
     SavedDamaged(String),
+    #[error("its producers and stored offsets are not restored: the stream rejected offset {0}")]
+    Refused(u64),
     #[error(transparent)]
     Request(#[from] ClientError),
 }
@@ -90,6 +96,36 @@ impl QueueOutcome {
 }
 
 impl Restore<'_> {
+    /// Removes the queues that are not in this scope. If the scope is a super stream, the streams that the cluster has
+    /// had ever since the backup are removed too, because they would get their messages twice. Returns their names.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or the definitions cannot be read.
+    pub fn select(&self, queues: &mut Vec<SavedQueue>, scope: &Scope) -> Result<Vec<String>, BackupError> {
+        let Some((vhost, name)) = scope.vhost.as_ref().zip(scope.queue.as_ref()) else {
+            queues.retain(|queue| scope.has(&queue.vhost, &queue.name));
+            return Ok(Vec::new());
+        };
+        // The messages of a queue can be restored without the definitions.
+        let definitions = match self.source.definitions() {
+            Err(_) if queues.iter().any(|queue| scope.has(&queue.vhost, &queue.name)) => Value::Null,
+            other => other?,
+        };
+        let partitions = topics::streams_of(&definitions, vhost, name);
+        queues.retain(|queue| queue.vhost == *vhost && (queue.name == *name || partitions.contains(&*queue.name)));
+        let Some(client) = self.client.filter(|_| !partitions.is_empty()) else { return Ok(Vec::new()) };
+        if client.get::<StandbyView>("/api/standby", &[])?.site.number != self.number {
+            return Ok(Vec::new());
+        }
+        let existing: Vec<QueueRow> =
+            client.get(&format!("/api/queues/{}", encode(vhost)), &[]).or_else(|error| match error {
+                ClientError::Refused { status: 404, .. } => Ok(Vec::new()),
+                error => Err(error),
+            })?;
+        let existing: BTreeSet<u64> = existing.into_iter().map(|row| row.id).collect();
+        Ok(queues.extract_if(.., |queue| existing.contains(&queue.id)).map(|queue| queue.name).collect())
+    }
+
     /// Creates the definitions in this scope that the cluster lacks; existing ones stay unchanged. Returns
     /// lines that describe the result.
     ///
@@ -97,11 +133,14 @@ impl Restore<'_> {
     /// The cluster does not answer, the definitions cannot be read, or messages would end up in other partitions.
     pub fn restore_definitions(&self, client: &Client, scope: &Scope) -> Result<Vec<String>, BackupError> {
         let existing: Value = client.get("/api/definitions", &[])?;
-        let saved = within(self.source.definitions()?, scope);
+        let mut saved = within(self.source.definitions()?, scope);
         let conflicts = topics::conflicts(&saved, &existing);
         if !conflicts.is_empty() {
             return Err(BackupError::Misplaced(conflicts));
         }
+        // Clients must see the right numbers also while the partitions are bound one by one.
+        let orders = topics::orders(&saved);
+        topics::list_as_missing(&mut saved, &orders);
         let (lacking, differ) = lacking(saved, &existing);
         let result: Imported = client.post("/api/definitions?skip_mistakes=true", &lacking)?;
         let mut lines = vec![match result.changes {
@@ -190,7 +229,7 @@ impl Restore<'_> {
             match self.client {
                 None => _ = io::copy(&mut bytes, &mut io::sink()),
                 Some(client) => match self.send(client, queue, Read::chain(prefix, &mut bytes)) {
-                    Ok(Restored { restored, known, refused }) => {
+                    Ok(Restored { restored, known, refused, .. }) => {
                         outcome.restored += restored;
                         outcome.known += known;
                         progress(restored + known);
@@ -206,7 +245,10 @@ impl Restore<'_> {
             }
         }
         if let Some(file) = queue.state.as_ref().filter(|_| outcome.error.is_none()) {
-            outcome.error = self.state(queue, file).err().map(|error| error.to_string());
+            match self.state(queue, prefix, file) {
+                Ok(restored) => outcome.is_index_pending = restored.is_index_pending,
+                Err(error) => outcome.error = Some(error.to_string()),
+            }
         }
         outcome.error = outcome.error.or(saved_state.err().map(|error| error.to_string()));
         outcome.missing.extend(bytes.missing.iter().map(|range| (range.start, range.end - 1)));
@@ -214,10 +256,14 @@ impl Restore<'_> {
         outcome
     }
 
-    /// Restores a stream's producers and stored offsets.
-    fn state(&self, queue: &SavedQueue, file: &SavedFile) -> Result<(), StateError> {
+    /// Restores a stream's producers and stored offsets, and the offsets without a message that `prefix` lists at its end.
+    fn state(&self, queue: &SavedQueue, prefix: &[u8], file: &SavedFile) -> Result<Restored, StateError> {
         let records = self.intact(file).ok_or_else(|| StateError::Damaged(file.name.clone()))?;
-        Ok(self.client.map_or(Ok(()), |client| self.send(client, queue, &records[..]).map(drop))?)
+        let Some(client) = self.client else { return Ok(Restored::default()) };
+        match self.send(client, queue, Read::chain(prefix, &records[..]))? {
+            Restored { refused: Some(offset), .. } => Err(StateError::Refused(offset)),
+            restored => Ok(restored),
+        }
     }
 
     fn send(&self, client: &Client, queue: &SavedQueue, bytes: impl Read) -> Result<Restored, ClientError> {

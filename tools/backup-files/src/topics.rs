@@ -1,5 +1,6 @@
-//! Compares the partitions of a backup's topics with those of a cluster. Messages are restored by the names of their
-//! streams, and those names depend on the order in which topics were created and grown.
+//! Keeps the partitions of a backup's topics in their places. Messages are restored by the names of their streams, and
+//! those names depend on the order in which topics were created and grown. A partition's number depends on the other
+//! partitions, which a backup or a restore may leave out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +8,10 @@ use serde_json::Value;
 
 /// The argument of a binding that makes its stream a partition.
 const PARTITION_ORDER: &str = "x-stream-partition-order";
+/// The argument of an exchange that lists the orders of the partitions that have no binding.
+const MISSING_PARTITIONS: &str = "x-missing-partitions";
 
-/// A virtual host, a topic and the number of a partition.
+/// A virtual host, a topic and the order of a partition.
 type Place<'a> = (&'a str, &'a str, i64);
 
 fn rows<'a>(definitions: &'a Value, kind: &str) -> impl Iterator<Item = &'a Value> {
@@ -22,17 +25,84 @@ fn bound(definitions: &Value) -> BTreeSet<(Place<'_>, &str)> {
         let order = order.as_i64().or_else(|| order.as_str()?.parse().ok())?;
         Some(((row["vhost"].as_str()?, row["source"].as_str()?, order), row["destination"].as_str()?))
     }
-    rows(definitions, "bindings").filter_map(partition).collect()
+    let streams: BTreeSet<_> = streams(definitions).collect();
+    let bindings = rows(definitions, "bindings").filter(|row| row["destination_type"] != "exchange");
+    bindings.filter_map(partition).filter(|((vhost, ..), stream)| streams.contains(&(*vhost, *stream))).collect()
+}
+
+/// The virtual host and the name of an object.
+fn name_of(row: &Value) -> Option<(&str, &str)> {
+    row["vhost"].as_str().zip(row["name"].as_str())
+}
+
+fn streams(definitions: &Value) -> impl Iterator<Item = (&str, &str)> {
+    let is_stream = |row: &&Value| row["arguments"]["x-queue-type"] == "stream" || row["type"] == "stream";
+    rows(definitions, "queues").filter(is_stream).filter_map(name_of)
+}
+
+/// The streams of a super stream.
+pub(super) fn streams_of<'a>(definitions: &'a Value, vhost: &str, topic: &str) -> BTreeSet<&'a str> {
+    let is_own = |(place, _): &(Place<'_>, &str)| (place.0, place.1) == (vhost, topic);
+    bound(definitions).into_iter().filter(is_own).map(|(_, stream)| stream).collect()
+}
+
+/// The orders of all partitions, including the missing ones, by virtual host and direct exchange.
+type Orders = BTreeMap<(String, String), BTreeSet<i64>>;
+
+pub(super) fn orders(definitions: &Value) -> Orders {
+    let of_exchange = |row: &Value| {
+        let ((vhost, name), missing) = (name_of(row)?, rows(&row["arguments"], MISSING_PARTITIONS));
+        Some(((vhost.to_owned(), name.to_owned()), missing.filter_map(Value::as_i64).collect()))
+    };
+    let direct = rows(definitions, "exchanges").filter(|row| row["type"] == "direct");
+    let mut all: Orders = direct.filter_map(of_exchange).collect();
+    for ((vhost, topic, order), _) in bound(definitions) {
+        all.entry((vhost.to_owned(), topic.to_owned())).and_modify(|orders| _ = orders.insert(order));
+    }
+    all
+}
+
+/// Lists these partitions as missing in their exchanges. The cluster removes each from the list when it is bound.
+pub(super) fn list_as_missing(definitions: &mut Value, orders: &Orders) {
+    for row in definitions.get_mut("exchanges").and_then(Value::as_array_mut).into_iter().flatten() {
+        let key = name_of(row).map(|(vhost, name)| (vhost.to_owned(), name.to_owned()));
+        let missing = key.and_then(|key| orders.get(&key)).filter(|orders| !orders.is_empty());
+        if let Some((arguments, missing)) = row.get_mut("arguments").and_then(Value::as_object_mut).zip(missing) {
+            arguments.insert(MISSING_PARTITIONS.to_owned(), missing.iter().copied().collect());
+        }
+    }
+}
+
+/// Lists the partitions as missing that a selection of definitions has left out. `all` are the orders before it.
+pub(super) fn list_omitted(selected: &mut Value, mut all: Orders) {
+    for ((vhost, topic, order), _) in bound(selected) {
+        all.entry((vhost.to_owned(), topic.to_owned())).and_modify(|orders| _ = orders.remove(&order));
+    }
+    list_as_missing(selected, &all);
+}
+
+/// Describes each partition of the backup that would get another number in an existing topic.
+fn renumbered(backup: &Value, cluster: &Value) -> Vec<String> {
+    let (saved, mut merged, existing) = (orders(backup), orders(cluster), bound(cluster));
+    let added: Vec<_> = bound(backup).difference(&existing).map(|(place, _)| *place).collect();
+    for (vhost, topic, order) in &added {
+        merged.entry(((*vhost).to_owned(), (*topic).to_owned())).and_modify(|orders| _ = orders.insert(*order));
+    }
+    let conflict = |(vhost, topic, order): Place<'_>| {
+        let number = |all: &Orders| Some(all.get(&(vhost.to_owned(), topic.to_owned()))?.range(..order).count());
+        let (before, after) = (number(&saved)?, number(&merged)?);
+        (before != after).then(|| format!("partition {before} of '{topic}' in vhost '{vhost}' would become {after}"))
+    };
+    added.into_iter().filter_map(conflict).collect()
 }
 
 /// All partitions. A stream that is in no super stream is partition 0 of its own topic.
 fn partitions(definitions: &Value) -> BTreeSet<(Place<'_>, &str)> {
     let mut all = bound(definitions);
     let is_bound: BTreeSet<_> = all.iter().map(|((vhost, ..), stream)| (*vhost, *stream)).collect();
-    let streams = rows(definitions, "queues")
-        .filter(|row| row["arguments"]["x-queue-type"] == "stream" || row["type"] == "stream");
-    let names = streams.filter_map(|row| row["vhost"].as_str().zip(row["name"].as_str()));
-    all.extend(names.filter(|name| !is_bound.contains(name)).map(|(vhost, name)| ((vhost, name, 0), name)));
+    all.extend(
+        streams(definitions).filter(|name| !is_bound.contains(name)).map(|(vhost, name)| ((vhost, name, 0), name)),
+    );
     all
 }
 
@@ -54,7 +124,7 @@ pub(super) fn conflicts(backup: &Value, cluster: &Value) -> Vec<String> {
             "partition {index} of '{topic}' in vhost '{vhost}' is the stream '{stream}', but in the cluster {there}"
         ))
     };
-    saved.difference(&existing).filter_map(conflict).collect()
+    saved.difference(&existing).filter_map(conflict).chain(renumbered(backup, cluster)).collect()
 }
 
 #[cfg(test)]
@@ -68,6 +138,21 @@ mod tests {
         let binding = |(order, name): (usize, &&str)| json!({"vhost": "/", "source": topic, "destination": name, "arguments": {PARTITION_ORDER: order}});
         let queues: Vec<_> = plain.iter().chain(partitions).map(queue).collect();
         json!({"queues": queues, "bindings": partitions.iter().enumerate().map(binding).collect::<Vec<_>>()})
+    }
+
+    #[test]
+    fn a_single_partition_is_restored_only_with_its_number() {
+        let topic = |partitions: &[&str], missing: &[i64]| {
+            let mut all = definitions(&[], "a", partitions);
+            all["exchanges"] =
+                json!([{"vhost": "/", "name": "a", "type": "direct", "arguments": {MISSING_PARTITIONS: missing}}]);
+            all
+        };
+        let scope = crate::Scope::new(None, Some(&"a-2".to_owned()));
+        let last = crate::definitions::within(topic(&["a-0", "a-1", "a-2"], &[]), &scope);
+        assert_eq!(last["exchanges"][0]["arguments"][MISSING_PARTITIONS], json!([0, 1]));
+        assert!(conflicts(&last, &json!({})).is_empty() && conflicts(&last, &topic(&["a-0"], &[1])).is_empty());
+        assert_eq!(conflicts(&last, &topic(&["a-0"], &[])), ["partition 2 of 'a' in vhost '/' would become 1"]);
     }
 
     #[test]

@@ -99,6 +99,12 @@ pub trait Broker: QueueAccess {
         Vec::new()
     }
 
+    /// Tries to make the catalog and the shards of this node reflect all changes that the cluster has committed so far.
+    /// Returns whether they do. It writes nothing, and requires catalog version 9.
+    fn try_catch_up(&self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(std::future::ready(false))
+    }
+
     /// The catalog's Raft group; `None` while this node knows no leader.
     fn quorum(&self) -> Option<Quorum> {
         None

@@ -217,7 +217,9 @@ impl From<GroupError> for ApiError {
         use GroupError as E;
         let reason = error.to_string();
         match error {
-            E::NoOffsets(_) | E::UnknownTopic(_) | E::UnknownPartition { .. } => Self::not_found(reason),
+            E::NoOffsets(_) | E::UnknownTopic(_) | E::UnknownPartition { .. } | E::MissingPartition { .. } => {
+                Self::not_found(reason)
+            }
             E::Active { .. } => Self::conflict(reason),
             E::Stream(_, cause) => of_stream(cause, reason),
             E::PartitionWithoutTopic => Self::bad_request(reason),

@@ -93,6 +93,8 @@ pub struct Settings {
     pub dialect: Dialect,
     /// Whether `/metrics` at the HTTP address needs no login.
     pub public_metrics: bool,
+    /// Whether the node has a separate listener for metrics, which needs no login.
+    pub has_metrics_listener: bool,
     /// Whether `/metrics` has a sample per object instead of sums.
     pub per_object_metrics: bool,
     /// The proxies whose `X-Forwarded-For` header is trusted.

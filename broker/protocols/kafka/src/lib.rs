@@ -12,6 +12,7 @@
 mod admin;
 mod admission;
 mod audit;
+mod concurrent;
 mod connection;
 mod coordinator;
 mod dispatch;

@@ -131,11 +131,20 @@ impl<'a> View<'a> {
 
     fn describe(&self, ops: Operations<'_>, topic: &Topic) -> Result<metadata::Topic, Failure> {
         check_visible(ops, topic)?;
-        let partitions = topic.partitions.iter().zip(0..);
+        let partition = |number: usize| match topic.partition(number) {
+            Some(partition) => self.partition(topic.id, number as i32, partition),
+            None => metadata::Partition {
+                error_code: ErrorCode::LEADER_NOT_AVAILABLE,
+                partition_index: number as i32,
+                leader_id: -1,
+                leader_epoch: -1,
+                ..Default::default()
+            },
+        };
         let mut described = metadata::Topic {
             name: Some(topic.name.clone()),
             topic_id: self.session.uuid(topic.id),
-            partitions: partitions.map(|(partition, index)| self.partition(topic.id, index, partition)).collect(),
+            partitions: (0..topic.partition_count()).map(partition).collect(),
             ..Default::default()
         };
         if self.request.include_topic_authorized_operations {

@@ -12,7 +12,7 @@ use crate::dispatch::Boxed;
 use crate::distinct::distinct_partitions;
 use crate::error::Failure;
 use crate::fetch::isolation;
-use crate::session::Call;
+use crate::session::{Call, partition_of};
 
 /// An offset and its record's timestamp; -1 stands for none.
 type Found = (i64, i64);
@@ -35,7 +35,7 @@ pub(crate) async fn list_offsets(Call { session, .. }: Call, request: list_offse
             let result = async { search?.await }.await;
             let (error_code, (offset, timestamp)) = (retriable(&result), result.unwrap_or(NOT_FOUND));
             // The log does not record which leader wrote a record, and a committed offset is valid in every later epoch.
-            let partition = topic.as_ref().ok().and_then(|it| it.partitions.get(partition_index as usize));
+            let partition = partition_of(&topic, partition_index).ok();
             let epoch = partition.filter(|_| offset >= 0).and_then(|it| i32::try_from(it.epoch()).ok());
             partitions.push(list_offsets::PartitionResponse {
                 partition_index,
@@ -138,9 +138,7 @@ pub(crate) async fn delete_records(
         for delete_records::Partition { partition_index, offset } in wanted {
             let first = async {
                 let stream = session.open(&topic, partition_index, Verb::Configure).await?;
-                // Opening has checked the index.
-                let partition = &topic.as_ref().map_err(Failure::clone)?.partitions[partition_index as usize];
-                if !retention::deletes(&partition.arguments) {
+                if !retention::deletes(&partition_of(&topic, partition_index)?.arguments) {
                     return Err(Failure::new(ErrorCode::POLICY_VIOLATION, "the topic's cleanup.policy lacks delete"));
                 }
                 truncate(&stream, offset).await

@@ -21,7 +21,7 @@ use crate::coordinator::transactions::Producing;
 use crate::dispatch::{Boxed, Reply};
 use crate::error::{Failure, Fault};
 use crate::exchange;
-use crate::session::Call;
+use crate::session::{Call, partition_of};
 
 /// The maximum number of records in a batch. It bounds the memory for converting a batch to other protocols.
 pub(crate) const MAX_RECORDS: i32 = 1 << 18;
@@ -141,8 +141,7 @@ async fn append(
 ) -> Result<Appending, Failure> {
     let stream = call.session.open(topic, index, Verb::Write).await?;
     let (batch, summary) = validate(call, records).await?;
-    // Opening has checked the index.
-    let partition = &topic.as_ref().map_err(Failure::clone)?.partitions[index as usize];
+    let partition = partition_of(topic, index)?;
     let Admitted { batch, max_timestamp, log_append_time } = admit(partition, batch, summary, acks).await?;
     transaction.admit(&call.session, &batch).await?;
     let appended = stream.append(vec![warren_convert::kafka::message(&batch, max_timestamp, stream.name())]);

@@ -123,8 +123,12 @@ impl Session {
 /// One partition of the result of a lookup.
 pub(crate) fn partition_of(topic: &Result<Topic, Failure>, index: i32) -> Result<&Partition, Failure> {
     let topic = topic.as_ref().map_err(Failure::clone)?;
-    usize::try_from(index).ok().and_then(|index| topic.partitions.get(index)).ok_or_else(|| {
-        let message = format_args!("topic '{}' has no partition {index}", topic.name);
+    let number = usize::try_from(index).ok().filter(|number| *number < topic.partition_count());
+    number.and_then(|number| topic.partition(number)).ok_or_else(|| {
+        let message = match number {
+            Some(_) => format!("partition {index} of topic '{}' is missing: restore or declare its stream", topic.name),
+            None => format!("topic '{}' has no partition {index}", topic.name),
+        };
         Failure::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
     })
 }

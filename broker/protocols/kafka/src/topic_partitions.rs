@@ -61,9 +61,9 @@ pub(crate) async fn describe(Call { session, .. }: Call, request: Request) -> Re
 
 /// The partitions of a topic that are in this range.
 fn page(session: &Session, name: &str, topic: metadata::Topic, range: std::ops::Range<usize>) -> Topic {
-    let streams = session.look_up(|ops| ops.topic(name)).map(|topic| topic.partitions).unwrap_or_default();
+    let streams = session.look_up(|ops| ops.topic(name));
     let convert = |partition: metadata::Partition| {
-        let stream = streams.get(partition.partition_index as usize);
+        let stream = streams.as_ref().and_then(|it| it.partition(partition.partition_index as usize));
         Partition {
             error_code: ErrorCode::NONE,
             partition_index: partition.partition_index,

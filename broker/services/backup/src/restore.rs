@@ -150,6 +150,7 @@ impl Backups {
             buffer: BytesMut::new(),
             batch: Vec::new(),
             bytes: 0,
+            has_stream_state: false,
             result: Restored::default(),
         })
     }
@@ -169,6 +170,8 @@ pub struct Restore {
     buffer: BytesMut,
     batch: Vec<(Offset, Message)>,
     bytes: usize,
+    /// Whether a stream's producers and positions were sent to its leader.
+    has_stream_state: bool,
     result: Restored,
 }
 
@@ -193,6 +196,12 @@ impl Restore {
             }
         }
         Ok(true)
+    }
+
+    /// The stream, if its positions may have changed.
+    #[must_use]
+    pub fn stream_with_state(&self) -> Option<QueueId> {
+        self.has_stream_state.then_some(self.target.queue)
     }
 
     /// Publishes the remaining messages, restores the deduplication keys, and returns the result.
@@ -233,15 +242,24 @@ impl Restore {
             self.result.known += saved.message.span();
             return Ok(());
         }
-        let mut compacted = Vec::new();
-        self.saved.compacted.take(0..saved.offset.0, |range| compacted.push(range));
-        for (offset, message) in compacted.into_iter().flat_map(Message::placeholders) {
-            self.push(Saved { offset: Offset(offset), time: saved.time, message }).await?;
-            if self.result.refused.is_some() {
-                return Ok(());
-            }
+        self.add_placeholders(saved.offset, saved.time).await?;
+        if self.result.refused.is_some() {
+            return Ok(());
         }
         self.push(saved).await
+    }
+
+    /// Adds placeholders for the live offsets before `end` that have no message.
+    async fn add_placeholders(&mut self, end: Offset, time: u64) -> Result<(), BackupError> {
+        let mut compacted = Vec::new();
+        self.saved.compacted.take(0..end.0, |range| compacted.push(range));
+        for (offset, message) in compacted.into_iter().flat_map(Message::placeholders) {
+            self.push(Saved { offset: Offset(offset), time, message }).await?;
+            if self.result.refused.is_some() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Adds a message or a placeholder to the batch.
@@ -262,10 +280,13 @@ impl Restore {
     }
 
     async fn add_state(&mut self, state: &StreamState) -> Result<(), BackupError> {
+        // The state follows the last message. The leader gives these placeholders the time of that message.
+        self.add_placeholders(state.next, 0).await?;
         self.publish().await?;
         if self.result.refused.is_some() {
             return Ok(());
         }
+        self.has_stream_state = true;
         // Leaders of earlier releases would never answer.
         let is_supported = self.target.is_stream && self.broker.catalog().reads_format_3();
         match is_supported && self.channel.restore_state(self.target.queue, state).await {

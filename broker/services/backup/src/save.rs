@@ -5,7 +5,7 @@
 //! another could be in neither. Every node therefore holds its writes for a while after taking its snapshot
 //! (`Database::moment`). If all nodes respond within that time, there was an instant at which all were holding.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
@@ -48,7 +48,7 @@ pub struct Share {
 pub struct Scope<'a> {
     /// The virtual host.
     pub vhost: Option<&'a str>,
-    /// The queue's name.
+    /// The name of the queue or super stream.
     pub queue: Option<&'a str>,
 }
 
@@ -160,9 +160,13 @@ fn down_reason(catalog: &State, queue: &Queue) -> String {
 /// The queues to back up. Exclusive queues end with their connection.
 fn selected<'a>(catalog: &'a State, scope: &'a Scope<'_>) -> impl Iterator<Item = (QueueId, &'a Queue)> {
     let matches = |filter: Option<&str>, name: &str| filter.is_none_or(|filter| filter == name);
-    catalog.queues().filter(move |(_, queue)| {
+    let topic = scope.queue.map(|name| catalog.super_stream(scope.vhost.unwrap_or("/"), name));
+    let partitions: BTreeSet<QueueId> = topic.into_iter().flatten().map(|(id, _)| id).collect();
+    catalog.queues().filter(move |(id, queue)| {
         let is_lasting = queue.exclusive.is_none() && !queue.is_coordinator_stream();
-        is_lasting && matches(scope.vhost, &queue.vhost) && matches(scope.queue, &queue.name)
+        is_lasting
+            && matches(scope.vhost, &queue.vhost)
+            && (matches(scope.queue, &queue.name) || partitions.contains(id))
     })
 }
 

@@ -27,6 +27,14 @@ pub enum GroupError {
         /// The number of its partitions.
         partitions: usize,
     },
+    /// The partition's stream has been deleted.
+    #[error("partition {partition} of topic '{topic}' is missing")]
+    MissingPartition {
+        /// The topic's name.
+        topic: String,
+        /// The partition's number.
+        partition: usize,
+    },
     /// A partition was selected without its topic.
     #[error("a partition requires a topic")]
     PartitionWithoutTopic,
@@ -63,12 +71,13 @@ pub fn select(
             (None, streams) => Ok(streams),
         };
     };
-    let all: Vec<String> = partitions(catalog, &group.vhost, topic).iter().map(|(_, it)| it.name.clone()).collect();
+    let all = partitions(catalog, &group.vhost, topic);
     match partition {
         _ if all.is_empty() => Err(GroupError::UnknownTopic(topic.to_owned())),
-        None => Ok(all),
+        None => Ok(all.iter().flatten().map(|(_, stream)| stream.name.clone()).collect()),
         Some(index) => match all.get(index) {
-            Some(stream) => Ok(vec![stream.clone()]),
+            Some(Some((_, stream))) => Ok(vec![stream.name.clone()]),
+            Some(None) => Err(GroupError::MissingPartition { topic: topic.to_owned(), partition: index }),
             None => Err(GroupError::UnknownPartition { topic: topic.to_owned(), partitions: all.len() }),
         },
     }

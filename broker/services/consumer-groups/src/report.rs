@@ -113,7 +113,7 @@ impl Report {
             for member in group.members {
                 let stream = |(topic, index): (String, i32)| {
                     let topic = topics.entry(topic).or_insert_with_key(|topic| catalog.topic(&queue.vhost, topic));
-                    Some(topic.get(usize::try_from(index).ok()?)?.1.name.clone())
+                    Some(topic.get(usize::try_from(index).ok()?)?.as_ref()?.1.name.clone())
                 };
                 let streams = member.partitions.into_iter().filter_map(stream).collect();
                 let member = GroupMember { protocol: "kafka".to_owned(), id: member.id, streams };
@@ -133,13 +133,13 @@ impl Report {
     }
 }
 
-/// The partitions of a super stream, or else the stream of this name.
-pub(crate) fn partitions<'a>(catalog: &'a State, vhost: &str, topic: &str) -> Vec<(QueueId, &'a Queue)> {
-    let partitions = catalog.super_stream(vhost, topic);
+/// The partitions of a topic by number, or else the stream of this name.
+pub(crate) fn partitions<'a>(catalog: &'a State, vhost: &str, topic: &str) -> Vec<Option<(QueueId, &'a Queue)>> {
+    let partitions = catalog.topic(vhost, topic);
     if !partitions.is_empty() {
         return partitions;
     }
-    catalog.queue_named(vhost, topic).into_iter().filter(|(_, queue)| queue.is_stream()).collect()
+    catalog.queue_named(vhost, topic).into_iter().filter(|(_, queue)| queue.is_stream()).map(Some).collect()
 }
 
 /// A group while the reports are merged.
@@ -186,7 +186,8 @@ pub fn assemble(catalog: &State, reports: &[Report]) -> Vec<ConsumerGroup> {
     let group = |((vhost, name), Found { mut members, topics }): ((String, String), Found)| {
         let mut rows = Vec::new();
         for topic in &topics {
-            for (partition, (id, queue)) in partitions(catalog, &vhost, topic).into_iter().enumerate() {
+            for (partition, found) in partitions(catalog, &vhost, topic).into_iter().enumerate() {
+                let Some((id, queue)) = found else { continue };
                 let stream = streams.get(&id);
                 let stored = stream.and_then(|stream| stream.offsets.get(&name));
                 rows.push(GroupPartition {

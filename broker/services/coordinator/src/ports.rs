@@ -82,7 +82,7 @@ pub trait Cluster: Send + Sync + 'static {
     /// Whether no successor of the term had begun when this was called. Unlike [`Self::term`], it does not rely on a lease.
     fn confirm_term<'a>(&'a self, vhost: &'a str, term: Term) -> BoxFuture<'a, Result<bool, Failure>> {
         // A node sends requests to the leader in its own catalog. If the catalog still has this term after the answer,
-        // this node's leader gave the answer, which its mirrors allow only while it has no successor.
+        // this node's leader gave the answer. A read succeeds only at a leader that had no successor when it began.
         let read = self.position(term.stream, Bytes::from_static(b"?"));
         Box::pin(async move { read.await.map(|_| self.term(vhost) == Some(term)) })
     }

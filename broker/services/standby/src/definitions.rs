@@ -8,8 +8,9 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use warren_broker::events;
+use warren_catalog::kinds::ExchangeKind;
 use warren_catalog::streams::is_stream;
-use warren_catalog::topics::SuperStreamCommand;
+use warren_catalog::topics::{MISSING_PARTITIONS, SuperStreamCommand};
 use warren_catalog::{
     Bind, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, PartitionCommand, Queue, State,
     standby,
@@ -197,13 +198,31 @@ fn must_replace(own: &Command, wanted: &Command) -> bool {
     }
 }
 
-/// The command that gives a stream other arguments, so that the standby keeps its copy of the messages.
+/// The command that changes a definition in place, so that the standby keeps its copy of a stream's messages, and the
+/// bindings of a super stream.
 fn alteration(catalog: &State, own: &Command, wanted: &Command) -> Option<Command> {
-    let (Command::DeclareQueue(own), Command::DeclareQueue(wanted)) = (own, wanted) else { return None };
-    (catalog.has_super_stream_commands() && is_stream(&own.arguments) && is_stream(&wanted.arguments)).then(|| {
-        let streams = vec![(wanted.name.clone(), wanted.arguments.clone())];
-        Command::SuperStream(SuperStreamCommand::SetArguments { vhost: wanted.vhost.clone(), streams })
-    })
+    let command = match (own, wanted) {
+        (Command::DeclareQueue(own), Command::DeclareQueue(wanted))
+            if catalog.has_super_stream_commands() && is_stream(&own.arguments) && is_stream(&wanted.arguments) =>
+        {
+            let streams = vec![(wanted.name.clone(), wanted.arguments.clone())];
+            SuperStreamCommand::SetArguments { vhost: wanted.vhost.clone(), streams }
+        }
+        (Command::DeclareExchange(own), Command::DeclareExchange(wanted))
+            if catalog.keeps_partition_numbers() && wanted.kind == ExchangeKind::Direct =>
+        {
+            let (mut own, mut wanted) = (own.clone(), wanted.clone());
+            own.arguments.remove(MISSING_PARTITIONS);
+            let missing = wanted.arguments.remove(MISSING_PARTITIONS);
+            (own == wanted).then_some(SuperStreamCommand::SetMissing {
+                vhost: wanted.vhost,
+                name: wanted.name,
+                missing,
+            })?
+        }
+        _ => return None,
+    };
+    Some(Command::SuperStream(command))
 }
 
 /// The commands that make `own` like `wanted`, in phases. Objects that a removal deletes implicitly, such

@@ -186,15 +186,19 @@ fn parse(records: Bytes, update: &mut Update) -> Option<()> {
     records.is_empty().then_some(())
 }
 
-/// Adds placeholders for the `live` offsets from `next` on that have no message, because key compaction has removed it.
+/// Adds placeholders for the `live` offsets from `next` on that have no message, because key compaction has removed it
+/// or an import has left it out.
 /// If there are too many, the update ends early.
 fn add_placeholders(update: &mut Update, next: u64, live: Vec<Range<u64>>) {
     let (mut unseen, mut room) = (RangeSet::from_iter(live), MAX_PLACEHOLDERS);
     unseen.remove(0..next);
-    for (offset, time, message) in std::mem::take(&mut update.messages) {
+    // Only a state proves that no message follows the last. The leader gives those placeholders that message's time.
+    let end = update.state.as_ref().map(|state| (state.next, Some(0), None));
+    let messages = std::mem::take(&mut update.messages).into_iter();
+    for (offset, time, message) in messages.map(|(offset, time, message)| (offset, time, Some(message))).chain(end) {
         let mut compacted = Vec::new();
         unseen.take(0..offset.0, |range| compacted.push(range));
-        unseen.remove(offset.0..offset.0 + message.span());
+        unseen.remove(offset.0..offset.0 + message.as_ref().map_or(0, Message::span));
         for (first, placeholder) in compacted.into_iter().flat_map(Message::placeholders) {
             let Some(rest) = room.checked_sub(placeholder.span()) else {
                 (update.state, update.saved) = (None, None);
@@ -203,7 +207,7 @@ fn add_placeholders(update: &mut Update, next: u64, live: Vec<Range<u64>>) {
             room = rest;
             update.messages.push((Offset(first), time, placeholder));
         }
-        update.messages.push((offset, time, message));
+        update.messages.extend(message.map(|message| (offset, time, message)));
     }
 }
 

@@ -17,7 +17,7 @@ pub trait Replicas: Send + Sync {
     fn snapshot(&self, query: Query) -> BoxFuture<'_, Option<Snapshot>>;
 
     /// See [`Shards::read_live`]. Blocks on the disk.
-    fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> Vec<Saved>;
+    fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> (Vec<Saved>, bool);
 
     /// See [`Shards::follow`].
     fn follow(&self, queue: QueueId, update: Update);
@@ -32,7 +32,7 @@ impl Replicas for Shards {
         Box::pin(Self::snapshot(self, query))
     }
 
-    fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> Vec<Saved> {
+    fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> (Vec<Saved>, bool) {
         Self::read_live(self, queue, contents, from, budget)
     }
 

@@ -229,21 +229,20 @@ fn read(
     budget: &mut usize,
 ) -> Original {
     let (QueueRequest { queue, from, has_room, is_room }, Snapshot { contents, state, saved }) = (wanted, snapshot);
-    let (mut messages, now, mut end) = (BytesMut::new(), clock::wall(), from);
-    if has_room {
-        for saved in replicas.read_live(queue, &contents, from, budget) {
-            end = saved.offsets().end;
-            match is_room {
-                true => encode_aged(saved, now, known.is_some(), &mut messages),
-                false => Record::Message(saved).encode(&mut messages),
-            }
+    let (mut messages, now) = (BytesMut::new(), clock::wall());
+    let (found, is_complete) =
+        if has_room { replicas.read_live(queue, &contents, from, budget) } else { (Vec::new(), false) };
+    for saved in found {
+        match is_room {
+            true => encode_aged(saved, now, known.is_some(), &mut messages),
+            false => Record::Message(saved).encode(&mut messages),
         }
     }
     let Contents { version, next, mut is_changing, .. } = contents;
     if from <= next {
         is_changing |= state.is_some() || known.is_some_and(|known| known.version != version);
         // A state that is ahead of the copy's messages would make consumers skip messages, and drop retries.
-        if has_room && *budget > 0 && contents.live.first_from(end).is_none() {
+        if is_complete && *budget > 0 {
             let before = messages.len();
             state
                 .map(Record::State)

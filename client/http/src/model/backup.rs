@@ -48,4 +48,7 @@ pub struct Restored {
     pub known: u64,
     /// The number of the first message that the queue did not take. None behind it was tried.
     pub refused: Option<u64>,
+    /// Whether Kafka's groups do not see the restored offsets yet. The node keeps trying to reach their coordinator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_index_pending: bool,
 }

@@ -131,6 +131,8 @@ fn assert_has_everything(state: &State, name: &str) {
         balancing: _,
         // See `balance::assigned::a_reassignment_ends_with_its_vhost`.
         reassignments: _,
+        // The next proposal of each process removes its earlier ones.
+        receipts: _,
     } = state;
     let User { password_hash: _, tags: _, limits: _, permissions, topics } = &users[USER];
     let Vhost { exchanges, queues: by_name, limits, deduplicating } = &vhosts[name];

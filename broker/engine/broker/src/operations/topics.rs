@@ -20,10 +20,27 @@ const MAX_NAME: usize = 255;
 pub struct Topic {
     /// The name of the stream or super stream.
     pub name: String,
-    /// Unique in the cluster and never 0. It survives growth, and changes if the topic is created again.
+    /// Unique in the cluster and never 0. It survives growth, and changes if the first partition is deleted or created
+    /// again.
     pub id: u64,
-    /// The partitions in order. There is at least one.
+    /// The existing partitions in order. There is at least one. Use [`Self::partition`] to find one by its number.
     pub partitions: Vec<Partition>,
+    /// The numbers of the missing partitions, ascending.
+    missing: Vec<usize>,
+}
+
+impl Topic {
+    /// The number of partitions, including the missing ones.
+    #[must_use]
+    pub const fn partition_count(&self) -> usize {
+        self.partitions.len() + self.missing.len()
+    }
+
+    /// The partition with this number; `None` if it is missing or beyond the last.
+    #[must_use]
+    pub fn partition(&self, number: usize) -> Option<&Partition> {
+        self.partitions.get(number - self.missing.binary_search(&number).err()?)
+    }
 }
 
 /// A snapshot of a stream.
@@ -129,10 +146,11 @@ fn add_partitions(name: &str, existing: usize, partitions: Vec<(DeclareQueue, St
     Command::SuperStream(SuperStreamCommand::AddPartitions { name, existing, partitions })
 }
 
-fn snapshot(name: &str, partitions: &[(QueueId, &Queue)]) -> Option<Topic> {
-    let id = partitions.first()?.0.0;
-    let partitions = partitions.iter().map(|(_, queue)| Partition::of(queue)).collect();
-    Some(Topic { name: name.to_owned(), id, partitions })
+fn snapshot(name: &str, all: &[Option<(QueueId, &Queue)>]) -> Option<Topic> {
+    let id = all.iter().flatten().next()?.0.0;
+    let partitions = all.iter().flatten().map(|(_, queue)| Partition::of(queue)).collect();
+    let missing = (0..all.len()).filter(|number| all[*number].is_none()).collect();
+    Some(Topic { name: name.to_owned(), id, partitions, missing })
 }
 
 impl Operations<'_> {
@@ -165,7 +183,7 @@ impl Operations<'_> {
     /// Finds a super stream.
     #[must_use]
     pub fn super_stream(&self, name: &str) -> Option<Topic> {
-        snapshot(name, &self.catalog.super_stream(&self.access.vhost, name))
+        self.topic(name).filter(|topic| self.catalog.super_stream_of(QueueId(topic.id)).is_some())
     }
 
     /// Checks that the user has a permission for every partition of a topic.
@@ -262,7 +280,7 @@ impl Operations<'_> {
         Ok(add_partitions(name, 0, self.new_partitions(name, partitions, arguments, live)?))
     }
 
-    /// Adds partitions until the topic has `total`. They get the arguments of partition 0. A plain stream becomes
+    /// Adds partitions until the topic has `total`. They get the arguments of the first one. A plain stream becomes
     /// partition 0 of a new super stream.
     ///
     /// # Errors
@@ -270,7 +288,7 @@ impl Operations<'_> {
     pub fn grow_topic(&self, name: &str, total: usize, live: &[Process]) -> Result<Command, TopicError> {
         let topic = self.topic(name).ok_or_else(|| TopicError::NotFound(name.to_owned()))?;
         self.check_topic(&topic, Verb::Configure)?;
-        let existing = topic.partitions.len();
+        let existing = topic.partition_count();
         check_count(total, existing + 1)?;
         if self.super_stream(name).is_none() {
             self.check_new_exchange(name)?;
@@ -330,10 +348,9 @@ impl Operations<'_> {
     pub fn delete_super_stream(&self, name: &str) -> Result<Command, TopicError> {
         self.access.check(self.catalog, Verb::Configure, &self.access.exchange(name))?;
         let (vhost, name) = (self.access.vhost.clone(), name.to_owned());
-        let partitions = self.catalog.super_stream(&vhost, &name);
-        let topic = snapshot(&name, &partitions).ok_or_else(|| TopicError::NotFound(name.clone()))?;
+        let topic = self.super_stream(&name).ok_or_else(|| TopicError::NotFound(name.clone()))?;
         self.check_topic(&topic, Verb::Configure)?;
-        let partitions = partitions.into_iter().map(|(id, _)| id).collect();
+        let partitions = self.catalog.super_stream(&vhost, &name).into_iter().map(|(id, _)| id).collect();
         Ok(Command::SuperStream(SuperStreamCommand::Delete { vhost, name, partitions }))
     }
 

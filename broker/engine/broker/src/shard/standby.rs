@@ -36,8 +36,9 @@ impl Shards {
     }
 
     /// Reads consecutive live messages, starting at offset `from`. Stops at an entry that is damaged or has been
-    /// released, or when `budget` bytes are used up. Blocks.
-    pub fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> Vec<Saved> {
+    /// released, or when `budget` bytes are used up. Also returns whether it has reached the end: the last live
+    /// offsets of a stream may have no message. Blocks.
+    pub fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> (Vec<Saved>, bool) {
         let (live, mut index) = (&contents.live, contents.entry);
         let (mut found, mut wanted) = (Vec::new(), live.first_from(from));
         let mut reader = LogReader::new(&*self.inner.store, self, queue, contents.log.clone());
@@ -64,7 +65,7 @@ impl Shards {
                 *budget = budget.saturating_sub(entry.len());
             }
         }
-        found
+        (found, wanted.is_none())
     }
 
     /// Updates a standby site's copy of a queue, if this node leads it.

@@ -1,4 +1,4 @@
-//! A stream's positions, producers and bounds. Each operation costs a commit, and reflects all earlier ones.
+//! A stream's positions, producers and bounds. Each operation reflects all earlier ones, and most cost a commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +73,21 @@ impl Stream {
         }
     }
 
+    /// Looks up positions, if possible without a commit. Once this node's catalog is up to date, the request reaches a
+    /// leader that had no successor when the call began, and that therefore knows every write that was confirmed by then.
+    fn look_up<T, F: FnOnce(NamedAnswer) -> Result<T, StreamError>>(
+        &self,
+        query: NamedRequest,
+        convert: F,
+    ) -> impl Future<Output = Result<T, StreamError>> + use<T, F> {
+        let stream = self.clone();
+        async move {
+            let is_current = stream.has_format_4() && stream.0.streams.0.clients.broker.try_catch_up().await;
+            let query = if is_current { NamedRequest::Unlogged(Box::new(query)) } else { query };
+            stream.ask(Verb::Read, query, convert).await
+        }
+    }
+
     /// The stream's first, stable and next offsets.
     pub fn bounds(&self) -> impl Future<Output = Result<Bounds, StreamError>> + use<> {
         self.ask(self.0.verb, NamedRequest::Bounds, bounds)
@@ -109,7 +124,7 @@ impl Stream {
         &self,
         prefix: Bytes,
     ) -> impl Future<Output = Result<Vec<(Bytes, StoredPosition)>, StreamError>> + use<> {
-        self.ask(Verb::Read, NamedRequest::Positions(prefix), positions)
+        self.look_up(NamedRequest::Positions(prefix), positions)
     }
 
     /// Like [`Self::position`], but ignores a position that a mere reader of the stream has stored.
@@ -118,8 +133,8 @@ impl Stream {
         name: Bytes,
     ) -> impl Future<Output = Result<Option<StoredPosition>, StreamError>> + use<> {
         let request =
-            if self.knows_authors() { NamedRequest::GroupPosition(name) } else { NamedRequest::Position(name) };
-        self.ask(Verb::Read, request, |answer| Ok(positions(answer)?.pop().map(|(_, it)| it)))
+            if self.has_format_4() { NamedRequest::GroupPosition(name) } else { NamedRequest::Position(name) };
+        self.look_up(request, |answer| Ok(positions(answer)?.pop().map(|(_, it)| it)))
     }
 
     /// The number of positions, and the bytes of their metadata. Requires storage format 4.
@@ -128,10 +143,10 @@ impl Stream {
             NamedAnswer::PositionTotals { count, bytes } => Ok((count, bytes)),
             _ => Err(StreamError::Unsupported),
         };
-        self.knows_authors().then(|| self.ask(Verb::Read, NamedRequest::PositionTotals, totals))
+        self.has_format_4().then(|| self.look_up(NamedRequest::PositionTotals, totals))
     }
 
-    fn knows_authors(&self) -> bool {
+    fn has_format_4(&self) -> bool {
         self.0.streams.0.clients.broker.catalog().reads_format_4()
     }
 
@@ -189,7 +204,7 @@ impl Stream {
         expected: Expected,
         position: Option<(Offset, Bytes)>,
     ) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        let request = match self.knows_authors() {
+        let request = match self.has_format_4() {
             true => NamedRequest::StorePositionAs { name, expected, position, author },
             false => NamedRequest::StorePosition { name, expected, position },
         };

@@ -54,7 +54,7 @@ async fn a_stream_grows_into_a_super_stream_and_keeps_its_id() {
     }
     let delete = node.operate("guest", |it| it.delete_topic("a")).unwrap();
     node.broker.agree(delete.clone());
-    // A proposal is repeated if its first answer is late.
+    // Before catalog version 9, a proposal is applied again if its first answer is late.
     node.broker.agree(delete);
     assert_eq!(node.topics(), ["b=b-0,b-1"]);
     assert!(!node.broker.has_queue("a-1") && node.broker.catalog().exchange("/", "a").is_err());

@@ -2,7 +2,7 @@
 //! streams share this.
 //!
 //! Every request adds a record to the log and is answered when that is committed. The answer is therefore
-//! current without a lease.
+//! current without a lease. The exception is [`NamedRequest::Unlogged`], whose sender has made sure of the leader.
 
 use std::collections::VecDeque;
 
@@ -80,6 +80,14 @@ impl NamedRequests {
         if !is_supported {
             return outboxes.to(from).named.push(ToEntry::Named { request: number, answer: NamedAnswer::Unsupported });
         }
+        let request = match request {
+            NamedRequest::Unlogged(query) if is_log_current(log) => {
+                let entry = self.pending.back().map_or(Index(0), |earlier| earlier.entry);
+                self.pending.push_back(Pending { from, number, outcome: Outcome::Query(*query), entry, metadata: 0 });
+                return self.committed(log.queue_state(), outboxes);
+            }
+            request => request,
+        };
         let decided = |answer, note: Result<Note, NamedAnswer>| match note {
             Ok(note) => (Proposal::Note(note), Outcome::Decided(answer)),
             Err(refusal) => (Proposal::Flush, Outcome::Decided(refusal)),
@@ -171,6 +179,11 @@ impl NamedRequests {
     }
 }
 
+/// Whether this epoch has committed an entry. Until then, the committed state may lack what a predecessor has confirmed.
+fn is_log_current(log: &Log<'_>) -> bool {
+    log.queue_state().applied().epoch == log.replica.last().epoch
+}
+
 fn begin(TransactionId { producer, epoch, number }: TransactionId, log: &Log<'_>) -> Result<Note, NamedAnswer> {
     let producers = log.replica.newest_producers().ok_or(NamedAnswer::Unsupported)?;
     let note = producers.begin(Producer::name_of(producer), epoch, number).map_err(NamedAnswer::Verdict)?;
@@ -238,6 +251,7 @@ fn answer(query: NamedRequest, state: &QueueState) -> NamedAnswer {
         NamedRequest::Bounds | NamedRequest::Truncate(_) | NamedRequest::Import(_) => {
             NamedAnswer::Bounds(bounds(state))
         }
+        NamedRequest::Unlogged(query) => answer(*query, state),
         NamedRequest::StorePosition { .. }
         | NamedRequest::StorePositionAs { .. }
         | NamedRequest::Begin(_)

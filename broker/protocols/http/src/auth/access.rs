@@ -45,6 +45,8 @@ pub(crate) enum Scope {
     Metrics,
     /// One node's part of an answer, which only other nodes may request.
     Peers,
+    /// One node's part of the metrics. Like `Peers`, but it needs no login if the node serves its metrics without one.
+    PeerMetrics,
 }
 
 /// No login.
@@ -77,9 +79,8 @@ pub(crate) const SET_OPERATOR_POLICY: Rule = Rule::of(Tag::Administrator, Scope:
 pub(crate) const PEER: Rule = Rule::of(Tag::Management, Scope::Peers);
 pub(crate) const PEER_MONITORING: Rule = Rule::of(Tag::Monitoring, Scope::Peers);
 pub(crate) const PEER_ADMINISTRATOR: Rule = Rule::of(Tag::Administrator, Scope::Peers);
-/// Requests that another node makes for no user, because a scrape of its metrics may have none. The response contains only
-/// names that replication sends over the same port.
-pub(crate) const NODE: Rule = Rule { tag: None, scope: Scope::Peers };
+/// Requests that another node forwards for a scrape of its metrics.
+pub(crate) const PEER_METRICS: Rule = Rule::of(Tag::Monitoring, Scope::PeerMetrics);
 
 impl Rule {
     const fn of(tag: Tag, scope: Scope) -> Self {
@@ -91,7 +92,7 @@ impl Rule {
         match self.scope {
             Scope::Vhosts(action) => action,
             Scope::NewInVhost => Action::Manage,
-            Scope::Cluster | Scope::Metrics | Scope::Peers => Action::Observe,
+            Scope::Cluster | Scope::Metrics | Scope::Peers | Scope::PeerMetrics => Action::Observe,
         }
     }
 }
@@ -223,10 +224,14 @@ pub(crate) async fn guard(api: Api, route: &str, rule: Rule, request: Request, n
 
 async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> ApiResult<()> {
     let nodes_only = || refusal("User not authorised to access object").detailed("only nodes may use this route");
-    if rule == NODE && !peers::is_from_node(&*api.cluster, route, parts) {
+    if rule == PEER_METRICS && !peers::is_from_node(&*api.cluster, route, parts) {
         return Err(nodes_only());
     }
-    let is_public = rule.scope == Scope::Metrics && api.settings.public_metrics;
+    let is_public = match rule.scope {
+        Scope::Metrics => api.settings.public_metrics,
+        Scope::PeerMetrics => api.settings.public_metrics || api.settings.has_metrics_listener,
+        _ => false,
+    };
     let Some(mut tag) = rule.tag.filter(|_| !is_public) else { return Ok(()) };
     // Release 0.1.0 had no routes for `monitoring` only. Their handlers list what the user may see.
     if tag == Tag::Monitoring && parts.extensions.get::<FirstDialect>().is_some() {
@@ -242,7 +247,7 @@ async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> ApiResu
     };
     match rule.scope {
         Scope::Cluster if rule == ANY_USER => {}
-        Scope::Cluster | Scope::Metrics => user.prefetch(api, None).await?,
+        Scope::Cluster | Scope::Metrics | Scope::PeerMetrics => user.prefetch(api, None).await?,
         Scope::Peers if peers::is_from_node(&*api.cluster, route, parts) => user.prefetch(api, None).await?,
         Scope::Peers => return Err(nodes_only()),
         Scope::Vhosts(_) | Scope::NewInVhost => {

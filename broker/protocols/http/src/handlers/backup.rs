@@ -112,12 +112,10 @@ pub(crate) async fn restore(
             break;
         }
     }
-    let restored = restore.finish().await?;
-    let queue = api.cluster.catalog().queue_named(&request.vhost, &request.name).map(|(id, _)| id).ok();
-    if let Some(queue) = queue
-        && !api.clients.index_positions(queue, None).await
-    {
-        return Err(ApiError::unavailable("the Kafka coordinator has not received the restored offsets; try again"));
+    let stream = restore.stream_with_state();
+    let mut restored = restore.finish().await?;
+    if let Some(stream) = stream {
+        restored.is_index_pending = !api.clients.index_positions(stream, None).await;
     }
     Ok(Json(restored))
 }

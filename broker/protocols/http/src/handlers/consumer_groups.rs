@@ -67,7 +67,7 @@ pub(crate) async fn local_topics(api: Api) -> Json<GroupTopics> {
 
 /// The topics that groups read anywhere in the cluster. The leader of a partition without a commit cannot know them
 /// from its own streams. The previous answer stands in for a live node that does not answer, so that lag does not vanish.
-pub(crate) async fn topics(api: &Api) -> GroupTopics {
+pub(crate) async fn topics(api: &Api, user: Option<&User>) -> GroupTopics {
     let is_needed = {
         let (me, catalog) = (Some(api.cluster.process()), api.cluster.catalog());
         catalog.reads_format_3() && catalog.queues().any(|(_, it)| it.assignment.leader == me && it.is_stream())
@@ -76,7 +76,8 @@ pub(crate) async fn topics(api: &Api) -> GroupTopics {
         return GroupTopics::new();
     }
     let ask = async {
-        let responses = api.peers.get_all("", LOCAL_TOPICS, topics_here(api)).await;
+        let authorization = user.map_or("", |user| &user.authorization);
+        let responses = api.peers.get_all(authorization, LOCAL_TOPICS, topics_here(api)).await;
         let mut last = api.listings.last_group_topics.lock();
         let current = responses.into_iter().filter_map(|(node, response)| match response {
             Ok(topics) => Some((node, topics)),

@@ -81,8 +81,12 @@ fn partitions(api: &Api, vhost: &str, name: &str, only: Option<usize>) -> ApiRes
     if only.is_some_and(|number| number >= all.len()) {
         return Err(ApiError::not_found(format!("'{name}' has {}, numbered from 0", plural(all.len(), "partition"))));
     }
-    let wanted = all.iter().enumerate().filter(|(number, _)| only.is_none_or(|only| only == *number));
-    let partitions = wanted.map(|(number, (_, queue))| Partition {
+    if let Some(number) = only.filter(|number| all[*number].is_none()) {
+        return Err(ApiError::not_found(format!("partition {number} of '{name}' is missing")));
+    }
+    let wanted =
+        catalog.numbered_partitions(vhost, name).filter(|(number, ..)| only.is_none_or(|only| only == *number));
+    let partitions = wanted.map(|(number, _, queue)| Partition {
         number,
         stream: queue.name.clone(),
         is_led: queue.assignment.leader.is_some_and(|leader| live.contains(&leader)),

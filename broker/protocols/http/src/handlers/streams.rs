@@ -126,14 +126,15 @@ impl Reports {
     fn topic(&mut self, catalog: &State, key: (String, String), with_partitions: bool) -> Option<Topic> {
         let (groups, (vhost, name)) = (self.groups.remove(&key).unwrap_or_default(), key);
         let streams = catalog.topic(&vhost, &name);
-        let (first_id, first) = *streams.first()?;
+        let (first_id, first) = *streams.iter().flatten().next()?;
+        let missing = streams.iter().filter(|stream| stream.is_none()).count();
         let mut topic = Topic {
             vhost,
             name,
             is_super_stream: catalog.super_stream_of(first_id).is_some(),
             partition_count: streams.len(),
-            state: "running".to_owned(),
-            unavailable: 0,
+            state: if missing > 0 { "down" } else { "running" }.to_owned(),
+            unavailable: missing,
             records: 0,
             bytes: 0,
             rates: Rates::default(),
@@ -142,7 +143,8 @@ impl Reports {
             groups,
             partitions: Vec::new(),
         };
-        for (partition, (id, queue)) in streams.into_iter().enumerate() {
+        for (partition, stream) in streams.into_iter().enumerate() {
+            let Some((id, queue)) = stream else { continue };
             let (row, bounds) = (self.queues.replicated(catalog, id, queue), self.bounds.get(&id));
             if severity(&row.state) > severity(&topic.state) {
                 topic.state.clone_from(&row.state);
@@ -179,7 +181,7 @@ async fn answer(api: &Api, user: &User, only: Option<&str>, list: &Listing) -> A
         let vhosts = catalog.vhosts().map(|(vhost, _)| vhost).filter(|vhost| only.is_none_or(|only| only == *vhost));
         for vhost in vhosts.filter(|vhost| user.sees(&catalog, vhost)) {
             for name in catalog.topic_names(vhost) {
-                streams.extend(catalog.topic(vhost, name).into_iter().map(|(id, _)| id));
+                streams.extend(catalog.numbered_partitions(vhost, name).map(|(_, id, _)| id));
                 names.push((vhost.to_owned(), name.to_owned()));
             }
         }
@@ -202,7 +204,7 @@ pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, li
 
 /// `GET /api/streams/{vhost}/{name}`: a topic with its partitions.
 pub(crate) async fn one(user: User, api: Api, Path((vhost, name)): Path<(String, String)>, list: Listing) -> ApiResult {
-    let streams: Vec<QueueId> = api.cluster.catalog().topic(&vhost, &name).into_iter().map(|(id, _)| id).collect();
+    let streams: Vec<QueueId> = api.cluster.catalog().numbered_partitions(&vhost, &name).map(|(_, id, _)| id).collect();
     let missing = missing(&vhost, &name);
     if streams.is_empty() {
         return Err(missing);

@@ -170,7 +170,7 @@ const fn scope_of(rule: Rule) -> &'static str {
         Scope::Cluster => "cluster",
         Scope::Vhosts(_) | Scope::NewInVhost => "vhost",
         Scope::Metrics => "metrics",
-        Scope::Peers => "nodes",
+        Scope::Peers | Scope::PeerMetrics => "nodes",
     }
 }
 
@@ -332,7 +332,11 @@ mod tests {
     fn rules_fit_their_paths() {
         for Operation { method, path, rule, .. } in crate::routes::table().all {
             let is_administrators = rule.tag == Some(Tag::Administrator);
-            assert_eq!(rule.scope == Scope::Peers, path.starts_with(crate::peers::PREFIX), "{method} {path}");
+            assert_eq!(
+                matches!(rule.scope, Scope::Peers | Scope::PeerMetrics),
+                path.starts_with(crate::peers::PREFIX),
+                "{method} {path}"
+            );
             if access::vhost_parameter(path).is_some() {
                 assert!(rule.scope != Scope::Cluster || is_administrators, "{method} {path} ignores its vhost");
             } else {

@@ -1,6 +1,6 @@
 //! Streams, super streams and consumer groups.
 
-use crate::auth::access::{DECLARE, MANAGE, NODE, OBSERVE, PEER};
+use crate::auth::access::{DECLARE, MANAGE, OBSERVE, PEER, PEER_METRICS};
 use crate::handlers::{consumer_groups as groups, records, streams, super_streams};
 use crate::listing::PAGES;
 use crate::routes::operations::Operations;
@@ -17,7 +17,12 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/api/streams/{vhost}/{name}", OBSERVE, "A stream or super stream with its partitions", streams::one)
         .get("/api/streams/{vhost}/{name}/records", MANAGE, "Finds records by offset, time and key", records::search)
         .query(&[records::SEARCH])
-        .get(groups::LOCAL_TOPICS, NODE, "Internal: the topics that groups read, for metrics", groups::local_topics)
+        .get(
+            groups::LOCAL_TOPICS,
+            PEER_METRICS,
+            "Internal: the topics that groups read, for metrics",
+            groups::local_topics,
+        )
         .get(groups::LOCAL, PEER, "Internal: offsets and group members on this node", groups::local)
         .get("/api/consumer-groups", OBSERVE, "Lists consumer groups with their offsets and lag", groups::list)
         .query(&[PAGES])

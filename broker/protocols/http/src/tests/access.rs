@@ -218,7 +218,8 @@ async fn nodes_answer_each_other_beside_their_own_protocol() {
     let secret = directory.path().join("secret");
     std::fs::write(&secret, "a secret ".repeat(9)).unwrap();
     for trust in [Trust::everybody(), Trust::read(&secret, false).unwrap()] {
-        let api = Server::new(services(&served.cluster), settings(), trust.clone());
+        let settings = Settings { public_metrics: false, ..settings() };
+        let api = Server::new(services(&served.cluster), settings, trust.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let server = tonic::transport::Server::builder().add_routes(api.for_nodes());
@@ -228,6 +229,8 @@ async fn nodes_answer_each_other_beside_their_own_protocol() {
         for (path, login, status) in [
             ("/api/local/exchanges", "Basic d2F0Y2hlcjpzZWNyZXQ=", 200),
             ("/api/local/exchanges", "Basic d2F0Y2hlcjp3cm9uZw==", 401),
+            ("/api/local/consumer-group-topics", "Basic d2F0Y2hlcjpzZWNyZXQ=", 200),
+            ("/api/local/consumer-group-topics", "", 401),
             // Everything else is for the other listener: this is how older nodes answer, too.
             ("/api/overview", "Basic d2F0Y2hlcjpzZWNyZXQ=", 0),
         ] {

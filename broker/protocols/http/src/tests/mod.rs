@@ -88,8 +88,8 @@ impl Replicas for Empty {
         Box::pin(async { queues.iter().map(|_| None).collect() })
     }
 
-    fn read_live(&self, _: QueueId, _: &Contents, _: u64, _: &mut usize) -> Vec<Saved> {
-        Vec::new()
+    fn read_live(&self, _: QueueId, _: &Contents, _: u64, _: &mut usize) -> (Vec<Saved>, bool) {
+        (Vec::new(), true)
     }
 
     fn follow(&self, _: QueueId, _: Update) {}
@@ -120,6 +120,7 @@ fn settings() -> Settings {
     Settings {
         dialect: Dialect::RabbitMq,
         public_metrics: true,
+        has_metrics_listener: false,
         per_object_metrics: false,
         trusted_proxies: Vec::new(),
         drills: None,

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures_util::StreamExt;
 use warren_broker::update::update;
 use warren_catalog::{State, Subject};
 use warren_kafka::ErrorCode;
@@ -10,6 +11,7 @@ use warren_kafka::messages::{RESOURCE_BROKER, RESOURCE_TOPIC, alter_configs, inc
 use super::describe::named_broker;
 use super::settings::Settings;
 use crate::audit::Audit;
+use crate::concurrent::in_order;
 use crate::error::Failure;
 use crate::session::{Call, Session, unknown_topic};
 
@@ -97,15 +99,20 @@ async fn alter(
 ) -> alter_configs::Response {
     let (mut seen, mut response) = (HashSet::new(), alter_configs::Response::default());
     let repeated: HashSet<_> = changes.iter().map(|it| it.resource).filter(|it| !seen.insert(*it)).collect();
-    for change in &changes {
-        let (resource_type, name) = change.resource;
-        let result = match (change.check(), resource_type) {
+    let (changes, repeated) = (&changes, &repeated);
+    let mut results = in_order((0..changes.len()).collect(), |nth: usize| async move {
+        let change = &changes[nth];
+        let result = match (change.check(), change.resource.0) {
             _ if repeated.contains(&change.resource) => Err(invalid("the request names this resource more than once")),
             (Err(failure), _) => Err(failure),
             (Ok(()), RESOURCE_TOPIC) => alter_topic(session, change, validate_only).await,
             (Ok(()), RESOURCE_BROKER) => alter_broker(session, change),
             (Ok(()), _) => Err(invalid("only the configuration of topics can be changed")),
         };
+        (nth, result)
+    });
+    while let Some((nth, result)) = results.next().await {
+        let (resource_type, name) = changes[nth].resource;
         let ((error_code, error_message), resource_name) = (Failure::fields(&result), name.to_owned());
         if !validate_only && resource_type == RESOURCE_TOPIC {
             audit.record(&resource_name, error_code);

@@ -17,9 +17,9 @@ use crate::session::{Call, Session, check_visible};
 /// The indexes and streams of the partitions that have a replica on this node.
 fn local_replicas(session: &Session, topic: &Topic) -> BTreeMap<i32, QueueId> {
     let (node, catalog) = (session.broker().process().node, session.broker().catalog());
-    let partitions = (0..).zip(catalog.topic(&session.access.vhost, &topic.name));
-    let local = partitions.filter(|(_, (_, queue))| queue.assignment.replicas.contains(&node));
-    local.map(|(index, (stream, _))| (index, stream)).collect()
+    let partitions = catalog.numbered_partitions(&session.access.vhost, &topic.name);
+    let local = partitions.filter(|(.., queue)| queue.assignment.replicas.contains(&node));
+    local.map(|(index, stream, _)| (index as i32, stream)).collect()
 }
 
 /// As in Kafka, the response omits the partitions that do not exist or have no replica here.

@@ -27,7 +27,11 @@ pub(super) fn named_or_all(
     session: &Session,
     named: Option<impl Iterator<Item = (String, Vec<i32>)>>,
 ) -> Vec<(String, Vec<i32>)> {
-    let all = |topic: Topic| (topic.name, (0..topic.partitions.len() as i32).collect());
+    let all = |topic: Topic| {
+        let existing = (0..topic.partition_count()).filter(|number| topic.partition(*number).is_some());
+        let indexes = existing.map(|number| number as i32).collect();
+        (topic.name, indexes)
+    };
     match named {
         Some(named) => distinct_partitions(named, |index| *index),
         None => session.look_up(|ops| ops.topics()).into_iter().map(all).collect(),
@@ -97,7 +101,7 @@ fn in_progress(ops: Operations<'_>, name: &str, indexes: &[i32]) -> Option<Vec<l
     check_visible(ops, &ops.topic(name)?).ok()?;
     let streams = ops.catalog.topic(&ops.access.vhost, name);
     let describe = |index: &i32| {
-        let (id, stream) = streams.get(usize::try_from(*index).ok()?)?;
+        let (id, stream) = streams.get(usize::try_from(*index).ok()?)?.as_ref()?;
         Some(list::Partition {
             partition_index: *index,
             adding_replicas: ops.catalog.reassignment(*id)?.adding(stream).map(broker_id).collect(),

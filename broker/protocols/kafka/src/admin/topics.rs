@@ -1,6 +1,8 @@
 //! CreateTopics, CreatePartitions and DeleteTopics.
 
-use warren_broker::operations::Operations;
+use futures_util::StreamExt;
+use tokio::sync::Semaphore;
+use warren_broker::operations::{MAX_TOPIC_PARTITIONS, Operations};
 use warren_broker::ports::ProposalError;
 use warren_catalog::streams::CLUSTER_SIZE;
 use warren_catalog::{Arguments, Command, Outcome, Refusal, Value};
@@ -11,6 +13,7 @@ use super::describe::{describe_existing, describe_planned};
 use super::reassignments::nodes_of;
 use super::settings::Settings;
 use crate::audit::Audit;
+use crate::concurrent::in_order;
 use crate::distinct::mark_repeated;
 use crate::error::Failure;
 use crate::session::{Call, Session};
@@ -90,6 +93,31 @@ async fn create_streams(
     Err(Failure::new(ErrorCode::REQUEST_TIMED_OUT, "too many concurrent changes: try again"))
 }
 
+/// Limits the partitions that one request creates at a time, and with them the size of the catalog's log entries.
+struct PartitionBudget(Semaphore);
+
+impl PartitionBudget {
+    fn new() -> Self {
+        Self(Semaphore::new(MAX_TOPIC_PARTITIONS))
+    }
+
+    /// Runs a change that creates at most this many partitions.
+    async fn spend<T>(&self, partitions: i32, change: impl Future<Output = T>) -> T {
+        // The semaphore is never closed.
+        let _permit = self.0.acquire_many(partitions.clamp(1, MAX_TOPIC_PARTITIONS as i32).cast_unsigned()).await;
+        change.await
+    }
+}
+
+/// The number of partitions of a new topic.
+fn partition_count(session: &Session, wanted: &create_topics::Topic) -> i32 {
+    match wanted.num_partitions {
+        -1 if !wanted.assignments.is_empty() => wanted.assignments.len() as i32,
+        -1 => session.server.config.default_partitions.into(),
+        count => count.max(0),
+    }
+}
+
 /// Creates one topic.
 pub(crate) async fn create(
     session: &Session,
@@ -99,11 +127,7 @@ pub(crate) async fn create(
     let (name, live) = (&wanted.name, session.broker().live());
     check_name(name)?;
     let brokers = assigned_brokers(wanted)?;
-    let partitions = match wanted.num_partitions {
-        -1 if !brokers.is_empty() => brokers.len() as i32,
-        -1 => session.server.config.default_partitions.into(),
-        count => count.max(0),
-    };
+    let partitions = partition_count(session, wanted);
     let settings = Settings::parse(wanted.configs.iter().map(|config| (&*config.name, config.value.as_deref())))?;
     session.look_up(|ops| settings.check_supported(ops.catalog))?;
     let mut arguments = Arguments::new();
@@ -150,46 +174,51 @@ pub(crate) async fn create_topics(
     Call { session, .. }: Call,
     request: create_topics::Request,
 ) -> create_topics::Response {
-    let mut response = create_topics::Response::default();
-    for (wanted, is_repeated) in mark_repeated(request.topics, |topic| topic.name.clone()) {
+    let (session, budget, validate_only) = (&*session, &PartitionBudget::new(), request.validate_only);
+    let topics = mark_repeated(request.topics, |topic| topic.name.clone());
+    let results = in_order(topics, |(wanted, is_repeated)| async move {
         let result = match is_repeated {
             true => Err(repeated_topic()),
-            false => create(&session, &wanted, request.validate_only).await,
+            false => budget.spend(partition_count(session, &wanted), create(session, &wanted, validate_only)).await,
         };
         let (error_code, error_message) = Failure::fields(&result);
-        response.topics.push(create_topics::TopicResult {
-            name: wanted.name,
-            error_code,
-            error_message,
-            ..result.unwrap_or_default()
-        });
-    }
-    response
+        create_topics::TopicResult { name: wanted.name, error_code, error_message, ..result.unwrap_or_default() }
+    });
+    create_topics::Response { topics: results.collect().await, ..Default::default() }
+}
+
+async fn grow(session: &Session, wanted: &create_partitions::Topic, validate_only: bool) -> Result<(), Failure> {
+    let create_partitions::Topic { name, count, assignments } = wanted;
+    let brokers: Vec<&[i32]> = assignments.iter().flatten().map(|assignment| &assignment.broker_ids[..]).collect();
+    let live = session.broker().live();
+    let plan = |ops: Operations<'_>| {
+        let command = ops.grow_topic(name, usize::try_from(*count).unwrap_or(0), &live)?;
+        let first = ops.catalog.numbered_partitions(&ops.access.vhost, name).next();
+        assign(ops, command, &brokers, first.map_or(0, |(.., first)| first.target.len()))
+    };
+    create_streams(session, validate_only, plan).await
 }
 
 pub(crate) async fn create_partitions(
     Call { session, .. }: Call,
     request: create_partitions::Request,
 ) -> create_partitions::Response {
-    let (mut response, mut audit) = (create_partitions::Response::default(), Audit::new(&session, "CreatePartitions"));
-    for (topic, is_repeated) in mark_repeated(request.topics, |topic| topic.name.clone()) {
-        let create_partitions::Topic { name, count, assignments } = topic;
-        let brokers: Vec<&[i32]> = assignments.iter().flatten().map(|assignment| &assignment.broker_ids[..]).collect();
-        let live = session.broker().live();
-        let plan = |ops: Operations<'_>| {
-            let command = ops.grow_topic(&name, count.max(0) as usize, &live)?;
-            let factor = ops.catalog.topic(&ops.access.vhost, &name).first().map_or(0, |(_, first)| first.target.len());
-            assign(ops, command, &brokers, factor)
-        };
+    let (session, budget, validate_only) = (&*session, &PartitionBudget::new(), request.validate_only);
+    let (mut response, mut audit) = (create_partitions::Response::default(), Audit::new(session, "CreatePartitions"));
+    let topics = mark_repeated(request.topics, |topic| topic.name.clone());
+    let mut results = in_order(topics, |(wanted, is_repeated)| async move {
         let result = match is_repeated {
             true => Err(repeated_topic()),
-            false => create_streams(&session, request.validate_only, plan).await,
+            false => budget.spend(wanted.count, grow(session, &wanted, validate_only)).await,
         };
         let (error_code, error_message) = Failure::fields(&result);
-        if !request.validate_only {
-            audit.record(&name, error_code);
+        create_partitions::TopicResult { name: wanted.name, error_code, error_message }
+    });
+    while let Some(result) = results.next().await {
+        if !validate_only {
+            audit.record(&result.name, result.error_code);
         }
-        response.results.push(create_partitions::TopicResult { name, error_code, error_message });
+        response.results.push(result);
     }
     response
 }
@@ -198,12 +227,13 @@ pub(crate) async fn delete_topics(
     Call { session, .. }: Call,
     request: delete_topics::Request,
 ) -> delete_topics::Response {
-    let (mut response, mut audit) = (delete_topics::Response::default(), Audit::new(&session, "DeleteTopics"));
+    let session = &*session;
+    let (mut response, mut audit) = (delete_topics::Response::default(), Audit::new(session, "DeleteTopics"));
     let named =
         request.topic_names.into_iter().map(|name| delete_topics::Topic { name: Some(name), ..Default::default() });
     let topics = request.topics.into_iter().chain(named).collect();
-    for (topic, is_repeated) in mark_repeated(topics, |topic| (topic.name.clone(), topic.topic_id)) {
-        let delete_topics::Topic { mut name, mut topic_id } = topic;
+    let topics = mark_repeated(topics, |topic| (topic.name.clone(), topic.topic_id));
+    let mut results = in_order(topics, |(delete_topics::Topic { mut name, mut topic_id }, is_repeated)| async move {
         let result = async {
             if is_repeated {
                 return Err(repeated_topic());
@@ -214,8 +244,11 @@ pub(crate) async fn delete_topics(
             session.propose(command).await
         };
         let (error_code, error_message) = Failure::fields(&result.await);
-        audit.record(name.as_deref().unwrap_or_default(), error_code);
-        response.responses.push(delete_topics::TopicResult { name, topic_id, error_code, error_message });
+        delete_topics::TopicResult { name, topic_id, error_code, error_message }
+    });
+    while let Some(result) = results.next().await {
+        audit.record(result.name.as_deref().unwrap_or_default(), result.error_code);
+        response.responses.push(result);
     }
     response
 }

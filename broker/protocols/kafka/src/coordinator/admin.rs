@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::StreamExt;
 use warren_catalog::Verb;
 use warren_coordinator::group::{ConsumerGroup, Group, Partitions};
 use warren_kafka::ErrorCode;
@@ -12,6 +13,7 @@ use super::code_of;
 use super::consumer::by_topic;
 use super::offsets::{has_offsets, streams_with_offsets};
 use crate::audit::Audit;
+use crate::concurrent::in_order;
 use crate::distinct::distinct;
 use crate::session::{Call, Session, check_visible};
 
@@ -67,8 +69,8 @@ async fn all_groups(session: &Session) -> Result<Vec<list_groups::Group>, ErrorC
 }
 
 pub(crate) async fn describe_groups(call: Call, request: describe_groups::Request) -> describe_groups::Response {
-    let (session, mut response) = (&call.session, describe_groups::Response::default());
-    for group_id in distinct(request.groups) {
+    let (session, version, with_operations) = (&*call.session, call.version, request.include_authorized_operations);
+    let groups = in_order(distinct(request.groups), |group_id| async move {
         let described = async {
             let group = session.group(&group_id, Verb::Read).await?;
             let mut described = match group.describe().await? {
@@ -76,10 +78,10 @@ pub(crate) async fn describe_groups(call: Call, request: describe_groups::Reques
                 None if has_offsets(session, group).await? => {
                     describe_groups::Group { group_state: "Empty".to_owned(), ..Default::default() }
                 }
-                _ if call.version >= 6 => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
+                _ if version >= 6 => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
                 _ => describe_groups::Group { group_state: "Dead".to_owned(), ..Default::default() },
             };
-            if request.include_authorized_operations {
+            if with_operations {
                 described.authorized_operations = authorized_operations(session, &group_id).await;
             }
             Ok(described)
@@ -89,9 +91,9 @@ pub(crate) async fn describe_groups(call: Call, request: describe_groups::Reques
             error_message: not_found(error_code, "classic", &group_id),
             ..Default::default()
         });
-        response.groups.push(describe_groups::Group { group_id, ..described });
-    }
-    response
+        describe_groups::Group { group_id, ..described }
+    });
+    describe_groups::Response { groups: groups.collect().await, ..Default::default() }
 }
 
 fn not_found(code: ErrorCode, protocol: &str, id: &str) -> Option<String> {
@@ -162,11 +164,12 @@ pub(crate) async fn delete_groups(
     Call { session, .. }: Call,
     request: delete_groups::Request,
 ) -> delete_groups::Response {
-    let (mut response, mut audit) = (delete_groups::Response::default(), Audit::new(&session, "DeleteGroups"));
-    for group_id in distinct(request.groups_names) {
+    let session = &*session;
+    let (mut response, mut audit) = (delete_groups::Response::default(), Audit::new(session, "DeleteGroups"));
+    let mut results = in_order(distinct(request.groups_names), |group_id| async move {
         let deleted = async {
             let group = session.group(&group_id, Verb::Configure).await?;
-            let streams = streams_with_offsets(&session, group).await?;
+            let streams = streams_with_offsets(session, group).await?;
             if group.delete(&streams).await? || !streams.is_empty() {
                 Ok(())
             } else {
@@ -174,8 +177,11 @@ pub(crate) async fn delete_groups(
             }
         };
         let error_code = code_of(&deleted.await);
-        audit.record(&group_id, error_code);
-        response.results.push(delete_groups::GroupResult { group_id, error_code });
+        delete_groups::GroupResult { group_id, error_code }
+    });
+    while let Some(result) = results.next().await {
+        audit.record(&result.group_id, result.error_code);
+        response.results.push(result);
     }
     response
 }

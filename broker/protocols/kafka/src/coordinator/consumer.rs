@@ -51,7 +51,7 @@ async fn resolve(session: &Session, subscription: &Subscription) -> Result<Topic
         }
         Ok(topics
             .into_iter()
-            .map(|it| (it.id, Topic { name: it.name, partitions: it.partitions.len() as i32 }))
+            .map(|it| (it.id, Topic { partitions: it.partition_count() as i32, name: it.name }))
             .collect())
     };
     session.operate(resolve).await

@@ -88,9 +88,9 @@ impl Session {
             let topic_of = |id: &QueueId| catalog.super_stream_of(*id).or(Some(&catalog.queue(*id)?.name));
             let mut all = Vec::new();
             for topic in streams.iter().filter_map(topic_of).collect::<BTreeSet<&str>>() {
-                for (index, (stream, queue)) in (0..).zip(catalog.topic(&access.vhost, topic)) {
+                for (index, stream, queue) in catalog.numbered_partitions(&access.vhost, topic) {
                     if streams.contains(&stream) && access.check(catalog, Verb::Read, &queue.resource()).is_ok() {
-                        all.push(Readable { topic: topic.to_owned(), index, stream });
+                        all.push(Readable { topic: topic.to_owned(), index: index as i32, stream });
                     }
                 }
             }

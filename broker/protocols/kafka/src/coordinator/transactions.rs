@@ -201,9 +201,9 @@ pub(crate) async fn describe(
             let visible =
                 names.into_iter().filter(|name| ops.topic(name).is_some_and(|it| check_visible(ops, &it).is_ok()));
             let topic = |name: &str| {
-                let all = (0..).zip(ops.catalog.topic(&ops.access.vhost, name));
+                let all = ops.catalog.numbered_partitions(&ops.access.vhost, name);
                 let partitions =
-                    all.filter(|(_, (id, _))| state.streams.contains(id)).map(|(index, _)| index).collect();
+                    all.filter(|(_, id, _)| state.streams.contains(id)).map(|(index, ..)| index as i32).collect();
                 Topic { topic: name.to_owned(), partitions }
             };
             visible.map(topic).collect()

@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use warren_replication::types::QueueId;
 
 use super::entry::{GAP, gap_name, gap_record, gap_stream};
+use super::sync::{ENTRY_WAIT, RETRY_INTERVAL};
 use super::{Key, OffsetIndex};
 use crate::concurrently;
 use crate::ports::Failure;
@@ -50,10 +51,18 @@ impl OffsetIndex {
         })
     }
 
-    /// Records that a stream has received positions in bulk. Returns whether groups are certain to find them.
-    pub async fn follow_all(&self, vhost: &str, stream: QueueId) -> bool {
+    /// Records that a stream has received positions in bulk. This continues until it succeeds, also if the future is
+    /// dropped. Returns whether it has succeeded in time, so that groups are certain to find them.
+    pub async fn follow_all(self: &Arc<Self>, vhost: &str, stream: QueueId) -> bool {
         let Some(table) = self.table(vhost) else { return true };
-        self.add_gap(table, stream).await.is_ok()
+        let index = Arc::clone(self);
+        let recording = tokio::spawn(async move {
+            let is_deleted = |stream| index.cluster.check_leader(stream) == Err(Failure::Deleted);
+            while index.add_gap(table, stream).await.is_err() && !is_deleted(table) && !is_deleted(stream) {
+                sleep(RETRY_INTERVAL).await;
+            }
+        });
+        matches!(timeout(ENTRY_WAIT, recording).await, Ok(Ok(())))
     }
 
     /// Records a gap with a new version, so that no import that has already listed the stream can remove it.

@@ -14,13 +14,13 @@ use super::{Committed, Entry, Key, OffsetIndex, agrees};
 use crate::ports::Failure;
 
 /// How often a task repeats a failed attempt.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How many writes one attempt makes while other nodes change the same offset.
 const MAX_WRITES: usize = 8;
 /// How long a commit waits for its stream. Its entry is durable by then, so the commit succeeds in either case.
 const STREAM_WAIT: Duration = Duration::from_secs(1);
 /// How long a write to a stream waits for its entry.
-const ENTRY_WAIT: Duration = Duration::from_secs(5);
+pub(super) const ENTRY_WAIT: Duration = Duration::from_secs(5);
 
 /// The entries that have a task.
 pub(super) type Backlog = Mutex<HashMap<Key, Waiting>>;

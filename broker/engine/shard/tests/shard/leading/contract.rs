@@ -232,6 +232,24 @@ fn a_named_producer_outlives_its_session_and_its_leader() {
 }
 
 #[test]
+fn an_unlogged_lookup_waits_only_for_earlier_requests() {
+    let mut client = Client::new(Kind::Stream { max_age: None });
+    let (connection, channel) = CHANNEL;
+    let named = |request, named| Local::Named { connection, channel, request, named: Box::new(named) };
+    let lookup = || named(2, NamedRequest::Unlogged(Box::new(NamedRequest::Position("g".into()))));
+    let has_position = |event: &ToChannel| matches!(event, ToChannel::Named { request: 2, answer: NamedAnswer::Positions(found) } if found.len() == 1);
+    assert_eq!(client.node.request([named(1, store("g", Expected::Any, Some(5))), lookup()]), []);
+    assert!(has_position(&client.node.sync()[1]));
+    assert!(has_position(&client.node.request([lookup()])[0]));
+
+    // A new leader must commit the inherited log first.
+    let Input::Queue(info) = elected(client.epoch + 1) else { panic!("no assignment") };
+    client.node.turn([Input::Queue(QueueInfo { rules: Arc::clone(&client.rules), auto_delete: false, ..info })]);
+    assert_eq!(client.node.request([lookup()]), []);
+    assert!(client.node.sync().iter().any(has_position));
+}
+
+#[test]
 fn a_stored_position_outlives_its_leader_and_takes_no_offset() {
     for kind in QUEUE_AND_STREAM {
         let mut client = Client::new(kind);
