@@ -99,9 +99,10 @@ class Server(unittest.TestCase):
             error = client.call(command, destination="Jobs::Mail", id="s")
             self.assertEqual((error.headers["message"], error.body), ("Unknown destination", b"'Jobs::Mail' is not a valid destination\n"))
             self.assertIn("write /queue/NAME", error.headers["cause"])
-        client.send("/queue/Jobs::Mail", b"1")
-        client.subscribe("Jobs::Mail")
-        self.assertEqual(client.next().body, b"1")
+        for name in ("Jobs::Mail", "topic://old"):
+            client.send("/queue/" + name.replace("/", "%2F"), name.encode())
+            client.subscribe(name, id=name)
+            self.assertEqual(client.next().body, name.encode())
 
     def test_rabbitmqctl_lists_the_connections(self):
         (program := self.files / "rabbitmqctl").symlink_to(WARREN)

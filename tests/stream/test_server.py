@@ -286,18 +286,28 @@ class Backlog(unittest.TestCase):
             return (read_from_disk() - before) / (count * size)
 
 
-class Backend(unittest.TestCase):
+class Logins(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.service = cls.enterClassContext(Service())
+        urls = (f"auth-http.{name}-url='{cls.service.url}/{name}'" for name in ("user", "vhost", "resource"))
+        settings = ('auth.backends=["internal", "http"]', 'auth.uncached-backends=["http"]', 'amqp.mechanisms=["PLAIN", "ANONYMOUS"]')
+        cls.broker = cls.enterClassContext(StreamCluster(*settings, *urls, nodes=1)).broker()
+        cls.addClassCleanup(cls.broker.close)
+
+    def test_anonymous_logs_in_the_anonymous_user(self):
+        client = self.broker.connect(log_in=False)
+        client.greet()
+        self.assertEqual(client.code("sasl_authenticate", "ANONYMOUS", u32(0)), OK)
+        client.tune()
+        self.assertEqual([client.code("open", "/"), client.code("create", "anonymous", {})], [OK, OK])
+
     def test_a_repeated_login_asks_the_backend_again(self):
-        service = self.enterContext(Service())
-        urls = (f"auth-http.{name}-url='{service.url}/{name}'" for name in ("user", "vhost", "resource"))
-        settings = ('auth.backends=["internal", "http"]', 'auth.uncached-backends=["http"]', *urls)
-        broker = self.enterContext(StreamCluster(*settings, nodes=1)).broker()
-        self.addCleanup(broker.close)
-        client = broker.connect(user="web", password=password("web"))
+        client = self.broker.connect(user="web", password=password("web"))
         for number, name in enumerate(("kept", "lost")):
             self.assertEqual([client.code("create", name, {}), client.subscribe(number, name)], [OK, OK])
-        answer = service.answer
-        service.answer = lambda request: (200, "deny") if request.get("name") == "lost" else answer(request)
+        answer = self.service.answer
+        self.service.answer = lambda request: (200, "deny") if request.get("name") == "lost" else answer(request)
         self.assertEqual(client.authenticate("web", password("web")), OK)
         self.assertEqual([client.code("unsubscribe", u8(number)) for number in (0, 1)], [OK, NO_SUBSCRIPTION])
 

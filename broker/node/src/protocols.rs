@@ -120,6 +120,7 @@ fn stream(config: &Config, bound: &Bound) -> warren_stream_server::Settings {
         frame_max: u32::try_from(config.stream.frame_max.get()).unwrap_or(u32::MAX),
         heartbeat: u16::try_from(config.stream.heartbeat.get().as_secs()).unwrap_or(u16::MAX),
         mechanisms: config.amqp.mechanisms.iter().map(|mechanism| mechanism.name()).collect(),
+        anonymous: (config.users.anonymous_user.clone(), config.users.anonymous_password.clone()),
         listener: bound.name,
         host: bound.advertised.host.clone(),
         port: bound.advertised.port,

@@ -21,14 +21,14 @@ pub enum Destination {
 }
 
 /// Why a destination cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DestinationError {
     /// The prefix is unknown.
     #[error("a destination begins with /queue/, /amq/queue/, /topic/, /exchange/ or /reply-queue/")]
     Unknown,
-    /// This name has no prefix, and looks like an address of another kind. Declaring a queue for it would hide the mistake.
+    /// The name has no known prefix, and looks like an address of another kind. Declaring a queue for it would hide the mistake.
     #[error("no queue has this name; to declare one, write /queue/NAME, with %2F for each slash")]
-    Ambiguous(String),
+    Ambiguous,
     /// The rest has this defect.
     #[error("{0}")]
     Invalid(&'static str),
@@ -62,8 +62,20 @@ impl Destination {
         }
     }
 
+    /// The name of a queue that takes precedence if it exists, for a value that looks like an address of ActiveMQ. Such a
+    /// queue may have been declared by another protocol, or by an earlier release.
+    #[must_use]
+    pub fn literal_queue(value: &[u8]) -> Option<String> {
+        name(std::str::from_utf8(value).ok().filter(|text| !text.starts_with('/') && is_address(text))?).ok()
+    }
+
     fn parse_without_path(text: &str) -> Result<Self, DestinationError> {
-        match text.split_once("://") {
+        let prefixed = text.split_once("://").map(|(prefix, rest)| match prefix {
+            "anycast" => ("queue", rest),
+            "multicast" => ("topic", rest),
+            _ => (prefix, rest),
+        });
+        match prefixed {
             Some(("queue" | "topic", rest)) if rest.contains([',', '?']) || rest.contains("::") => {
                 Err(DestinationError::Invalid("lists, options and qualified queue names are not supported"))
             }
@@ -75,10 +87,15 @@ impl Destination {
                 let words: Vec<_> = key.split('.').map(|word| if word == ">" { "#" } else { word }).collect();
                 name(&words.join(".")).map(Self::Topic)
             }
-            _ if text.contains('/') || text.contains("::") => Err(DestinationError::Ambiguous(name(text)?)),
+            _ if is_address(text) => Err(DestinationError::Ambiguous),
             _ => name(text).map(Self::Queue),
         }
     }
+}
+
+/// Whether a destination without a leading slash is more than a plain name.
+fn is_address(text: &str) -> bool {
+    text.contains('/') || text.contains("::")
 }
 
 fn name(segment: &str) -> Result<String, DestinationError> {

@@ -43,12 +43,15 @@ fn the_habits_of_old_clients_are_tolerated() {
 #[test]
 fn only_a_plain_name_is_a_queue_without_a_prefix() {
     let parse = |text: &str| Destination::parse(text.as_bytes());
-    for (text, queue) in [("a:b", "a:b"), ("a%2Fb", "a/b"), ("queue://a.b", "a.b"), ("/queue/a::b", "a::b")] {
+    for (text, queue) in
+        [("a:b", "a:b"), ("a%2Fb", "a/b"), ("queue://a.b", "a.b"), ("anycast://a", "a"), ("/queue/a::b", "a::b")]
+    {
         assert_eq!(parse(text), Ok(Destination::Queue(queue.to_owned())));
     }
     assert_eq!(parse("topic://a.*.>"), Ok(Destination::Topic("a.*.#".to_owned())));
     for text in ["topic/a", " /queue/a", "temp-queue://a", "events::billing"] {
-        assert_eq!(parse(text), Err(DestinationError::Ambiguous(text.to_owned())));
+        assert_eq!(parse(text), Err(DestinationError::Ambiguous));
+        assert_eq!(Destination::literal_queue(text.as_bytes()).as_deref(), Some(text));
     }
     for text in ["topic://", "topic://a,b", "topic://a::b", "queue://a?consumer.exclusive=true", "queue://a.>"] {
         assert!(matches!(parse(text), Err(DestinationError::Invalid(_))), "{text}");

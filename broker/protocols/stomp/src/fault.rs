@@ -41,7 +41,7 @@ impl Fault {
         let text = String::from_utf8_lossy(destination);
         let message = match error {
             DestinationError::Invalid(_) => "Invalid destination",
-            DestinationError::Unknown | DestinationError::Ambiguous(_) => "Unknown destination",
+            DestinationError::Unknown | DestinationError::Ambiguous => "Unknown destination",
         };
         let split = |kind| Some((kind, text.strip_prefix('/')?.strip_prefix(kind)?));
         let known = ["queue", "topic", "exchange"].into_iter().find_map(split);

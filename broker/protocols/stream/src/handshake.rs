@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tracing::{debug, info};
+use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
@@ -18,6 +19,7 @@ use crate::{PROTOCOL, Settings, StreamServer};
 
 /// The maximum size of a frame until the connection is open. It leaves room for a large access token.
 const MAX_FRAME: u32 = 64 << 10;
+const ANONYMOUS: &str = "ANONYMOUS";
 
 /// A connection after its handshake.
 pub(crate) struct Opened {
@@ -49,9 +51,6 @@ async fn negotiate(
     wire: &mut Wire,
     handshake: &Handshake,
 ) -> Result<Opened, End> {
-    let certificate_user = handshake.peer().and_then(|peer| peer.certificate_user.as_deref());
-    let offered =
-        || sasl::mechanisms(certificate_user).iter().copied().filter(|name| settings.mechanisms.contains(name));
     let mut tuning = Tuning { channel_max: 0, frame_max: settings.frame_max, heartbeat: settings.heartbeat };
     let (mut properties, mut login, mut wants_committed) = (FieldTable::default(), None, false);
     loop {
@@ -89,12 +88,9 @@ async fn negotiate(
                 ];
                 wire.out.properties(key, correlation, &own);
             }
-            Request::SaslHandshake => wire.out.names(key, correlation, offered()),
+            Request::SaslHandshake => wire.out.names(key, correlation, offered(settings, handshake)),
             Request::SaslAuthenticate { mechanism, response } if login.is_none() => {
-                let credentials = match offered().any(|name| name == mechanism) {
-                    true => sasl::credentials(&mechanism, &response, certificate_user),
-                    false => Err(SaslError::UnknownMechanism(mechanism.clone())),
-                };
+                let credentials = credentials(settings, handshake, &mechanism, &response);
                 let result = handshake.authenticate(&PROTOCOL, &mechanism, credentials).await;
                 login = Some(result.map_err(|error| reject(login_code(&error)))?);
                 wire.out.response(key, correlation, Code::Ok);
@@ -126,6 +122,33 @@ async fn negotiate(
             Request::Close { .. } => return Err(reject(Code::Ok)),
             _ => return Err(End::unexpected()),
         }
+    }
+}
+
+fn certificate_user(handshake: &Handshake) -> Option<&str> {
+    handshake.peer()?.certificate_user.as_deref()
+}
+
+/// The mechanisms that the client may use.
+fn offered(settings: &Settings, handshake: &Handshake) -> Vec<&'static str> {
+    let usable = sasl::mechanisms(certificate_user(handshake)).iter().copied().chain([ANONYMOUS]);
+    usable.filter(|name| settings.mechanisms.contains(name)).collect()
+}
+
+/// The credentials in the response for an offered mechanism.
+pub(crate) fn credentials(
+    settings: &Settings,
+    handshake: &Handshake,
+    mechanism: &str,
+    response: &[u8],
+) -> Result<Credentials, SaslError> {
+    let (user, password) = &settings.anonymous;
+    match mechanism {
+        other if !offered(settings, handshake).contains(&other) => Err(SaslError::UnknownMechanism(other.to_owned())),
+        ANONYMOUS => {
+            Ok(Credentials { user: user.clone(), proof: Proof::Password(password.expose().to_owned().into()) })
+        }
+        other => sasl::credentials(other, response, certificate_user(handshake)),
     }
 }
 

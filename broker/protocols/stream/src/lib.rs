@@ -21,6 +21,7 @@ use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
 use warren_client_layer::report::Protocol;
+use warren_config::Secret;
 
 const PROTOCOL: Protocol = Protocol { name: "stream", event_name: "stream", metrics_label: "stream" };
 
@@ -42,6 +43,8 @@ pub struct Settings {
     pub heartbeat: u16,
     /// The SASL mechanisms that may be offered.
     pub mechanisms: Vec<&'static str>,
+    /// The user and password that ANONYMOUS stands for.
+    pub anonymous: (String, Secret),
     /// [`LISTENER`] or [`TLS_LISTENER`].
     pub listener: &'static str,
     /// The advertised host.

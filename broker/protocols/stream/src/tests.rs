@@ -15,10 +15,19 @@ const CORRELATION: &[u8] = &[0, 0, 0, 1];
 const MESSAGE: &[u8] = b"\0\x53\x75\xa0\x05hello";
 
 fn node() -> Node {
-    let (product, version, host) = Default::default();
+    let (product, version, host, anonymous) = Default::default();
     let mechanisms = vec!["PLAIN"];
-    let settings =
-        Settings { product, version, frame_max: 4096, heartbeat: 60, mechanisms, listener: LISTENER, host, port: 1 };
+    let settings = Settings {
+        product,
+        version,
+        frame_max: 4096,
+        heartbeat: 60,
+        mechanisms,
+        anonymous,
+        listener: LISTENER,
+        host,
+        port: 1,
+    };
     Node::with_queues(|_, clients| StreamServer::handler(clients.registry(), settings))
 }
 
@@ -142,6 +151,21 @@ async fn a_malformed_frame_closes_the_connection_after_the_clients_response() {
     client.send(Key::Close as u16 | RESPONSE, &[CORRELATION, &[0, 1]]).await;
     client.expect_end().await;
     assert_eq!(start.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forced_close_waits_for_the_confirms_of_the_messages_that_were_read() {
+    let node = node();
+    let mut client = Client::open(&node, 0).await;
+    client.request(Key::DeclarePublisher, &[&[3], &string(""), &string("s")], Code::Ok).await;
+    node.broker.stall(true);
+    client.publish().await;
+    client.pipe.expect_silence().await;
+    node.registry.close(|_, _| Some("maintenance".to_owned()));
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    node.broker.stall(false);
+    client.expect(Key::PublishConfirm as u16).await;
+    client.expect_end().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use rustc_hash::FxHashMap;
 use warren_client_layer::channel::Declare;
 use warren_client_layer::context::Context;
 use warren_convert::stomp::HeaderError;
-use warren_stomp::{Destination, DestinationError, Frame};
+use warren_stomp::{Destination, Frame};
 
 use crate::fault::Fault;
 use crate::headers;
@@ -17,11 +17,11 @@ pub(super) fn is_usable(ctx: &Context, queue: &str) -> bool {
     ctx.operate(|operations| operations.queue(queue, None)).is_ok()
 }
 
-/// Parses a destination. An ambiguous one is accepted only as the name of an existing queue.
+/// Parses a destination. An existing queue keeps its name, even if that looks like another address.
 pub(super) fn parse(ctx: &Context, destination: &[u8]) -> Result<Destination, Fault> {
-    match Destination::parse(destination) {
-        Err(DestinationError::Ambiguous(name)) if is_usable(ctx, &name) => Ok(Destination::Queue(name)),
-        parsed => parsed.map_err(|error| Fault::of_destination(destination, error)),
+    match Destination::literal_queue(destination).filter(|name| is_usable(ctx, name)) {
+        Some(name) => Ok(Destination::Queue(name)),
+        None => Destination::parse(destination).map_err(|error| Fault::of_destination(destination, error)),
     }
 }
 

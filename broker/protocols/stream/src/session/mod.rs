@@ -320,8 +320,15 @@ impl StateMachine for Session {
             End::Answered => info!("closed"),
         }
         let timeout = self.connection.context.settings().close_timeout;
-        // Offsets for a stream without a leader are given up.
-        let _ = tokio::time::timeout(timeout, self.work.finish_stores()).await;
+        let drained = async {
+            self.work.finish_stores().await;
+            // The client reconnects, and would duplicate the messages that it has no confirm for.
+            if matches!(end, End::Forced(_)) {
+                self.drain_publishers().await;
+            }
+        };
+        // A stream without a leader is given up.
+        let _ = tokio::time::timeout(timeout, drained).await;
         self.drop_subscriptions(|_| true);
         let Self { mut wire, connection, work, streams, .. } = *self;
         drop((work, streams));

@@ -1,6 +1,7 @@
 //! Publishers. The entries that a publisher sends in one turn become one append, and one frame confirms them.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::task::{Context, Poll};
 
 use tracing::{debug, warn};
@@ -153,6 +154,18 @@ impl Session {
 
     pub(super) fn append_staged(&mut self) {
         self.work.publishers.values_mut().for_each(DeclaredPublisher::append);
+    }
+
+    /// Waits until all appends are answered, and writes their confirms. Cancel safe.
+    pub(super) async fn drain_publishers(&mut self) {
+        poll_fn(|cx| {
+            for publisher in self.work.publishers.values_mut() {
+                publisher.poll(cx);
+                publisher.answer(&mut self.wire.out);
+            }
+            if self.work.publishers.values().all(|it| it.appends.is_empty()) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 
     pub(super) fn send_confirms(&mut self) {

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use warren_broker::auth::{Credentials, Proof};
 use warren_catalog::Verb;
 use warren_client_layer::connection::RenewalError;
-use warren_client_layer::sasl;
 use warren_client_layer::streams::StreamError;
 use warren_stream::Code;
 
 use super::{Reply, Session};
 use crate::PROTOCOL;
-use crate::handshake::login_code;
+use crate::handshake::{credentials, login_code};
 
 impl Session {
     /// Any failure closes the connection.
@@ -20,8 +19,7 @@ impl Session {
         if mechanism != self.connection.context.info().mechanism {
             return self.respond_and_close(reply, Code::SaslCannotChangeMechanism);
         }
-        let certificate_user = self.handshake.peer().and_then(|peer| peer.certificate_user.as_deref());
-        let credentials = sasl::credentials(&mechanism, response, certificate_user);
+        let credentials = credentials(&self.server.settings, &self.handshake, &mechanism, response);
         if let Ok(Credentials { proof: Proof::Password(token), .. }) = &credentials
             && self.connection.context.access().token().is_some()
             && self.connection.renew_token(token.clone())
