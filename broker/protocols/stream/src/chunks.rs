@@ -11,6 +11,10 @@ use warren_replication::types::Offset;
 use warren_stream::entry::MESSAGE_HEADER;
 use warren_stream::{ChunkHeader, ChunkPart, Output};
 
+/// The maximum number of entries in a chunk, unless one stored batch has more. Credit counts chunks, so this
+/// limits the work that a client accepts with one credit, also if the messages are tiny.
+pub(crate) const MAX_ENTRIES: u32 = 4096;
+
 /// The messages of one subscription that were fetched and not yet delivered.
 #[derive(Debug, Default)]
 pub(crate) struct Chunks {
@@ -65,7 +69,7 @@ impl Chunks {
             }
             let entries = entries(&stored.message);
             bytes += MESSAGE_HEADER + stored.message.body.len();
-            if count > 0 && (bytes > max_bytes || total + entries > u64::from(u16::MAX)) {
+            if count > 0 && (bytes > max_bytes || total + entries > u64::from(MAX_ENTRIES)) {
                 break;
             }
             (count, total, next) = (count + 1, total + entries, stored.end());

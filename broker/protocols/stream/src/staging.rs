@@ -9,8 +9,9 @@ use warren_message::{Annotations, Envelope, Format, Message, Producer, Sender};
 use warren_stream::Published;
 use warren_stream::entry::MESSAGE_HEADER;
 
-/// The maximum size of a batch of messages. It keeps their number within the entry count of a chunk, and limits how much
-/// a consumer receives from before its offset.
+use crate::chunks::MAX_ENTRIES;
+
+/// The maximum size of a batch of messages. It limits how much a consumer receives from before its offset.
 const MAX_BATCH: usize = 64 << 10;
 /// The number of offsets from which staged entries must be appended before further ones are added.
 const FULL: u64 = 1 << 19;
@@ -58,7 +59,8 @@ impl Staging {
         // The lengths are compared first, because most filter values are empty and `memcmp` is slow for those.
         let has_same_value = filter_value.len() == self.filter_value.len()
             && (filter_value.is_empty() || filter_value == self.filter_value);
-        if is_alone || !has_same_value || self.batch.len() + entry.encoded.len() > self.max_batch {
+        let has_room = self.batch.len() + entry.encoded.len() <= self.max_batch && self.batch_size < MAX_ENTRIES;
+        if is_alone || !has_same_value || !has_room {
             self.finish_batch(0, false);
         }
         if !has_same_value {
@@ -129,6 +131,13 @@ mod tests {
         let plain = (MESSAGE, "");
         let stored = stage("", &[plain, plain, plain, plain, (SUB_BATCH, ""), plain, (MESSAGE, "a"), (MESSAGE, "a")]);
         assert_eq!(stored, [(3, 18, None), (1, 2, None), (5, 12, None), (1, 2, None), (2, 12, None)]);
+    }
+
+    #[test]
+    fn a_batch_of_tiny_messages_fits_into_a_chunk() {
+        let (mut staging, entry) = (Staging::new("s", "", usize::MAX), entries(MESSAGE).next().unwrap().unwrap());
+        (0..5000).for_each(|publishing_id| staging.add(Published { publishing_id, filter_value: b"", entry }));
+        assert_eq!(staging.take().0.iter().map(Message::span).collect::<Vec<_>>(), [4096, 904]);
     }
 
     #[test]
