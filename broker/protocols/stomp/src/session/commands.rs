@@ -15,8 +15,9 @@ use crate::fault::Fault;
 use crate::headers;
 use crate::subscriptions::{AckMode, consumer_tag};
 
-/// How often a `SUBSCRIBE` starts again because its queue was deleted.
-const MAX_RESTARTS: u8 = 3;
+/// How often a `SUBSCRIBE` starts again because its queue was deleted. A subscriber that comes and goes on a node closer to
+/// the queue can win that race several times in a row.
+const MAX_RESTARTS: u8 = 32;
 
 impl Session {
     /// Adds the steps of the current frame.

@@ -14,7 +14,7 @@ const MIN_SWEEP: usize = 64;
 
 /// Whether a queue exists and is not another connection's exclusive queue.
 pub(super) fn is_usable(ctx: &Context, queue: &str) -> bool {
-    ctx.operate(|operations| operations.queue(queue, None)).is_ok()
+    ctx.operate(|operations| Ok(operations.queue(queue, None).is_ok())).unwrap_or(false)
 }
 
 /// Parses a destination. An existing queue keeps its name, even if that looks like another address.
