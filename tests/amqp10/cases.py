@@ -21,6 +21,7 @@ from tests.amqp10.wire import (
     ubyte,
     uint,
     ulong,
+    ushort,
     uuid,
 )
 
@@ -77,6 +78,7 @@ def opening(broker):
     except PermissionError as error:
         yield "wrong password", error.args
     yield "unknown vhost", attempt(lambda: broker.connect(hostname="vhost:missing"))
+    yield "unknown vhost, to Proton", attempt(lambda: broker.connect(hostname="vhost:missing", channel_max=ushort(0x7FFF)))
     yield "small frames", attempt(lambda: broker.connect(max_frame=511))
     with socket.create_connection(("127.0.0.1", broker.ports[0])) as plain:
         plain.sendall(AMQP_HEADER)
@@ -252,6 +254,107 @@ def conversions(broker):
                                       reply_to="a b", expiration="600000", message_id="m", timestamp=1_700_000_000, type="t", app_id="app")
     channel.basic_publish("", "converted", b"body", properties)
     yield "from 0-9-1", take(client.receiver(address), 1)[0]
+
+
+@case
+def conversions_of_unusual_values(broker):
+    client, channel = broker.connect(), broker.channel()
+    address = declare(client, "unusual", "classic")
+    for label, properties in {
+        "not UTF-8": {"headers": {"a": b"\xff", "x-a": b"\xff"}},
+        "nested": {"headers": {"list": [1], "x-list": [1, {"a": None}], "CC": ["other"]}},
+        "UUID": {"message_id": "urn:uuid:00010203-0405-0607-0809-0a0b0c0d0e0f", "correlation_id": "urn:uuid:short"},
+        "not ASCII": {"content_type": "tëxt", "headers": {"x-é": 1, "é": 2}},
+    }.items():
+        channel.basic_publish("", "unusual", b"", pika.BasicProperties(**properties))
+        (received,) = take(receiver := client.receiver(address, attach=SETTLED), 1)
+        yield label, {name: section for name, section in received.items() if section and name != "header"}
+        receiver.detach()
+    for label, sections in {
+        "long IDs": {"properties": {"message_id": "m" * 256, "correlation_id": ulong(7)}},
+        "reply address": {"properties": {"reply_to": "/exchanges/amq.topic/a"}},
+        "escaped reply queue": {"properties": {"reply_to": "/queues/%FF"}},
+        "annotations": {"annotations": {"x-map": symbolic({"a": [long(1)]}), "x-basic-type": "t", "x-exchange": "forged"}},
+    }.items():
+        client.sender(address).publish(message(b"", header={"durable": True}, **sections))
+        yield label, {key: value for key, value in vars(channel.basic_get("unusual", auto_ack=True)[1]).items() if value}
+
+
+@case
+def sections_in_another_order(broker):
+    client = broker.connect()
+    address = declare(client, "unordered")
+    client.pair[1].grant(1)
+    request = {"message_id": ulong(client.deliveries), "to": address, "subject": "GET", "reply_to": "$me"}
+    yield "request", client.response(client.pair[0].send(message(value=None) + message(properties=request), settled=True))[0]
+
+
+@case
+def pipelining(broker):
+    client = broker.connect()
+    sender, address = client.sender("/exchanges/amq.direct/piped"), "/queues/piped"
+    client.request("GET", address)
+    sender.publish(*[message(b"")] * 2)
+    binding = {"source": "amq.direct", "destination_queue": "piped", "binding_key": "piped", "arguments": {}}
+    with client.pipelined():
+        requests = [client.send_request("PUT", address, {}), client.send_request("POST", "/bindings", binding)]
+        sent = sender.send(message(b"1"))
+        receiver = client.receiver(address, 1, attach={"wait": False})
+    yield "declare, bind and publish", [[client.response(it)[0] for it in requests], sender.outcome(sent)]
+    yield "attach precedes the delivery", client.receive("attach", receiver.handle) and bodies([receiver.receive()])
+    sender.publish(message(b"2"))
+    with client.pipelined():
+        client.send("detach", handle=receiver.handle, closed=True)
+        receiver = client.receiver(address, 2, attach={"wait": False} | SETTLED)
+    yield "detach and attach", bodies(receiver.receive() for _ in range(2))
+    with client.pipelined():
+        before = sender.send(message(b"3"))
+        purge = client.send_request("DELETE", address + "/messages")
+        after = sender.send(message(b"4"))
+        unbind = client.send_request("DELETE", "/bindings/src=amq.direct;dstq=piped;key=piped;args=")
+        unbound = sender.send(message(b"5"))
+    yield "purge and unbind", [client.response(purge)[1], client.response(unbind)[0], [sender.outcome(it) for it in (before, after, unbound)]]
+    yield "remaining", bodies(take(receiver, 1))
+
+
+@case
+def deleted_targets(broker):
+    client = broker.connect()
+    client.request("PUT", "/exchanges/doomed", {})
+    to_exchange, to_queue = client.sender("/exchanges/doomed"), client.sender(declare(client, "doomed"))
+    to_queue.publish(message(b""))
+    client.request("DELETE", "/queues/doomed")
+    yield "queue", attempt(to_queue.closed)
+    client.request("DELETE", "/exchanges/doomed")
+    yield "exchange", [to_exchange.publish(message(b"")), attempt(to_exchange.closed)]
+
+
+@case
+def delivery_counts(broker):
+    client, channel = broker.connect(), broker.channel()
+    dead = client.receiver(declare(client, "counted-dead"))
+    address = declare(client, "counted", dead_letter_exchange="", dead_letter_routing_key="counted-dead")
+    receiver, sender = client.receiver(address), client.sender(address)
+    counts = lambda it: [bool(it.header.first_acquirer), it.header.delivery_count or 0, it.annotations.get("x-delivery-count")]
+    for label, publish in {"1.0": lambda: sender.publish(message(b"")), "0-9-1": lambda: channel.basic_publish("", "counted", b"")}.items():
+        publish()
+        seen = []
+        for link, outcome, fields in [
+            (receiver, "released", {}), (receiver, "modified", {"failed": True}), (receiver, "modified", {"annotations": symbolic({"x-why": "busy"})}),
+            (receiver, "rejected", {}), (dead, "released", {}), (dead, "modified", {"failed": True}), (dead, "accepted", {}),
+        ]:
+            (received,) = take(link, 1)
+            seen.append(counts(received))
+            client.settle(outcome, received.id, **fields)
+        yield label, [seen, sorted(received.annotations)]
+    sender.publish(message(b""))
+    client.settle("released", take(receiver, 1)[0].id)
+    receiver.detach()
+    method, properties, _ = channel.basic_get("counted")
+    yield "released, to 0-9-1", properties.headers
+    dead.detach()
+    channel.basic_reject(method.delivery_tag, requeue=False)
+    yield "dead, to 0-9-1", sorted(broker.eventually("dead", lambda: channel.basic_get("counted-dead")[1]).headers.keys() - {"x-delivery-count"})
 
 
 @case

@@ -2,13 +2,14 @@
 
 import pathlib
 import tempfile
+import time
 import unittest
 import urllib.error
 import urllib.parse
 
 from tests.amqp10.cases import attempt, bodies, declare, filled, take
 from tests.amqp10.harness import Broker
-from tests.amqp10.wire import long, message, symbolic
+from tests.amqp10.wire import long, message, symbolic, timestamp
 from tests.support.cluster import Cluster, eventually, in_sync
 from tests.support.tokens import token, trust_tokens
 
@@ -30,7 +31,7 @@ class Server(unittest.TestCase):
         client = self.broker.connect(self.cluster.nodes[0].port, properties=symbolic({"connection_name": "observed"}))
         take(client.receiver(filled(client, "observed", 3)), 1)
         row = eventually("listed", lambda: next((it for it in self.broker.http("GET", "/api/connections") if it.get("user_provided_name") == "observed"), None))
-        self.assertEqual((row["protocol"], row["client_properties"]["container_id"]), ("AMQP 1-0", "test"))
+        self.assertEqual((row["protocol"], row["container_id"]), ("AMQP 1-0", "test"))
         eventually("reported", lambda: (event := channel.basic_get("events", auto_ack=True)[1]) and event.headers["protocol"] == "{1,0}")
         self.assertRegex(self.cluster.nodes[0].text("/metrics"), r'global_messages_received_total\{protocol="amqp10"\} [1-9]')
         self.broker.http("DELETE", "/api/connections/" + row["name"].replace(" ", "%20").replace(">", "%3E"))
@@ -127,10 +128,27 @@ class Server(unittest.TestCase):
                 self.broker.http("GET", f"/api/connections/{connection}/sessions")
             self.assertEqual(refused.exception.code, status)
 
-    def test_only_optional_annotations_may_be_added(self):
-        receiver = self.client.receiver(filled(self.client, "forged", 1))
-        self.client.settle("modified", take(receiver, 1)[0].id, annotations=symbolic({"x-notify": "other"}))
-        self.assertEqual(attempt(receiver.closed), ["detach", "amqp:not-implemented"])
+    def test_consumers_cannot_add_annotations_that_instruct_the_broker(self):
+        address = filled(self.client, "forged", 1)
+        for name in ("x-notify", "x-cc", "x-first-death-queue", "x-warren-counts", "CC"):
+            receiver = self.client.receiver(address)
+            self.client.settle("modified", take(receiver, 1)[0].id, annotations=symbolic({name: "other"}))
+            self.assertEqual(attempt(receiver.closed), ["detach", "amqp:not-implemented"], name)
+
+    def test_a_consumer_chooses_the_time_of_the_next_delivery(self):
+        receiver = self.client.receiver(filled(self.client, "postponed", 1, delayed_retry_min=long(3_600_000)))
+        (received,) = take(receiver, 1)
+        for failed in (False, True):
+            due = int(time.time() * 1000) + 300
+            self.client.settle("modified", received.id, failed=failed, annotations=symbolic({"x-opt-delivery-time": timestamp(due)}))
+            (received,) = take(receiver, 1)
+            self.assertGreaterEqual(time.time() * 1000, due - 20)
+            self.assertEqual(received.header.delivery_count, int(failed))
+
+    def test_sections_in_another_order_are_stored_in_the_standard_order(self):
+        address = declare(self.client, "sorted")
+        self.assertEqual(self.client.sender(address).publish(message(b"1") + message(properties={"subject": "s"})), ["accepted"])
+        self.assertEqual(take(self.client.receiver(address), 1)[0].bare, message(b"1", properties={"subject": "s"}))
 
 
 class Faults(unittest.TestCase):
@@ -161,6 +179,12 @@ class Faults(unittest.TestCase):
         receiver = client.receiver(annotated)
         for annotations in ({"x-opt-a": 1, "x-opt-b": 1}, {"x-opt-b": 2}):
             client.settle("modified", take(receiver, 1)[0].id, failed=True, annotations=symbolic(annotations))
+        later = filled(local, "later", 3, queue_leader_locator="client-local")
+        eventually("in sync", in_sync(doomed, "later", 3))
+        postponing, tomorrow = client.receiver(later), symbolic({"x-opt-delivery-time": timestamp(int(time.time() + 86_400) * 1000)})
+        for failed in (False, True):
+            client.settle("modified", take(postponing, 1)[0].id, failed=failed, annotations=tomorrow)
+        postponing.detach()
         take(receiver, 1)
         receiver.detach()
         doomed.kill()
@@ -179,3 +203,4 @@ class Faults(unittest.TestCase):
         self.assertEqual(client.sender(annotated).publish(message(b"1")), ["accepted"])
         first, second = take(client.receiver(annotated), 2)
         self.assertEqual([first.annotations["x-opt-a"], first.annotations["x-opt-b"], "x-opt-a" in second.annotations], [1, 2, False])
+        self.assertEqual(bodies(client.receiver(later).drain()), [2], "the requested delays survive")

@@ -1,7 +1,9 @@
 """A minimal AMQP 1.0 client that exposes the frames, for tests that real clients cannot express."""
 
+import contextlib
 import socket
 import struct
+import types
 from collections import namedtuple
 
 TIMEOUT = 60
@@ -249,15 +251,31 @@ class Client:
     def settle(self, outcome, first, last=None, settled=True, **fields):
         self.send("disposition", role=True, first=first, last=last, settled=settled, state=composite(outcome, **fields))
 
+    @contextlib.contextmanager
+    def pipelined(self):
+        """Sends the frames of the block in one write. The block must not wait for the broker."""
+        connected, frames = self.socket, []
+        self.socket = types.SimpleNamespace(sendall=frames.append)
+        try:
+            yield
+        finally:
+            self.socket = connected
+        connected.sendall(b"".join(frames))
+
     def request(self, method, path, body=None):
         """Sends a management request, and returns the status and the body of the response."""
+        return self.response(self.send_request(method, path, body))
+
+    def send_request(self, method, path, body=None):
         if "pair" not in vars(self):
             ends = {"source": composite("source", address="/management"), "target": composite("target", address="/management")}
             attach = {"name": "pair", "snd_mode": ubyte(1), "rcv_mode": ubyte(0), "properties": symbolic({"paired": True}), **ends}
             self.pair = Sender(self, role=False, count=0, **attach), Receiver(self, role=True, **attach)
-        self.pair[1].grant(1)
+        self.pair[1].grant(self.pair[0].count - self.pair[1].count + 1)
         request = {"message_id": ulong(self.deliveries), "to": path, "subject": method, "reply_to": "$me"}
-        sent = self.pair[0].send(message(properties=request, value=body), settled=True)
+        return self.pair[0].send(message(properties=request, value=body), settled=True)
+
+    def response(self, sent):
         response = self.pair[1].receive()
         assert response.properties.correlation_id == sent
         return int(response.properties.subject), response.value
@@ -267,12 +285,16 @@ class Client:
 
 
 class Link:
-    def __init__(self, client, **attach):
+    def __init__(self, client, wait=True, **attach):
         self.client, self.handle, self.count = client, len(client.links), 0
         client.links.append(self)
         client.send("attach", handle=self.handle, **{"name": f"link-{self.handle}"} | attach)
-        self.attach = client.receive("attach", self.handle)
-        if self.attach.get("source" if attach["role"] else "target") is None:
+        if wait:
+            self.await_attach()
+
+    def await_attach(self):
+        self.attach = self.client.receive("attach", self.handle)
+        if self.attach.get("target" if self.attach.role else "source") is None:
             self.closed()
 
     def closed(self):

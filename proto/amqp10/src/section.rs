@@ -1,6 +1,8 @@
 //! The sections of a message (part 3.2).
 #![allow(missing_docs, reason = "the constants have the standard's names")]
 
+use bytes::{Bytes, BytesMut};
+
 use crate::{DecodeError, Items, Value};
 
 pub const HEADER: u64 = 0x70;
@@ -81,6 +83,23 @@ impl<'a> Sections<'a> {
         Self::parse_part(message, false)
     }
 
+    /// Like [`Sections::parse`], but accepts the sections in any order, as RabbitMQ does: its Python client sends a null
+    /// body first. Also returns the message in the standard's order, which is stored in `sorted` if it differs.
+    ///
+    /// # Errors
+    /// A section is malformed or repeated.
+    #[inline]
+    pub fn parse_any_order(message: &'a Bytes, sorted: &'a mut Bytes) -> Result<(&'a Bytes, Self), DecodeError> {
+        match Self::parse(message) {
+            Ok(sections) => Ok((message, sections)),
+            Err(error) => {
+                *sorted = sort(message).ok_or(error)?;
+                let sorted = &*sorted;
+                Ok((sorted, Self::parse(sorted)?))
+            }
+        }
+    }
+
     /// Locates only the header, the annotations and the start of the bare message.
     ///
     /// # Errors
@@ -97,10 +116,7 @@ impl<'a> Sections<'a> {
         while !rest.is_empty() {
             let start = rest;
             let (descriptor, value) = Value::take_described(&mut rest).map_err(|error| error.at("message"))?;
-            let code = match descriptor {
-                Value::U64(code) => code,
-                name => (HEADER..).zip(NAMES).find(|(code, it)| name.is_descriptor(*code, it)).map_or(0, |it| it.0),
-            };
+            let code = code_of(descriptor);
             if code >= PROPERTIES && previous < PROPERTIES {
                 sections.bare = start;
             }
@@ -142,4 +158,31 @@ impl<'a> Sections<'a> {
         let mut rest = self.body;
         std::iter::from_fn(move || Value::take_described(&mut rest).ok().map(|(_, value)| value))
     }
+}
+
+/// The code of a section with this descriptor; 0 for an unknown name.
+#[inline]
+#[must_use]
+pub fn code_of(descriptor: Value<'_>) -> u64 {
+    match descriptor {
+        Value::U64(code) => code,
+        name => (HEADER..).zip(NAMES).find(|(code, it)| name.is_descriptor(*code, it)).map_or(0, |it| it.0),
+    }
+}
+
+/// Copies the sections in the standard's order; `None` if one is malformed or unknown. One pass for each kind needs no
+/// memory per section.
+#[cold]
+fn sort(message: &[u8]) -> Option<Bytes> {
+    let mut sorted = BytesMut::new();
+    for wanted in HEADER..=FOOTER {
+        let mut rest = message;
+        while !rest.is_empty() {
+            let start = rest;
+            if code_of(Value::take_described(&mut rest).ok()?.0) == wanted {
+                sorted.extend_from_slice(&start[..start.len() - rest.len()]);
+            }
+        }
+    }
+    (sorted.len() == message.len()).then(|| sorted.freeze())
 }

@@ -58,6 +58,19 @@ fn compact_encodings_and_symbolic_descriptors_are_read() {
 }
 
 #[test]
+fn sections_in_another_order_are_sorted_but_not_repeated() {
+    let (first, second, properties) =
+        (&b"\0\x53\x75\xa0\x01a"[..], &b"\0\x53\x75\xa0\x01b"[..], &b"\0\x53\x73\x45"[..]);
+    let sorted = |parts: &[&[u8]]| {
+        let (message, mut sorted) = (Bytes::from(parts.concat()), Bytes::new());
+        Sections::parse_any_order(&message, &mut sorted).ok().map(|(message, _)| message.to_vec())
+    };
+    assert_eq!(sorted(&[first, properties, second]), Some([properties, first, second].concat()));
+    assert_eq!(sorted(&[properties, first, properties]), None);
+    assert_eq!(sorted(&[first, properties, b"\0\x53\x01\x45"]), None);
+}
+
+#[test]
 fn errors_name_their_cause_and_location() {
     assert_eq!(first_frame(b"\0\0\x10\x01\x02\0\0\0"), Err(FrameError::TooLarge { size: 4097, max: 4096 }));
     assert_eq!(first_frame(b"\0\0\0\x08\x03\0\0\0"), Err(FrameError::Header));

@@ -43,6 +43,10 @@ impl Codec for AllFormats {
         amqp10::annotate(message, annotations);
     }
 
+    fn redelivery_time(&self, annotations: &[Annotation]) -> Option<u64> {
+        amqp10::redelivery_time(annotations)
+    }
+
     fn matches(&self, selector: &Selector, message: &Message, now: u64, steps: &mut usize) -> bool {
         select::evaluate(selector, message, now, steps)
     }

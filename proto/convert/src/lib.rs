@@ -18,6 +18,9 @@ pub mod select;
 pub mod stomp;
 pub mod stored;
 pub mod stream;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+mod validity;
 
 pub use codec::CODEC;
 pub use incoming::{Incoming, Metadata};

@@ -125,8 +125,14 @@ impl ToHeaders {
         if self.lines.is_empty() || self.last != parts {
             self.last.iter_mut().zip(parts).for_each(|(last, part)| part.clone_into(last));
             self.lines.clear();
-            let mut put = |name: &[u8], value: &[u8]| put_header(&mut self.lines, version, name, value);
-            put(b"destination", &destination(&message.exchange, &message.routing_key, topic_exchange));
+            // STOMP headers are UTF-8, but AMQP 0-9-1 clients also put other bytes into strings.
+            let mut put = |name: &[u8], value: &[u8]| {
+                if str::from_utf8(name).is_ok() && str::from_utf8(value).is_ok() {
+                    put_header(&mut self.lines, version, name, value);
+                }
+            };
+            let destination = destination(&message.exchange, &message.routing_key, topic_exchange);
+            put(b"destination", String::from_utf8_lossy(&destination).as_bytes());
             // Unreadable properties are rejected when a message is published.
             if let Ok(properties) = Properties::parse(&message.properties) {
                 put_properties(&properties, put);

@@ -38,6 +38,9 @@ pub trait Codec: Debug + Sync + 'static {
     /// Adds or replaces annotations.
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]);
 
+    /// The time of the next delivery that a consumer requests with these annotations, in milliseconds since 1970.
+    fn redelivery_time(&self, annotations: &[Annotation]) -> Option<u64>;
+
     /// Evaluates a selector at `now`, in milliseconds since 1970, and adds its cost to `steps`.
     fn matches(&self, selector: &Selector, message: &Message, now: u64, steps: &mut usize) -> bool;
 

@@ -49,6 +49,10 @@ impl Codec for BatchCodec {
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
         CODEC.annotate(message, annotations);
     }
+
+    fn redelivery_time(&self, annotations: &[Annotation]) -> Option<u64> {
+        CODEC.redelivery_time(annotations)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

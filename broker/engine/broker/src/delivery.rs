@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use warren_amqp::with_long_header;
-use warren_convert::amqp091;
+use warren_convert::amqp091::{self, counts::Counts};
 use warren_message::Message;
 
 use crate::routing::copies;
@@ -14,6 +14,7 @@ const STREAM_OFFSET: &str = "x-stream-offset";
 /// As with RabbitMQ's quorum queues, the count appears from the second delivery on.
 #[inline]
 pub fn prepare(message: &mut Message, count: Option<u32>, scratch: &mut BytesMut) {
+    let count = count.map(|count| count.saturating_add(Counts::of(&message.properties).releases));
     amqp091::convert(message);
     if let Some(visible) = copies::visible(&message.properties) {
         message.properties = visible;

@@ -84,6 +84,7 @@ impl Redrive {
 fn is_history_header(header: &[u8]) -> bool {
     first_death::is_claimed_by(header)
         || header == b"x-delivery-count"
+        || header == warren_convert::amqp091::counts::HEADER.as_bytes()
         || header.starts_with(b"x-first-death-")
         || header.starts_with(b"x-last-death-")
 }

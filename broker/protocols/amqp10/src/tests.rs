@@ -6,7 +6,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use warren_amqp10::messaging::{DeliveryState, Source, Target};
 use warren_amqp10::transport::{Attach, Begin, Flow, Open, Role};
-use warren_amqp10::{AMQP_HEADER, Body, Composite, FrameReader, FrameWriter, Outgoing, SASL_HEADER, condition, sasl};
+use warren_amqp10::{
+    AMQP_HEADER, Body, Composite, Fields, FrameReader, FrameWriter, Outgoing, SASL_HEADER, condition, sasl,
+};
 use warren_client_layer::report::Tuning;
 use warren_fake_broker::{Node, Pipe};
 
@@ -141,6 +143,21 @@ async fn a_message_is_delivered_only_against_credit() {
     let body =
         receiver.call(&Flow { incoming_window: 100, handle: Some(0), link_credit: Some(1), ..Flow::default() }).await;
     assert!(matches!(&body, Some(Body::Transfer(_, payload)) if payload.ends_with(MESSAGE)), "{body:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_command_delays_later_ones_for_a_limited_time() {
+    let node = node(0);
+    let mut client = Client::open(&node, None).await;
+    let target = Some(Target { address: Some("/management".to_owned()), ..Target::default() }.into());
+    client.call(&Attach { target, properties: Fields::default().with("paired", &true), ..Attach::default() }).await;
+    assert!(matches!(client.body().await, Some(Body::Flow(_))));
+    node.broker.stall(true);
+    let mut delete = Bytes::from_static(b"\0\x53\x73\xc0\x16\x04\x40\x40\xa1\x09/queues/q\xa1\x06DELETE");
+    client.out.transfer(Outgoing { channel: 0, handle: 0, delivery_id: 0, settled: true }, &mut &[][..], &mut delete);
+    let (start, attached) = (Instant::now(), client.call(&Attach { handle: 1, ..Attach::default() }).await);
+    assert!(matches!(&attached, Some(Body::Attach(attach)) if attach.handle == 1), "{attached:?}");
+    assert_eq!(start.elapsed().as_secs(), 5);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! AMQP 0-9-1 messages. The submodules define the headers that the broker acts on.
 
+pub mod counts;
 pub mod delay;
 mod envelope;
 pub mod mark;

@@ -7,10 +7,11 @@ use warren_amqp10::{Encode, Sections, Value, encode};
 use warren_message::{Format, Message};
 
 use super::from_091::{annotation, encode_head};
-use super::values::text;
+use super::values::{distinct, text};
 use super::{EXCHANGE, ROUTING_KEY, deaths};
 
 const STREAM_OFFSET: &str = "x-stream-offset";
+const DELIVERY_COUNT: &str = "x-delivery-count";
 
 /// The facts about a delivery that the consumer receives in the header and the annotations.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,6 +20,8 @@ pub struct Delivered {
     pub redelivered: bool,
     /// The number of failed deliveries.
     pub count: u32,
+    /// The number of earlier deliveries from this queue, whatever their outcome was.
+    pub returns: u32,
     /// The message's offset, if it is in a stream.
     pub offset: Option<u64>,
 }
@@ -26,11 +29,11 @@ pub struct Delivered {
 impl Delivered {
     /// Writes the header section.
     #[inline]
-    pub(super) fn encode_header(self, out: &mut BytesMut, [durable, priority, ttl]: [Value<'_>; 3]) {
+    pub(super) fn encode_header(self, out: &mut BytesMut, [durable, priority, ttl]: [Value<'_>; 3], has_died: bool) {
         encode::descriptor(out, section::HEADER);
         encode::list(out, |out| {
             [durable, priority, ttl].iter().for_each(|field| field.encode(out));
-            (!self.redelivered).encode(out);
+            (!self.redelivered && !has_died && self.returns == 0).encode(out);
             self.count.encode(out);
             header::DELIVERY_COUNT + 1
         });
@@ -42,6 +45,7 @@ impl Delivered {
         let mut add = |name: &str, value| encode::entry(out, Value::Symbol(name.as_bytes()), &value);
         add(EXCHANGE, text(&message.exchange))
             + add(ROUTING_KEY, text(&message.routing_key))
+            + if self.returns > 0 { add(DELIVERY_COUNT, Value::I64(self.returns.into())) } else { 0 }
             + self.offset.map_or(0, |offset| add(STREAM_OFFSET, Value::I64(offset.try_into().unwrap_or(i64::MAX))))
     }
 
@@ -49,6 +53,7 @@ impl Delivered {
     pub(super) fn replaces(self, name: &[u8]) -> bool {
         name == EXCHANGE.as_bytes()
             || name == ROUTING_KEY.as_bytes()
+            || self.returns > 0 && name == DELIVERY_COUNT.as_bytes()
             || self.offset.is_some() && name == STREAM_OFFSET.as_bytes()
     }
 }
@@ -61,8 +66,12 @@ pub fn encode_for_delivery(message: Message, delivered: Delivered, head: &mut By
         encode_head(&message, delivered, head);
         return message.body;
     }
-    let Ok(sections) = Sections::parse_head(&message.body) else {
+    let sections = match delivered.offset {
+        None => Sections::parse_head(&message.body).ok(),
         // Stream clients may publish bytes that are not AMQP 1.0. They are delivered as data.
+        Some(_) => Sections::parse(&message.body).ok().filter(|it| !message.body.is_empty() && it.validate().is_ok()),
+    };
+    let Some(sections) = sections else {
         let message = Message { properties: Bytes::new(), ..message };
         encode_head(&message, delivered, head);
         return message.body;
@@ -81,7 +90,7 @@ pub fn encode_for_delivery(message: Message, delivered: Delivered, head: &mut By
 #[inline]
 fn encode_own_head(message: &Message, sections: &Sections<'_>, delivered: Delivered, out: &mut BytesMut) {
     let mut header = sections.header;
-    delivered.encode_header(out, std::array::from_fn(|_| header.next().unwrap_or_default()));
+    delivered.encode_header(out, std::array::from_fn(|_| header.next().unwrap_or_default()), false);
     encode::descriptor(out, section::MESSAGE_ANNOTATIONS);
     encode::map(out, |out| {
         let own =
@@ -96,7 +105,8 @@ fn encode_own_head(message: &Message, sections: &Sections<'_>, delivered: Delive
 fn encode_viewed_head(message: &Message, delivered: Delivered, out: &mut BytesMut) {
     let sections = Sections::parse(&message.body).unwrap_or_default();
     let headers_of = |view: &Bytes| Properties::parse(view).ok().and_then(|it| it.headers()).unwrap_or_default();
-    let (before, after) = (headers_of(&super::view(&message.body, &sections)), headers_of(&message.properties));
+    let (before, after) =
+        (headers_of(&super::view(&message.body, &sections)), distinct(&headers_of(&message.properties)));
     let is_changed = |name: &[u8]| {
         let value = |headers: &FieldTable| headers.iter().find(|(own, _)| own == name).map(|(_, value)| value);
         value(&before) != value(&after)
@@ -114,8 +124,8 @@ fn encode_viewed_head(message: &Message, delivered: Delivered, out: &mut BytesMu
     };
     let has_ttl = Properties::parse(&message.properties).is_ok_and(|view| view.expiration().is_some());
     let ttl = if has_ttl { sections.header.field(header::TTL) } else { Value::Null };
-    delivered
-        .encode_header(out, [sections.header.field(header::DURABLE), sections.header.field(header::PRIORITY), ttl]);
+    let fields = [sections.header.field(header::DURABLE), sections.header.field(header::PRIORITY), ttl];
+    delivered.encode_header(out, fields, deaths::are_in(&after));
     encode::descriptor(out, section::MESSAGE_ANNOTATIONS);
     encode::map(out, |out| {
         let own = sections.annotations.pairs().filter(|(key, _)| !key.as_text().is_some_and(is_replaced));

@@ -17,7 +17,8 @@ mod tests;
 mod to_091;
 mod values;
 
-pub(crate) use annotate::annotate;
+pub use annotate::is_reserved;
+pub(crate) use annotate::{annotate, redelivery_time};
 pub use deliver::{Delivered, encode_for_delivery};
 pub(crate) use from_091::RESERVED;
 pub use from_091::{encode_from_091, queue_address};

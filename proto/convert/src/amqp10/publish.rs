@@ -13,7 +13,7 @@ use super::values::seconds;
 use crate::{Incoming, Metadata, amqp091};
 
 /// The annotation with the time before which a message is not delivered, in milliseconds since 1970.
-const DELIVERY_TIME: &str = "x-opt-delivery-time";
+pub(super) const DELIVERY_TIME: &str = "x-opt-delivery-time";
 /// The bytes that the envelopes of several messages share in one allocation.
 const SCRATCH: usize = 2048;
 
@@ -141,10 +141,7 @@ pub fn envelope(source: &Bytes, sections: &Sections<'_>, view: &Bytes) -> Envelo
             _ => {}
         }
     }
-    envelope.annotations.delivery_time = match sections.annotations.get(DELIVERY_TIME) {
-        Some(Value::Timestamp(time)) => time.try_into().ok(),
-        other => other.and_then(|time| time.as_i64()?.try_into().ok()),
-    };
+    envelope.annotations.delivery_time = sections.annotations.get(DELIVERY_TIME).and_then(delivery_time);
     envelope
 }
 
@@ -152,6 +149,12 @@ pub fn envelope(source: &Bytes, sections: &Sections<'_>, view: &Bytes) -> Envelo
 pub(crate) fn omits_priority(message: &Message) -> bool {
     Sections::parse_head(&message.body).is_ok_and(|sections| sections.header.field(header::PRIORITY) == Value::Null)
         && warren_amqp::Properties::parse(&message.properties).ok().and_then(|view| view.priority()).is_none()
+}
+
+/// Reads the value of [`DELIVERY_TIME`].
+#[inline]
+pub(super) fn delivery_time(value: Value<'_>) -> Option<u64> {
+    if let Value::Timestamp(time) = value { time } else { value.as_i64()? }.try_into().ok()
 }
 
 /// The string in what AMQP 0-9-1 calls a header, or the decimal digits of its integer.

@@ -94,7 +94,10 @@ const HEAD: &[u8] = b"\0\x53\x70\xc0\x05\x03\x41\x40\x52\x09\0\x53\x72\xc1\x13\x
 
 #[test]
 fn a_delivery_keeps_the_bare_message_and_replaces_the_annotations_of_the_broker() {
-    let payload = delivered(stored([HEAD, BARE].concat()), Delivered { redelivered: true, count: 2, offset: Some(5) });
+    let payload = delivered(
+        stored([HEAD, BARE].concat()),
+        Delivered { redelivered: true, count: 2, offset: Some(5), ..Delivered::default() },
+    );
     let sections = Sections::parse(&payload).unwrap();
     assert_eq!(sections.bare, BARE);
     assert!(sections.header.eq([
@@ -128,6 +131,15 @@ fn a_dead_letter_keeps_its_bare_message_and_loses_its_time_to_live() {
     let Some(Amqp10::Array(deaths)) = sections.annotations.get("x-opt-deaths") else { unreachable!() };
     let Amqp10::Map(death) = deaths.field(0) else { unreachable!() };
     assert_eq!((death.get("reason"), death.get("count")), (Some(Amqp10::Symbol(b"expired")), Some(Amqp10::U64(2))));
+}
+
+#[test]
+fn consumers_cannot_set_the_headers_that_the_broker_acts_on() {
+    use crate::amqp091::{counts, delay, notify, origin, schedule};
+    let headers =
+        [counts::HEADER, delay::HEADER, notify::HEADER, notify::CHECK_AFTER, origin::HEADER, schedule::HEADER];
+    assert!(headers.into_iter().chain([super::CC, warren_message::GROUP_HEADER]).all(super::is_reserved));
+    assert!(!["x-reason", "x-delayed-by", "x-opt-reason"].into_iter().any(super::is_reserved));
 }
 
 proptest! {

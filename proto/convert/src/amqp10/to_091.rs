@@ -6,8 +6,8 @@ use warren_amqp10::section::{header, property};
 use warren_amqp10::{Sections, Value};
 use warren_message::Message;
 
-use super::values::{Converter, seconds, uuid_urn};
-use super::{CC, ENCODED_BODY, EXCHANGE, ROUTING_KEY, SHORT, TYPE};
+use super::values::{Converter, is_short, seconds, uuid_urn};
+use super::{CC, ENCODED_BODY, EXCHANGE, ROUTING_KEY, TYPE};
 use crate::Metadata;
 
 /// Headers beyond this many bytes are dropped, because 0-9-1 delivers all properties in one frame.
@@ -25,8 +25,7 @@ pub(crate) fn to_091(message: &mut Message) {
         message.properties = view(&source, &sections);
         // Only stream clients can set the route in this way. Other messages with these annotations have a view.
         for (part, name) in [(&mut message.exchange, EXCHANGE), (&mut message.routing_key, ROUTING_KEY)] {
-            let value = sections.annotations.get(name).and_then(|value| short(&source, value));
-            if let Some(value) = value.filter(|value| std::str::from_utf8(value).is_ok()) {
+            if let Some(value) = sections.annotations.get(name).and_then(|value| short(&source, value)) {
                 *part = value;
             }
         }
@@ -81,14 +80,14 @@ pub(super) fn metadata(source: &Bytes, sections: &Sections<'_>) -> Metadata {
             _ => None,
         },
         expiration: if let Value::U32(ttl) = header.field(header::TTL) { Some(ttl.to_string().into()) } else { None },
-        reply_to: short_property(property::REPLY_TO).map(reply_queue),
-        user_id: short_property(property::USER_ID).filter(|user| std::str::from_utf8(user).is_ok()),
+        reply_to: short_property(property::REPLY_TO).map(reply_queue).filter(|queue| is_short(queue)),
+        user_id: short_property(property::USER_ID),
     }
 }
 
 fn short(source: &Bytes, value: Value<'_>) -> Option<Bytes> {
     let (Value::String(bytes) | Value::Symbol(bytes) | Value::Binary(bytes)) = value else { return None };
-    (bytes.len() <= SHORT).then(|| source.slice_ref(bytes))
+    is_short(bytes).then(|| source.slice_ref(bytes))
 }
 
 /// The 0-9-1 form of a message ID or correlation ID; `None` if it is binary or too long.

@@ -1,5 +1,7 @@
 //! Converts between AMQP 1.0 values and AMQP 0-9-1 field values.
 
+use std::collections::HashSet;
+
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Value as Field};
 use warren_amqp10::{Encode, MAX_DEPTH, Value, encode};
@@ -10,6 +12,28 @@ use super::{SHORT, UUID_URN};
 #[inline]
 pub(super) fn text(bytes: &[u8]) -> Value<'_> {
     if bytes.is_ascii() || std::str::from_utf8(bytes).is_ok() { Value::String(bytes) } else { Value::Binary(bytes) }
+}
+
+/// A symbol, or else [`text`], because symbols are limited to ASCII.
+pub(super) fn symbol(bytes: &[u8]) -> Value<'_> {
+    if bytes.is_ascii() { Value::Symbol(bytes) } else { text(bytes) }
+}
+
+/// The table with only the first field of each name. Clients reject a map that repeats a key.
+#[inline]
+pub(super) fn distinct(table: &FieldTable) -> FieldTable {
+    // Most tables are small and repeat no name, which can be checked without an allocation.
+    let mut names: [&[u8]; 16] = [&[]; 16];
+    let is_new = |(index, name)| {
+        let is_new = index < names.len() && !names[..index].contains(&name);
+        names.get_mut(index).into_iter().for_each(|slot| *slot = name);
+        is_new
+    };
+    if table.names().enumerate().all(is_new) {
+        return table.clone();
+    }
+    let mut seen = HashSet::new();
+    table.iter().filter(|(name, _)| seen.insert(name.clone())).collect()
 }
 
 pub(super) fn timestamp(seconds: u64) -> Value<'static> {
@@ -49,7 +73,7 @@ pub fn encode_field(out: &mut BytesMut, field: &Field) {
             return;
         }
         Field::Table(table) => {
-            encode::map(out, |out| table.iter().map(|(name, item)| entry(out, Value::Symbol(&name), &item)).sum());
+            encode::map(out, |out| distinct(table).iter().map(|(name, item)| entry(out, symbol(&name), &item)).sum());
             return;
         }
     };
@@ -58,7 +82,7 @@ pub fn encode_field(out: &mut BytesMut, field: &Field) {
 
 /// Writes a table as a map with strings as keys.
 pub fn encode_table(out: &mut BytesMut, table: &FieldTable) {
-    encode::map(out, |out| table.iter().map(|(name, item)| entry(out, text(&name), &item)).sum());
+    encode::map(out, |out| distinct(table).iter().map(|(name, item)| entry(out, text(&name), &item)).sum());
 }
 
 /// Writes a key and a value into a map, and returns the number of items.
@@ -71,6 +95,11 @@ pub(super) fn entry(out: &mut BytesMut, key: Value<'_>, field: &Field) -> usize 
 /// Converts the entries of a map to a table; `None` if one of them has no 0-9-1 form.
 pub fn table<'a>(entries: impl Iterator<Item = (&'a [u8], Value<'a>)>) -> Option<FieldTable> {
     Converter { space: usize::MAX }.table(entries, 0)
+}
+
+/// Whether these bytes are a valid 0-9-1 short string.
+pub(super) fn is_short(bytes: &[u8]) -> bool {
+    bytes.len() <= SHORT && std::str::from_utf8(bytes).is_ok()
 }
 
 /// Converts values to 0-9-1 within a size limit.
@@ -86,7 +115,7 @@ impl Converter {
     }
 
     pub(super) fn named(&mut self, name: &[u8], value: Value<'_>, depth: usize) -> Option<Field> {
-        self.space = self.space.checked_sub(1 + name.len()).filter(|_| name.len() <= SHORT)?;
+        self.space = self.space.checked_sub(1 + name.len()).filter(|_| is_short(name))?;
         self.field(value, depth)
     }
 
@@ -118,7 +147,7 @@ impl Converter {
             Value::List(items) | Value::Array(items) => {
                 Field::Array(items.map(|item| self.field(item, depth + 1)).collect::<Option<_>>()?)
             }
-            Value::Map(items) => Field::Table(self.table(items.fields(), depth + 1)?),
+            Value::Map(items) => Field::Table(distinct(&self.table(items.fields(), depth + 1)?)),
             Value::Described(described) => self.field(described.parts().1, depth + 1)?,
         })
     }

@@ -74,6 +74,8 @@ pub(super) fn push(batch: &mut Builder, offset_delta: u32, timestamp: i64, messa
     let (key, is_tombstone) = (keys::key(message), keys::is_tombstone(message));
     let value = (!is_tombstone).then_some(&message.body[..]);
     let own = fields.iter().filter(|(name, _)| name != KEY && !(is_tombstone && name == TOMBSTONE));
+    // Kafka clients decode a name as UTF-8.
+    let own = own.filter(|(name, _)| str::from_utf8(name).is_ok());
     let headers: Vec<_> = own.filter_map(|(name, field)| Some((&name[..], as_bytes(field)?))).collect();
     let strings = string_properties(&mut properties);
     let strings = strings.iter().filter_map(|(name, slot)| Some((*name, Some(slot.as_deref()?))));

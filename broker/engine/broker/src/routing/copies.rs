@@ -2,12 +2,12 @@
 //! RabbitMQ, a dead letter that keeps its routing key is routed by all keys again.
 //!
 //! Stored messages therefore keep their `BCC`, and carry the broker's [`mark`]. A delivery checks only that bit to find out
-//! whether it must hide a header. The mark also covers a request for notifications ([`notify`]) and the hidden record of a
-//! message's first death.
+//! whether it must hide a header. The mark also covers a request for notifications ([`notify`]) and the hidden records of a
+//! message's first death and of its [`counts`].
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Sequence, Value};
-use warren_convert::amqp091::{mark, notify};
+use warren_convert::amqp091::{counts, mark, notify};
 
 use crate::arguments::value_from_wire;
 use crate::first_death;
@@ -69,7 +69,7 @@ pub fn is_one(header: &[u8]) -> bool {
 
 /// Whether clients never see this header.
 fn is_hidden(header: &[u8]) -> bool {
-    header == BCC.as_bytes() || header == first_death::HEADER.as_bytes()
+    header == BCC.as_bytes() || header == first_death::HEADER.as_bytes() || header == counts::HEADER.as_bytes()
 }
 
 /// Whether messages with these headers are marked.

@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
 use warren_convert::Metadata;
-use warren_convert::amqp091::notify;
+use warren_convert::amqp091::counts::{self, Counts};
+use warren_convert::amqp091::{mark, notify};
 use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
 
@@ -26,11 +27,13 @@ fn name(name: &'static str) -> Bytes {
 }
 
 /// Builds the message for the dead-letter exchange. `time` is in seconds since 1970. The oldest deaths are removed
-/// until the properties have at most `max_size` bytes, because they must fit into one frame to a client.
+/// until the properties have at most `max_size` bytes, because they must fit into one frame to a client. `failures`
+/// is the number of failed deliveries from this queue that the dead letter keeps.
 pub(super) fn of(
     message: &Message,
     queue: &str,
     reason: Reason,
+    failures: u32,
     to: &DeadLetter,
     time: u64,
     max_size: usize,
@@ -55,13 +58,19 @@ pub(super) fn of(
     add_death(&mut fields, death);
     first_death::record(&mut fields, queue, message);
     // The publisher is notified of this death, so the dead letter must not request further notifications.
-    fields.retain(|(name, _)| !notify::is_one(name));
+    fields.retain(|(name, _)| !notify::is_one(name) && name != counts::HEADER);
+    let failures = Counts::of(&message.properties).failures.saturating_add(failures);
+    let mut before = message.properties.clone();
+    if failures > 0 {
+        set(&mut fields, counts::HEADER, Counts { releases: 0, failures }.to_field());
+        before = mark::set(&before);
+    }
     if to.routing_key.is_some() {
         fields.retain(|(name, _)| !copies::is_one(name));
     }
     let properties = loop {
         let headers = Some(fields.iter().cloned().collect());
-        let written = copies::with_headers(&message.properties, PropertiesBuilder { headers, ..properties.clone() });
+        let written = copies::with_headers(&before, PropertiesBuilder { headers, ..properties.clone() });
         if written.len() <= max_size || !remove_oldest(&mut fields) {
             break written;
         }
@@ -208,7 +217,7 @@ mod tests {
     const TIME: u64 = 1_795_375_331;
 
     fn of(message: &Message, queue: &str, reason: Reason, to: &DeadLetter, time: u64) -> Message {
-        super::of(message, queue, reason, to, time, usize::MAX)
+        super::of(message, queue, reason, 0, to, time, usize::MAX)
     }
 
     fn text(text: &'static str) -> Value {
@@ -369,13 +378,13 @@ mod tests {
     fn the_oldest_deaths_are_removed_to_fit_a_frame() {
         let mut dead = message("k", PropertiesBuilder::default());
         for queue in 0..100 {
-            dead = super::of(&dead, &format!("queue-{queue}"), Reason::Expired, &to("", None), TIME, 4_000);
+            dead = super::of(&dead, &format!("queue-{queue}"), Reason::Expired, 0, &to("", None), TIME, 4_000);
             assert!(dead.properties.len() <= 4_000);
         }
         let deaths = deaths(&Metadata::parse(&dead.properties).unwrap());
         assert!(deaths.len() > 10 && deaths[0].get("queue") == Some(text("queue-99")), "{deaths:?}");
         assert_eq!(headers(&dead).get("x-first-death-queue"), Some(text("queue-0")));
-        let none = super::of(&dead, "q", Reason::Expired, &to("", None), TIME, 100);
+        let none = super::of(&dead, "q", Reason::Expired, 0, &to("", None), TIME, 100);
         assert_eq!(headers(&none).get("x-death"), None);
     }
 

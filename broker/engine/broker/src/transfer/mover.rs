@@ -13,6 +13,7 @@ use warren_convert::Metadata;
 use warren_convert::Original;
 use warren_convert::amqp091::{self, mark};
 use warren_message::{Message, Origin, RemoteQueue};
+use warren_policy::QueueType;
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::types::{Confirm, Epoch, Offset, QueueId, Session};
 use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers};
@@ -276,12 +277,17 @@ impl Mover {
 
     fn route(&mut self, catalog: &State, now: Instant, moving: &Moving) -> Routed {
         let queue = catalog.queue(moving.source).ok_or(None)?;
-        let Transfer { reason, message, .. } = &moving.transfer;
+        let Transfer { reason, message, count, .. } = &moving.transfer;
+        // As in RabbitMQ, only quorum queues pass their count on. It lacks the delivery that caused the death.
+        let failures = match queue.kind() == QueueType::Quorum && catalog.reads_format_4() {
+            true => count.saturating_add(matches!(reason, Reason::Rejected | Reason::DeliveryLimit).into()),
+            false => 0,
+        };
         let (exchange, message) = match (reason, &queue.hidden_queue_of, &moving.dead_letter) {
             (Reason::Due, Some(exchange), _) => (exchange.as_str(), due(message)),
             (_, _, Some(to)) if reason.is_death() => (
                 std::str::from_utf8(&to.exchange).or(Err(Some(Discard::Unroutable)))?,
-                death::of(message, &queue.name, *reason, to, seconds(), self.max_properties_size),
+                death::of(message, &queue.name, *reason, failures, to, seconds(), self.max_properties_size),
             ),
             _ => return Err(Discard::of(*reason)),
         };

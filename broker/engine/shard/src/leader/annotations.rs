@@ -1,7 +1,7 @@
 //! The annotations that consumers add to messages (§6.10). A stored message never changes, so they are kept in notes
 //! and applied whenever the message leaves the leader.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use warren_message::{Annotation, Codec, MAX_ANNOTATIONS, Message};
@@ -12,9 +12,14 @@ use warren_replication::types::{Index, Offset};
 
 use crate::leading::Log;
 
-/// The notes that may not be committed yet, oldest first. A released message is delivered again without a commit.
+/// The notes that may not be committed yet. A released message is delivered again without a commit.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Annotations(VecDeque<(Index, Offset, Vec<Annotation>)>);
+pub(crate) struct Annotations {
+    /// The entry and the message of each note, oldest first.
+    proposed: VecDeque<(Index, u64)>,
+    /// The last note on each of these messages, with its entry.
+    latest: BTreeMap<u64, (Index, Vec<Annotation>)>,
+}
 
 impl Annotations {
     /// Merges annotations into those of a message. The oldest are dropped if they exceed the limit.
@@ -28,7 +33,8 @@ impl Annotations {
             size <= MAX_ANNOTATIONS
         });
         let entry = log.propose(Proposal::Note(Note::Annotated(offset.0, annotations.clone())));
-        self.0.push_back((entry, offset, annotations));
+        self.proposed.push_back((entry, offset.0));
+        self.latest.insert(offset.0, (entry, annotations));
     }
 
     #[inline]
@@ -40,9 +46,13 @@ impl Annotations {
 
     #[inline]
     fn of<'a>(&'a mut self, offset: Offset, state: &'a QueueState) -> Option<&'a [Annotation]> {
-        while self.0.pop_front_if(|(entry, ..)| *entry <= state.applied().index).is_some() {}
-        match self.0.iter().rfind(|(_, of, _)| *of == offset) {
-            Some((.., annotations)) => Some(annotations),
+        while let Some((entry, of)) = self.proposed.pop_front_if(|(entry, _)| *entry <= state.applied().index) {
+            if self.latest.get(&of).is_some_and(|(latest, _)| *latest == entry) {
+                self.latest.remove(&of);
+            }
+        }
+        match self.latest.get(&offset.0) {
+            Some((_, annotations)) => Some(annotations),
             None => state.notes()?.annotations(offset.0),
         }
     }

@@ -116,11 +116,13 @@ impl Leader {
                 for (offset, count) in offsets {
                     if shared.queue.holder(offset.0).is_some_and(|it| (it.key.process, it.count) == (from, count)) {
                         shared.queue.release(offset.0);
+                        retirement.retries.released(offset, &mut shared.queue, log);
                     }
                 }
             }
             ToLeader::Annotate { offset, annotations } => {
                 if shared.queue.holder(offset.0).is_some_and(|holder| holder.key.process == from && !holder.leaving) {
+                    retirement.retries.request(offset, cluster.settings.codec.redelivery_time(&annotations));
                     shared.annotations.add(offset, annotations, log);
                 }
             }

@@ -50,4 +50,8 @@ impl Codec for TestCodec {
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
         CODEC.annotate(message, annotations);
     }
+
+    fn redelivery_time(&self, annotations: &[Annotation]) -> Option<u64> {
+        CODEC.redelivery_time(annotations)
+    }
 }

@@ -15,7 +15,15 @@ impl Client {
     pub(super) fn on_frames(&mut self) -> Result<(), End> {
         self.update_alarm()?;
         while !self.connection.is_paused() {
-            let Some(Frame { channel, body }) = self.wire.frames.next_frame().map_err(Fault::from)? else { break };
+            let next = match self.delayed.take() {
+                Some(frame) => Some(*frame),
+                None => self.wire.frames.next_frame().map_err(Fault::from)?,
+            };
+            let Some(Frame { channel, body }) = next else { break };
+            if self.wire.out.order.delay(&body).is_some() {
+                self.delayed = Some(Box::new(Frame { channel, body }));
+                break;
+            }
             match body {
                 Body::Heartbeat => {}
                 Body::Begin(begin) => self.begin(channel, &begin)?,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tracing::info;
 use warren_amqp10::transport::{Close, Open};
-use warren_amqp10::{AMQP_HEADER, Body, Fields, MIN_MAX_FRAME_SIZE, SASL_HEADER, Value, condition, sasl};
+use warren_amqp10::{AMQP_HEADER, Body, Fields, MIN_MAX_FRAME_SIZE, SASL_HEADER, Symbols, Value, condition, sasl};
 use warren_broker::auth::{Credentials, Proof};
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::{Driver, Lost};
@@ -56,6 +56,13 @@ pub(super) async fn negotiate(
     let login = authenticate(server, driver, wire, handshake).await?;
     wire.exchange_header(driver, AMQP_HEADER).await?;
     let opened = match wire.next_body(driver).await? {
+        Ok(Body::Open(open)) if is_proton(&open) => {
+            let opened = open_connection(settings, wire, handshake, login, *open).await;
+            return opened.map_err(|fault| {
+                info!(text = fault.error.to_string(), "disconnecting a refused client");
+                Failed
+            });
+        }
         Ok(Body::Open(open)) => open_connection(settings, wire, handshake, login, *open).await,
         Ok(_) => Err(Fault::connection(condition::ILLEGAL_STATE, "expected open")),
         Err(fault) => Err(fault),
@@ -65,6 +72,12 @@ pub(super) async fn negotiate(
         wire.out.frames.frame(0, &Close { error: Some(*fault.error) });
         Failed
     })
+}
+
+/// Whether the client looks like Qpid Proton's C library, which does not name itself. RabbitMQ's Python client is built on
+/// it, and reconnects endlessly after any `close`. It reports a refusal only if the socket is closed, as RabbitMQ does it.
+fn is_proton(open: &Open) -> bool {
+    open.channel_max == Some(0x7fff) && open.properties.0.is_empty() && open.desired_capabilities == Symbols::default()
 }
 
 /// Writes the node's `open`. A `close` must follow if the connection is not accepted.

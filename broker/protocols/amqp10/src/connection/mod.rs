@@ -3,6 +3,7 @@
 mod dispatch;
 mod end;
 mod handshake;
+mod order;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use rustc_hash::FxHashMap;
-use warren_amqp10::{FrameReader, FrameWriter, condition};
+use tokio::time::Instant;
+use warren_amqp10::{Frame, FrameReader, FrameWriter, condition};
 use warren_client_layer::connection::{CloseReason, Connection, Event};
 use warren_client_layer::driver::{Buffers, Driver, HeartbeatIntervals, Input, Lost, StateMachine};
 use warren_client_layer::handshake::Handshake;
@@ -22,6 +24,8 @@ use crate::session::Session;
 use crate::transactions::Transactions;
 use end::End;
 use handshake::Opened;
+pub(crate) use order::Delays;
+use order::Order;
 
 /// The output of a connection, and the other state that its links share.
 #[derive(Debug, Default)]
@@ -38,6 +42,9 @@ pub(crate) struct Shared {
     /// The client's container ID, which is the client ID in JMS.
     pub(crate) container_id: Bytes,
     pub(crate) transactions: Transactions,
+    pub(crate) order: Order,
+    /// Set when a management request has deleted a queue, until the publishers have checked their targets.
+    pub(crate) has_deleted_queue: bool,
     /// An access token that the client has sent and that has yet to be verified.
     pub(crate) token: Option<Bytes>,
 }
@@ -64,6 +71,8 @@ pub(crate) struct Client {
     connection: Connection,
     /// The sessions by their channel number, which is the same in both directions.
     sessions: FxHashMap<u16, Session>,
+    /// The next frame, if it waits for [earlier commands](order).
+    delayed: Option<Box<Frame>>,
     /// See [`Opened::keepalive`].
     keepalive: Duration,
 }
@@ -84,7 +93,7 @@ pub(crate) async fn open(
     // The handshake's timeout must not cancel this, because only closing the connection releases the lock.
     let locked = crate::jms::lock_client_id(&mut connection.context, &open).await;
     handshake::answer(settings, &mut wire, &handshake, locked.is_ok());
-    let client = Box::new(Client { wire, connection, sessions: FxHashMap::default(), keepalive });
+    let client = Box::new(Client { wire, connection, sessions: FxHashMap::default(), delayed: None, keepalive });
     let Err(fault) = locked else { return Some((driver, client)) };
     client.close(driver, fault.into()).await;
     None
@@ -100,7 +109,12 @@ impl StateMachine for Client {
     }
 
     fn may_read(&self) -> bool {
-        self.connection.may_read()
+        self.delayed.is_none() && self.connection.may_read()
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        let frame = self.delayed.as_ref().filter(|_| !self.connection.is_paused())?;
+        Some(self.wire.out.order.delay(&frame.body).unwrap_or_else(Instant::now))
     }
 
     fn heartbeats(&self) -> HeartbeatIntervals {
@@ -123,6 +137,12 @@ impl StateMachine for Client {
     }
 
     fn advance(&mut self) -> Result<(), End> {
+        if std::mem::take(&mut self.wire.out.has_deleted_queue) {
+            self.with_each_link(|| LinkInput::QueueDeleted)?;
+        }
+        if self.delayed.as_ref().is_some_and(|frame| self.wire.out.order.delay(&frame.body).is_none()) {
+            self.on_frames()?;
+        }
         self.send_confirms()?;
         Ok(self.renew_token()?)
     }
@@ -164,8 +184,9 @@ impl Client {
                     self.sessions.values().map(Session::report).collect(),
                 );
             }
-            Event::Close(reason @ CloseReason::TokenExpired) => {
-                return Err(Fault::connection(condition::UNAUTHORIZED_ACCESS, reason).into());
+            // Applications recognize RabbitMQ's text.
+            Event::Close(CloseReason::TokenExpired) => {
+                return Err(Fault::connection(condition::UNAUTHORIZED_ACCESS, "credential expired").into());
             }
             Event::Close(reason) => return Err(Fault::connection(condition::CONNECTION_FORCED, reason).into()),
         }

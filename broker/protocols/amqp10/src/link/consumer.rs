@@ -1,5 +1,6 @@
 //! A link on which the node sends.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use bytes::Bytes;
@@ -8,6 +9,8 @@ use warren_amqp10::{FrameWriter, condition};
 use warren_client_layer::channel::Delivery;
 use warren_client_layer::report::LinkReport;
 use warren_convert::amqp10::{Delivered, encode_for_delivery};
+use warren_convert::amqp091::counts::Counts;
+use warren_message::Format;
 
 use super::Turn;
 use crate::connection::Shared;
@@ -48,6 +51,8 @@ pub(crate) struct Consumer {
     pub(super) last_delivery: u64,
     /// The tag of the last message that was sent settled, until it is acknowledged.
     pub(super) sent_settled: Option<u64>,
+    /// The counts of the unsettled deliveries that have any, by tag.
+    counts: BTreeMap<u64, Counts>,
     /// Set by the sink if the link must be detached.
     pub(super) fault: Option<Fault>,
 }
@@ -70,6 +75,7 @@ impl Consumer {
             credit: 0,
             last_delivery: 0,
             sent_settled: None,
+            counts: BTreeMap::new(),
             fault: None,
         }
     }
@@ -111,9 +117,19 @@ impl Consumer {
         if self.kind == Kind::Replies && !self.has_room(transport) {
             return;
         }
-        let Delivery { tag, redelivered, count, stream_offset, message, .. } = delivery;
+        let Delivery { tag, redelivered, count, stream_offset, mut message, .. } = delivery;
+        let counts = Counts::of(&message.properties);
+        if counts != Counts::default() && !self.is_settled {
+            self.counts.insert(tag, counts);
+        }
+        if message.envelope.format() != Format::AMQP_10 {
+            warren_broker::delivery::prepare(&mut message, None, &mut shared.head);
+        }
+        let returns = count.unwrap_or(0).saturating_add(counts.releases);
         let count = count.unwrap_or(0).max((redelivered && (self.is_jms || count.is_none())).into());
-        let delivered = Delivered { redelivered, count, offset: stream_offset };
+        // A JMS client would apply its redelivery limit to the failures in other queues, and so reject a dead letter.
+        let count = count.saturating_add(if self.is_jms { 0 } else { counts.failures });
+        let delivered = Delivered { redelivered, count, returns, offset: stream_offset };
         shared.head.clear();
         let rest = encode_for_delivery(message, delivered, &mut shared.head);
         let size = shared.head.len() + rest.len();
@@ -127,6 +143,22 @@ impl Consumer {
         }
         self.count(transport);
         transport.deliver(&mut shared.frames, self.handle, (!self.is_settled).then_some(tag), &shared.head, rest);
+    }
+
+    /// The counts of a delivery after the client has released it. `None` for JMS clients, which release the messages that
+    /// they have only prefetched.
+    pub(super) fn released(&self, tag: u64) -> Option<Counts> {
+        let counts = self.counts.get(&tag).copied().unwrap_or_default();
+        (!self.is_jms).then_some(Counts { releases: counts.releases.saturating_add(1), ..counts })
+    }
+
+    /// Forgets a delivery, and with `multiple` all earlier ones.
+    #[inline]
+    pub(super) fn settled(&mut self, tag: u64, multiple: bool) {
+        self.counts.remove(&tag);
+        while let Some(first) = self.counts.first_entry().filter(|first| multiple && *first.key() < tag) {
+            first.remove();
+        }
     }
 
     pub(super) fn respond(&mut self, turn: &mut Turn<'_>, response: Bytes) -> Result<(), Fault> {

@@ -28,7 +28,7 @@ use warren_client_layer::context::{Context, ProposalResult, QueueEvent};
 use warren_client_layer::report::LinkReport;
 
 use crate::activemq::{Destination, Resolver};
-use crate::connection::Shared;
+use crate::connection::{Delays, Shared};
 use crate::fault::Fault;
 use crate::jms;
 use crate::management::Management;
@@ -65,6 +65,8 @@ pub(crate) enum Input<'a> {
     /// Checks the timeouts and the permissions.
     CheckTimeouts,
     PollBarrier,
+    /// The connection has deleted a queue.
+    QueueDeleted,
     /// The client is closing the connection.
     ClosedByClient,
 }
@@ -187,6 +189,12 @@ impl Link {
     }
 
     pub(crate) fn on_input(&mut self, turn: &mut Turn<'_>, input: Input<'_>) -> Result<(), Fault> {
+        // As in RabbitMQ, a link that has not published yet can still use a new queue with the same name.
+        if let (Input::QueueDeleted, Role::Publisher(publisher)) = (&input, &self.role)
+            && publisher.confirms.has_any()
+        {
+            publisher.check_queue(turn)?;
+        }
         let result = self.call(turn, |channel, ctx, sink| match input {
             Input::Events(mut events) => (&mut events).try_for_each(|event| channel.on_event(ctx, sink, event)),
             Input::Proposal(result) => channel.on_proposal(ctx, sink, result),
@@ -203,7 +211,7 @@ impl Link {
             Input::ClosedByClient if sink.consumer.as_ref().is_some_and(|it| it.is_jms) => {
                 channel.release_all(ctx, sink)
             }
-            Input::ClosedByClient => Ok(()),
+            Input::ClosedByClient | Input::QueueDeleted => Ok(()),
         });
         match (result, &mut self.role) {
             (Err(error), Role::Management(management)) if !self.channel.is_waiting() => management.fail(error),
@@ -249,6 +257,9 @@ impl Link {
         multiple: bool,
         disposition: Disposition,
     ) -> Result<(), Fault> {
+        if let Role::Consumer(consumer) = &mut self.role {
+            consumer.settled(tag, multiple);
+        }
         Ok(self.call(turn, |channel, ctx, sink| channel.settle(ctx, sink, tag, multiple, disposition))?)
     }
 
@@ -260,6 +271,9 @@ impl Link {
         tag: u64,
         disposition: Disposition,
     ) -> Result<(), Fault> {
+        if let Role::Consumer(consumer) = &mut self.role {
+            consumer.settled(tag, false);
+        }
         Ok(turn.in_transaction(id, |turn, work| {
             self.call(turn, |channel, ctx, sink| channel.settle_in(ctx, sink, work, tag, disposition))
         })??)
@@ -275,6 +289,31 @@ impl Link {
     /// Adds annotations to a delivery before it is settled.
     pub(crate) fn annotate(&mut self, turn: &mut Turn<'_>, tag: u64, annotations: Vec<warren_message::Annotation>) {
         self.channel.annotate(turn.ctx, tag, annotations);
+    }
+
+    /// Records in the message that the client is about to release it. Older nodes would not hide that record.
+    pub(crate) fn count_release(&mut self, turn: &mut Turn<'_>, tag: u64) {
+        if let Role::Consumer(consumer) = &self.role
+            && let Some(counts) = consumer.released(tag)
+            && turn.ctx.broker().catalog().reads_format_4()
+        {
+            self.annotate(turn, tag, vec![counts.to_annotation()]);
+        }
+    }
+
+    /// The later frames of the connection that must wait for this link.
+    #[inline]
+    pub(crate) fn delays(&self) -> Option<Delays> {
+        let is_incomplete = match (&self.phase, &self.role) {
+            (Phase::Attached, Role::Publisher(publisher)) => publisher.has_deferred(),
+            (Phase::Attached, Role::Management(management)) => management.has_changes(),
+            // The last step starts the consumer, and the queue handles later requests after that anyway.
+            (Phase::Attaching { .. }, Role::Consumer(_)) => !self.steps.is_empty(),
+            (Phase::Attaching { .. }, _) => true,
+            (Phase::Detaching { .. }, Role::Consumer(_) | Role::None) => return Some(Delays::Attaches),
+            (Phase::Attached | Phase::Detaching { .. }, _) => false,
+        };
+        is_incomplete.then_some(Delays::Commands)
     }
 
     /// Continues to deliver after the session's window has reopened.

@@ -53,6 +53,11 @@ impl Confirms {
         }
     }
 
+    /// Whether the link has ever published.
+    pub(super) fn has_any(&self) -> bool {
+        self.confirmed > 0 || !self.ids.is_empty()
+    }
+
     /// Drops the oldest entries that need no outcome.
     #[inline]
     fn trim(&mut self) {
@@ -107,6 +112,12 @@ impl PublishingLink {
 
     pub(super) fn has_address(&self) -> bool {
         self.address.is_some()
+    }
+
+    /// Whether a message has yet to be routed.
+    #[inline]
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     /// Fails the transactions of the messages that will never be routed, because the link is closing.
@@ -200,15 +211,20 @@ impl PublishingLink {
         transactions::id_of(received.state.as_ref()).inspect(|id| turn.shared.transactions.fail(id, &fault.error));
         // An error concerns one message, unless the link's target is gone or forbidden. A client that expects no outcome
         // can learn of it only from a detach.
-        let is_about_target =
-            [condition::NOT_FOUND, condition::UNAUTHORIZED_ACCESS].contains(&fault.error.condition.0.as_str());
+        let has_target_error = |condition| self.address.is_some() && fault.error.condition.0 == condition;
+        let (is_gone, is_forbidden) =
+            (has_target_error(condition::NOT_FOUND), has_target_error(condition::UNAUTHORIZED_ACCESS));
         let Some(id) = id else { return Err(fault) };
-        turn.transport.settle(&mut turn.shared.frames, id, DeliveryState::rejected(Error::clone(&fault.error)));
-        if is_about_target && self.address.is_some() { Err(fault) } else { Ok(()) }
+        let outcome = match is_gone && received.state.is_none() {
+            true => DeliveryState::Released,
+            false => DeliveryState::rejected(Error::clone(&fault.error)),
+        };
+        turn.transport.settle(&mut turn.shared.frames, id, outcome);
+        if is_gone || is_forbidden { Err(fault) } else { Ok(()) }
     }
 
     /// Fails if the link's queue was deleted.
-    fn check_queue(&self, turn: &Turn<'_>) -> Result<(), Fault> {
+    pub(super) fn check_queue(&self, turn: &Turn<'_>) -> Result<(), Fault> {
         let (Some(Address::Queue { name, .. }), vhost) = (&self.address, &turn.ctx.info().vhost) else { return Ok(()) };
         match turn.ctx.broker().catalog().queue_named(vhost, name.as_str()) {
             Ok(_) => Ok(()),
@@ -218,7 +234,8 @@ impl PublishingLink {
 
     #[inline]
     fn route(&mut self, channel: &mut Channel, turn: &mut Turn<'_>, received: &Received) -> Result<Routed, Fault> {
-        let sections = Sections::parse(&received.payload)?;
+        let mut sorted = Bytes::new();
+        let (payload, sections) = Sections::parse_any_order(&received.payload, &mut sorted)?;
         sections.validate()?;
         // Later subscribers use the address's new meaning, so this link must not keep the literal one.
         if let Some(literal) = &self.literal {
@@ -240,7 +257,7 @@ impl PublishingLink {
             return Ok(Routed::Undecided);
         }
         let topic_client = kind.filter(|kind| kind.is_topic()).map(|_| turn.shared.container_id.clone());
-        let message = Amqp10Publish::new(route, &received.payload, &sections, topic_client);
+        let message = Amqp10Publish::new(route, payload, &sections, topic_client);
         if let Some(id) = transactions::id_of(received.state.as_ref()) {
             let work = &mut turn.shared.transactions.get(id)?.work;
             let result = channel.publish_in(turn.ctx, work, message);

@@ -1,12 +1,11 @@
 //! Passes the output of a channel to its link's role.
 
 use bytes::BytesMut;
-use warren_broker::delivery;
 use warren_catalog::Bind;
 use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
 use warren_client_layer::context::Context;
 use warren_fields::ShortStr;
-use warren_message::{Format, Message};
+use warren_message::Message;
 
 use super::Turn;
 use super::consumer::{Consumer, deleted};
@@ -59,13 +58,9 @@ impl Sink for Encoder<'_> {
         });
     }
 
-    /// An AMQP 1.0 message stays as it is stored. The consumer encodes the count from the [`Delivery`].
+    /// The consumer needs the stored message, whose hidden header has the counts of earlier deliveries.
     #[inline]
-    fn prepare(&self, message: &mut Message, _: Option<u32>, scratch: &mut BytesMut) {
-        if message.envelope.format() != Format::AMQP_10 {
-            delivery::prepare(message, None, scratch);
-        }
-    }
+    fn prepare(&self, _: &mut Message, _: Option<u32>, _: &mut BytesMut) {}
 
     /// The consumer encodes the offset from the [`Delivery`].
     #[inline]

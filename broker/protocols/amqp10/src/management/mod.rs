@@ -71,7 +71,8 @@ impl Management {
 
     pub(crate) fn on_transfer(&mut self, turn: &mut Turn<'_>, transfer: Transfer, payload: Bytes) -> Result<(), Fault> {
         let Some(received) = self.inbound.on_transfer(turn.ctx, transfer, payload)? else { return Ok(()) };
-        let sections = Sections::parse(&received.payload)?;
+        let mut sorted = Bytes::new();
+        let (_, sections) = Sections::parse_any_order(&received.payload, &mut sorted)?;
         let body = sections.body_values().next().unwrap_or_default();
         sections.validate().and_then(|()| body.validate())?;
         let text = |index| sections.properties.field(index).as_str().unwrap_or_default();
@@ -82,6 +83,11 @@ impl Management {
             turn.transport.settle(&mut turn.shared.frames, received.id, DeliveryState::Accepted);
         }
         Ok(())
+    }
+
+    /// Whether a request has yet to take effect. A running `GET` is already on its way to the queue, ahead of later commands.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.pending.len() > 1 || self.pending.iter().any(|it| !matches!(it.request, Ok(Request::GetQueue(_))))
     }
 
     /// Answers the request that has completed, starts the next ones, and renews the credit.
@@ -99,7 +105,8 @@ impl Management {
                     let response = response.clone();
                     self.respond(&response);
                 }
-                (Ok(_), Some(completed)) => {
+                (Ok(request), Some(completed)) => {
+                    turn.shared.has_deleted_queue |= matches!(request, Request::DeleteQueue(_));
                     let response = Response::of(turn.ctx, completed, pending.creates);
                     self.respond(&response);
                 }

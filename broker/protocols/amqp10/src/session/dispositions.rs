@@ -41,6 +41,14 @@ impl Session {
                 })?;
             }
         }
+        if disposition == Disposition::Release && transaction.is_none() {
+            for delivery in &deliveries {
+                self.with_link(ctx, shared, delivery.handle, |link, turn| {
+                    link.count_release(turn, delivery.tag);
+                    Ok(())
+                })?;
+            }
+        }
         for run in deliveries.chunk_by(|one, next| one.handle == next.handle) {
             // If no earlier delivery remains, the last tag of a run stands for all of them.
             let run = if are_oldest && transaction.is_none() { &run[run.len() - 1..] } else { run };
@@ -61,14 +69,15 @@ impl Session {
     }
 }
 
-/// Checks the annotations of the outcome `modified`. Names without the prefix could instruct the broker, which only
-/// publishers may do.
+/// Checks the annotations of the outcome `modified`.
 fn annotations(fields: &Fields) -> Result<Vec<Annotation>, Fault> {
-    if let Some((name, _)) = fields.0.iter().find(|(name, _)| !name.starts_with("x-opt-")) {
-        return Err(Fault::link(
-            condition::NOT_IMPLEMENTED,
-            format_args!("annotation '{name}' does not begin with 'x-opt-'"),
-        ));
+    for (name, _) in &fields.0 {
+        let problem = match name.starts_with("x-") && name.is_ascii() {
+            true if !warren_convert::amqp10::is_reserved(name) => continue,
+            true => "is reserved for publishers and the broker",
+            false => "is not a symbol that begins with 'x-'",
+        };
+        return Err(Fault::link(condition::NOT_IMPLEMENTED, format_args!("annotation '{name}' {problem}")));
     }
     let annotations: Vec<Annotation> =
         fields.0.iter().map(|(name, value)| (name.clone().into(), value.clone().into())).collect();

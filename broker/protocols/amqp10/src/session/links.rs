@@ -135,7 +135,9 @@ impl Session {
             }
         };
         let turn = &mut Turn { ctx, shared, transport: &mut self.transport };
-        match call(link, turn).and_then(|()| link.advance(turn)) {
+        let result = call(link, turn).and_then(|()| link.advance(turn));
+        shared.order.set(link.number(), link.delays().filter(|_| result.is_ok()));
+        match result {
             Ok(()) if link.is_finished() => self.close_link(ctx, shared, handle, None),
             Ok(()) if link.has_responses() => return self.send_responses(ctx, shared, handle),
             Ok(()) => {}
@@ -181,6 +183,7 @@ impl Session {
         }
         let Some(Slot::Closing(link)) = self.links.remove(&handle) else { return };
         shared.links.remove(&link.number);
+        shared.order.set(link.number, None);
         if self.ending.is_some() {
             return;
         }

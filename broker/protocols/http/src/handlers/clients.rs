@@ -271,6 +271,9 @@ fn connection_row(api: &Api, report: &ConnectionReport, now: Instant) -> Map<Str
         if let Some(name) = info.properties.get("connection_name").and_then(|name| name.as_str().map(str::to_owned)) {
             row.insert("user_provided_name".to_owned(), name.into());
         }
+        if let Some(id) = info.properties.get("container_id").filter(|_| info.protocol.name.ends_with("AMQP 1-0")) {
+            row.insert("container_id".to_owned(), id.as_str().into());
+        }
     }
     object(row)
 }

@@ -162,7 +162,10 @@ impl Retirement {
             self.retries.returning(rules, &returned);
         }
         if !returned.is_empty() {
+            let requested = self.retries.requested(&returned);
             queries.returning(from, propose_return(returned, by_client, queue, rules, log));
+            // This note replaces the queue's retry delay.
+            requested.into_iter().for_each(|note| _ = log.propose(Proposal::Note(note)));
         }
         self.retire_for_client(from, &dead, Reason::DeliveryLimit, shared, log);
     }

@@ -48,7 +48,7 @@ pub(super) struct Retirement {
     pub(super) transfers: TransferQueue,
     pub(super) departed: Departed,
     acks: Acks,
-    retries: Retries,
+    pub(super) retries: Retries,
     enforcement: Enforcement,
     /// Live messages whose bodies are missing from the log.
     bodiless: Vec<Range<u64>>,
