@@ -65,8 +65,9 @@ pub(crate) struct Cleaner {
     expired: Offset,
     /// When to consider a pass again.
     due: Option<Moment>,
-    /// Whether all nodes read storage format 4.
+    /// Whether all nodes read storage format 4, now and when `clean` was reached.
     pub(crate) format_4: bool,
+    clean_in_format_4: bool,
 }
 
 /// Whether every replica has all committed entries. One that catches up later might miss a tombstone.
@@ -134,6 +135,10 @@ impl Cleaner {
         let Bounds { first, stable, .. } = bounds(replica.queue_state());
         if !replica.holds(self.clean.last) || replica.commit() < self.clean.last.index {
             (self.clean, self.tombstones, self.expired) = Default::default();
+        }
+        if std::mem::replace(&mut self.clean_in_format_4, self.format_4) != self.format_4 {
+            // The passes before the upgrade have left superseded messages in batches of the stream protocol.
+            self.clean = Clean::default();
         }
         let size = |from: Offset| replica.parts(from).next().map_or(0, |(_, bytes, _)| bytes);
         let is_dirty = stable > self.clean.end.max(first);

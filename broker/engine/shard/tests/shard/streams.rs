@@ -1,6 +1,7 @@
 //! A stream with one replica, led by the only node: start positions, flow control, and reading a log that is far larger
 //! than memory.
 
+mod batches;
 mod copies;
 mod imports;
 mod topics;

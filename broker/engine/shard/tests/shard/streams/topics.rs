@@ -28,7 +28,7 @@ impl Node {
         self.published - self.status().ready
     }
 
-    fn change_rules(&mut self, rules: Rules) {
+    pub(super) fn change_rules(&mut self, rules: Rules) {
         self.rules = Arc::new(rules);
         self.turns(vec![Input::Queue(queue_info(ME, 1, 2, &self.rules))]);
     }
