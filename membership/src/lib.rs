@@ -243,10 +243,9 @@ impl Membership {
     }
 
     /// Waits until this node has applied all changes that were committed before the call, and has notified its observer.
-    /// Returns `false` if the Raft leader does not confirm that within a lease. Requires catalog version 9.
+    /// Returns `false` if the Raft leader does not confirm that in time. Requires catalog version 9.
     pub async fn try_catch_up(&self) -> bool {
-        let core = &self.inner.core;
-        tokio::time::timeout(core.config.timing.lease, core.readers.catch_up()).await.unwrap_or(false)
+        self.inner.core.readers.catch_up().await
     }
 
     /// Proposes a command. Returns when every lease holder has applied it (§6.7), and this node has applied it and

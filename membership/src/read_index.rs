@@ -2,6 +2,7 @@
 //! has confirmed after the request, and the node waits until it has applied that index. Concurrent callers share a request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -10,6 +11,9 @@ use tokio::time::timeout;
 use crate::core::Core;
 use crate::raft_leader::Denied;
 use crate::service::to_wire;
+
+/// How long a caller waits. It is short, so that the failure of the Raft leader delays reads only briefly.
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The callers that wait for the next request.
 #[derive(Default)]
@@ -24,7 +28,7 @@ impl Readers {
         let (done, is_done) = oneshot::channel();
         self.waiting.lock().push(done);
         self.arrived.notify_one();
-        is_done.await.is_ok()
+        matches!(timeout(TIMEOUT, is_done).await, Ok(Ok(())))
     }
 }
 
@@ -33,7 +37,7 @@ pub(crate) async fn serve(core: Arc<Core>) {
     loop {
         core.readers.arrived.notified().await;
         let waiting = std::mem::take(&mut *core.readers.waiting.lock());
-        if !waiting.is_empty() && matches!(timeout(core.config.timing.lease / 2, request(&core)).await, Ok(Ok(()))) {
+        if !waiting.is_empty() && matches!(timeout(TIMEOUT, request(&core)).await, Ok(Ok(()))) {
             waiting.into_iter().for_each(|done| _ = done.send(()));
         }
     }

@@ -98,7 +98,7 @@ class Outage(unittest.TestCase):
         eventually("written to the streams", lambda: in_streams() == expected)
 
     def test_a_restore_succeeds_while_the_coordinator_is_down(self):
-        cluster, backup = self.enterContext(KafkaCluster()), self.enterContext(tempfile.TemporaryDirectory())
+        cluster, backup = self.enterContext(KafkaCluster('cluster.lease="3s"')), self.enterContext(tempfile.TemporaryDirectory())
         cluster.nodes[0].apply(SINGLE_COORDINATOR)
         cluster.create("saved")
         alter(cluster, "saver", "saved", {0: 0})
