@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.mqtt.brokers import Mosquitto, MqttCluster, Scope
+from tests.mqtt.brokers import LONG_LEASE, Mosquitto, MqttCluster, Scope
 from tests.mqtt.client import RETAIN_AS_PUBLISHED
 from tests.mqtt.packets import V5
 from tests.support.cluster import eventually, in_sync
@@ -56,23 +56,6 @@ class Clients(unittest.TestCase):
         subprocess.run(["javac", *(f"-J{flag}" for flag in JVM), "-proc:none", "-cp", jars, "-d", classes, HERE / "hivemq/Device.java"], check=True)
         self.survive("java", *JVM, "-cp", f"{classes}:{jars}", "Device", *self.cluster.ports())
 
-    def test_mosquitto_bridges_in_both_directions(self):
-        for version in "mqttv31", "mqttv311", "mqttv50":
-            with self.subTest(version), Scope(version, V5, self.cluster.ports()[1:]) as centre:
-                state = centre.connect().subscribe(f"$SYS/broker/connection/{version}/state")
-                settings = ("connection centre", f"address 127.0.0.1:{self.cluster.ports()[0]}", f"remote_clientid {version}",
-                            f"bridge_protocol_version {version}", f"topic {version}/# both 2")
-                with Mosquitto(*settings) as mosquitto, Scope(version, V5, mosquitto.ports()) as edge:
-                    self.assertEqual(state.payloads(1), [b"1"])
-                    eventually("subscribed", lambda version=version: self.cluster.nodes[0].report("mqtt", "subscriptions", version))
-                    subscribers = [side.subscriber(2 | RETAIN_AS_PUBLISHED) for side in (centre, edge)]
-                    # An echo would arrive in place of a later message.
-                    for number, (side, qos) in enumerate((side, qos) for qos in (0, 1, 2, 0) for side in (centre, edge)):
-                        side.connect().publish(side.topic, b"%d" % number, qos, retain=qos == 1)
-                        for message in (subscriber.receive() for subscriber in subscribers):
-                            self.assertEqual((message.payload, message.qos, message.retain), (b"%d" % number, qos, qos == 1))
-                self.assertEqual(state.payloads(1), [b"0"])
-
     def test_mosquitto_tools(self):
         first, second, third = self.cluster.ports()
 
@@ -103,3 +86,25 @@ class Clients(unittest.TestCase):
         self.assertEqual(run("sub", third, f"{responder} -C 1"), ["replies/1:7:question"])
         run("pub", third, "-V 5 -q 1 -t replies/1 -m answer")
         self.assertEqual(requester.communicate(timeout=120)[0], "answer\n")
+
+
+class Bridge(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(MqttCluster(LONG_LEASE))
+
+    def test_mosquitto_bridges_in_both_directions(self):
+        for version in "mqttv31", "mqttv311", "mqttv50":
+            with self.subTest(version), Scope(version, V5, self.cluster.ports()[1:]) as centre:
+                state = centre.connect().subscribe(f"$SYS/broker/connection/{version}/state")
+                settings = ("connection centre", f"address 127.0.0.1:{self.cluster.ports()[0]}", f"remote_clientid {version}",
+                            f"bridge_protocol_version {version}", f"topic {version}/# both 2")
+                with Mosquitto(*settings) as mosquitto, Scope(version, V5, mosquitto.ports()) as edge:
+                    self.assertEqual(state.payloads(1), [b"1"])
+                    eventually("subscribed", lambda version=version: self.cluster.nodes[0].report("mqtt", "subscriptions", version))
+                    subscribers = [side.subscriber(2 | RETAIN_AS_PUBLISHED) for side in (centre, edge)]
+                    # An echo would arrive in place of a later message.
+                    for number, (side, qos) in enumerate((side, qos) for qos in (0, 1, 2, 0) for side in (centre, edge)):
+                        side.connect().publish(side.topic, b"%d" % number, qos, retain=qos == 1)
+                        for message in (subscriber.receive() for subscriber in subscribers):
+                            self.assertEqual((message.payload, message.qos, message.retain), (b"%d" % number, qos, qos == 1))
+                self.assertEqual(state.payloads(1), [b"0"])

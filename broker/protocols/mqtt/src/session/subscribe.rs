@@ -15,6 +15,8 @@ use crate::subscriptions::{Options, Path, is_shared, weight};
 const AVERAGE_WEIGHT: usize = 1 << 10;
 /// The total weight that is allowed however low that limit is.
 const MIN_TOTAL_WEIGHT: usize = 96 << 20;
+/// The most catalog changes of one packet that are in flight. Other clients' changes wait behind them.
+const MAX_CHANGES: usize = 512;
 
 /// A valid `SUBSCRIBE`.
 #[derive(Clone, Debug)]
@@ -119,8 +121,10 @@ impl Session {
         steps.push(Step::Reply(Packet::UnsubAck(SubAck::new(unsubscribe.id, reasons))));
         let bindings = self.bindings(false);
         self.start(async move {
-            let results = join_all(bound.iter().map(|filter| bindings.unbind(filter, None))).await;
-            results.into_iter().collect::<Result<(), _>>()?;
+            for batch in bound.chunks(MAX_CHANGES) {
+                let results = join_all(batch.iter().map(|filter| bindings.unbind(filter, None))).await;
+                results.into_iter().collect::<Result<(), _>>()?;
+            }
             Ok(steps)
         });
         Ok(())
@@ -146,17 +150,22 @@ impl Request {
         }
         let is_stored =
             |(wanted, result): &(&Wanted, &mut Result<(), Fault>)| result.is_ok() && wanted.options.path == Path::Queue;
-        let stored: Vec<_> = self.wanted.iter().zip(&mut results).filter(is_stored).collect();
+        let mut stored: Vec<_> = self.wanted.iter().zip(&mut results).filter(is_stored).collect();
         let creates_queue = !self.has_queue && !stored.is_empty();
         let queue = if creates_queue { bindings.create_queue(self.is_persistent).await } else { Ok(()) };
         let (bindings, queue) = (&bindings, &queue);
-        join_all(stored.into_iter().map(|(wanted, result)| async move {
-            *result = match queue {
-                Ok(()) => wanted.store(bindings).await,
-                Err(error) => Err(error.clone().into()),
-            };
-        }))
-        .await;
+        for batch in stored.chunks_mut(MAX_CHANGES) {
+            join_all(batch.iter_mut().map(|(wanted, result)| async move {
+                **result = match queue {
+                    Ok(()) => wanted.store(bindings).await,
+                    Err(error) => Err(error.clone().into()),
+                };
+            }))
+            .await;
+            if batch.iter().any(|(_, result)| result.as_ref().is_err_and(Fault::is_unavailable)) {
+                break;
+            }
+        }
         // The change may still be applied, so neither answer would be true.
         if let Some(fault) =
             results.iter().filter_map(|result| result.as_ref().err()).find(|fault| fault.is_unavailable())
