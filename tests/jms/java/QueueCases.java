@@ -4,6 +4,8 @@ import jakarta.jms.*;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import org.apache.qpid.jms.JmsConnection;
+import org.apache.qpid.jms.policy.JmsDefaultRedeliveryPolicy;
 import java.util.stream.IntStream;
 
 /** Messages, acknowledgements, selectors, browsers, delays, groups and temporary queues. */
@@ -52,8 +54,24 @@ class QueueCases {
 
     public static Object priorities(Client c) throws JMSException {
         var producer = c.session.createProducer(c.queue);
-        for (int priority : new int[] {4, 0, 9, 5}) producer.send(Client.message(c.session, priority), DeliveryMode.PERSISTENT, priority, 0);
-        return c.empty(c.queue, null, 4);
+        for (int priority : new int[] {0, 3, 4, 9, 5}) producer.send(Client.message(c.session, priority), DeliveryMode.PERSISTENT, priority, 0);
+        return c.empty(c.queue, null, 5);
+    }
+
+    public static Object redeliveryLimitOfTheClient(Client c) throws JMSException {
+        var connection = c.connect(null);
+        var policy = new JmsDefaultRedeliveryPolicy();
+        policy.setMaxRedeliveries(0);
+        ((JmsConnection) connection).setRedeliveryPolicy(policy);
+        var session = connection.createSession(SESSION_TRANSACTED);
+        var consumer = session.createConsumer(c.queue);
+        c.send(c.queue, 1);
+        var first = Client.take(consumer, 1);
+        session.rollback();
+        c.send(c.queue, 2);
+        var second = Client.all(consumer, 1);
+        session.commit();
+        return List.of(first, second, c.empty(c.queue, null, 1));
     }
 
     public static Object expiry(Client c) throws Exception {

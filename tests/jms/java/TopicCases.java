@@ -31,6 +31,14 @@ class TopicCases {
         return Client.all(any, 0);
     }
 
+    public static Object fullyQualifiedQueueName(Client c) throws JMSException {
+        var qualified = c.session.createTopic(c.topic.getTopicName() + "::" + c.name);
+        MessageConsumer named = c.consumer(qualified, null), other = c.consumer(c.topic, null);
+        c.send(c.topic, 1);
+        c.send(qualified, 2);
+        return List.of(Client.all(named, 2), Client.all(other, 1));
+    }
+
     public static Object noLocal(Client c) throws JMSException {
         var consumer = c.session.createConsumer(c.topic, "n < 3", true);
         c.send(c.topic, 1);
