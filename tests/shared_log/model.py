@@ -87,9 +87,8 @@ class Model:
         for offset, key, value in seen:
             if offset not in wanted or wanted[offset][:2] != (key, value):
                 return f"offset {offset} is {(key, value)!r:.200} instead of {wanted.get(offset)!r:.200}"
-        missing = set(wanted) - set(offsets) - self.superseded()
-        # Retention may have overtaken the reader.
-        if lost := {offset for offset in missing - self.tombstones() if offset >= self.start}:
-            return f"offsets {sorted(lost)} are missing"
-        revived = [offset for offset, key, _ in seen for gone in missing & self.tombstones() if offset < gone and key == wanted[gone].key]
-        return f"offsets {revived} have outlived their tombstones" if revived else None
+        # Retention and compaction may overtake the reader, which then sees a value but not its tombstone. A value that outlives
+        # its tombstone in the log is found through `removed`.
+        missing = set(wanted) - set(offsets) - self.superseded() - self.tombstones()
+        lost = sorted(offset for offset in missing if offset >= self.start)
+        return f"offsets {lost} are missing" if lost else None
