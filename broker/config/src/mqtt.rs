@@ -38,7 +38,7 @@ pub struct MqttConfig {
     pub max_subscriptions: u32,
     /// The maximum number of unacknowledged deliveries per client.
     pub prefetch: u16,
-    /// The maximum number of unacknowledged QoS 1 and 2 publishes per client.
+    /// The maximum number of unacknowledged QoS 1 and 2 publishes per MQTT 5 client. It is enforced only for QoS 2.
     pub receive_maximum: u16,
     /// The highest topic alias that a client may set.
     pub topic_alias_maximum: u16,
@@ -66,7 +66,7 @@ impl Default for MqttConfig {
             max_session_expiry: Period::secs(7 * 86_400),
             max_subscriptions: 100_000,
             prefetch: 1024,
-            receive_maximum: u16::MAX,
+            receive_maximum: 1024,
             topic_alias_maximum: 16,
             subscriber_buffer: Size::mib(1),
             max_retained_size: Size::mib(256),

@@ -31,7 +31,8 @@ pub(super) struct Inbound {
     aliases: InboundAliases,
     held: VecDeque<HeldPublish>,
     held_bytes: usize,
-    /// The publishes that count against the server's Receive Maximum.
+    /// The unfinished QoS 2 publishes, which the server's Receive Maximum limits. Some clients ignore it, so QoS 1
+    /// publishes beyond it only meet backpressure.
     unanswered: u32,
     /// The packets that were taken in this turn.
     pub(super) received: Packets,
@@ -96,10 +97,10 @@ impl Session {
         inbound.aliases.resolve(&mut publish, config.topic_alias_maximum)?;
         let (id, qos, name) = (publish.id, publish.qos, publish.topic_str());
         topic::check_name(name).map_err(|error| Fault::new(Reason::TOPIC_NAME_INVALID, error))?;
-        if qos != QoS::AtMostOnce && self.wire.out.is_v5() {
+        if qos == QoS::ExactlyOnce && self.wire.out.is_v5() {
             inbound.unanswered += 1;
             if inbound.unanswered > config.receive_maximum.into() {
-                let text = format_args!("more than {} publishes are unacknowledged", config.receive_maximum);
+                let text = format_args!("more than {} QoS 2 publishes are unacknowledged", config.receive_maximum);
                 return Err(Fault::new(Reason::RECEIVE_MAXIMUM_EXCEEDED, text));
             }
         }
@@ -300,7 +301,7 @@ impl Session {
                 true if !reason.is_error() => self.state.progress.on_routed(id),
                 _ => {}
             }
-            let is_final = !is_exactly_once || reason.is_error();
+            let is_final = is_exactly_once && reason.is_error();
             self.inbound.unanswered = self.inbound.unanswered.saturating_sub(is_final.into());
             let ack = Ack::new(id, reason);
             self.wire.out.send(&if is_exactly_once { Packet::PubRec(ack) } else { Packet::PubAck(ack) });
