@@ -35,7 +35,8 @@ class Server(unittest.TestCase):
         eventually("reported", lambda: (event := channel.basic_get("events", auto_ack=True)[1]) and event.headers["protocol"] == "{1,0}")
         self.assertRegex(self.cluster.nodes[0].text("/metrics"), r'global_messages_received_total\{protocol="amqp10"\} [1-9]')
         self.broker.http("DELETE", "/api/connections/" + row["name"].replace(" ", "%20").replace(">", "%3E"))
-        self.assertEqual(attempt(lambda: client.receive(None)), ["close", "amqp:connection:forced"])
+        error = client.receive("close").error
+        self.assertEqual((error.condition, error.description), ("amqp:connection:forced", "Connection forced: Closed via management plugin"))
 
     def test_a_renewed_token_changes_the_permissions_of_publishers_and_consumers(self):
         address = declare(self.client, "tokens")

@@ -184,11 +184,14 @@ impl Client {
                     self.sessions.values().map(Session::report).collect(),
                 );
             }
-            // Applications recognize RabbitMQ's text.
+            // Applications recognize RabbitMQ's texts.
             Event::Close(CloseReason::TokenExpired) => {
                 return Err(Fault::connection(condition::UNAUTHORIZED_ACCESS, "credential expired").into());
             }
-            Event::Close(reason) => return Err(Fault::connection(condition::CONNECTION_FORCED, reason).into()),
+            Event::Close(reason) => {
+                let text = format!("Connection forced: {reason}");
+                return Err(Fault::connection(condition::CONNECTION_FORCED, text).into());
+            }
         }
         Ok(())
     }
