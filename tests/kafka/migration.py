@@ -41,8 +41,9 @@ def commit(cluster, group: str, topic: str, offset: int, metadata: str = "") -> 
 
 
 def delete_records(cluster, topic: str, partition: int, before: int) -> None:
-    (deleted,) = cluster.admin.delete_records([TopicPartition(topic, partition, before)]).values()
-    deleted.result()
+    """The partition may still be without a leader after a broker was killed."""
+    request = [TopicPartition(topic, partition, before)]
+    retried("deleted", lambda: [it.result() for it in cluster.admin.delete_records(request).values()])
 
 
 class Migration(unittest.TestCase):

@@ -135,7 +135,7 @@ mod tests {
 
     fn definitions(plain: &[&str], topic: &str, partitions: &[&str]) -> Value {
         let queue = |name: &&str| json!({"vhost": "/", "name": name, "arguments": {"x-queue-type": "stream"}});
-        let binding = |(order, name): (usize, &&str)| json!({"vhost": "/", "source": topic, "destination": name, "arguments": {PARTITION_ORDER: order}});
+        let binding = |(order, name): (usize, &&str)| json!({"vhost": "/", "source": topic, "destination": name, "destination_type": "queue", "arguments": {PARTITION_ORDER: order}});
         let queues: Vec<_> = plain.iter().chain(partitions).map(queue).collect();
         json!({"queues": queues, "bindings": partitions.iter().enumerate().map(binding).collect::<Vec<_>>()})
     }

@@ -230,7 +230,7 @@ async fn nodes_answer_each_other_beside_their_own_protocol() {
             ("/api/local/exchanges", "Basic d2F0Y2hlcjpzZWNyZXQ=", 200),
             ("/api/local/exchanges", "Basic d2F0Y2hlcjp3cm9uZw==", 401),
             ("/api/local/consumer-group-topics", "Basic d2F0Y2hlcjpzZWNyZXQ=", 200),
-            ("/api/local/consumer-group-topics", "", 401),
+            ("/api/local/consumer-group-topics", "Basic d2F0Y2hlcjp3cm9uZw==", 401),
             // Everything else is for the other listener: this is how older nodes answer, too.
             ("/api/overview", "Basic d2F0Y2hlcjpzZWNyZXQ=", 0),
         ] {
