@@ -141,6 +141,7 @@ impl Restore<'_> {
         // Clients must see the right numbers also while the partitions are bound one by one.
         let orders = topics::orders(&saved);
         topics::list_as_missing(&mut saved, &orders);
+        super::subscriptions::bind_without_prefix(&mut saved);
         let (lacking, differ) = lacking(saved, &existing);
         let result: Imported = client.post("/api/definitions?skip_mistakes=true", &lacking)?;
         let mut lines = vec![match result.changes {
