@@ -53,6 +53,24 @@ class OutdatedNode(unittest.TestCase):
         self.channel.basic_publish("", self.queue, b"message", mandatory=True)
         self.assert_stored()
 
+    def test_a_copy_finds_a_missed_queue(self):
+        self.current.queue_declare("original", durable=True)
+        with self.missed():
+            self.current.queue_declare(self.queue, durable=True)
+        self.channel.basic_publish("", "original", b"message", pika.BasicProperties(headers={"CC": [self.queue]}))
+        self.assert_stored()
+
+    def test_a_transaction_finds_a_queue_that_was_declared_again(self):
+        self.current.queue_declare(self.queue, durable=True)
+        channel = self.channel.connection.channel()
+        channel.tx_select()
+        with self.missed():
+            self.current.queue_delete(self.queue)
+            self.current.queue_declare(self.queue, durable=True)
+        channel.basic_publish("", self.queue, b"message")
+        channel.tx_commit()
+        self.assert_stored()
+
     def test_an_mqtt_publish_follows_a_missed_binding(self):
         client = Mqtt(self.outdated.listener("mqtt"))
         self.addCleanup(client.close)

@@ -8,9 +8,9 @@ use warren_broker::mqtt::Audience;
 use warren_broker::operations::{Destinations, OperationError, PublishSource};
 use warren_broker::routing::copies;
 use warren_broker::{alarm, staging};
-use warren_convert::Incoming;
 use warren_convert::amqp091::schedule;
 use warren_convert::stored::StoredPublish;
+use warren_convert::{Incoming, Metadata};
 use warren_message::Message;
 use warren_replication::types::{QueueId, SessionKind};
 
@@ -58,13 +58,6 @@ impl<'a> Batch<'a> {
     pub(crate) const fn new(publishes: &'a [Publish]) -> Self {
         Self { routed: Vec::new(), rest: publishes }
     }
-}
-
-/// Whether a message's destination depends on no binding, so that even an outdated catalog routes it correctly.
-fn names_known_queue(ctx: &Context, message: &impl Incoming) -> bool {
-    let (exchange, routing_key) = message.address();
-    let is_queue = || ctx.broker().catalog().queue_named(&ctx.access.vhost, routing_key.as_str()).is_ok();
-    exchange.is_empty() && (Address::parse(routing_key.as_bytes()).is_some() || is_queue())
 }
 
 impl Channel {
@@ -155,7 +148,7 @@ impl Channel {
             ctx.operate(|operations| operations.access.check_user_id(operations.catalog, user))?;
         }
         OperationError::check_size("message", message.size() as u64, ctx.settings().max_message_size)?;
-        let is_uncertain = !ctx.has_lease() && !names_known_queue(ctx, &message);
+        let is_uncertain = !ctx.has_lease() && !self.needs_no_lease(ctx, &message);
         if is_uncertain && ctx.repeat_with_lease() {
             return Err(no_lease());
         }
@@ -177,6 +170,21 @@ impl Channel {
         let (Destinations { queues, audience, replies }, mandatory) = (destinations?, message.is_mandatory());
         let message = message.into_message(&mut self.scratch);
         Ok(Routed { queues, audience, replies, message, mandatory, is_uncertain })
+    }
+
+    /// Whether even an outdated catalog cannot lose a message unnoticed. It must be a direct reply, or name one known queue
+    /// and get a nack if that has been deleted meanwhile.
+    #[cold]
+    fn needs_no_lease(&self, ctx: &Context, message: &impl Incoming) -> bool {
+        let (exchange, routing_key) = message.address();
+        let has_copies = message.properties().is_some_and(|properties| {
+            let headers = Metadata::parse(properties).ok().and_then(|metadata| metadata.headers);
+            copies::is_requested(properties, &headers.unwrap_or_default())
+        });
+        let reports_deletion = self.confirms.is_enabled() && !self.ignores_deleted_queues;
+        let is_known = ctx.broker().catalog().queue_named(&ctx.access.vhost, routing_key.as_str()).is_ok();
+        let is_reply = Address::parse(routing_key.as_bytes()).is_some();
+        exchange.is_empty() && !has_copies && (is_reply || is_known && reports_deletion)
     }
 
     /// Sends a message to its destinations. A mandatory message without any is returned to the client.

@@ -52,6 +52,8 @@ impl Channel {
         transaction: &mut SharedTransaction,
         message: impl Incoming,
     ) -> Result<bool, ChannelError> {
+        // A commit succeeds even if a queue has been deleted, so the route must be current.
+        ctx.require_lease()?;
         let routed = self.route(ctx, message)?;
         if routed.is_returned() { Ok(false) } else { transaction.publishes.add(ctx, routed).map(|()| true) }
     }
