@@ -99,7 +99,11 @@ class Server(unittest.TestCase):
             error = client.call(command, destination="Jobs::Mail", id="s")
             self.assertEqual((error.headers["message"], error.body), ("Unknown destination", b"'Jobs::Mail' is not a valid destination\n"))
             self.assertIn("write /queue/NAME", error.headers["cause"])
-        for name in ("Jobs::Mail", "topic://old"):
+        patterns = "q1,q2", "orders?consumer.prefetchSize=1", "orders.>"
+        for name in patterns:
+            self.assertEqual([client.call(command, destination=name, id="s").command for command in ("SEND", "SUBSCRIBE")], ["ERROR"] * 2)
+        client.send("ready?")
+        for name in ("Jobs::Mail", "topic://old", *patterns):
             client.send("/queue/" + name.replace("/", "%2F"), name.encode())
             client.subscribe(name, id=name)
             self.assertEqual(client.next().body, name.encode())

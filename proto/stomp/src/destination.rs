@@ -93,9 +93,13 @@ impl Destination {
     }
 }
 
-/// Whether a destination without a leading slash is more than a plain name.
+/// Whether a destination without a leading slash is more than a plain name: a path, a qualified name, a list, a name with
+/// options, or a pattern.
 fn is_address(text: &str) -> bool {
-    text.contains('/') || text.contains("::")
+    text.contains(['/', ','])
+        || text.contains("::")
+        || text.split_once('?').is_some_and(|(_, options)| options.contains('='))
+        || text.split('.').any(|word| matches!(word, "*" | ">"))
 }
 
 fn name(segment: &str) -> Result<String, DestinationError> {

@@ -10,13 +10,13 @@ use crate::frame::{Command, Version};
 /// Appends a header's name or value with the escapes of a version.
 ///
 /// No input can end the line or the frame: 1.0 has no escapes, but gets them for line breaks, and a NUL byte, which no
-/// version can express, becomes U+FFFD.
+/// version can express, becomes U+FFFD. In 1.1, a carriage return is an ordinary byte, and its escape is a fatal error.
 #[inline]
 pub fn put_escaped(to: &mut BytesMut, version: Version, mut text: &[u8]) {
     let escape = |byte: u8| -> Option<&[u8]> {
         match byte {
             b'\n' => Some(b"\\n"),
-            b'\r' => Some(b"\\r"),
+            b'\r' if version != Version::V1_1 => Some(b"\\r"),
             0 => Some("\u{fffd}".as_bytes()),
             b':' if version > Version::V1_0 => Some(b"\\c"),
             b'\\' if version > Version::V1_0 => Some(b"\\\\"),

@@ -48,8 +48,11 @@ fn only_a_plain_name_is_a_queue_without_a_prefix() {
     {
         assert_eq!(parse(text), Ok(Destination::Queue(queue.to_owned())));
     }
+    for text in ["ready?", "a->b", "2*3"] {
+        assert_eq!(parse(text), Ok(Destination::Queue(text.to_owned())));
+    }
     assert_eq!(parse("topic://a.*.>"), Ok(Destination::Topic("a.*.#".to_owned())));
-    for text in ["topic/a", " /queue/a", "temp-queue://a", "events::billing"] {
+    for text in ["topic/a", " /queue/a", "temp-queue://a", "events::billing", "a,b", "a?b=1", "a.>", "*.a"] {
         assert_eq!(parse(text), Err(DestinationError::Ambiguous));
         assert_eq!(Destination::literal_queue(text.as_bytes()).as_deref(), Some(text));
     }

@@ -61,7 +61,8 @@ fn read_as_stomp(message: &Message) {
     for version in [Version::V1_0, Version::V1_1, Version::V1_2] {
         let mut headers = stomp::ToHeaders::default();
         let lines = text(headers.convert(&converted(message.clone()), version, "amq.topic"));
-        assert!(lines.starts_with("destination:/") && lines.ends_with('\n') && !lines.contains(['\0', '\r']));
+        assert!(lines.starts_with("destination:/") && lines.ends_with('\n') && !lines.contains('\0'));
+        assert!(version == Version::V1_1 || !lines.contains('\r'));
         for line in lines.lines() {
             let (name, value) = line.split_once(':').unwrap();
             assert!(!["", "content-length", "subscription", "message-id", "ack"].contains(&name));
