@@ -86,6 +86,17 @@ class Devices(OnOneNode):
             self.assertEqual([(it.payload, it.retain) for it in client.take(len(expected))], expected)
             t.assert_drained(client)
 
+    def test_a_subscription_precedes_the_publishes_after_it(self):
+        t = self.t
+        for qos, old in (0, b"old"), (1, b"old"), (0, b""):
+            client = t.connect()
+            client.publish(t.topic, old, retain=True)
+            client.write(packets.subscribe(V5, {t.topic: qos}), packets.publish(V5, t.topic, b"A"),
+                         packets.publish(V5, t.topic, b"B", retain=True), packets.subscribe(V5, {f"{t.name}/other": 0}, id=2))
+            client.expect(Kind.SUBACK, 1), client.expect(Kind.SUBACK, 2)
+            expected = [(old, True)] * bool(old) + [(b"A", False), (b"B", False)]
+            self.assertEqual([(it.payload, it.retain) for it in client.take(len(expected))], expected)
+
     def test_a_subscription_ends_after_the_publishes_before_it(self):
         t = self.t
         for qos in 0, 1:
@@ -140,6 +151,9 @@ class Devices(OnOneNode):
         t.connect().publish(t.topic, b"elsewhere", retain=True)
         t.session("away", login=login).disconnect()
         everything = t.connect(login=login).subscribe("#")
+        deleted = t.session("deleted").subscribe("$SYS/#").subscribe(f"{t.name}/last")
+        deleted.take(10)
+        self.node.report("mqtt", "delete-subscription", f"{t.name}-deleted", "$SYS/#")
         probe = t.session(login=login).subscribe("$SYS/#")
         messages = probe.take(10)
         found = {it.topic.removeprefix("$SYS/broker/"): it.payload for it in messages}
@@ -156,6 +170,15 @@ class Devices(OnOneNode):
             self.assertFalse(message.retain)
             updates[message.topic.removeprefix("$SYS/broker/")] = message.payload
         self.assertEqual((updates["publish/messages/received"], "uptime" in updates, "version" in updates), (b"1", True, False))
+        t.assert_drained(deleted, topic=f"{t.name}/last")
+
+    def test_a_will_on_a_reserved_topic_is_not_retained(self):
+        t, name = self.t, "$SYS/broker/version"
+        t.connect("forger", will={"topic": name, "payload": b"forged", "retain": True})
+        # A takeover is answered after the will is published.
+        t.connect("forger").publish(t.topic, b"later", retain=True)
+        t.subscriber(1).receive()
+        self.assertNotIn(name, [it["name"] for it in self.api.http("GET", "/api/mqtt/retained/%2F")])
 
     def test_statistics_need_permission_and_cannot_be_forged(self):
         t, name = self.t, "$SYS/broker/version"

@@ -82,6 +82,12 @@ impl Bindings {
         Ok(Some(all))
     }
 
+    /// The filters of the stored subscriptions. Fails if the session has no queue.
+    pub(crate) fn filters(&self, operations: Operations<'_>) -> Result<Vec<String>, OperationError> {
+        let queue = operations.queue(&self.queue, None)?;
+        Ok(self.of_queue(operations, queue, None).map(|binding| subscription(binding).0).collect())
+    }
+
     /// Creates the session's queue. That of a clean session ends with its connection.
     pub(crate) async fn create_queue(&self, is_persistent: bool) -> Result<(), ChannelError> {
         self.check_queue(&self.queue, Verb::Read).await?;

@@ -1,15 +1,20 @@
 //! The retained messages that new subscriptions have yet to receive. One filter is looked up at a time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
+use warren_mqtt::topic;
 use warren_mqtt_state::{Pending, Retained};
 
 /// The bytes of topics and filters in an [`Unfinished`]. A position holds at most 1 MiB.
 const MAX_SAVED: usize = 256 << 10;
+/// Bounds the memory and the work of [`Replays::preserve`]: a kept byte and a compared filter each cost one unit.
+const MAX_PRESERVING_COST: usize = 16 << 20;
+/// The bytes that a preserved value costs in addition to its topic and its message.
+const OVERHEAD: usize = 128;
 
 /// A filter whose retained messages are sent, in the order of their topics.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -54,6 +59,9 @@ impl Unfinished {
 
 type Messages = Vec<Arc<Retained>>;
 
+/// The values that topics had before the client's own later publishes; `None` if a topic had none.
+type Preserved = BTreeMap<String, Option<Arc<Retained>>>;
+
 /// The progress of the first replay.
 #[derive(Default)]
 enum Current {
@@ -66,8 +74,10 @@ enum Current {
 
 #[derive(Default)]
 pub(crate) struct Replays {
-    pending: VecDeque<Replay>,
+    pending: VecDeque<(Replay, Preserved)>,
     current: Current,
+    /// What [`Self::preserve`] has cost since no replay was pending.
+    preserving_cost: usize,
 }
 
 impl Replays {
@@ -77,30 +87,56 @@ impl Replays {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Replay> {
-        self.pending.iter()
+        self.pending.iter().map(|(replay, _)| replay)
     }
 
     /// Adds distinct replays, except those of which an equal one has yet to begin.
     pub(crate) fn extend(&mut self, mut replays: Vec<Replay>) {
         let begun = usize::from(!matches!(self.current, Current::NotStarted));
-        let waiting: FxHashSet<&Replay> = self.pending.iter().skip(begun).collect();
+        let unchanged = self.pending.iter().skip(begun).filter(|(_, preserved)| preserved.is_empty());
+        let waiting: FxHashSet<&Replay> = unchanged.map(|(replay, _)| replay).collect();
         replays.retain(|replay| !waiting.contains(replay));
-        self.pending.extend(replays);
+        if self.pending.is_empty() {
+            self.preserving_cost = 0;
+        }
+        self.pending.extend(replays.into_iter().map(|replay| (replay, Preserved::new())));
+    }
+
+    /// Keeps a topic's value for the pending replays, before the client replaces it. The publish cannot wait for them
+    /// instead, because they may need acknowledgements that follow it. Beyond the limit, they find the newer value.
+    pub(crate) fn preserve(&mut self, name: &str, value: Option<&Arc<Retained>>) {
+        let size = OVERHEAD + name.len() + value.map_or(0, |retained| retained.encoded.len());
+        let searched = usize::from(matches!(self.current, Current::Sending(_)));
+        for (replay, preserved) in self.pending.iter_mut().skip(searched) {
+            if self.preserving_cost >= MAX_PRESERVING_COST {
+                break;
+            }
+            self.preserving_cost += 1;
+            if topic::matches(&replay.filter, name) && !preserved.contains_key(name) {
+                self.preserving_cost += size;
+                preserved.insert(name.to_owned(), value.cloned());
+            }
+        }
     }
 
     /// Cancels the replays of the filters that `is_kept` rejects.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
-        if self.pending.front().is_some_and(|first| !is_kept(&first.filter)) {
+        if self.pending.front().is_some_and(|(first, _)| !is_kept(&first.filter)) {
             self.current = Current::NotStarted;
         }
-        self.pending.retain(|replay| is_kept(&replay.filter));
+        self.pending.retain(|(replay, _)| is_kept(&replay.filter));
     }
 
     /// Ready when a search has ended.
     pub(crate) fn poll_search(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Current::Searching(search) = &mut self.current else { return Poll::Pending };
         search.as_mut().poll(cx).map(|mut messages| {
-            if let Some(after) = self.pending.front().and_then(|replay| replay.after.as_deref()) {
+            if let Some((_, preserved)) = self.pending.front().filter(|(_, preserved)| !preserved.is_empty()) {
+                messages.retain(|retained| !preserved.contains_key(retained.publication().topic));
+                messages.extend(preserved.values().flatten().cloned());
+                messages.sort_by(|a, b| a.publication().topic.cmp(b.publication().topic));
+            }
+            if let Some(after) = self.pending.front().and_then(|(replay, _)| replay.after.as_deref()) {
                 messages.drain(..messages.partition_point(|retained| retained.publication().topic <= after));
             }
             messages.reverse();
@@ -111,7 +147,7 @@ impl Replays {
     /// Takes the next message, with its filter. Also returns `None` while a search is running.
     pub(crate) fn next(&mut self, matching: impl Fn(&str) -> Pending<Messages>) -> Option<(&str, Arc<Retained>)> {
         let retained = loop {
-            let filter = &self.pending.front()?.filter;
+            let filter = &self.pending.front()?.0.filter;
             match &mut self.current {
                 Current::NotStarted => {
                     self.current = Current::Searching(matching(filter));
@@ -128,7 +164,7 @@ impl Replays {
                 self.pending = VecDeque::new();
             }
         };
-        let replay = self.pending.front_mut()?;
+        let (replay, _) = self.pending.front_mut()?;
         replay.after = Some(retained.publication().topic.into());
         Some((&replay.filter, retained))
     }

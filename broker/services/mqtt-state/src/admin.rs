@@ -59,7 +59,7 @@ pub struct Statistics {
     pub takeovers: u64,
     /// Wills that this node has published.
     pub wills_published: u64,
-    /// Wills that lacked a permission, or that a queue has rejected.
+    /// Wills that lacked a permission or had a reserved topic, or that a queue has rejected.
     pub wills_dropped: u64,
     /// Retained messages that exceeded the limit.
     pub retained_rejected: u64,

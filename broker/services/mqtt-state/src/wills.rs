@@ -102,6 +102,9 @@ async fn authorize(follower: &Follower, client_id: &str, due: &DueWill) -> Resul
         StateError::Invalid("the stored will is unreadable".to_owned())
     };
     let publication = Publication::parse(&due.will.publication).ok_or_else(invalid)?;
+    if topic::is_reserved(publication.topic) {
+        return Err(StateError::Invalid(format!("the topic '{}' is reserved", publication.topic)));
+    }
     let stored = Principal::User(serde_json::from_slice(&due.will.identity).map_err(|_| invalid())?);
     let Principal::User(identity) = stored.for_link(&broker.catalog(), broker.backends()) else {
         return Err(invalid());

@@ -288,13 +288,22 @@ impl Session {
         if self.state.sys.is_none() || !self.state.may_send(&self.wire.out) {
             return;
         }
-        let (State { sys, subscriptions, outbound, .. }, now) = (&mut self.state, Instant::now());
-        let Some(topics) = sys.as_mut().filter(|topics| topics.is_due(now)) else { return };
+        let now = Instant::now();
+        if !self.state.sys.as_ref().is_some_and(|topics| topics.is_due(now)) {
+            return;
+        }
+        // An operator deletes a subscription by removing its binding, which the statistics do not pass through.
+        let bindings = self.bindings(false);
+        let mut stored = self.connection.context.operate(|it| bindings.filters(it)).unwrap_or_default();
+        stored.retain(|filter| SysTopics::match_filter(filter));
+        let State { sys, subscriptions, outbound, .. } = &mut self.state;
+        let Some(topics) = sys.as_mut() else { return };
         topics.take_due(now, &self.claim.summary(), |topic, payload, is_requested| {
             let publication =
                 Publication { topic, retain: true, payload: payload.as_bytes(), ..Publication::default() };
             let select = |path| subscriptions.select(&publication, path);
-            if let Some(mut selection) = select(Path::Queue).or_else(|| select(Path::Direct)) {
+            let is_stored = stored.iter().any(|filter| topic::matches(filter, topic));
+            if let Some(mut selection) = select(Path::Queue).filter(|_| is_stored).or_else(|| select(Path::Direct)) {
                 selection.retain |= is_requested;
                 outbound.write_unchecked(&mut self.wire.out, &publication, &selection, 0, false);
             }

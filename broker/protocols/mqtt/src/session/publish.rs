@@ -165,6 +165,9 @@ impl Session {
             answer.after = ticket;
         }
         let is_routed = receipt != Receipt::Duplicate;
+        if is_routed && publication.retain && !self.state.replays.is_empty() {
+            self.state.replays.preserve(publication.topic, self.claim.get(publication.topic).as_ref());
+        }
         let retaining = (is_routed && publication.retain).then(|| MaybeDone::Future(self.claim.retain(&publication)));
         let (publication, is_repeat) = (is_routed.then_some(encoded), receipt == Receipt::Uncertain);
         self.inbound.hold(HeldPublish { answer, publication, is_repeat, retaining });
