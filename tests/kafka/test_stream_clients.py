@@ -29,6 +29,15 @@ class SharedLog(unittest.TestCase):
         self.assertEqual([(offset, it["0x75"], it["0x74"]["string color"]) for offset, it in found],
                          [(number, f"binary {number}", "string red") for number in (4, 5)])
 
+        client.code("unsubscribe", stream.u8(0))
+
+        # The records of a batch can fill several chunks, so those before the start are not sent.
+        cluster.produce("shared", [{"value": bytes(1000)}] * 900, {"linger.ms": 500})
+        reader = stream.Client(int(cluster.address(cluster.nodes[0], "stream").rsplit(":", 1)[1]))
+        self.addCleanup(reader.close)
+        reader.subscribe(0, "shared", stream.offset(850))
+        self.assertEqual([offset for offset, _, _ in reader.read_until(905)], list(range(850, 906)))
+
         client.send("store_offset", "group", "shared", stream.u64(3))
         self.assertEqual(client.number("query_offset", "group", "shared"), [stream.OK, 3])
         consumer = Consumer(cluster.config({"group.id": "group"}))

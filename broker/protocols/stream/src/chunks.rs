@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use warren_client_layer::streams::{Selection, Stored, StreamFilter, Unpacker};
+use warren_client_layer::streams::{Selection, Start, Stored, StreamFilter, Unpacker};
 use warren_convert::stream::{encode, is_native};
 use warren_message::{Format, Malformed, Message};
 use warren_replication::types::Offset;
@@ -20,6 +20,8 @@ pub(crate) const MAX_ENTRIES: u32 = 4096;
 pub(crate) struct Chunks {
     messages: VecDeque<Stored>,
     selection: Selection,
+    /// The requested start, if that is an offset.
+    start: Option<Offset>,
     /// Set while the first batch in `messages` that is not native is unpacked in part.
     unpacker: Option<Unpacker>,
     scratch: BytesMut,
@@ -34,6 +36,12 @@ fn entries(message: &Message) -> u64 {
 impl Chunks {
     pub(crate) fn new(filter: Option<Box<StreamFilter>>) -> Self {
         Self { selection: Selection { filter, selector: None }, ..Self::default() }
+    }
+
+    /// Omits the unpacked messages before this position. They could fill several chunks, and some clients skip early
+    /// messages only in the first.
+    pub(crate) fn start_at(&mut self, start: Start) {
+        self.start = if let Start::Offset(offset) = start { Some(offset) } else { None };
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -91,11 +99,14 @@ impl Chunks {
         {
             let unpacker = self.unpacker.get_or_insert_with(|| Unpacker::new(batch.offset, batch.message.clone()));
             let (time, part) = (batch.time, unpacker.next_part(&self.selection, &skipped));
+            // A start beyond the end of the stream stands for that end.
+            let start = self.start.filter(|start| *start < batch.end()).unwrap_or(batch.offset);
             if self.unpacker.take_if(|unpacker| unpacker.is_done()).is_some() {
                 self.messages.pop_front();
             }
             part.into_iter()
                 .rev()
+                .take_while(|(offset, _)| *offset >= start)
                 .for_each(|(offset, message)| self.messages.push_front(Stored { offset, time, message }));
         }
     }

@@ -163,7 +163,8 @@ impl Session {
                 credit: credit.into(),
                 ..SubscriptionReport::default()
             };
-            let (chunks, changes) = (Chunks::new(fetch.filter.clone()), Vec::new());
+            let (mut chunks, changes) = (Chunks::new(fetch.filter.clone()), Vec::new());
+            chunks.start_at(fetch.from);
             let (committed, is_lost, update) = (0, false, None);
             Ok(Subscription { stream, subscriber, fetch, source, chunks, committed, changes, is_lost, update, report })
         };
@@ -221,6 +222,7 @@ impl Session {
         subscription.update = None;
         if subscription.report.is_active {
             let fetch = Fetch { from: offset.map_or(subscription.fetch.from, start), ..subscription.fetch.clone() };
+            subscription.chunks.start_at(fetch.from);
             subscription.source = Source::Idle(Box::new(subscription.stream.reader(fetch)));
         } else {
             subscription.subscriber.step_down();
