@@ -146,10 +146,11 @@ pub struct StreamFilter {
 }
 
 impl StreamFilter {
-    /// Whether a message with this filter value is wanted.
+    /// Whether a message with this filter value is wanted. RabbitMQ's clients send an empty value for none.
     #[must_use]
     pub fn accepts(&self, value: Option<&Bytes>) -> bool {
-        value.map_or(self.match_unfiltered, |value| self.values.contains(value))
+        value.is_some_and(|value| self.values.contains(value))
+            || self.match_unfiltered && value.is_none_or(Bytes::is_empty)
     }
 }
 
