@@ -107,7 +107,10 @@ impl Link {
             }
             // Each message names its own target.
             None => {}
-            Some(Address::Exchange { name, .. }) => self.steps.push_back(Step::CheckExchange(name.clone())),
+            Some(Address::Exchange { name, .. }) => {
+                self.channel.ignore_deleted_queues();
+                self.steps.push_back(Step::CheckExchange(name.clone()));
+            }
             Some(Address::Queue { name, is_declared }) => {
                 self.queue = name.to_string();
                 let check = if *is_declared { Step::EnsureQueue { is_jms: kind.is_some() } } else { Step::CheckQueue };
