@@ -41,9 +41,8 @@ def commit(cluster, group: str, topic: str, offset: int, metadata: str = "") -> 
 
 
 def delete_records(cluster, topic: str, partition: int, before: int) -> None:
-    """The partition may still be without a leader after a broker was killed."""
-    request = [TopicPartition(topic, partition, before)]
-    retried("deleted", lambda: [it.result() for it in cluster.admin.delete_records(request).values()])
+    (deleted,) = cluster.admin.delete_records([TopicPartition(topic, partition, before)]).values()
+    deleted.result()
 
 
 class Migration(unittest.TestCase):
@@ -140,6 +139,8 @@ class Migration(unittest.TestCase):
             follower, rival = self.start(*selection), self.start(*selection)
             self.wait_for_growth(follower, "orders")
             self.wait(follower, "committed", lambda: offsets(warren, "archive", "trimmed") == [(7, "checked")])
+            # librdkafka may not find the partition's leader once a broker has been killed.
+            delete_records(kafka, "trimmed", 0, 6)
             leader = warren.leader("orders")
             leader.kill()
             if KAFKA_NODES > 1:
@@ -157,7 +158,6 @@ class Migration(unittest.TestCase):
             kafka.admin.create_partitions([NewPartitions("orders-1", 2)])["orders-1"].result()
             self.wait(follower, "grown", lambda: partitions() == 2)
             produce(kafka, "orders-1", [{"value": "newer", "partition": 1}])
-            delete_records(kafka, "trimmed", 0, 6)
             follower.kill()
             change = ConfigEntry("retention.bytes", "1000000000", incremental_operation=AlterConfigOpType.SET)
             (altered,) = kafka.admin.incremental_alter_configs([ConfigResource("topic", "orders", incremental_configs=[change])]).values()

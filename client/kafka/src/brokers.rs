@@ -93,9 +93,12 @@ impl Brokers {
             candidates.append(&mut bootstrap.cloned().collect());
         }
         let mut failure = Error { broker: self.address.to_string(), cause: Cause::Timeout("finding a broker") };
-        for broker in candidates {
+        for (nth, broker) in candidates.into_iter().enumerate() {
             match self.exchange(&broker, request).await {
                 Ok(response) => return Ok((broker, response)),
+                // A broker that is down must not hide another's error, such as an untrusted certificate.
+                Err(Error { cause: Cause::Io(error), .. })
+                    if nth > 0 && error.kind() == std::io::ErrorKind::ConnectionRefused => {}
                 Err(error) if error.is_transient() => failure = error,
                 Err(error) => return Err(error),
             }
