@@ -15,6 +15,7 @@ from collections.abc import Callable
 import pika
 from tests.kafka import wire
 from tests.kafka.harness import KafkaCluster, read_to_end
+from tests.kafka.test_offsets import alter, offsets
 from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.wire import string
 from tests.support.cluster import NotYet, eventually
@@ -306,3 +307,49 @@ class Copies(unittest.TestCase):
         eventually("handed over", lambda: (first.node.folder / "log").read_text().count("handed over") == 2)
         self.assertEqual({key: value for *_, key, value in second.records("prices")}, {b"apple": b"3", b"pear": None, b"plum": b"2"})
         self.assertEqual(counts(second, "counts"), CASES["counts"].expected)
+
+
+class ExistingTopics(unittest.TestCase):
+    """Restores into the cluster that the backup was taken from."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.site = cls.enterClassContext(Site("existing"))
+
+    def back_up(self, topic: str, deleted: int = 0) -> None:
+        """The topic has five records of an idempotent producer, and a group of the same name has read four."""
+        self.backup = self.enterContext(tempfile.TemporaryDirectory())
+        self.site.create(topic)
+        self.site.produce(topic, [{"value": "old"}] * 5, {"enable.idempotence": True})
+        with wire.Client(self.site.bootstrap) as client:
+            self.assertEqual(client.delete_records(topic, deleted), [deleted, 0])
+        alter(self.site, topic, topic, {0: 4})
+        self.site.node.report("backup", self.backup, "--queue", topic)
+
+    def restore(self, topic: str) -> dict:
+        return self.site.node.report("restore", self.backup, "--queue", topic)["queues"][0]
+
+    def test_a_restored_group_skips_no_record_that_is_not_from_the_backup(self):
+        for topic, deleted, new, offset in (("clean", 0, 0, 4), ("cut", 2, 0, 4), ("shifted", 0, 3, 0), ("below", 5, 3, 0)):
+            with self.subTest(topic):
+                self.back_up(topic, deleted)
+                self.site.channel.queue_delete(topic)
+                self.site.create(topic)
+                self.site.produce(topic, [{"value": "new"}] * new)
+                self.assertEqual(self.restore(topic).get("is_rewound", False), new > 0)
+                self.assertEqual(offsets(self.site, topic), {0: offset})
+
+    def test_an_intact_topic_of_one_partition_is_appended_to_and_keeps_its_offsets(self):
+        self.back_up("intact")
+        self.assertEqual(self.restore("intact")["restored"], 5)
+        self.assertEqual((len(self.site.records("intact")), offsets(self.site, "intact")), (10, {0: 4}))
+
+    def test_a_topic_that_has_grown_gets_its_first_partition_back(self):
+        self.back_up("grown")
+        with wire.Client(self.site.bootstrap) as client:
+            self.assertEqual(client.grow("grown", 3), 0)
+        self.site.channel.queue_delete("grown")
+        self.restore("grown")
+        partitions = self.site.node.get("/api/streams/%2F/grown")["partitions"]
+        self.assertEqual([(it["partition"], it["name"]) for it in partitions], [(0, "grown"), (1, "grown-1"), (2, "grown-2")])
+        self.assertEqual((len(self.site.records("grown")), offsets(self.site, "grown")), (5, {0: 4}))

@@ -94,6 +94,13 @@ fn tell(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
         if let Some(says) = back.problem() {
             output::say(&format!("queue '{}' in vhost '{}': {says}", back.name, back.vhost))?;
         }
+        if back.is_rewound {
+            output::say(&format!(
+                "warning: stream '{}' in vhost '{}' has messages that are not from the backup, \
+                 so groups that had lost their offsets read it from the start",
+                back.name, back.vhost
+            ))?;
+        }
     }
     if done.iter().any(|back| back.is_index_pending) {
         output::say(

@@ -3,6 +3,7 @@
 //! - `manifest`: the list of queues and files; `definitions`: selects the definitions in a scope
 //! - `storage`: a directory or a tar archive; `parts`: splits a queue's messages into files
 //! - `save`, `restore`: the transfer from and to a cluster; `topics`: keeps partitions in their places
+//! - `positions`: keeps restored groups from skipping messages
 //! - `subscriptions`: adapts the JMS subscriptions of earlier releases
 //!
 //! The manifest is written last and completes a backup. Until then, the directory holds the previous one.
@@ -10,6 +11,7 @@
 mod definitions;
 mod manifest;
 mod parts;
+mod positions;
 mod restore;
 mod save;
 mod storage;

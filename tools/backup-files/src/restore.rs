@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::Value;
 use warren_broker::backup::{Record, decode, take};
+use warren_catalog::mqtt::STATE_STREAM;
 use warren_http_client::model::{Imported, QueueRow, Restored, StandbyView};
 use warren_http_client::{Client, ClientError, encode};
 use warren_replication::plural;
@@ -16,6 +17,7 @@ use warren_replication::ranges::RangeSet;
 use super::definitions::{lacking, within};
 use super::manifest::{SavedFile, SavedQueue, Scope, by_queue};
 use super::parts::sha256;
+use super::positions::{self, Bounds};
 use super::save::numbers;
 use super::storage::Source;
 use super::{BackupError, topics};
@@ -58,6 +60,9 @@ pub struct QueueOutcome {
     /// Whether Kafka's groups do not see the restored offsets yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_index_pending: bool,
+    /// Whether the restored positions are at the stream's start, because it has messages that are not from the backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rewound: bool,
 }
 
 /// Why the state of a queue was not restored.
@@ -138,6 +143,7 @@ impl Restore<'_> {
         if !conflicts.is_empty() {
             return Err(BackupError::Misplaced(conflicts));
         }
+        topics::bind_first_partitions(&mut saved, &existing);
         // Clients must see the right numbers also while the partitions are bound one by one.
         let orders = topics::orders(&saved);
         topics::list_as_missing(&mut saved, &orders);
@@ -225,6 +231,7 @@ impl Restore<'_> {
         });
         // Every request begins with the state. A queue without messages may still have deduplication keys.
         let prefix = saved_state.as_deref().unwrap_or_default();
+        let before = self.bounds_for_positions(queue);
         let mut is_due = !prefix.is_empty();
         while outcome.error.is_none() && (bytes.begin() | std::mem::take(&mut is_due)) {
             match self.client {
@@ -246,10 +253,8 @@ impl Restore<'_> {
             }
         }
         if let Some(file) = queue.state.as_ref().filter(|_| outcome.error.is_none()) {
-            match self.state(queue, prefix, file) {
-                Ok(restored) => outcome.is_index_pending = restored.is_index_pending,
-                Err(error) => outcome.error = Some(error.to_string()),
-            }
+            let result = before.and_then(|before| self.state(queue, prefix, file, before, &mut outcome));
+            outcome.error = result.err().map(|error| error.to_string());
         }
         outcome.error = outcome.error.or(saved_state.err().map(|error| error.to_string()));
         outcome.missing.extend(bytes.missing.iter().map(|range| (range.start, range.end - 1)));
@@ -258,13 +263,42 @@ impl Restore<'_> {
     }
 
     /// Restores a stream's producers and stored offsets, and the offsets without a message that `prefix` lists at its end.
-    fn state(&self, queue: &SavedQueue, prefix: &[u8], file: &SavedFile) -> Result<Restored, StateError> {
-        let records = self.intact(file).ok_or_else(|| StateError::Damaged(file.name.clone()))?;
-        let Some(client) = self.client else { return Ok(Restored::default()) };
-        match self.send(client, queue, Read::chain(prefix, &records[..]))? {
+    /// `before` is the result of [`Self::bounds_for_positions`] before the messages were restored.
+    fn state(
+        &self,
+        queue: &SavedQueue,
+        prefix: &[u8],
+        file: &SavedFile,
+        before: Option<Bounds>,
+        outcome: &mut QueueOutcome,
+    ) -> Result<(), StateError> {
+        let damaged = || StateError::Damaged(file.name.clone());
+        let mut records = self.intact(file).ok_or_else(damaged)?;
+        let Some(client) = self.client else { return Ok(()) };
+        let send = |records: &[u8]| match self.send(client, queue, Read::chain(prefix, records))? {
             Restored { refused: Some(offset), .. } => Err(StateError::Refused(offset)),
             restored => Ok(restored),
+        };
+        let mut is_rewound = false;
+        if let Some(before) = before {
+            // From here on, new messages get offsets beyond those of the backup, so the check stays valid.
+            positions::end_record(queue).map(|record| send(&record)).transpose()?;
+            let after = bounds(client, queue)?;
+            is_rewound = !before.is_empty() && outcome.known == 0 || after.exceeds(queue, prefix);
+            if is_rewound {
+                records = positions::move_all(&records, after.first_offset).ok_or_else(damaged)?.0.into();
+            }
         }
+        outcome.is_index_pending = send(&records)?.is_index_pending;
+        outcome.is_rewound = is_rewound;
+        Ok(())
+    }
+
+    /// The bounds of the target stream, if the backup has positions of consumers for it.
+    fn bounds_for_positions(&self, queue: &SavedQueue) -> Result<Option<Bounds>, StateError> {
+        let Some(client) = self.client.filter(|_| queue.name != STATE_STREAM) else { return Ok(None) };
+        let moved = queue.state.as_ref().and_then(|file| positions::move_all(&self.intact(file)?, 0));
+        Ok(moved.filter(|(_, count)| *count > 0).map(|_| bounds(client, queue)).transpose()?)
     }
 
     fn send(&self, client: &Client, queue: &SavedQueue, bytes: impl Read) -> Result<Restored, ClientError> {
@@ -272,6 +306,10 @@ impl Restore<'_> {
         let from = [("cluster", self.number.to_string()), ("queue", queue.id.to_string())];
         client.post_stream(&path, &from.each_ref().map(|(key, value)| (*key, value.as_str())), bytes)
     }
+}
+
+fn bounds(client: &Client, queue: &SavedQueue) -> Result<Bounds, ClientError> {
+    client.get(&format!("/api/stream/{}/{}/offsets", encode(&queue.vhost), encode(&queue.name)), &[])
 }
 
 /// Reads a queue's intact messages as request bodies. Each body ends at the first file boundary after

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The argument of a binding that makes its stream a partition.
 const PARTITION_ORDER: &str = "x-stream-partition-order";
@@ -81,6 +81,32 @@ pub(super) fn list_omitted(selected: &mut Value, mut all: Orders) {
     list_as_missing(selected, &all);
 }
 
+/// Binds each plain stream of the backup as partition 0 of its topic, if the topic has grown since and lacks that
+/// partition. Otherwise the super stream would hide the restored stream.
+pub(super) fn bind_first_partitions(backup: &mut Value, cluster: &Value) {
+    let (saved, existing, all) = (orders(backup), bound(cluster), orders(cluster));
+    let has_lost_first = |vhost: &str, topic: &str| {
+        let key = (vhost.to_owned(), topic.to_owned());
+        let lowest = existing.iter().find(|(place, _)| (place.0, place.1) == (vhost, topic));
+        lowest.is_some_and(|(place, _)| place.2 > 0)
+            && all.get(&key).is_some_and(|orders| orders.contains(&0))
+            && !saved.contains_key(&key)
+    };
+    let bindings: Vec<Value> = partitions(backup)
+        .into_iter()
+        .filter(|&((vhost, topic, _), stream)| topic == stream && has_lost_first(vhost, topic))
+        .map(|((vhost, ..), name)| {
+            json!({
+                "vhost": vhost, "source": name, "destination": name, "destination_type": "queue", "routing_key": "0",
+                "arguments": {PARTITION_ORDER: 0},
+            })
+        })
+        .collect();
+    if let Some(Value::Array(rows)) = backup.get_mut("bindings") {
+        rows.extend(bindings);
+    }
+}
+
 /// Describes each partition of the backup that would get another number in an existing topic.
 fn renumbered(backup: &Value, cluster: &Value) -> Vec<String> {
     let (saved, mut merged, existing) = (orders(backup), orders(cluster), bound(cluster));
@@ -129,8 +155,6 @@ pub(super) fn conflicts(backup: &Value, cluster: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn definitions(plain: &[&str], topic: &str, partitions: &[&str]) -> Value {
