@@ -56,6 +56,18 @@ impl StreamState {
         self.notes.is_empty() && self.deleted.is_empty()
     }
 
+    /// Moves all positions to this offset, and returns their number.
+    pub fn move_positions(&mut self, offset: Offset) -> usize {
+        let mut moved = 0;
+        for note in &mut self.notes {
+            if let Note::Position { position: Some(position), .. } = note {
+                position.offset = offset;
+                moved += 1;
+            }
+        }
+        moved
+    }
+
     /// Splits it into at least one part, each small enough for a request between nodes.
     #[must_use]
     pub fn split(mut self) -> Vec<Self> {
