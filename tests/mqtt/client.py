@@ -11,6 +11,10 @@ from tests.stomp.wire import Closed
 NO_LOCAL, RETAIN_AS_PUBLISHED, RETAINED_IF_NEW, RETAINED_NEVER = 4, 8, 16, 32
 
 
+class Disconnected(AssertionError):
+    """The server has ended the connection instead of replying. Only a fault justifies that."""
+
+
 class Client:
     """Keyword arguments that a method does not name are properties or arguments of the functions in `packets`."""
 
@@ -60,6 +64,8 @@ class Client:
         """The next packet that is not a message. It must have this type and identifier."""
         while (packet := self.read()).kind == Kind.PUBLISH:
             self.inbox.append(packet)
+        if packet.kind == Kind.DISCONNECT != kind:
+            raise Disconnected(f"expected {kind.name} {id}, found {packet}")
         assert (packet.kind, packet.id) == (kind, id), f"expected {kind.name} {id}, found {packet}"
         return packet
 

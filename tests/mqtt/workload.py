@@ -9,7 +9,7 @@ import time
 
 from tests.mqtt import packets
 from tests.mqtt.brokers import LOGIN
-from tests.mqtt.client import Client
+from tests.mqtt.client import Client, Disconnected
 from tests.mqtt.history import Message
 from tests.mqtt.packets import V5, Kind
 from tests.stomp.wire import Closed, Stream
@@ -17,7 +17,7 @@ from tests.stomp.wire import Closed, Stream
 PORT = 1883
 # In seconds. It is short, so that clients repeat their packets elsewhere while a faulted node still holds them.
 SILENCE = 3
-BROKEN = (Closed, OSError)
+BROKEN = (Closed, Disconnected, OSError)
 RETAINED = "retained"
 
 
