@@ -31,7 +31,7 @@ impl QueueClient {
         self.report_deadlines.extend(contended.map(|(number, _)| (*number, Moment(0))));
     }
 
-    /// The claim gives a new leader the shares, which it may use at once. They cannot be reassigned before it reports.
+    /// The claim gives a new leader the shares, which it may use immediately. They stay assigned until it reports.
     pub(super) fn await_reports(&mut self, now: Moment) {
         self.report_deadlines.values_mut().for_each(|deadline| *deadline = now.plus_micros(REPORT_TIMEOUT));
     }

@@ -32,7 +32,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
     /// Classic and quorum queues in two virtual hosts, a queue that is purged, deleted and declared again, and one that
-    /// is bound anew for every batch.
+    /// gets a new binding for every batch.
     Queues,
     /// Queues that keep a backlog of small or large messages until the faults have ended.
     Idle,
