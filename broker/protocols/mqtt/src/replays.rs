@@ -76,7 +76,7 @@ enum Current {
 pub(crate) struct Replays {
     pending: VecDeque<(Replay, Preserved)>,
     current: Current,
-    /// What [`Self::preserve`] has cost since no replay was pending.
+    /// The accumulated cost of [`Self::preserve`] for the pending replays.
     preserving_cost: usize,
 }
 

@@ -15,7 +15,7 @@ use crate::fault::Fault;
 use crate::headers;
 use crate::subscriptions::{AckMode, consumer_tag};
 
-/// How often a `SUBSCRIBE` starts again because its queue was deleted. A subscriber that comes and goes on a node closer to
+/// The maximum number of restarts of a `SUBSCRIBE` whose queue was deleted. A short-lived subscriber on a node closer to
 /// the queue can win that race several times in a row.
 const MAX_RESTARTS: u8 = 32;
 
