@@ -12,7 +12,7 @@ pub enum ClusterError {
     #[error("{0} is running without some protocols: stop it with `warren cluster down`, and repeat the command")]
     RunningWithoutProtocols(String),
     /// The directory has no cluster.
-    #[error("no cluster in {}: node-1/config.toml is missing", .0.display())]
+    #[error("no cluster in {}: it has no node-N/config.toml", .0.display())]
     NoCluster(PathBuf),
     /// An option contradicts the existing cluster.
     #[error(

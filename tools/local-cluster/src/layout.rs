@@ -1,7 +1,9 @@
 //! The directory of a cluster on this machine. It has `node-i/` with `config.toml`, `pid`, `log` and
 //! `data/` for each node, the cluster's `secret`, and `policy.toml` if there is a policy file.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item, Table, value};
@@ -10,6 +12,7 @@ use warren_http_client::Target;
 
 use super::ClusterError;
 use super::ports::Ports;
+use super::template::{self, Template};
 
 /// All nodes of clusters on this machine listen on the loopback address.
 pub(super) const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -21,6 +24,8 @@ pub struct Layout {
     pub directory: PathBuf,
     /// The nodes, ordered by number.
     pub nodes: Vec<Node>,
+    /// The nodes that the cluster has removed. They are neither started nor counted.
+    pub removed: Vec<Node>,
 }
 
 /// A node of the cluster.
@@ -28,6 +33,8 @@ pub struct Layout {
 pub struct Node {
     /// The name of the node's directory, such as `node-1`.
     pub name: String,
+    /// The number in its name.
+    pub number: usize,
     /// The node's directory.
     pub directory: PathBuf,
     /// The node's configuration.
@@ -37,7 +44,7 @@ pub struct Node {
 /// Options for new nodes.
 #[derive(Debug)]
 pub struct Options<'a> {
-    /// The number of nodes; by default the existing ones, or three.
+    /// The number of nodes, without the removed ones; by default the existing ones, or three.
     pub nodes: Option<usize>,
     /// The first node's AMQP port; 0 picks free ports.
     pub amqp_port: Option<u16>,
@@ -94,8 +101,16 @@ impl Node {
         }
     }
 
-    pub(super) fn read(directory: PathBuf) -> Result<Self, ClusterError> {
-        let name = directory.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
+    /// The configuration file, for editing.
+    pub(super) fn document(&self) -> Result<DocumentMut, ClusterError> {
+        let path = self.config_file();
+        let text = std::fs::read_to_string(&path).map_err(ClusterError::file("read", &path))?;
+        text.parse().map_err(std::io::Error::other::<toml_edit::TomlError>).map_err(ClusterError::file("parse", &path))
+    }
+
+    pub(super) fn read(cluster: &Path, number: usize) -> Result<Self, ClusterError> {
+        let name = format!("node-{number}");
+        let directory = cluster.join(&name);
         let read = || -> Result<Config, ConfigError> {
             let mut config = load(Some(&directory.join("config.toml")), [], &[])?;
             // Commands log in to the nodes as this user.
@@ -103,7 +118,7 @@ impl Node {
             Ok(config)
         };
         match read() {
-            Ok(config) => Ok(Self { name, directory, config }),
+            Ok(config) => Ok(Self { name, number, directory, config }),
             Err(error) => Err(ClusterError::Config { node: name, error }),
         }
     }
@@ -116,7 +131,7 @@ impl Layout {
     /// There are none, or a configuration is invalid.
     pub fn open(directory: &Path) -> Result<Self, ClusterError> {
         let layout = Self::find(directory)?;
-        if layout.nodes.is_empty() {
+        if layout.nodes.is_empty() && layout.removed.is_empty() {
             return Err(ClusterError::NoCluster(directory.to_owned()));
         }
         Ok(layout)
@@ -139,15 +154,50 @@ impl Layout {
     }
 
     fn find(directory: &Path) -> Result<Self, ClusterError> {
-        let mut nodes = Vec::new();
-        for number in 1.. {
-            let node = directory.join(format!("node-{number}"));
-            if !node.join("config.toml").is_file() {
-                break;
-            }
-            nodes.push(Node::read(node)?);
+        // The numbers have gaps if the directory of a removed node was deleted.
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        let number = |entry: std::fs::DirEntry| entry.file_name().to_str()?.strip_prefix("node-")?.parse().ok();
+        let is_node = |number: &usize| *number > 0 && directory.join(format!("node-{number}/config.toml")).is_file();
+        let numbers: BTreeSet<usize> = entries.filter_map(number).filter(is_node).collect();
+        let all = numbers.into_iter().map(|number| Node::read(directory, number)).collect::<Result<Vec<_>, _>>()?;
+        let (removed, nodes) = all.into_iter().partition(Node::is_removed);
+        Ok(Self { directory: directory.to_owned(), nodes, removed })
+    }
+
+    /// The highest number of any node; 0 if there is none.
+    #[must_use]
+    pub fn last_number(&self) -> usize {
+        self.nodes.iter().chain(&self.removed).map(|node| node.number).max().unwrap_or(0)
+    }
+
+    /// Deletes the nodes with a number above `last` that were never started, so that a failed command can be repeated
+    /// with other options. Such a node has nothing but its configuration file.
+    pub fn discard_unstarted(&mut self, last: usize) {
+        let is_unstarted = |node: &mut Node| node.number > last && !node.log_file().exists();
+        self.nodes.extract_if(.., is_unstarted).for_each(|node| discard(&node.directory));
+    }
+
+    /// Describes the options that differ from the existing nodes, for which they have no effect.
+    #[must_use]
+    pub fn unapplied(&self, options: &Options<'_>) -> Vec<String> {
+        let files: Vec<DocumentMut> = self.nodes.iter().filter_map(|node| node.document().ok()).collect();
+        let is_set = |key: &str, text: &str| {
+            let (section, key) = split_key(key);
+            let wanted = parse_value(text).to_string();
+            files
+                .iter()
+                .filter_map(|file| template::option(file, section, key))
+                .any(|it| it.to_string().trim() == wanted)
+        };
+        let settings = options.settings.iter().filter(|(key, text)| !is_set(key, text));
+        let mut notes: Vec<String> = settings
+            .map(|(key, _)| format!("--set {key} applies only to new nodes: edit config.toml of the existing ones"))
+            .collect();
+        let copy = self.policy_file();
+        if options.policy.is_some_and(|policy| std::fs::read(policy).ok() != std::fs::read(&copy).ok()) {
+            notes.push("--policy applies only to a new cluster: use `warren policy apply`".to_owned());
         }
-        Ok(Self { directory: directory.to_owned(), nodes })
+        notes
     }
 
     /// Refuses options that contradict existing nodes, since those are never changed.
@@ -160,7 +210,8 @@ impl Layout {
             (options.amqp_port, first.config.amqp.listen, "--amqp-port"),
             (options.http_port, first.config.http.listen, "--http-port"),
         ] {
-            if let Some(port) = port.filter(|port| *port != 0 && *port != listen.port()) {
+            let first_port = usize::from(listen.port()).checked_sub(first.number - 1);
+            if let Some(port) = port.filter(|port| *port != 0 && Some(usize::from(*port)) != first_port) {
                 return differs(format!("first node listens on {listen}"), format!("{option} {port}"));
             }
         }
@@ -172,75 +223,88 @@ impl Layout {
         }
     }
 
-    /// Adds nodes until there are `count`. Their seeds are all nodes, old and new.
+    /// Adds nodes until there are `count`; on an error, it adds none.
     fn add_nodes(&mut self, count: usize, options: &Options<'_>) -> Result<(), ClusterError> {
-        let first = self.nodes.len();
+        let last = self.last_number();
+        self.write_nodes(last + 1..=last + count - self.nodes.len(), options)
+            .inspect_err(|_| self.discard_unstarted(last))
+    }
+
+    /// Creates nodes with the options and listeners of the existing ones. Their seeds are all nodes, old and new.
+    fn write_nodes(&mut self, numbers: RangeInclusive<usize>, options: &Options<'_>) -> Result<(), ClusterError> {
+        let is_new = self.nodes.is_empty();
+        let count = self.nodes.len() + numbers.clone().count();
         // A cluster that was created without a secret stays without one.
         let secret_file = self.directory.join(SECRET);
-        if first == 0 && !secret_file.exists() {
+        if is_new && !secret_file.exists() {
             let secret = warren_trust::draw().map_err(ClusterError::Secret)?;
             warren_trust::write_secret(&secret_file, &secret, &self.directory)
                 .map_err(ClusterError::file("write", &secret_file))?;
         }
-        let mut ports = Ports::new(&self.nodes)?;
-        let mut listens = Vec::new();
-        for index in first..count {
-            let amqp = self.port(index, options.amqp_port, AMQP_PORT, &mut ports, |config| config.amqp.listen)?;
-            let http = self.port(index, options.http_port, HTTP_PORT, &mut ports, |config| config.http.listen)?;
-            listens.push((amqp, http, ports.free()?, ports.free()?));
-        }
-        let mut seeds: Vec<String> = self.nodes.iter().map(|node| node.config.membership.listen.to_string()).collect();
-        seeds.extend(listens.iter().map(|listen| listen.3.to_string()));
+        let mut ports = Ports::new(self.nodes.iter().chain(&self.removed))?;
+        let mut template = Template::of(&self.nodes)?;
+        let (shared, inherited) = (template.shared(), template.listeners());
+        let memberships = numbers.clone().map(|_| ports.free()).collect::<Result<Vec<_>, _>>()?;
+        let seeds = self.nodes.iter().map(|node| node.config.membership.listen).chain(memberships.iter().copied());
+        let seeds: toml_edit::Array = seeds.map(|seed| seed.to_string()).collect();
         let expected = self.nodes.first().map_or(count, |node| node.config.cluster.size());
         // More threads than cores only wake each other.
         let threads = std::thread::available_parallelism().map_or(1, usize::from).div_ceil(count).min(256);
-        // A node with another cluster name could not join.
-        let cluster = self.nodes.first().map(|node| node.config.cluster.name.clone());
-        if let Some(policy) = options.policy {
-            let copy = self.policy_file();
-            if !copy.exists() {
-                std::fs::copy(policy, &copy).map_err(ClusterError::file("copy the policy file", policy))?;
-            }
+        let policy_copy = self.policy_file();
+        if let Some(policy) = options.policy.filter(|_| is_new || !policy_copy.exists()) {
+            // The source may be the copy itself.
+            let text = std::fs::read(policy).map_err(ClusterError::file("copy the policy file", policy))?;
+            std::fs::write(&policy_copy, text).map_err(ClusterError::file("write", &policy_copy))?;
         }
-        for (index, (amqp, http, peer, membership)) in (first..count).zip(listens) {
-            let name = format!("node-{}", index + 1);
-            let directory = self.directory.join(&name);
-            let mut file = DocumentMut::new();
+        for (number, membership) in numbers.clone().zip(memberships) {
+            let name = format!("node-{number}");
+            let mut file = shared.clone();
             set_option(&mut file, "node.name", value(&name));
             set_option(&mut file, "node.data", value("data"));
             set_option(&mut file, "node.pid-file", value("pid"));
-            set_option(&mut file, "node.threads", value(i64::try_from(threads).unwrap_or(1)));
-            set_option(&mut file, "amqp.listen", value(amqp.to_string()));
-            set_option(&mut file, "peer.listen", value(peer.to_string()));
-            set_option(&mut file, "membership.listen", value(membership.to_string()));
-            set_option(&mut file, "http.listen", value(http.to_string()));
-            set_option(&mut file, "http.drills", value(".."));
-            set_option(&mut file, "cluster.seeds", value(seeds.iter().collect::<toml_edit::Array>()));
-            set_option(&mut file, "cluster.expected-size", value(i64::try_from(expected).unwrap_or(i64::MAX)));
-            if let Some(cluster) = &cluster {
-                set_option(&mut file, "cluster.name", value(cluster));
-            }
-            if secret_file.exists() {
+            if is_new {
+                set_option(&mut file, "node.threads", value(i64::try_from(threads).unwrap_or(1)));
+                for (key, first) in [
+                    ("amqp.listen", options.amqp_port.unwrap_or(AMQP_PORT)),
+                    ("http.listen", options.http_port.unwrap_or(HTTP_PORT)),
+                ] {
+                    set_option(&mut file, key, value(nth_address(first, number - 1, &mut ports)?.to_string()));
+                }
+                set_option(&mut file, "http.drills", value(".."));
                 set_option(&mut file, "cluster.secret-file", value(format!("../{SECRET}")));
             }
-            if self.policy_file().exists() {
+            // Port 0 lets each node pick its own port.
+            for (section, key, address) in inherited.iter().filter(|(.., address)| address.port() != 0) {
+                let asked = if section == "http" { options.http_port } else { options.amqp_port };
+                let next = if asked == Some(0) { None } else { template.next_port((section, key), number, &mut ports) };
+                let port = next.map_or_else(|| ports.free().map(|free| free.port()), Ok)?;
+                let address = SocketAddr::new(address.ip(), port);
+                set_option(&mut file, &format!("{section}.{key}"), value(address.to_string()));
+            }
+            set_option(&mut file, "peer.listen", value(ports.free()?.to_string()));
+            set_option(&mut file, "membership.listen", value(membership.to_string()));
+            set_option(&mut file, "cluster.seeds", value(seeds.clone()));
+            set_option(&mut file, "cluster.expected-size", value(i64::try_from(expected).unwrap_or(i64::MAX)));
+            if policy_copy.exists() && template::option(&file, "policy", "file").is_none() {
                 set_option(&mut file, "policy.file", value("../policy.toml"));
             }
-            if options.witness && index + 1 == count {
+            if options.witness && number == *numbers.end() {
                 set_option(&mut file, "node.votes-only", value(true));
             }
             for (key, text) in options.settings {
-                let parsed = text.parse::<toml_edit::Value>().unwrap_or_else(|_| text.as_str().into());
-                set_option(&mut file, key, Item::Value(parsed));
+                set_option(&mut file, key, Item::Value(parse_value(text)));
             }
             let text = format!(
                 "# {name} of a local cluster. `warren cluster up` wrote this file, and changes it\n# only to add \
                  listeners for --all-protocols. See deploy/warren.toml for all options.\n{file}"
             );
+            let directory = self.directory.join(&name);
             std::fs::create_dir_all(&directory).map_err(ClusterError::file("create the directory", &directory))?;
             let path = directory.join("config.toml");
             std::fs::write(&path, text).map_err(ClusterError::file("write", &path))?;
-            self.nodes.push(Node::read(directory)?);
+            // An invalid file would make every later command on this cluster fail.
+            self.nodes.push(Node::read(&self.directory, number).inspect_err(|_| discard(&directory))?);
+            template.push(number, file);
         }
         Ok(())
     }
@@ -248,31 +312,35 @@ impl Layout {
     fn policy_file(&self) -> PathBuf {
         self.directory.join("policy.toml")
     }
+}
 
-    /// The address of a new node's listener. Its port is the first node's port plus `index`, or any
-    /// free one if 0 is asked for.
-    fn port(
-        &self,
-        index: usize,
-        asked: Option<u16>,
-        default: u16,
-        ports: &mut Ports,
-        of: impl Fn(&Config) -> SocketAddr,
-    ) -> Result<SocketAddr, ClusterError> {
-        let first = match (asked, self.nodes.first()) {
-            (Some(0), _) => return ports.free(),
-            (Some(port), _) => port,
-            (None, Some(node)) => of(&node.config).port(),
-            (None, None) => default,
-        };
-        let port = u16::try_from(index).ok().and_then(|index| first.checked_add(index));
-        port.map(|port| SocketAddr::new(HOST, port)).ok_or(ClusterError::PortRange { first, nodes: index })
+/// The address `index` ports after `first`, or a free one if `first` is 0.
+fn nth_address(first: u16, index: usize, ports: &mut Ports) -> Result<SocketAddr, ClusterError> {
+    if first == 0 {
+        return ports.free();
     }
+    let port = u16::try_from(index).ok().and_then(|index| first.checked_add(index));
+    port.map(|port| SocketAddr::new(HOST, port)).ok_or(ClusterError::PortRange { first, nodes: index })
+}
+
+/// Deletes a node's configuration file, and its directory if that is then empty.
+fn discard(directory: &Path) {
+    // The caller is already reporting an error.
+    let _ = std::fs::remove_file(directory.join("config.toml")).and_then(|()| std::fs::remove_dir(directory));
+}
+
+fn split_key(key: &str) -> (&str, &str) {
+    key.split_once('.').unwrap_or(("node", key))
+}
+
+/// Text that is not a TOML value is a string.
+fn parse_value(text: &str) -> toml_edit::Value {
+    text.parse().unwrap_or_else(|_| text.into())
 }
 
 /// Sets `section.key`; each section is a table.
 pub fn set_option(file: &mut DocumentMut, key: &str, item: Item) {
-    let (section, key) = key.split_once('.').unwrap_or(("node", key));
+    let (section, key) = split_key(key);
     let table = file.entry(section).or_insert_with(|| Item::Table(Table::new()));
     if let Some(table) = table.as_table_like_mut() {
         table.insert(key, item);
@@ -300,7 +368,7 @@ mod tests {
             assert_eq!(node.config.cluster.size(), 3);
             assert_eq!(node.config.node.data, layout.directory.join(format!("node-{}/data", index + 1)));
         }
-        let all: std::collections::BTreeSet<_> = layout
+        let all: BTreeSet<_> = layout
             .nodes
             .iter()
             .flat_map(|n| [n.config.http.listen, n.config.peer.listen, n.config.membership.listen])
@@ -321,6 +389,35 @@ mod tests {
         assert_eq!(grown.nodes[0].config, made.nodes[0].config);
         assert_eq!(grown.nodes[1].config.cluster.seeds[0], made.nodes[0].config.membership.listen.to_string());
         assert_eq!((grown.nodes[1].config.cluster.size(), grown.nodes[1].config.cluster.name.as_str()), (1, "mine"));
+    }
+
+    #[test]
+    fn a_new_node_inherits_options_and_listeners_but_not_those_of_one_node() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = [("cluster.lease", "1s"), ("stream.advertised-port", "7"), ("node.zone", "a")];
+        let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let first = Options { settings: &settings, witness: true, ..options(Some(2), Some(0)) };
+        Layout::open_or_create(directory.path(), &first).unwrap().enable_all_protocols(false).unwrap();
+        let grow = Options { http_port: None, ..options(Some(5), None) };
+        let grown = Layout::open_or_create(directory.path(), &grow).unwrap();
+        let new = &grown.nodes[4].config;
+        assert_eq!((new.cluster.lease.to_string().as_str(), new.node.zone.as_str()), ("1s", "a"));
+        assert!(new.kafka.auto_create_topics && !new.node.votes_only && new.stream.advertised_port.is_none());
+        let uris: Vec<String> = grown.nodes.iter().flat_map(Node::uris).map(|(_, uri)| uri).collect();
+        let ports: BTreeSet<_> = uris.iter().map(|uri| uri.trim_end_matches("/ws").rsplit(':').next()).collect();
+        assert_eq!(ports.len(), 5 * grown.nodes[0].uris().len(), "{uris:?}");
+        assert!(!std::fs::read_to_string(grown.nodes[4].config_file()).unwrap().contains("node-1"));
+    }
+
+    #[test]
+    fn an_invalid_setting_leaves_no_node_behind() {
+        let directory = tempfile::tempdir().unwrap();
+        Layout::open_or_create(directory.path(), &options(Some(1), Some(0))).unwrap();
+        let settings = [("cluster.lease".to_owned(), "soon".to_owned())];
+        let grow = Options { settings: &settings, ..options(Some(3), Some(0)) };
+        assert!(Layout::open_or_create(directory.path(), &grow).is_err());
+        let layout = Layout::open(directory.path()).unwrap();
+        assert_eq!((layout.nodes.len(), layout.unapplied(&grow).len()), (1, 1));
     }
 
     #[test]

@@ -6,12 +6,14 @@
 mod error;
 mod interrupts;
 mod layout;
+mod members;
 mod ports;
 pub mod process;
 mod protocols;
 mod startup;
+mod template;
 
 pub use error::ClusterError;
 pub use interrupts::Interrupts;
 pub use layout::{Layout, Node, Options, set_option};
-pub use startup::{Started, start};
+pub use startup::{STOP_TIMEOUT, Started, start};

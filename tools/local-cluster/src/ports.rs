@@ -35,7 +35,7 @@ fn parse_range(text: &str) -> Option<Range<u16>> {
 impl Ports {
     /// Starts at a block that depends on the process, so that clusters that are made at the same
     /// time do not choose the same ports.
-    pub(super) fn new(nodes: &[Node]) -> Result<Self, ClusterError> {
+    pub(super) fn new<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Result<Self, ClusterError> {
         let range = match std::env::var_os(RANGE_VARIABLE).map(|text| text.to_string_lossy().into_owned()) {
             Some(text) => parse_range(&text).ok_or(ClusterError::InvalidPortRange(text))?,
             None => DEFAULT_RANGE,
@@ -43,7 +43,7 @@ impl Ports {
         let blocks = u32::from((range.end - range.start) / BLOCK);
         let block = std::process::id().wrapping_mul(0x9E37_79B1) % blocks;
         let given = nodes
-            .iter()
+            .into_iter()
             .flat_map(|node| {
                 let config = &node.config;
                 let optional = PROTOCOLS.iter().filter_map(|protocol| (protocol.listen)(config));
@@ -93,15 +93,15 @@ mod tests {
     #[test]
     fn a_preferred_port_that_is_in_use_is_not_taken() {
         let running = TcpListener::bind((HOST, 0)).unwrap();
-        assert_eq!(Ports::new(&[]).unwrap().take(running.local_addr().unwrap().port()), None);
+        assert_eq!(Ports::new([]).unwrap().take(running.local_addr().unwrap().port()), None);
     }
 
     #[test]
     fn a_block_with_a_used_port_is_skipped() {
-        let mut ports = Ports::new(&[]).unwrap();
+        let mut ports = Ports::new([]).unwrap();
         let first = ports.free().unwrap();
         let _running = TcpListener::bind(first).unwrap();
-        let mut others = Ports::new(&[]).unwrap();
+        let mut others = Ports::new([]).unwrap();
         for _ in 0..BLOCK {
             assert_ne!(others.free().unwrap().port() / BLOCK, first.port() / BLOCK);
         }

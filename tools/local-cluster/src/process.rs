@@ -124,8 +124,12 @@ fn holds_files(stat: &str, threads: usize) -> bool {
 ///
 /// # Errors
 /// A signal cannot be sent.
-pub fn stop(nodes: &[Node], timeout: Duration, force: &dyn Fn() -> bool) -> Result<Vec<(String, End)>, ClusterError> {
-    let mut left: Vec<(&Node, Pid)> = nodes.iter().filter_map(|node| Some((node, running(node)?))).collect();
+pub fn stop<'a>(
+    nodes: impl IntoIterator<Item = &'a Node>,
+    timeout: Duration,
+    force: &dyn Fn() -> bool,
+) -> Result<Vec<(String, End)>, ClusterError> {
+    let mut left: Vec<(&Node, Pid)> = nodes.into_iter().filter_map(|node| Some((node, running(node)?))).collect();
     for (_, pid) in &left {
         signal(*pid, Signal::TERM, "stop")?;
     }

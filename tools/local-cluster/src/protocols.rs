@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use toml_edit::{DocumentMut, Item, Value, value};
+use toml_edit::{Item, Value, value};
 use warren_config::{Config, UserConfig};
 
 use super::layout::{Layout, Node, set_option};
@@ -83,14 +83,12 @@ impl Layout {
         {
             return Err(ClusterError::RunningWithoutProtocols(node.name.clone()));
         }
-        let mut ports = Ports::new(&self.nodes)?;
-        for (index, node) in (0..).zip(&mut self.nodes).filter(|(_, node)| !missing(node).is_empty()) {
-            let path = node.config_file();
-            let text = std::fs::read_to_string(&path).map_err(ClusterError::file("read", &path))?;
-            let parsed = text.parse::<DocumentMut>().map_err(std::io::Error::other);
-            let mut file = parsed.map_err(ClusterError::file("parse", &path))?;
+        let mut ports = Ports::new(self.nodes.iter().chain(&self.removed))?;
+        for node in self.nodes.iter_mut().filter(|node| !missing(node).is_empty()) {
+            let (path, mut file) = (node.config_file(), node.document()?);
+            let offset = u16::try_from(node.number - 1).ok().filter(|_| usual_ports);
             for Protocol { section, usual_port, options, .. } in missing(node) {
-                let usual = usual_ports.then(|| ports.take(usual_port + index)).flatten();
+                let usual = offset.and_then(|offset| ports.take(usual_port.checked_add(offset)?));
                 let listen = usual.map_or_else(|| ports.free(), Ok)?;
                 set_option(&mut file, &format!("{section}.listen"), value(listen.to_string()));
                 for (key, text) in *options {
@@ -100,7 +98,7 @@ impl Layout {
                 }
             }
             std::fs::write(&path, file.to_string()).map_err(ClusterError::file("write", &path))?;
-            *node = Node::read(node.directory.clone())?;
+            *node = Node::read(&self.directory, node.number)?;
         }
         Ok(())
     }

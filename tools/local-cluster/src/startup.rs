@@ -6,11 +6,16 @@ use std::time::{Duration, Instant};
 use warren_config::Period;
 use warren_http_client::model::ErrorBody;
 
+use crate::members::Marker;
 use crate::process::{self, POLL_INTERVAL};
 use crate::{ClusterError, Interrupts, Layout, Node};
 
 /// How long a killed process may take to release its ports.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long nodes may take to stop before they are killed.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The words with which a node of any release exits if the cluster has retired its data directory.
+const RETIRED: &str = "empty it to join again";
 
 /// The processes that [`start`] spawned, with their nodes' names. Dropping this leaves them running.
 #[derive(Debug)]
@@ -37,14 +42,34 @@ impl Started {
     }
 }
 
-/// Starts the stopped nodes and waits until all are ready. Returns `None` if interrupted. Nodes keep
-/// running in every case.
+/// Starts the stopped nodes and waits until all are ready. A node that turns out to be removed from the cluster moves
+/// to [`Layout::removed`]. Returns `None` if interrupted.
+///
+/// After an error or an interrupt, the nodes that this call started are stopped again. All others keep running.
 ///
 /// # Errors
 /// A port is in use, a node exits, or `timeout` passes.
-pub fn start(layout: &Layout, timeout: Period, interrupts: &Interrupts) -> Result<Option<Started>, ClusterError> {
+pub fn start(layout: &mut Layout, timeout: Period, interrupts: &Interrupts) -> Result<Option<Started>, ClusterError> {
     let mut started = Vec::new();
-    start_stopped(layout, &mut started)?;
+    let result = await_ready(layout, &mut started, timeout, interrupts);
+    if let Ok(true) = result {
+        layout.removed.extend(layout.nodes.extract_if(.., |node| node.is_removed()));
+        started.retain(|(name, _)| layout.nodes.iter().any(|node| node.name == *name));
+        return Ok(Some(Started(started)));
+    }
+    let own = layout.nodes.iter().filter(|node| started.iter().any(|(name, _)| *name == node.name));
+    process::stop(own, STOP_TIMEOUT, &|| interrupts.count() > 1)?;
+    result.map(|_| None)
+}
+
+/// Returns `false` if interrupted.
+fn await_ready(
+    layout: &Layout,
+    started: &mut Vec<(String, Child)>,
+    timeout: Period,
+    interrupts: &Interrupts,
+) -> Result<bool, ClusterError> {
+    start_stopped(layout, started)?;
     let agent = ureq::Agent::config_builder()
         .http_status_as_error(false)
         .timeout_global(Some(Duration::from_secs(2)))
@@ -53,15 +78,25 @@ pub fn start(layout: &Layout, timeout: Period, interrupts: &Interrupts) -> Resul
     let deadline = Instant::now() + timeout.get();
     let mut waiting: Vec<&Node> = layout.nodes.iter().collect();
     let mut last_reason = String::new();
+    let mut retired = Vec::new();
     while interrupts.count() == 0 {
-        for (name, child) in &mut started {
-            if let (Ok(Some(status)), Some(node)) = (child.try_wait(), layout.nodes.iter().find(|n| n.name == *name)) {
-                let (log, tail) = (node.log_file(), process::log_tail(node, 10));
-                return Err(ClusterError::Exited { node: name.clone(), how: status.to_string(), log, tail });
+        for (name, child) in started.iter_mut() {
+            let Ok(Some(status)) = child.try_wait() else { continue };
+            let Some(node) = layout.nodes.iter().find(|node| node.name == *name) else { continue };
+            if retired.iter().any(|(known, _): &(&Node, _)| known.name == *name) {
+                continue;
             }
+            let (log, tail) = (node.log_file(), process::log_tail(node, 10));
+            let is_retired = tail.lines().next_back().is_some_and(|line| line.contains(RETIRED));
+            let error = ClusterError::Exited { node: name.clone(), how: status.to_string(), log, tail };
+            if !is_retired {
+                return Err(error);
+            }
+            waiting.retain(|node| node.name != *name);
+            retired.push((node, error));
         }
         // A node that was just killed seems to run for a moment, so this is checked again.
-        start_stopped(layout, &mut started)?;
+        start_stopped(layout, started)?;
         waiting.retain(|node| match why_not_ready(&agent, node) {
             None => false,
             Some(reason) => {
@@ -70,14 +105,27 @@ pub fn start(layout: &Layout, timeout: Period, interrupts: &Interrupts) -> Resul
             }
         });
         if waiting.is_empty() {
-            return Ok(Some(Started(started)));
+            return record_members(layout, retired).map(|()| true);
         }
         if Instant::now() > deadline {
             return Err(ClusterError::Timeout { waited: timeout, what: last_reason });
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    Ok(None)
+    Ok(false)
+}
+
+/// Updates the markers once all nodes are ready, except those that exited with a retired data directory.
+fn record_members(layout: &Layout, retired: Vec<(&Node, ClusterError)>) -> Result<(), ClusterError> {
+    let members = layout.members(&retired.iter().map(|(node, _)| *node).collect::<Vec<_>>()).unwrap_or_default();
+    for (node, error) in retired {
+        // The node is still a member, with another data directory.
+        if members.contains(&node.config.node.name) {
+            return Err(error);
+        }
+        node.mark(Marker::Removed, true)?;
+    }
+    layout.nodes.iter().try_for_each(|node| node.mark(Marker::Joining, false))
 }
 
 /// Starts the nodes that do not run, except those that this command has started before.
@@ -89,6 +137,10 @@ fn start_stopped(layout: &Layout, started: &mut Vec<(String, Child)>) -> Result<
         check_ports(node)?;
     }
     for node in stopped {
+        if !node.has_data() {
+            node.mark(Marker::Joining, true)?;
+            node.mark(Marker::Removed, false)?;
+        }
         started.push((node.name.clone(), process::start(node)?));
     }
     Ok(())

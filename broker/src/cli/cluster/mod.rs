@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_config::Period;
-use warren_local_cluster::{Layout, process};
+use warren_local_cluster::{Layout, Node, process};
 
 use super::{CliError, output};
 
@@ -51,8 +51,14 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, CliError> {
     }
 }
 
+/// Explains why a node is left out.
+fn note_removed(node: &Node) -> String {
+    format!("{} was removed from the cluster; its files are still in {}", node.name, node.directory.display())
+}
+
 fn down(args: &DownArgs) -> Result<ExitCode, CliError> {
-    let layout = Layout::open(&args.data)?;
+    // This is the last chance to learn of removed nodes before the next start. Stopping does not depend on it.
+    let layout = Layout::inspect(&args.data).or_else(|_| Layout::open(&args.data))?;
     let stopped = process::stop(&layout.nodes, args.timeout.get(), &|| false)?;
     for node in &layout.nodes {
         let ended = stopped.iter().find(|(name, _)| *name == node.name);

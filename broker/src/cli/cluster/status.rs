@@ -7,7 +7,7 @@ use serde::Serialize;
 use warren_http_client::model::ClusterView;
 use warren_local_cluster::{Layout, process};
 
-use super::{CliError, output};
+use super::{CliError, note_removed, output};
 use crate::cli::client::Client;
 use crate::cli::status::show;
 
@@ -23,6 +23,8 @@ pub(super) struct Args {
 #[derive(Serialize)]
 struct Found {
     processes: Vec<Process>,
+    /// The names of the nodes that the cluster has removed.
+    removed: Vec<String>,
     cluster: Option<ClusterView>,
 }
 
@@ -38,7 +40,7 @@ struct Process {
 
 /// Succeeds if all nodes run.
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    let layout = Layout::open(&args.data)?;
+    let layout = Layout::inspect(&args.data)?;
     let pids: Vec<_> = layout.nodes.iter().map(process::running).collect();
     let processes = layout.nodes.iter().zip(&pids).map(|(node, pid)| Process {
         node: node.name.clone(),
@@ -47,7 +49,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         http: node.url(),
         log: node.log_file(),
     });
-    let mut found = Found { processes: processes.collect(), cluster: None };
+    let removed = layout.removed.iter().map(|node| node.name.clone()).collect();
+    let mut found = Found { processes: processes.collect(), removed, cluster: None };
     if let Some((node, _)) = layout.nodes.iter().zip(&pids).find(|(_, pid)| pid.is_some()) {
         found.cluster = Some(Client::new(node.target()).get("/api/nodes", &[])?);
     }
@@ -57,6 +60,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             [process.node, pid, process.amqp, process.http, process.log.display().to_string()]
         });
         output::table(["node", "pid", "amqp", "http", "log"], rows)?;
+        layout.removed.iter().try_for_each(|node| output::say(&note_removed(node)))?;
         found.cluster.map_or(Ok(()), show)
     })?;
     Ok(if pids.iter().all(Option::is_some) { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use serde_json::json;
 use warren_config::Period;
-use warren_local_cluster::{Interrupts, Layout, Node, Options, process};
+use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, STOP_TIMEOUT, process};
 use warren_policy_file::PolicyFileError;
 use warren_replication::plural;
 
-use super::{CliError, output};
+use super::{CliError, note_removed, output};
 use crate::cli::server::parse_setting;
 
 /// What cluster to run.
@@ -21,7 +20,7 @@ pub(super) struct Args {
     /// The cluster's directory; created if it does not exist.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Number of nodes; missing nodes are added. [default: 3, or the existing nodes]
+    /// Number of nodes, without removed ones. Missing nodes are added, with the options and protocols of the others. [default: 3, or the existing nodes]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=99))]
     nodes: Option<u16>,
     /// AMQP port of the first node; the other nodes use the following ports. 0 picks free ports. [default: 5672]
@@ -49,9 +48,6 @@ pub(super) struct Args {
     timeout: Period,
 }
 
-/// How long nodes may take to stop before they are killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     // A node only logs an invalid policy file, and would run without the policies. An empty file has none
     // to lose, and scripts pass one for a cluster without policies.
@@ -60,24 +56,32 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Some(Err(error)) => return Err(error.into()),
     }
     let interrupts = Interrupts::watch().map_err(CliError::signals)?;
-    let mut layout = Layout::open_or_create(
-        &args.data,
-        &Options {
-            nodes: args.nodes.map(usize::from),
-            amqp_port: args.amqp_port,
-            http_port: args.http_port,
-            policy: args.policy.as_deref(),
-            settings: &args.set,
-            witness: false,
-        },
-    )?;
-    if args.all_protocols {
-        layout.enable_all_protocols(args.amqp_port != Some(0))?;
+    let last = match Layout::inspect(&args.data) {
+        Err(ClusterError::NoCluster(_)) => 0,
+        layout => layout?.last_number(),
+    };
+    let options = Options {
+        nodes: args.nodes.map(usize::from),
+        amqp_port: args.amqp_port,
+        http_port: args.http_port,
+        policy: args.policy.as_deref(),
+        settings: &args.set,
+        witness: false,
+    };
+    let mut layout = Layout::open_or_create(&args.data, &options)?;
+    if layout.last_number() == last {
+        layout.unapplied(&options).iter().for_each(|note| output::complain(&format!("warning: {note}")));
     }
-    let started = match warren_local_cluster::start(&layout, args.timeout, &interrupts) {
+    let mut start = || {
+        if args.all_protocols {
+            layout.enable_all_protocols(args.amqp_port != Some(0))?;
+        }
+        warren_local_cluster::start(&mut layout, args.timeout, &interrupts)
+    };
+    let started = match start() {
         Ok(Some(started)) => started,
         failed => {
-            process::stop(&layout.nodes, STOP_TIMEOUT, &|| interrupts.count() > 1)?;
+            layout.discard_unstarted(last);
             failed?;
             return Ok(ExitCode::FAILURE);
         }
@@ -89,6 +93,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     started
         .supervise(&interrupts, &|name, pid, status| output::complain(&format!("{name} (pid {pid}) exited: {status}")));
     output::say("stopping…")?;
+    // Another command may have added or removed nodes in the meantime.
+    let layout = Layout::inspect(&layout.directory).unwrap_or(layout);
     let ended = process::stop(&layout.nodes, STOP_TIMEOUT, &|| interrupts.count() > 1)?;
     let clean = ended.iter().all(|(_, end)| *end == process::End::Clean);
     output::say(if clean { "all nodes have stopped" } else { "some nodes did not stop in time and were killed" })?;
@@ -104,6 +110,7 @@ fn show_addresses(layout: &Layout, detached: bool) -> Result<(), CliError> {
         let uris: Vec<String> = node.uris().into_iter().map(|(_, uri)| uri).collect();
         lines.push(format!("  {}  {}", node.name, uris.join("  ")));
     }
+    lines.extend(layout.removed.iter().map(|node| format!("  {}", note_removed(node))));
     let first = layout.nodes.first().map_or_else(String::new, Node::url);
     lines.push(format!("nodes and queues:  {program} status --node {first}"));
     lines.push(format!("                   {program} queues --node {first}"));

@@ -89,7 +89,7 @@ impl Local {
     /// # Errors
     /// The directory contains no valid cluster.
     pub fn open(drill: &Drill, directory: &Path, warn: fn(&str)) -> Result<Self, ClusterError> {
-        Ok(Self::new(Setup::of(drill)?, Layout::open(directory)?, warn))
+        Ok(Self::new(Setup::of(drill)?, Layout::inspect(directory)?, warn))
     }
 
     fn new(setup: Setup, layout: Layout, warn: fn(&str)) -> Self {

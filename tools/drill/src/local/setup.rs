@@ -85,7 +85,8 @@ impl Local {
             // Clients connect over the bridge, not over loopback.
             setup.settings.push(("users.loopback-only".to_owned(), "[]".to_owned()));
         }
-        let mut local = Self::new(setup, Layout { directory: directory.clone(), nodes: Vec::new() }, warn);
+        let mut local =
+            Self::new(setup, Layout { directory: directory.clone(), nodes: Vec::new(), removed: Vec::new() }, warn);
         (local.network, local.temporary) = (network, Some(directory));
         local.add_nodes(local.setup.nodes)?;
         local.wait_until("is ready", |node| local.view(&node.name).map(drop))?;
