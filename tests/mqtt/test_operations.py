@@ -76,7 +76,7 @@ class Operations(unittest.TestCase):
         self.assertIn("refused", node.attempt("mqtt", "get", "private", *viewer).stderr)
         self.assertIn("may not write", node.attempt("mqtt", "delete-retained", "site/#", *viewer).stderr)
         self.assertIn("invalid topic filter", node.attempt("mqtt", "delete-retained", "site#").stderr)
-        self.assertEqual(node.report("mqtt", "delete-retained", "#"), {"deleted": 3})
+        self.assertEqual(node.report("mqtt", "delete-retained", "#")["deleted"], 3)
         self.assertEqual(rows(self.nodes[2], "retained", "name"), [("$SYS/x",)])
 
     def test_a_will_needs_its_permission_when_it_is_due(self):

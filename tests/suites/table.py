@@ -150,6 +150,7 @@ TEST = [
     Suite("conformance-recorded", "Compare with the recordings of RabbitMQ 3.10 and 4.2 (OPTIONS=theme/case)", "python rabbitmqadmin",
           [python("conformance/run.py")]),
     Suite("ctl", "rabbitmqctl and its siblings, and a comparison with the recordings of RabbitMQ's", "python", [Unittest("ctl.test_*")]),
+    Suite("cli", "The warren command: local clusters, and confirmations on a terminal", "python", [Unittest("cli.test_*")]),
     Suite("manual", "The documentation's links, and the examples of README.md and docs/modes.md", "python manual",
           [LINKS, f'"$PYTHON" -m unittest discover --start-directory tests/docs {UNITTEST_FILTER} "$@"']),
     Suite("kafka", "Kafka's protocol with confluent-kafka, and a comparison with Kafka 4.1's recording", "python", [Unittest("kafka.test_*")]),

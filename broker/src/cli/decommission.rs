@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use warren_config::{Period, Size};
 use warren_http_client::model::{BalanceView, DecommissionRequest, DecommissionRow, DrainView, resolve_node};
 use warren_replication::plural;
 
 use super::client::{Client, ClientError, encode};
+use super::removal::{Consent, Item, field, rows};
 use super::{CliError, output};
 
 /// How often the progress is checked, and how often it is printed.
@@ -28,6 +30,8 @@ pub(super) struct Args {
     /// Cancel the decommissioning and undrain the nodes. Replicas that have moved stay where they are.
     #[arg(long, conflicts_with = "bandwidth")]
     cancel: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
@@ -42,6 +46,21 @@ pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
     let known = || before.nodes.iter().map(|node| node.name.as_str());
     let names: Vec<String> =
         args.names.iter().map(|name| resolve_node(known(), name).unwrap_or(name).to_owned()).collect();
+    let removal = args.consent.review(|| {
+        let mut items: Vec<Item> = names.iter().map(|name| Item::new(format!("node '{name}'"))).collect();
+        let queues = rows(client, "/api/queues")?;
+        let is_local = |row: &&Value| row["mode"] == "local" && names.iter().any(|name| name == field(row, "leader"));
+        // Clients declare such queues all the time, so the question is about all of them.
+        let local: Vec<String> = queues
+            .iter()
+            .filter(is_local)
+            .map(|row| format!("{} in {}", field(row, "name"), field(row, "vhost")))
+            .collect();
+        if !local.is_empty() {
+            items.push(Item::new("their exclusive and transient queues").detail(local.join(", ")));
+        }
+        Ok(items)
+    })?;
     let request = DecommissionRequest { nodes: names.clone(), bandwidth: args.bandwidth.map(Size::get) };
     client.post::<()>("/api/balance/decommission", &request)?;
     let (deadline, mut reported) = (Instant::now() + args.timeout.get(), None);
@@ -49,6 +68,7 @@ pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
     loop {
         let view: BalanceView = match client.get("/api/balance", &[]) {
             Err(ClientError::Unreachable { .. }) if is_emptied => {
+                removal.report()?;
                 output::say("the node that answered has stopped; run `warren status` against another node")?;
                 return Ok(ExitCode::SUCCESS);
             }
@@ -56,6 +76,9 @@ pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
         };
         let rows: Vec<&DecommissionRow> = view.decommissions.iter().filter(|row| names.contains(&row.node)).collect();
         if rows.is_empty() {
+            if view.nodes.iter().all(|node| !names.contains(&node.name)) {
+                removal.report()?;
+            }
             return conclude(&view, &names);
         }
         is_emptied = rows.iter().all(|row| row.remaining == 0);

@@ -12,7 +12,9 @@ use warren_http_client::model::{EXPORT_WARNINGS, ExportWarning, Imported, Remark
 use warren_replication::plural;
 
 use super::client::{Ask, ClientError, encode};
+use super::removal::{Consent, Item, Question};
 use super::{CliError, output};
+use crate::text;
 
 /// What to do with definitions.
 pub(super) type Args = Ask<Action>;
@@ -27,14 +29,16 @@ pub(super) enum Action {
         #[arg(long, value_name = "NAME")]
         vhost: Option<String>,
     },
-    /// Create the objects in a definitions file. Existing objects are kept. If the file has an error, nothing is
-    /// imported.
+    /// Create the objects in a definitions file. Existing users, permissions, policies and parameters of the same names
+    /// are overwritten; all other objects are kept. If the file has an error, nothing is imported.
     Import {
         #[command(flatten)]
         from: From,
         /// Skip invalid entries and import the rest.
         #[arg(long)]
         skip_mistakes: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Validate a definitions file against the cluster without importing it.
     Check {
@@ -81,9 +85,18 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             output::say(&format!("exported definitions to {}; the file contains password hashes", file.display()))?;
             Ok(ExitCode::SUCCESS)
         }
-        Action::Import { from, skip_mistakes } => {
+        Action::Import { from, skip_mistakes, consent } => {
+            let text = read(&from.file)?;
+            if consent.is_needed() {
+                Question::new("overwrite").settle(|| {
+                    let path = format!("{}?check=true", path(from.vhost.as_ref()));
+                    let trial: Imported = client.post_text(&path, text.clone())?;
+                    let is_accepted = *skip_mistakes || trial.mistakes.is_empty();
+                    Ok(trial.overwritten.into_iter().filter(|_| is_accepted).map(Item::new).collect())
+                })?;
+            }
             let path = format!("{}?skip_mistakes={skip_mistakes}", path(from.vhost.as_ref()));
-            let told: Imported = client.post_text(&path, read(&from.file)?).map_err(|error| match error {
+            let told: Imported = client.post_text(&path, text).map_err(|error| match error {
                 ClientError::Refused { status: 400, reason } => {
                     let of_file = |line| format!("{}:{line}", from.file.display());
                     CliError::Failed(reason.lines().map(of_file).collect::<Vec<_>>().join("\n"))
@@ -94,7 +107,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 0 => "no changes: all definitions already exist".to_owned(),
                 changes => format!("imported: {}", plural(changes, "change")),
             };
-            show(&from.file, told, &done)
+            show(&from.file, told, "overwrote", &done)
         }
         Action::Check { from } => {
             let path = format!("{}?check=true", path(from.vhost.as_ref()));
@@ -103,18 +116,19 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 0 => "the file is valid and can be imported".to_owned(),
                 mistakes => format!("{}: the file cannot be imported", plural(mistakes, "error")),
             };
-            show(&from.file, told, &sound)
+            show(&from.file, told, "would overwrite", &sound)
         }
     }
 }
 
 /// Shows the result for a file: one mistake per line, as compilers do.
-fn show(file: &Path, told: Imported, at_last: &str) -> Result<ExitCode, CliError> {
+fn show(file: &Path, told: Imported, verb: &str, at_last: &str) -> Result<ExitCode, CliError> {
     let code = if told.mistakes.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     output::show(told, |told| {
         told.mistakes.iter().try_for_each(|mistake| output::say(&format!("{}:{mistake}", file.display())))?;
         told.warnings.iter().for_each(|warning| output::complain(&format!("warning: {}:{warning}", file.display())));
         say_notes(&told.notes)?;
+        told.overwritten.iter().try_for_each(|name| output::say(&format!("{verb} {}", text::line(name))))?;
         output::say(at_last)
     })?;
     Ok(code)

@@ -74,6 +74,9 @@ pub enum CliError {
     /// The command failed for another reason.
     #[error("{0}")]
     Failed(String),
+    /// The user did not confirm a removal.
+    #[error("cancelled; nothing was changed")]
+    Declined,
     /// Standard output could not be written.
     #[error("cannot write the output: {0}")]
     Output(std::io::Error),

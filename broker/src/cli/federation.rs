@@ -8,6 +8,7 @@ use warren_http_client::model::LinkRow;
 use warren_links::UPSTREAM;
 
 use super::client::{Client, Target, text_or_file};
+use super::removal::Consent;
 use super::{CliError, output, parameters, shovel};
 
 /// What to do with federation.
@@ -38,6 +39,8 @@ enum Action {
         vhost: String,
         #[command(flatten)]
         target: Target,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -92,8 +95,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 upstream.name
             ))?;
         }
-        Action::Delete { name, vhost, target } => {
-            parameters::delete(target, UPSTREAM, vhost, name)?;
+        Action::Delete { name, vhost, target, consent } => {
+            parameters::delete(target, *consent, UPSTREAM, vhost, name)?;
             output::say(&format!("upstream {name} is deleted"))?;
         }
     }

@@ -7,6 +7,7 @@ use warren_http_client::model::{ConsumerGroup, GroupPartition, GroupReset, Offse
 use warren_replication::plural;
 
 use super::client::{Ask, encode};
+use super::removal::{Consent, Item};
 use super::{CliError, output, parse_time};
 
 /// The subcommands for consumer groups.
@@ -49,6 +50,8 @@ pub(super) enum Action {
         /// Delete the offsets in this stream or super stream only.
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -86,8 +89,21 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 if *dry_run { output::say("dry run: no offset was changed") } else { Ok(()) }
             })?;
         }
-        Action::Delete { group, topic } => {
+        Action::Delete { group, topic, consent } => {
+            let removal = consent.review(|| {
+                let found: ConsumerGroup = client.get(&group.path(), &[])?;
+                let is_selected = |row: &&GroupPartition| {
+                    // A stream that is down may have an offset.
+                    (row.offset.is_some() || row.end.is_none())
+                        && topic.as_ref().is_none_or(|topic| *topic == row.topic || *topic == row.stream)
+                };
+                let kind = format!("offset of group '{}' for stream", group.name);
+                let item =
+                    |row: &GroupPartition| Item::in_vhost(&kind, &row.stream, &group.vhost).detail(number(row.offset));
+                Ok(found.partitions.iter().filter(is_selected).map(item).collect())
+            })?;
             client.delete::<()>(&group.path(), topic.as_deref().map(|topic| ("topic", topic)).as_slice())?;
+            removal.report()?;
             let scope = topic.as_ref().map(|topic| format!(" in {topic}")).unwrap_or_default();
             output::say(&format!("the offsets of {}{scope} are deleted", group.name))?;
         }

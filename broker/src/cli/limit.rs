@@ -6,6 +6,7 @@ use clap::Subcommand;
 use warren_http_client::model::LimitsRow;
 
 use super::client::{Client, encode};
+use super::removal::{Consent, Item};
 use super::{CliError, output};
 
 /// What to do with the limits of one virtual host or user.
@@ -28,6 +29,8 @@ pub(super) enum Limit {
     Delete {
         /// The name of the user or virtual host.
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -50,8 +53,14 @@ impl Limit {
                     output::table(["limit", "value", "used"], rows)
                 })
             }
-            Self::Delete { name } => {
-                client.delete::<()>(&format!("{place}/{}", encode(name)), &[])?;
+            Self::Delete { name, consent } => {
+                let path = format!("{place}/{}", encode(name));
+                let removal = consent.review(|| {
+                    let limits = client.get::<Vec<LimitsRow>>(&path, &[])?.into_iter().flat_map(|row| row.value);
+                    Ok(limits.map(|(limit, value)| Item::new(format!("limit {limit} = {value} of '{name}'"))).collect())
+                })?;
+                client.delete::<()>(&path, &[])?;
+                removal.report()?;
                 output::say(&format!("{name} has no limits"))
             }
         }

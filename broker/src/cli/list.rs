@@ -9,6 +9,10 @@ use serde_json::Value;
 use super::client::{Client, Target, encode};
 use super::{CliError, output};
 
+/// The column with the name that a client gives itself, and the fields in which the protocols report that name.
+const CLIENT: &str = "client";
+const CLIENT_FIELDS: [&str; 3] = ["user_provided_name", "container_id", "client_properties.client_id"];
+
 /// What to list, and how.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -29,7 +33,7 @@ enum What {
     Connections,
     /// Channels.
     Channels,
-    /// Consumers.
+    /// Consumers of queues. `warren groups` shows Kafka and stream consumers, and `warren mqtt` all subscriptions.
     Consumers,
     /// Exchanges.
     Exchanges,
@@ -41,7 +45,9 @@ impl What {
     /// The path in the API, and the default columns.
     fn known(self) -> (&'static str, &'static [&'static str]) {
         match self {
-            Self::Connections => ("connections", &["name", "vhost", "user", "node", "state", "channels"]),
+            Self::Connections => {
+                ("connections", &["name", "vhost", "user", "node", "state", "channels", "protocol", CLIENT])
+            }
             Self::Channels => {
                 ("channels", &["name", "vhost", "user", "consumer_count", "prefetch_count", "messages_unacknowledged"])
             }
@@ -65,7 +71,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         (Some(vhost), What::Connections | What::Channels) => format!("/api/vhosts/{}/{path}", encode(vhost)),
         (Some(vhost), _) => format!("/api/{path}/{}", encode(vhost)),
     };
-    let rows: Vec<Value> = Client::new(&args.target).get(&path, &[("columns", &columns.join(","))])?;
+    let fields: Vec<&str> = columns
+        .iter()
+        .flat_map(|column| if *column == CLIENT { CLIENT_FIELDS.to_vec() } else { vec![*column] })
+        .collect();
+    let rows: Vec<Value> = Client::new(&args.target).get(&path, &[("columns", &fields.join(","))])?;
     output::show(rows, |rows| {
         let lines = rows.iter().map(|row| columns.iter().map(|column| shown(row, column)).collect::<Vec<_>>());
         output::rows(&columns, lines)
@@ -74,6 +84,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
 }
 
 fn shown(row: &Value, column: &str) -> String {
+    if column == CLIENT {
+        return CLIENT_FIELDS.iter().map(|field| shown(row, field)).find(|name| !name.is_empty()).unwrap_or_default();
+    }
     match column.split('.').fold(row, |value, part| &value[part]) {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),

@@ -185,7 +185,7 @@ fn policies(args: &Args, definitions: &Definitions, problems: &mut Problems) -> 
     }
     std::fs::write(&args.policy_file, text).map_err(CliError::file("write", &args.policy_file))?;
     output::say(&format!(
-        "wrote policies to {0}: review the file, then run `warren policy apply {0}`",
+        "wrote policies to {0}: review the file, then run `warren policy apply --merge {0}`",
         args.policy_file.display()
     ))
 }

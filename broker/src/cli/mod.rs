@@ -32,6 +32,7 @@ mod queues;
 mod rabbitmq_server;
 mod rebalance;
 mod recover;
+mod removal;
 mod restore;
 mod salvage;
 mod scheduled;
@@ -100,7 +101,7 @@ enum Command {
     Trace(trace::Args),
     /// Close client connections.
     Disconnect(disconnect::Args),
-    /// Check, apply, list and explain policies.
+    /// Check, apply, list, explain and delete policies.
     Policy(policy::Args),
     /// Drain or decommission nodes, or remove them from the cluster.
     Node(node::Args),

@@ -6,7 +6,8 @@ use clap::Subcommand;
 use warren_http_client::model::{MqttDeleted, MqttRetained, MqttSession, MqttSubscription};
 use warren_replication::plural;
 
-use super::client::{Ask, encode};
+use super::client::{Ask, Client, encode};
+use super::removal::{Consent, Item};
 use super::{CliError, output};
 
 /// The subcommands for MQTT.
@@ -46,6 +47,8 @@ pub(super) enum Action {
         client_id: String,
         #[command(flatten)]
         vhost: Vhost,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete a subscription that has a queue. The client is not notified.
     DeleteSubscription {
@@ -55,6 +58,8 @@ pub(super) enum Action {
         filter: String,
         #[command(flatten)]
         vhost: Vhost,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete the retained messages that match a filter. Subscribers are not notified.
     DeleteRetained {
@@ -62,6 +67,8 @@ pub(super) enum Action {
         filter: String,
         #[command(flatten)]
         vhost: Vhost,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -77,6 +84,10 @@ impl Vhost {
     fn path(&self, kind: &str, name: Option<&str>) -> String {
         let name = name.map(|name| format!("/{}", encode(name))).unwrap_or_default();
         format!("/api/mqtt/{kind}/{}{name}", encode(&self.vhost))
+    }
+
+    fn subscription(&self, client_id: &str, filter: &str) -> Item {
+        Item::in_vhost(&format!("subscription of '{client_id}' to"), filter, &self.vhost)
     }
 }
 
@@ -111,22 +122,50 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             let message: MqttRetained = client.get(&vhost.path("retained", Some(topic)), &[])?;
             output::show(message, |message| output::say(&message.payload.unwrap_or_default()))?;
         }
-        Action::DeleteSession { client_id, vhost } => {
-            client.delete::<()>(&vhost.path("sessions", Some(client_id)), &[])?;
+        Action::DeleteSession { client_id, vhost, consent } => {
+            let path = vhost.path("sessions", Some(client_id));
+            let removal = consent.review(|| {
+                let session: MqttSession = client.get(&path, &[])?;
+                let all: Vec<MqttSubscription> = client.get(&vhost.path("subscriptions", Some(client_id)), &[])?;
+                let mut items = vec![Item::in_vhost("MQTT session", client_id, &vhost.vhost)];
+                items.extend(session.queue.map(|queue| Item::in_vhost("queue", &queue, &vhost.vhost)));
+                items.extend(all.iter().map(|it| vhost.subscription(client_id, &it.name)));
+                Ok(items)
+            })?;
+            client.delete::<()>(&path, &[])?;
+            removal.report()?;
             output::say(&format!("session {client_id} is deleted"))?;
         }
-        Action::DeleteSubscription { client_id, filter, vhost } => {
+        Action::DeleteSubscription { client_id, filter, vhost, consent } => {
+            let removal = consent.review_one(&vhost.subscription(client_id, filter))?;
             client.delete::<()>(&vhost.path("subscriptions", Some(client_id)), &[("filter", filter)])?;
+            removal.report()?;
             output::say(&format!("the subscription of {client_id} to {filter} is deleted"))?;
         }
-        Action::DeleteRetained { filter, vhost } => {
-            let result: MqttDeleted = client.delete(&vhost.path("retained", None), &[("filter", filter)])?;
+        Action::DeleteRetained { filter, vhost, consent } => {
+            let result = delete_retained(&client, vhost, filter, *consent)?;
             output::show(result, |result| {
                 output::say(&format!("deleted {}", plural(result.deleted, "retained message")))
             })?;
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn delete_retained(client: &Client, vhost: &Vhost, filter: &str, consent: Consent) -> Result<MqttDeleted, CliError> {
+    let (path, mut found) = (vhost.path("retained", None), Vec::<MqttRetained>::new());
+    let removal = consent.review(|| {
+        found = client.get(&path, &[("filter", filter)])?;
+        Ok(found.iter().map(|it| Item::in_vhost("retained message", &it.name, &vhost.vhost)).collect())
+    })?;
+    // The filter also matches topics that are newer than the list, or that the user may not read.
+    let filters = if removal.is_confirmed { found.iter().map(|it| it.name.as_str()).collect() } else { vec![filter] };
+    let mut deleted = 0;
+    for filter in filters {
+        deleted += client.delete::<MqttDeleted>(&path, &[("filter", filter)])?.deleted;
+    }
+    removal.report()?;
+    Ok(MqttDeleted { deleted })
 }
 
 fn cell(text: Option<String>) -> String {

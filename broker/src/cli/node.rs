@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use warren_config::Period;
-use warren_http_client::model::DrainView;
+use warren_http_client::model::{ClusterView, DrainView, QueueRow, resolve_node};
 use warren_replication::plural;
 
 use super::client::{Ask, Client, encode};
+use super::removal::{Consent, Item};
 use super::{CliError, decommission, output};
 
 /// How often the progress of a drain is checked.
@@ -31,6 +32,8 @@ pub(super) enum Action {
         /// Remove the node even if it has the last replica of a queue. Such queues are deleted.
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Move queue leadership from a node to in-sync mirrors. The node gets no new leaders or replicas until it is
     /// undrained. Waits for the transfers, and fails if a queue cannot be moved.
@@ -51,9 +54,16 @@ pub(super) enum Action {
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = args.client();
     match &args.action {
-        Action::Delete { name, force } => {
-            let force = if *force { "true" } else { "false" };
+        Action::Delete { name, force, consent } => {
+            let mut loses_queues = false;
+            let removal = consent.review(|| {
+                let lost = if *force { last_replicas(&client, name)? } else { Vec::new() };
+                loses_queues = !lost.is_empty();
+                Ok(std::iter::once(Item::new(format!("node '{name}'"))).chain(lost).collect())
+            })?;
+            let force = if *force && (loses_queues || !removal.is_confirmed) { "true" } else { "false" };
             client.delete::<()>(&format!("/api/nodes/{}", encode(name)), &[("force", force)])?;
+            removal.report()?;
             output::say(&format!("{name} is removed from the cluster"))?;
         }
         Action::Decommission(options) => return decommission::run(&client, options),
@@ -64,6 +74,24 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The queues and partitions whose only in-sync replica is on a node.
+fn last_replicas(client: &Client, given: &str) -> Result<Vec<Item>, CliError> {
+    let cluster: ClusterView = client.get("/api/nodes", &[])?;
+    let node = resolve_node(cluster.nodes.iter().map(|node| node.name.as_str()), given).unwrap_or(given);
+    let is_last = |row: &QueueRow| {
+        let has_replica = row.in_sync.iter().chain(&row.leader).chain(&row.mirrors).any(|name| name == node);
+        has_replica && row.in_sync.iter().chain(row.trailing.keys()).all(|name| name == node)
+    };
+    let mut items = Vec::new();
+    for queue in client.get::<Vec<QueueRow>>("/api/queues", &[])? {
+        let item = |kind: &str| Item::in_vhost(kind, &queue.name, &queue.vhost).version(queue.id.to_string());
+        let lost = queue.partitions.iter().filter(|partition| is_last(&partition.row));
+        items.extend(lost.map(|it| item(&format!("the last in-sync replica of partition {} of queue", it.partition))));
+        items.extend((queue.partitions.is_empty() && is_last(&queue)).then(|| item("queue")));
+    }
+    Ok(items)
 }
 
 fn path(name: &str) -> String {

@@ -19,6 +19,9 @@ static DOCUMENT: Mutex<Option<Document>> = Mutex::new(None);
 struct Document {
     done: bool,
     says: Vec<String>,
+    /// The objects that the command has removed. They are added to the command's own document too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    removed: Vec<String>,
     /// Whether the command has written its own document.
     #[serde(skip)]
     written: bool,
@@ -56,6 +59,15 @@ pub(crate) fn say(text: &str) -> Result<(), CliError> {
     write(&text::lines(text))
 }
 
+/// Names removed objects: for programs in the field `removed`, and for people if `is_shown`.
+pub(super) fn removed(names: Vec<String>, is_shown: bool) -> Result<(), CliError> {
+    if let Some(document) = &mut *DOCUMENT.lock() {
+        document.removed.extend(names);
+        return Ok(());
+    }
+    names.iter().filter(|_| is_shown).try_for_each(|name| write(&format!("removed {name}")))
+}
+
 /// Shows a value: as JSON to programs, and by `people` to people.
 pub(crate) fn show<T: Serialize>(value: T, people: impl FnOnce(T) -> Result<(), CliError>) -> Result<(), CliError> {
     if is_for_programs() { json(&value) } else { people(value) }
@@ -63,8 +75,18 @@ pub(crate) fn show<T: Serialize>(value: T, people: impl FnOnce(T) -> Result<(), 
 
 /// Writes a value as indented JSON, also if `--json` was not given.
 pub(crate) fn json(value: &impl Serialize) -> Result<(), CliError> {
-    let text = serde_json::to_string_pretty(value).map_err(|error| CliError::Output(error.into()))?;
-    write(&text)
+    #[derive(Serialize)]
+    struct WithRemoved<T> {
+        #[serde(flatten)]
+        value: T,
+        removed: Vec<String>,
+    }
+    let removed = DOCUMENT.lock().as_mut().map(|document| std::mem::take(&mut document.removed)).unwrap_or_default();
+    let text = match removed.is_empty() {
+        true => serde_json::to_string_pretty(value),
+        false => serde_json::to_string_pretty(&WithRemoved { value, removed }),
+    };
+    write(&text.map_err(|error| CliError::Output(error.into()))?)
 }
 
 /// Writes text and a newline to standard output, also if `--json` was given.

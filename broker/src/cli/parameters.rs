@@ -9,6 +9,7 @@ use warren_http_client::model::{ParameterRow, ParameterValue};
 
 use super::client::{Client, Target, encode, text_or_file};
 use super::error::ValueError;
+use super::removal::{Consent, Item};
 use super::{CliError, output};
 
 /// What to do with runtime parameters.
@@ -44,6 +45,8 @@ enum Action {
         which: Which,
         #[command(flatten)]
         target: Target,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -77,8 +80,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 output::table(["component", "vhost", "name", "value"], rows)
             })?;
         }
-        Action::Delete { which, target } => {
-            delete(target, &which.component, &which.vhost, &which.name)?;
+        Action::Delete { which, target, consent } => {
+            delete(target, *consent, &which.component, &which.vhost, &which.name)?;
             output::say(&format!("{} {} is deleted", which.component, which.name))?;
         }
     }
@@ -94,8 +97,17 @@ pub(super) fn set(target: &Target, component: &str, vhost: &str, name: &str, val
     Ok(Client::new(target).put::<()>(&path(component, vhost, name), &body)?)
 }
 
-pub(super) fn delete(target: &Target, component: &str, vhost: &str, name: &str) -> Result<(), CliError> {
-    Ok(Client::new(target).delete::<()>(&path(component, vhost, name), &[])?)
+pub(super) fn delete(
+    target: &Target,
+    consent: Consent,
+    component: &str,
+    vhost: &str,
+    name: &str,
+) -> Result<(), CliError> {
+    let (client, path) = (Client::new(target), path(component, vhost, name));
+    let removal = consent.review_at(&client, &path, &Item::in_vhost(component, name, vhost))?;
+    client.delete::<()>(&path, &[])?;
+    removal.report()
 }
 
 /// Sets a key of a JSON object, unless `value` is `None`.

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use warren_http_client::model::{PermissionsView, PutTopics, TopicsView};
 
 use super::client::{Ask, encode};
+use super::removal::{Consent, Item, field, rows};
 use super::{CliError, output};
 
 /// What to do with permissions.
@@ -37,6 +38,8 @@ pub(super) enum Action {
         /// The virtual host.
         #[arg(long, default_value = "/")]
         vhost: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Restrict the routing keys that a user may use with a topic exchange. `{username}` and `{vhost}` are expanded
     /// in the regular expressions.
@@ -64,6 +67,8 @@ pub(super) enum Action {
         /// The virtual host.
         #[arg(long, default_value = "/")]
         vhost: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -81,8 +86,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                  {vhost}"
             ))?;
         }
-        Action::Delete { user, vhost } => {
-            client.delete::<()>(&path("permissions", vhost, user), &[])?;
+        Action::Delete { user, vhost, consent } => {
+            let path = path("permissions", vhost, user);
+            let removal = consent.review_at(&client, &path, &Item::in_vhost("permissions of user", user, vhost))?;
+            client.delete::<()>(&path, &[])?;
+            removal.report()?;
             output::say(&format!("user {user} has no access to virtual host {vhost}"))?;
         }
         Action::SetTopic { user, exchange, write, read, vhost } => {
@@ -94,9 +102,17 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                  in virtual host {vhost}"
             ))?;
         }
-        Action::DeleteTopic { user, exchange, vhost } => {
+        Action::DeleteTopic { user, exchange, vhost, consent } => {
+            let path = path("topic-permissions", vhost, user);
+            let removal = consent.review(|| {
+                let (all, kind) = (rows(&client, &path)?, format!("topic permissions of user '{user}' for exchange"));
+                let names = all.iter().map(|row| field(row, "exchange"));
+                let selected = names.filter(|name| exchange.as_deref().is_none_or(|exchange| exchange == *name));
+                Ok(selected.map(|name| Item::in_vhost(&kind, name, vhost)).collect())
+            })?;
             let query = exchange.as_deref().map(|exchange| ("exchange", exchange));
-            client.delete::<()>(&path("topic-permissions", vhost, user), query.as_slice())?;
+            client.delete::<()>(&path, query.as_slice())?;
+            removal.report()?;
             output::say(&format!("topic permissions of user {user} in virtual host {vhost} are removed"))?;
         }
     }

@@ -1,4 +1,4 @@
-//! `warren policy`: checks, applies, lists and explains policies.
+//! `warren policy`: checks, applies, lists, explains and deletes policies.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use warren_catalog::policies::Policies;
 use warren_config::{Period, read_text};
 use warren_http_client::model::{
@@ -15,13 +16,17 @@ use warren_policy::QueueType;
 use warren_policy_file::{self as policy, PolicyFile, PolicyFileError};
 use warren_replication::plural;
 
-use super::client::{Client, Target};
+use super::client::{Client, ClientError, Target, encode};
+use super::removal::{Consent, Item, Question};
 use super::{CliError, output};
 
 /// How long a check may wait for the cluster, and how often queues are checked.
 const GLANCE: Duration = Duration::from_secs(1);
 /// How many of the queues that are not ready are named.
 const SHOWN: usize = 10;
+/// Paths of the API for policy files.
+const APPLY: &str = "/api/policies";
+const DIFF: &str = "/api/policies/diff";
 
 /// What to do with policies.
 #[derive(Debug, clap::Args)]
@@ -43,10 +48,12 @@ enum Action {
         #[arg(long)]
         json: bool,
     },
-    /// Replace the cluster's policies with those in a file.
+    /// Replace all of the cluster's policies with those in a file, or with --merge only those of the same names.
     Apply {
-        /// The policy file.
-        file: PathBuf,
+        #[command(flatten)]
+        source: Source,
+        #[command(flatten)]
+        consent: Consent,
         /// Wait up to this long for all queues to be placed according to their policies.
         #[arg(long, value_name = "TIME")]
         wait: Option<Period>,
@@ -55,6 +62,21 @@ enum Action {
         /// Print one JSON document, and errors as JSON.
         #[arg(long)]
         json: bool,
+    },
+    /// Delete one policy.
+    Delete {
+        /// The policy's name.
+        name: String,
+        /// The policy's virtual host.
+        #[arg(long, default_value = "/")]
+        vhost: String,
+        /// Delete the operator policy with this name.
+        #[arg(long)]
+        operator: bool,
+        #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
+        target: Target,
     },
     /// List the policies in effect.
     List {
@@ -66,8 +88,8 @@ enum Action {
     },
     /// Show the changes that applying a file would make.
     Diff {
-        /// The policy file.
-        file: PathBuf,
+        #[command(flatten)]
+        source: Source,
         #[command(flatten)]
         target: Target,
         /// Print one JSON document, and errors as JSON.
@@ -108,15 +130,45 @@ enum Action {
     },
 }
 
+/// A policy file to apply.
+#[derive(Debug, clap::Args)]
+struct Source {
+    /// The policy file.
+    file: PathBuf,
+    /// Add or change the file's policies, and keep all others.
+    #[arg(long)]
+    merge: bool,
+}
+
+impl Source {
+    /// The file as it is sent to the node.
+    fn read(&self) -> Result<PolicyText, CliError> {
+        let content = Some(read_text(&self.file).map_err(PolicyFileError::from)?);
+        let (text, merge) = if self.merge { (None, content) } else { (content, None) };
+        Ok(PolicyText { file: self.file.display().to_string(), text, merge, revision: None })
+    }
+}
+
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     match &args.action {
         Action::Check { file, target, json } => {
             let checked = Checked::new(file, target)?;
             if *json { output::json(&checked)? } else { checked.say(file)? }
         }
-        Action::Apply { file, wait, target, json } => return apply(file, target, wait.map(Period::get), *json),
+        Action::Apply { source, consent, wait, target, json } => {
+            return apply(source, *consent, target, wait.map(Period::get), *json);
+        }
+        Action::Delete { name, vhost, operator, consent, target } => {
+            let (kind, route) =
+                if *operator { ("operator policy", "operator-policies") } else { ("policy", "policies") };
+            let (client, path) = (Client::new(target), format!("/api/{route}/{}/{}", encode(vhost), encode(name)));
+            let removal = consent.review_one(&Item::in_vhost(kind, name, vhost))?;
+            client.delete::<()>(&path, &[])?;
+            removal.report()?;
+            output::say(&format!("{kind} {name} is deleted"))?;
+        }
         Action::List { target, json } => list(target, *json)?,
-        Action::Diff { file, target, json } => diff(file, target, *json)?,
+        Action::Diff { source, target, json } => diff(source, target, *json)?,
         Action::Primary { policy, primary, vhost, target, json } => {
             let body = MovePrimary { vhost: vhost.clone(), policy: policy.clone(), node: primary.clone() };
             Client::new(target).put::<()>("/api/policies/primary", &body)?;
@@ -175,20 +227,68 @@ impl Checked {
     }
 }
 
-fn apply(file: &Path, target: &Target, wait: Option<Duration>, json: bool) -> Result<ExitCode, CliError> {
+fn apply(
+    source: &Source,
+    consent: Consent,
+    target: &Target,
+    wait: Option<Duration>,
+    json: bool,
+) -> Result<ExitCode, CliError> {
+    let file = &source.file;
     // Checked here too, so that mistakes name the file as the user gave it.
     let checked = Checked::new(file, target)?;
     let client = Client::new(target);
-    let mut applied: PoliciesApplied = client.post("/api/policies", &text(file)?)?;
+    let mut applied = match source.merge {
+        true => post(&client, APPLY, &source.read()?)?,
+        false => replace_all(&client, source.read()?, consent)?,
+    };
     if json {
         applied.warnings = checked.warnings;
         output::json(&applied)?;
     } else {
         checked.say(file)?;
+        output::removed(applied.removed.iter().flatten().map(|name| format!("policy {name}")).collect(), true)?;
         let how = if applied.changed { "applied" } else { "already in effect" };
         output::say(&format!("{} {how}, revision {}", plural(applied.policies, "policy"), applied.revision))?;
     }
     wait.map_or(Ok(ExitCode::SUCCESS), |wait| settle(&client, wait))
+}
+
+/// Replaces all policies. On a terminal, only those that the user has confirmed are removed.
+fn replace_all(client: &Client, mut request: PolicyText, consent: Consent) -> Result<PoliciesApplied, CliError> {
+    if !consent.is_needed() {
+        let diff = client.post(DIFF, &request).unwrap_or_default();
+        return Ok(with_removed(client.post(APPLY, &request)?, diff));
+    }
+    let (mut question, mut diff) = (Question::new("remove"), PolicyDiff::default());
+    loop {
+        question.settle(|| {
+            diff = client.post(DIFF, &request)?;
+            let removed = diff.policies.iter().filter(|change| change.then.is_empty());
+            let item = |change: &Change| Item::new(format!("policy {}", change.of)).version(change.now.join("\n"));
+            Ok(removed.map(|change| item(change).detail("not in the file; --merge keeps it")).collect())
+        })?;
+        // A conflict without a new revision has another cause than a concurrent change.
+        let is_new = std::mem::replace(&mut request.revision, diff.revision) != diff.revision;
+        match client.post(APPLY, &request) {
+            Err(error) if error.status() == Some(409) && is_new => {}
+            applied => return Ok(with_removed(applied?, diff)),
+        }
+    }
+}
+
+/// Takes the removed policies from the preview if the node is of an earlier release, which does not report them.
+fn with_removed(applied: PoliciesApplied, diff: PolicyDiff) -> PoliciesApplied {
+    PoliciesApplied { removed: applied.removed.or(Some(diff.removed)), ..applied }
+}
+
+fn post<T: DeserializeOwned>(client: &Client, path: &str, request: &PolicyText) -> Result<T, CliError> {
+    client.post(path, request).map_err(|error| match error {
+        ClientError::Refused { status: 400, reason } if reason.contains("missing field `text`") => CliError::Failed(
+            "the node runs an earlier version that lacks --merge: use --node to ask an upgraded node".to_owned(),
+        ),
+        other => other.into(),
+    })
 }
 
 /// Waits until every queue is where its policy wants it.
@@ -212,14 +312,8 @@ fn settle(client: &Client, wait: Duration) -> Result<ExitCode, CliError> {
     }
 }
 
-/// A policy file as it is sent to the node.
-fn text(file: &Path) -> Result<PolicyText, CliError> {
-    let text = read_text(file).map_err(PolicyFileError::from)?;
-    Ok(PolicyText { file: file.display().to_string(), text })
-}
-
-fn diff(file: &Path, target: &Target, json: bool) -> Result<(), CliError> {
-    let diff: PolicyDiff = Client::new(target).post("/api/policies/diff", &text(file)?)?;
+fn diff(source: &Source, target: &Target, json: bool) -> Result<(), CliError> {
+    let diff: PolicyDiff = post(&Client::new(target), DIFF, &source.read()?)?;
     if json {
         return output::json(&diff);
     }

@@ -6,11 +6,13 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use serde_json::Value;
 use warren_config::Period;
 use warren_http_client::model::{LagRow, QueueAction, QueueRow, RedriveOrder, RedriveRow};
 use warren_replication::plural;
 
 use super::client::{Client, Target, encode};
+use super::removal::{Consent, Item, field, message_count};
 use super::{CliError, output, rebalance, verify};
 
 /// How often to check whether queues are in sync.
@@ -83,6 +85,8 @@ enum Action {
     Purge {
         #[command(flatten)]
         queue: Named,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete a queue and its messages.
     Delete {
@@ -94,6 +98,8 @@ enum Action {
         /// Delete the queue only if it has no consumers.
         #[arg(long)]
         if_unused: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Cancel a manual synchronization.
     CancelSync {
@@ -136,13 +142,29 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             output::say(&format!("synchronization of {} is cancelled", queue.queue))?;
         }
         Some(Action::Redrive { queue, to, count }) => return redrive(&client, queue, to.clone(), *count),
-        Some(Action::Purge { queue }) => {
+        Some(Action::Purge { queue, consent }) => {
+            let removal = consent.review(|| {
+                let mut row: Value = client.get(&queue.path(), &[])?;
+                row["unacked"] = 0.into();
+                Ok(vec![Item::queue("the ready messages of queue", &row)])
+            })?;
             client.delete::<()>(&format!("{}/contents", queue.path()), &[])?;
+            removal.report()?;
             output::say(&format!("{} is purged", queue.queue))?;
         }
-        Some(Action::Delete { queue, if_empty, if_unused }) => {
-            let [empty, unused] = [if_empty, if_unused].map(|only| if *only { "true" } else { "false" });
+        Some(Action::Delete { queue, if_empty, if_unused, consent }) => {
+            let mut row = Value::Null;
+            let removal = consent.review(|| {
+                row = client.get(&queue.path(), &[])?;
+                Ok(vec![Item::queue("queue", &row)])
+            })?;
+            // Only classic queues support the condition.
+            let must_be_empty =
+                removal.is_confirmed && message_count(&row) == Some(0) && field(&row, "type") == "classic";
+            let [empty, unused] =
+                [*if_empty || must_be_empty, *if_unused].map(|only| if only { "true" } else { "false" });
             client.delete::<()>(&queue.path(), &[("if-empty", empty), ("if-unused", unused)])?;
+            removal.report()?;
             output::say(&format!("{} and its messages are deleted", queue.queue))?;
         }
         None => {

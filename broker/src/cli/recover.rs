@@ -8,7 +8,7 @@ use warren_replication::plural;
 use super::server::Settings;
 use super::{CliError, output};
 
-/// How many queues of each kind are named.
+/// How many of the queues that are in sync are named. The others lose messages, so all of them are named.
 const NAMED: usize = 10;
 
 /// On which node's data, with the node stopped.
@@ -38,8 +38,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         (Copy::Nothing, "No replica on this node; will be empty"),
     ] {
         let of: Vec<&Kept> = recovery.queues.iter().filter(|queue| queue.copy == copy).collect();
+        let limit = if copy == Copy::InSync { NAMED } else { usize::MAX };
         if !of.is_empty() {
-            output::say(&format!("{says} ({}): {}", plural(of.len(), "queue"), names(&of)))?;
+            output::say(&format!("{says} ({}): {}", plural(of.len(), "queue"), names(&of, limit)))?;
         }
     }
     if !recovery.others.is_empty() {
@@ -59,10 +60,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn names(queues: &[&Kept]) -> String {
+fn names(queues: &[&Kept], limit: usize) -> String {
     let mut names: Vec<String> =
-        queues.iter().take(NAMED).map(|queue| format!("{} in {}", queue.name, queue.vhost)).collect();
-    if queues.len() > NAMED {
+        queues.iter().take(limit).map(|queue| format!("{} in {}", queue.name, queue.vhost)).collect();
+    if queues.len() > limit {
         names.push("…".to_owned());
     }
     names.join(", ")

@@ -9,6 +9,7 @@ use warren_config::Period;
 use warren_http_client::model::{Rescheduling, ScheduledPage, ScheduledRow};
 
 use super::client::{Client, Target, encode};
+use super::removal::{Consent, Item};
 use super::{CliError, output, parse_time};
 
 /// How many messages one request asks for.
@@ -37,6 +38,8 @@ enum Action {
         exchange: Exchange,
         /// The `message-id`. All messages with this ID are affected.
         id: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Reschedule a message.
     Move {
@@ -74,9 +77,12 @@ impl Exchange {
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     match &args.action {
         Action::List { exchange, count } => list(exchange, *count)?,
-        Action::Cancel { exchange, id } => {
+        Action::Cancel { exchange, id, consent } => {
+            let kind = format!("scheduled messages with the ID '{id}' of exchange");
+            let removal = consent.review_one(&Item::in_vhost(&kind, &exchange.exchange, &exchange.vhost))?;
             let path = format!("{}/{}", exchange.path(), encode(id));
             Client::new(&exchange.target).delete::<()>(&path, &[])?;
+            removal.report()?;
             output::say(&format!("{id} is cancelled"))?;
         }
         Action::Move { exchange, id, delay, at } => {

@@ -9,6 +9,7 @@ use warren_http_client::model::LinkRow;
 use warren_links::SHOVEL;
 
 use super::client::{Client, Target, text_or_file};
+use super::removal::Consent;
 use super::{CliError, output, parameters};
 
 /// The URI of this cluster.
@@ -40,6 +41,8 @@ enum Action {
         vhost: String,
         #[command(flatten)]
         target: Target,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -147,8 +150,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             parameters::set(&add.target, SHOVEL, &add.vhost, &add.name, &add.definition())?;
             output::say(&format!("shovel {} is set; `warren shovel status` shows its state", add.name))?;
         }
-        Action::Delete { name, vhost, target } => {
-            parameters::delete(target, SHOVEL, vhost, name)?;
+        Action::Delete { name, vhost, target, consent } => {
+            parameters::delete(target, *consent, SHOVEL, vhost, name)?;
             output::say(&format!("shovel {name} is deleted"))?;
         }
     }

@@ -11,6 +11,7 @@ use warren_http_client::model::{Follow, Role, SiteAccess, StandbyLag, StandbyVie
 use warren_replication::plural;
 
 use super::client::{Ask, Client, secret_file};
+use super::removal::{Consent, Item, rows};
 use super::{CliError, output};
 
 /// `warren standby`.
@@ -39,6 +40,8 @@ pub(super) enum Action {
         /// Keep separate policies at each site, for example if the sites differ in size.
         #[arg(long)]
         own_policies: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Show this site's role and the replication lag.
     Status,
@@ -61,7 +64,24 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::with_timeout(&args.target, TIMEOUT);
     match args.action.clone() {
-        Action::Follow { nodes, their_username, their_password_file, their_authorities, discard, own_policies } => {
+        Action::Follow {
+            nodes,
+            their_username,
+            their_password_file,
+            their_authorities,
+            discard,
+            own_policies,
+            consent,
+        } => {
+            let removal = consent.review(|| {
+                let kinds = if own_policies { "users, virtual hosts" } else { "users, virtual hosts, policies" };
+                let mut items =
+                    vec![Item::new(format!("the {kinds} and other definitions that the active site lacks"))];
+                if discard {
+                    items.extend(rows(&client, "/api/queues")?.iter().map(|row| Item::queue("queue", row)));
+                }
+                Ok(items)
+            })?;
             let access = SiteAccess {
                 nodes,
                 username: their_username.unwrap_or_else(|| args.target.username.clone()),
@@ -69,6 +89,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 authorities: their_authorities,
             };
             client.put::<()>(STANDBY, &Follow { access, discard, own_policies })?;
+            removal.report()?;
             output::say(
                 "this site is now a standby; use the credentials of the active site for `warren standby status`",
             )?;

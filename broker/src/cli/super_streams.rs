@@ -7,8 +7,9 @@ use serde_json::{Map, Value, json};
 use warren_http_client::model::SuperStreamRow;
 use warren_replication::plural;
 
-use super::client::{Ask, encode};
+use super::client::{Ask, Client, encode};
 use super::error::ValueError;
+use super::removal::{Consent, Item, field, rows};
 use super::{CliError, output};
 
 const PATH: &str = "/api/stream/super-streams";
@@ -42,6 +43,8 @@ pub(super) enum Action {
     Delete {
         #[command(flatten)]
         stream: SuperStream,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -58,6 +61,18 @@ pub(super) struct SuperStream {
 impl SuperStream {
     fn path(&self) -> String {
         format!("{PATH}/{}/{}", encode(&self.vhost), encode(&self.name))
+    }
+
+    /// The super stream and its partitions.
+    fn parts(&self, client: &Client) -> Result<Vec<Item>, CliError> {
+        let vhost = encode(&self.vhost);
+        let all: Vec<SuperStreamRow> = client.get(&format!("{PATH}/{vhost}"), &[])?;
+        let partitions: Vec<String> =
+            all.into_iter().filter(|it| it.name == self.name).flat_map(|it| it.partitions).collect();
+        let queues = rows(client, &format!("/api/queues/{vhost}"))?;
+        let streams = queues.iter().filter(|row| partitions.iter().any(|name| name == field(row, "name")));
+        let own = Item::in_vhost("super stream", &self.name, &self.vhost);
+        Ok(std::iter::once(own).chain(streams.map(|row| Item::queue("stream", row))).collect())
     }
 }
 
@@ -87,8 +102,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 output::table(["vhost", "super stream", "partitions", "streams"], all.into_iter().map(row))
             })?;
         }
-        Action::Delete { stream } => {
+        Action::Delete { stream, consent } => {
+            let removal = consent.review(|| stream.parts(&client))?;
             client.delete::<()>(&stream.path(), &[])?;
+            removal.report()?;
             output::say(&format!("super stream {} is deleted, with its partitions and their messages", stream.name))?;
         }
     }

@@ -7,8 +7,9 @@ use clap::Subcommand;
 use warren_config::Secret;
 use warren_http_client::model::{PutUser, UserRow};
 
-use super::client::{Ask, encode, secret_file};
+use super::client::{Ask, Client, encode, secret_file};
 use super::limit::Limit;
+use super::removal::{Consent, Item, field, rows};
 use super::{CliError, limit, output};
 
 /// What to do with users.
@@ -41,11 +42,15 @@ pub(super) enum Action {
         /// Tags such as administrator, monitoring, policymaker or management.
         #[arg(value_delimiter = ',', value_name = "TAG")]
         tags: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Delete a user and close the user's connections.
     Delete {
         /// The user's name.
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Limit a user's connections and channels (max-connections, max-channels), or set a quota (max-publish-rate,
     /// max-publish-byte-rate).
@@ -114,14 +119,22 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             client.put::<()>(&path(name), &user)?;
             output::say(&format!("the password of user {name} is changed"))?;
         }
-        Action::Tags { name, tags } => {
+        Action::Tags { name, tags, consent } => {
             let tags: Vec<String> = tags.iter().filter(|tag| !tag.is_empty()).cloned().collect();
+            let removal = consent.review(|| {
+                let known: UserRow = client.get(&path(name), &[])?;
+                let lost = known.tags.iter().filter(|tag| !tags.contains(tag));
+                Ok(lost.map(|tag| Item::new(format!("tag '{tag}' of user '{name}'"))).collect())
+            })?;
             let user = PutUser { password: None, password_hash: None, tags: Some(tags.clone()), create: false };
             client.put::<()>(&path(name), &user)?;
+            removal.report()?;
             output::say(&format!("tags of user {name}: {}", output::names(&tags)))?;
         }
-        Action::Delete { name } => {
+        Action::Delete { name, consent } => {
+            let removal = consent.review(|| belongings(&client, name))?;
             client.delete::<()>(&path(name), &[])?;
+            removal.report()?;
             output::say(&format!("user {name} is deleted"))?;
         }
         Action::Limit { limit } => limit.carry_out(&client, "/api/user-limits")?,
@@ -144,6 +157,18 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A user and the objects that are deleted with it.
+fn belongings(client: &Client, name: &str) -> Result<Vec<Item>, CliError> {
+    let user: UserRow = client.get(&path(name), &[])?;
+    let mut items = vec![Item::new(format!("user '{name}'"))];
+    items.extend(user.permissions.keys().map(|vhost| Item::in_vhost("permissions of user", name, vhost)));
+    items.extend(user.topics.keys().map(|vhost| Item::in_vhost("topic permissions of user", name, vhost)));
+    let sessions = rows(client, "/api/mqtt/sessions")?;
+    let own = sessions.iter().filter(|row| row["user"] == name);
+    items.extend(own.map(|row| Item::in_vhost("MQTT session", field(row, "name"), field(row, "vhost"))));
+    Ok(items)
 }
 
 fn path(name: &str) -> String {

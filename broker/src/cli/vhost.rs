@@ -6,8 +6,9 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 use warren_http_client::model::VhostRow;
 
-use super::client::{Ask, encode};
+use super::client::{Ask, Client, encode};
 use super::limit::Limit;
+use super::removal::{Consent, Item, field, rows};
 use super::{CliError, limit, output};
 
 /// What to do with virtual hosts.
@@ -24,6 +25,8 @@ pub(super) enum Action {
     Delete {
         /// The name of the virtual host.
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Limit a virtual host's objects (max-connections, max-queues, max-exchanges, max-bindings), or set a quota
     /// (max-publish-rate, max-publish-byte-rate, max-stored-bytes).
@@ -50,8 +53,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             client.put::<()>(&path(name), &())?;
             output::say(&format!("virtual host {name} exists; run `warren permissions set` to grant users access"))?;
         }
-        Action::Delete { name } => {
+        Action::Delete { name, consent } => {
+            let removal = consent.review(|| contents(&client, name))?;
             client.delete::<()>(&path(name), &[])?;
+            removal.report()?;
             output::say(&format!("virtual host {name} is deleted, with its queues and their messages"))?;
         }
         Action::Limit { limit } => limit.carry_out(&client, "/api/vhost-limits")?,
@@ -75,6 +80,25 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// A virtual host and the objects that are deleted with it.
+fn contents(client: &Client, vhost: &str) -> Result<Vec<Item>, CliError> {
+    let permissions: Vec<Value> = client.get(&format!("{}/permissions", path(vhost)), &[])?;
+    let list = |kind: &str| rows(client, &format!("/api/{kind}/{}", encode(vhost)));
+    let named = |kind: &str, row: &Value| Item::in_vhost(kind, field(row, "name"), vhost);
+    let mut items = vec![Item::new(format!("vhost '{vhost}'"))];
+    items.extend(list("queues")?.iter().map(|row| Item::queue("queue", row)));
+    let is_declared = |row: &&Value| !field(row, "name").is_empty() && !field(row, "name").starts_with("amq.");
+    items.extend(list("exchanges")?.iter().filter(is_declared).map(|row| named("exchange", row)));
+    for (route, kind) in [("policies", "policy"), ("operator-policies", "operator policy")] {
+        items.extend(list(route)?.iter().map(|row| named(kind, row).detail("unless it is from a policy file")));
+    }
+    let parameters = rows(client, "/api/parameters")?;
+    let is_own = |row: &&Value| row["vhost"] == vhost && row["component"] != "operator_policy";
+    items.extend(parameters.iter().filter(is_own).map(|row| named(field(row, "component"), row)));
+    items.extend(permissions.iter().map(|row| Item::in_vhost("permissions of user", field(row, "user"), vhost)));
+    Ok(items)
 }
 
 fn path(name: &str) -> String {

@@ -1,41 +1,82 @@
-//! Replaces the cluster's policies as a whole.
+//! Applies the policies of a file to the cluster.
+
+use std::sync::{Mutex, PoisonError};
 
 use warren_broker::ports::{CatalogAccess, ProposalError};
 use warren_broker::update::change_policies_if;
-use warren_catalog::{PolicyChange, Removal, State};
+use warren_catalog::{PolicyChange, Refusal, Removal, State};
 use warren_http_client::model::PoliciesApplied;
 use warren_policy::Policy;
 
-use crate::advice;
+use crate::{advice, describe};
 
-/// Replaces the cluster's policies with those of a policy file.
+/// What happens to the cluster's policies that a file does not contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Others {
+    /// They are removed.
+    Remove,
+    /// They stay unchanged.
+    Keep,
+}
+
+fn change(policies: &[Policy], others: Others) -> PolicyChange {
+    let remove = if others == Others::Remove { Removal::Others } else { Removal::None };
+    PolicyChange { set: policies.iter().map(|policy| (policy.clone(), None)).collect(), remove }
+}
+
+/// All policies that are in effect once those of a file are applied.
+#[must_use]
+pub fn result(catalog: &State, mut policies: Vec<Policy>, others: Others) -> Vec<Policy> {
+    if others == Others::Keep {
+        let is_kept = |known: &&Policy| !policies.iter().any(|policy| describe::is_same(known, policy));
+        let kept: Vec<Policy> = catalog.policies().iter().filter(is_kept).cloned().collect();
+        policies.extend(kept);
+    }
+    policies
+}
+
+/// Applies the policies of a file atomically. With `revision`, it does so only while that revision is in effect.
 ///
 /// # Errors
-/// If the catalog refuses them or is unavailable.
+/// The catalog refuses them, has another revision, or is unavailable.
 pub async fn apply(
     cluster: &dyn CatalogAccess,
     by: &str,
     policies: &[Policy],
+    others: Others,
+    revision: Option<u64>,
 ) -> Result<PoliciesApplied, ProposalError> {
-    apply_if(cluster, by, policies, |_| true).await
+    let is_current = |catalog: &State| revision.is_none_or(|revision| revision == catalog.policies().revision());
+    let applied = apply_if(cluster, by, policies, others, is_current).await?;
+    applied
+        .ok_or_else(|| ProposalError::Refused(Refusal::Stale("the policies have changed in the meantime".to_owned())))
 }
 
-/// Like [`apply`], provided that the policies that it replaces satisfy a condition.
+/// Like [`apply`], provided that the catalog satisfies a condition. Returns `None` if it does not.
 pub(crate) async fn apply_if(
     cluster: &dyn CatalogAccess,
     by: &str,
     policies: &[Policy],
+    others: Others,
     condition: impl Fn(&State) -> bool,
-) -> Result<PoliciesApplied, ProposalError> {
-    let set = policies.iter().map(|policy| (policy.clone(), None)).collect();
-    let change = PolicyChange { set, remove: Removal::Others };
+) -> Result<Option<PoliciesApplied>, ProposalError> {
+    let change = change(policies, others);
     let before = cluster.catalog().policies().revision();
-    let has_effect = |catalog: &State| change.result(catalog).is_some() || !change.superseded(catalog).is_empty();
-    let is_applied = change_policies_if(cluster, by, change.clone(), |it| condition(it) && has_effect(it)).await?;
+    // The last evaluation sees the policies that the change replaces.
+    let removed = Mutex::new(None);
+    let is_due = |catalog: &State| {
+        let holds = condition(catalog);
+        let lost = || if others == Others::Remove { describe::removed(catalog, policies) } else { Vec::new() };
+        *removed.lock().unwrap_or_else(PoisonError::into_inner) = holds.then(lost);
+        holds && (change.result(catalog).is_some() || !change.superseded(catalog).is_empty())
+    };
+    let is_applied = change_policies_if(cluster, by, change.clone(), is_due).await?;
+    let Some(removed) = removed.into_inner().unwrap_or_else(PoisonError::into_inner) else { return Ok(None) };
     let catalog = cluster.catalog();
     let (revision, nodes) = (catalog.policies().revision(), catalog.nodes().map(|node| node.name.as_str()));
     let warnings = advice::strangers(policies, &nodes.collect::<Vec<_>>());
-    Ok(PoliciesApplied { revision, policies: policies.len(), changed: is_applied && revision > before, warnings })
+    let changed = is_applied && revision > before;
+    Ok(Some(PoliciesApplied { revision, policies: policies.len(), changed, removed: Some(removed), warnings }))
 }
 
 /// Whether the catalog has these policies, in the form in which that version stores them.

@@ -97,19 +97,36 @@ pub fn row(policy: &Policy) -> PolicyRow {
     }
 }
 
+/// Whether two policies have the same identity. An operator policy may have the name of an ordinary one.
+pub(crate) fn is_same(one: &Policy, other: &Policy) -> bool {
+    (&one.name, &one.vhost, one.operator) == (&other.name, &other.vhost, other.operator)
+}
+
+/// Names a policy, and its kind if a policy of the other kind has the same name.
+fn label(policy: &Policy, catalog: &State, wanted: &[Policy]) -> String {
+    let is_namesake = |other: &Policy| (&other.name, &other.vhost) == (&policy.name, &policy.vhost) && !other.operator;
+    let is_ambiguous = policy.operator && catalog.policies().iter().chain(wanted).any(is_namesake);
+    format!("{} in vhost {}{}", policy.name, policy.vhost, if is_ambiguous { " (operator policy)" } else { "" })
+}
+
+/// Names the policies that are removed if `wanted` replaces all policies.
+pub(crate) fn removed(catalog: &State, wanted: &[Policy]) -> Vec<String> {
+    let removed = catalog.policies().iter().filter(|now| !wanted.iter().any(|policy| is_same(now, policy)));
+    removed.map(|policy| label(policy, catalog, wanted)).collect()
+}
+
 /// Computes the changes if `wanted` replaced all policies. Only visible virtual hosts are compared.
 pub fn diff(catalog: &State, mut wanted: Vec<Policy>, is_visible: &dyn Fn(&str) -> bool) -> PolicyDiff {
     wanted.retain(|policy| is_visible(&policy.vhost));
     let current = || catalog.policies().iter().filter(|policy| is_visible(&policy.vhost));
-    let label = |policy: &Policy| format!("{} in vhost {}", policy.name, policy.vhost);
-    let is = |one: &Policy, other: &Policy| (&one.name, &one.vhost) == (&other.name, &other.vhost);
-    let mut diff = PolicyDiff::default();
-    for now in current().filter(|now| !wanted.iter().any(|policy| is(now, policy))) {
+    let label = |policy: &Policy| label(policy, catalog, &wanted);
+    let mut diff = PolicyDiff { revision: Some(catalog.policies().revision()), ..PolicyDiff::default() };
+    for now in current().filter(|now| !wanted.iter().any(|policy| is_same(now, policy))) {
         diff.removed.push(label(now));
         diff.policies.push(Change { of: label(now), now: lines(now), then: Vec::new() });
     }
     for policy in &wanted {
-        let now = current().find(|now| is(now, policy));
+        let now = current().find(|now| is_same(now, policy));
         match now {
             None => diff.added.push(label(policy)),
             Some(now) if now != policy => diff.changed.push(label(policy)),

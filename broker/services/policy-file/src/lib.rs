@@ -8,7 +8,7 @@ mod file;
 mod watch;
 
 pub use advice::{strangers, ties, warnings};
-pub use apply::apply;
+pub use apply::{Others, apply, result};
 pub use describe::{diff, row};
 pub use explain::{explain, explain_queue};
 pub use file::{InvalidPolicy, PolicyFile, PolicyFileError, from_json, parse, read};

@@ -27,7 +27,7 @@ use warren_config::{SourceError, read_text};
 use warren_policy::Policy;
 
 use crate::advice;
-use crate::apply::{apply_if, same_policies};
+use crate::apply::{Others, apply_if, same_policies};
 use crate::file::{self, PolicyFile, PolicyFileError};
 
 /// The time between two checks of the file.
@@ -170,8 +170,12 @@ impl Watcher {
                 || may_restore && is_left_by_upgrade(catalog, &file.policies)
         };
         if is_due(&cluster.catalog()) {
-            match apply_if(cluster, events::BROKER, &file.policies, is_due).await {
-                Ok(applied) => {
+            match apply_if(cluster, events::BROKER, &file.policies, Others::Remove, is_due).await {
+                Ok(None) => {}
+                Ok(Some(applied)) => {
+                    for policy in applied.removed.iter().flatten() {
+                        tracing::warn!(file = path, policy, "removed a policy that the policy file does not contain");
+                    }
                     let notes = advice::warnings(&file.policies).into_iter().chain(applied.warnings);
                     notes.for_each(|warning| tracing::warn!(file = path, "{warning}"));
                     file.notes.iter().for_each(|note| tracing::info!(file = path, "{note}"));
@@ -350,7 +354,7 @@ mod tests {
         node.write(&text("old"));
         node.watcher().check(&cluster).await;
         let newer = file::parse(Path::new("x"), text("newer")).unwrap().policies;
-        assert!(apply(&cluster, "guest", &newer).await.unwrap().changed);
+        assert!(apply(&cluster, "guest", &newer, Others::Remove, None).await.unwrap().changed);
         let mut restarted = node.watcher();
         restarted.check(&cluster).await;
         assert_eq!(in_effect(&cluster).1, ["newer"]);
@@ -358,6 +362,18 @@ mod tests {
         restarted.reload_requested = true;
         restarted.check(&cluster).await;
         assert_eq!((in_effect(&cluster).1, restarted.problem), (vec!["old".to_owned()], None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_removes_only_the_policies_of_the_revision_that_it_was_compared_with() {
+        let cluster = FakeCluster::new();
+        let policies = |name| file::parse(Path::new("x"), text(name)).unwrap().policies;
+        let first = apply(&cluster, "guest", &policies("a"), Others::Remove, None).await.unwrap();
+        let merged = apply(&cluster, "guest", &policies("b"), Others::Keep, None).await.unwrap();
+        assert!(apply(&cluster, "guest", &policies("c"), Others::Remove, Some(first.revision)).await.is_err());
+        assert_eq!(in_effect(&cluster).1, ["a", "b"]);
+        let last = apply(&cluster, "guest", &policies("b"), Others::Remove, Some(merged.revision)).await.unwrap();
+        assert_eq!(last.removed.unwrap(), ["a in vhost /"]);
     }
 
     /// A new node, or one with an emptied disk, does not know which policies are newer.

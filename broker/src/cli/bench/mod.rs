@@ -15,10 +15,14 @@ use warren_load::{Extent, Mover, MoverPlan, Protocol, Quantiles, Report, STAMP_S
 use warren_replication::plural;
 
 use super::error::ValueError;
+use super::removal::{Consent, Item};
 use super::{CliError, client, output};
 
 /// The options that have no meaning for a fan-out or for idle connections.
 const QUEUE_OPTIONS: [&str; 7] = ["publishers", "consumers", "queues", "prefetch", "no_ack", "rate", "messages"];
+
+/// The default prefix of the queue names.
+const QUEUE_PREFIX: &str = "bench";
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
@@ -109,8 +113,8 @@ pub(super) struct Args {
     /// Use non-durable queues and transient messages.
     #[arg(long)]
     transient: bool,
-    /// Prefix of the queue names; a dash and a number are appended.
-    #[arg(long, value_name = "TEXT", default_value = "bench")]
+    /// Prefix of the queue names; a dash and a number are appended. Existing queues with these names are purged and deleted.
+    #[arg(long, value_name = "TEXT", default_value = QUEUE_PREFIX)]
     queue_prefix: String,
     /// Do not delete the queues afterwards.
     #[arg(long)]
@@ -118,6 +122,8 @@ pub(super) struct Args {
     /// Timeout for outstanding confirms and deliveries.
     #[arg(long, value_name = "TIME", default_value = "30s")]
     patience: Period,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// Measures and reports; fails if a message was lost, duplicated or out of order.
@@ -151,7 +157,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         (.., Some(clients)) => return mqtt::idle(args, clients),
         (None, None, None) => {}
     }
+    // Queues with another prefix may belong to an application.
+    let is_foreign = args.queue_prefix != QUEUE_PREFIX && !args.predeclared && args.protocol != Protocol::Mqtt;
+    let kind = if args.keep { "any messages in queue" } else { "queue" };
+    let item = |number| Item::new(format!("{kind} '{}-{number}'", args.queue_prefix));
+    let removal = args.consent.review(|| Ok((0..args.queues).filter(|_| is_foreign).map(item).collect()))?;
     let report = runtime()?.block_on(workload.run(rand::random()))?;
+    removal.report()?;
     let document = Document { workload: Summary::of(args), report: &report };
     output::show(document, |document| show(args, document.report))?;
     Ok(if report.is_correct() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -144,6 +144,9 @@ pub struct Imported {
     pub warnings: Vec<Remark>,
     /// Notes on entries that have another meaning in Warren, or that exist and stay unchanged.
     pub notes: Vec<Remark>,
+    /// The existing users, permissions, policies and parameters that the import overwrites with other values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overwritten: Vec<String>,
 }
 
 /// The field of exported definitions that lists [`ExportWarning`]s. It is absent if there are none.
@@ -213,13 +216,21 @@ pub struct Resources {
     pub disk_free_limit: u64,
 }
 
-/// `POST /api/policies`: a whole policy file.
+/// `POST /api/policies`: a policy file, in either `text` or `merge`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyText {
     /// The file's name, for error messages.
     pub file: String,
-    /// The file's content.
-    pub text: String,
+    /// The content of a file that replaces all policies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// The content of a file that leaves the other policies unchanged. It is not a flag, because nodes of earlier
+    /// releases would ignore a flag and remove those policies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merge: Option<String>,
+    /// Apply the file only while this revision is in effect; otherwise the status is 409.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
 }
 
 /// The answer to an accepted policy file.
@@ -227,10 +238,13 @@ pub struct PolicyText {
 pub struct PoliciesApplied {
     /// The revision in effect.
     pub revision: u64,
-    /// Policies in effect.
+    /// The number of policies in the file.
     pub policies: usize,
     /// False if the same policies were in effect before.
     pub changed: bool,
+    /// The policies that were removed, as `name in vhost v`. Nodes of earlier releases do not report them.
+    #[serde(default)]
+    pub removed: Option<Vec<String>>,
     /// Warnings about policies that name nodes which the cluster does not have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -250,6 +264,9 @@ pub struct Change {
 /// `POST /api/policies/diff`: what a policy file would change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyDiff {
+    /// The revision that the file was compared with. Nodes of earlier releases do not report it.
+    #[serde(default)]
+    pub revision: Option<u64>,
     /// Policies that would be removed, as `name in vhost v`.
     pub removed: Vec<String>,
     /// Policies that would be added.

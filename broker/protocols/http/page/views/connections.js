@@ -34,6 +34,7 @@ const COLUMNS = [
       h('span', { class: `tag ${!state || state === 'running' ? 'well' : 'warn'}` }, state ?? 'running'),
   },
   { name: 'Protocol', sort: 'protocol', show: (row) => row.protocol },
+  { name: 'Client ID', show: (row) => row.client_properties?.client_id ?? row.container_id ?? '' },
   { name: 'TLS', sort: 'ssl', show: (row) => (row.ssl ? row.ssl_protocol : h('span', { class: 'zero' }, 'no')) },
   {
     name: 'Client library',

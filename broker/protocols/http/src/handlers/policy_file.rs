@@ -18,6 +18,7 @@ use warren_http_client::model::{
     Explanation, HealthView, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText,
 };
 use warren_policy::{Group, Policy, QueueType};
+use warren_policy_file::Others;
 use warren_service::node_name;
 
 use crate::auth::User;
@@ -83,9 +84,9 @@ pub(crate) async fn is_primary(api: Api, Query(Vhost { vhost }): Query<Vhost>) -
 
 /// The changes that a policy file would make.
 pub(crate) async fn diff(user: User, api: Api, body: Bytes) -> ApiResult<Json<PolicyDiff>> {
-    let PolicyText { file, text } = parse_json(&body)?;
-    let wanted = parse(&file, text)?;
+    let (policies, others) = parse(&parse_json(&body)?)?;
     let catalog = api.cluster.catalog();
+    let wanted = warren_policy_file::result(&catalog, policies, others);
     Ok(Json(warren_policy_file::diff(&catalog, wanted, &|vhost| user.sees(&catalog, vhost))))
 }
 
@@ -100,29 +101,39 @@ pub(crate) async fn move_primary(user: User, api: Api, body: Bytes) -> ApiResult
 }
 
 pub(crate) async fn apply(user: User, api: Api, body: Bytes) -> ApiResult<Json<PoliciesApplied>> {
-    let PolicyText { file, text } = parse_json(&body)?;
-    let policies = parse(&file, text)?;
-    if let Some(conflict) = new_conflict(&api.cluster.catalog(), &policies) {
+    let request: PolicyText = parse_json(&body)?;
+    let (policies, others) = parse(&request)?;
+    if let Some(conflict) = new_conflict(&api.cluster.catalog(), &policies, others) {
         return Err(ApiError::bad_request(format!("{conflict}; narrow the policy's `pattern` or `apply-to`")));
     }
-    let applied = warren_policy_file::apply(&*api.cluster, &user.name, &policies).await?;
-    tracing::info!(file, revision = applied.revision, changed = applied.changed, "policies applied over HTTP");
+    let applied = warren_policy_file::apply(&*api.cluster, &user.name, &policies, others, request.revision).await?;
+    let (file, revision, changed) = (request.file, applied.revision, applied.changed);
+    for policy in applied.removed.iter().flatten() {
+        tracing::info!(file, policy, "removed a policy that the policy file does not contain");
+    }
+    tracing::info!(file, revision, changed, "policies applied over HTTP");
     Ok(Json(applied))
 }
 
 /// The first existing object that these policies would put into a mode that does not support it.
-fn new_conflict(catalog: &State, policies: &[Policy]) -> Option<LinkConflict> {
+fn new_conflict(catalog: &State, policies: &[Policy], others: Others) -> Option<LinkConflict> {
     let known = catalog.link_conflicts(catalog.policies());
     let known: BTreeSet<_> = known.iter().filter(|it| it.is_refused).map(|it| (&it.vhost, &it.object)).collect();
-    let mut conflicts = catalog.link_conflicts(&Policies::new(0, policies.to_vec())).into_iter();
+    let wanted = warren_policy_file::result(catalog, policies.to_vec(), others);
+    let mut conflicts = catalog.link_conflicts(&Policies::new(0, wanted)).into_iter();
     conflicts.find(|it| it.is_refused && !known.contains(&(&it.vhost, &it.object)))
 }
 
 /// Parses the text of a policy file that a client has read.
-fn parse(file: &str, text: String) -> ApiResult<Vec<Policy>> {
-    let parsed = warren_policy_file::parse(FilePath::new(file), text)
+fn parse(request: &PolicyText) -> ApiResult<(Vec<Policy>, Others)> {
+    let (text, others) = match (&request.text, &request.merge) {
+        (Some(text), None) => (text, Others::Remove),
+        (None, Some(text)) => (text, Others::Keep),
+        _ => return Err(ApiError::bad_request("invalid request body: expected either `text` or `merge`")),
+    };
+    let parsed = warren_policy_file::parse(FilePath::new(&request.file), text.clone())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    Ok(parsed.policies)
+    Ok((parsed.policies, others))
 }
 
 #[derive(Deserialize)]

@@ -121,7 +121,7 @@ async fn policies_are_applied_whole_or_not_at_all() {
     };
     let good = "[[policy]]\nname = \"a\"\npattern = \"^o\"\nmode = \"mirror\"\n";
     let applied = served.ask("boss", post(good)).await.unwrap();
-    assert_eq!(applied, json!({"revision": 1, "policies": 1, "changed": true}));
+    assert_eq!(applied, json!({"revision": 1, "policies": 1, "changed": true, "removed": []}));
     assert_eq!(served.ask("boss", post(good)).await.unwrap()["changed"], false);
     let error = served.ask("boss", post("[[policy]]\nname = 3\n")).await.unwrap_err();
     assert_eq!(error.status(), Some(400));

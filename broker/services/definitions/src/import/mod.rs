@@ -6,13 +6,14 @@
 mod access;
 mod apply;
 mod defects;
+mod overwritten;
 mod settings;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod topology;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use serde_json::{Map, Value, json};
@@ -88,6 +89,8 @@ pub struct Import {
     phases: Vec<Vec<Step>>,
     report: Imported,
     trial: State,
+    /// The objects that earlier entries have set, so that a repeated entry does not count as overwriting one.
+    written: BTreeSet<String>,
     /// The policies that differ from those in effect, each with its written form.
     policies: BTreeMap<ParameterKey, (Policy, Option<String>)>,
     /// The owner as whom queues and exchanges are declared.
@@ -120,6 +123,7 @@ impl Import {
             phases: Vec::new(),
             report: Imported::default(),
             trial,
+            written: BTreeSet::new(),
             policies: BTreeMap::new(),
             owner,
             cluster: cluster.configured_name().to_owned(),
@@ -274,8 +278,17 @@ impl Import {
             self.reject(location, &error.to_string());
             return false;
         }
+        let targets = overwritten::targets(&self.trial, command);
         match self.trial.apply(command) {
-            (Ok(_), changes) => return !changes.is_empty(),
+            (Ok(_), changes) if changes.is_empty() => {}
+            (Ok(_), _) => {
+                for (name, exists) in targets {
+                    if self.written.insert(name.clone()) && exists {
+                        self.report.overwritten.push(name);
+                    }
+                }
+                return true;
+            }
             (Err(refusal @ Refusal::Inequivalent(_)), _) => self.note_inequivalent(location, &refusal),
             (Err(refusal), _) => self.reject(location, &refusal.to_string()),
         }
