@@ -79,6 +79,25 @@ class Server(unittest.TestCase):
         self.assertEqual(attempt(lambda: sender.publish(message(bytes(200_000)))), ["detach", "amqp:link:message-size-exceeded"])
         self.assertEqual(bodies(self.client.receiver(address).drain()), [1])
 
+    def test_an_outcome_precedes_the_delivery_of_its_message(self):
+        count = 50
+        for kind in "classic", "quorum", "stream":
+            # The queue's leader is local for one node, and remote for the others.
+            for node in self.cluster.nodes:
+                address = declare(self.client, f"echo-{kind}-{node.port}", kind)
+                client = self.broker.connect(node.port)
+                receiver, sender = client.receiver(address, count), client.sender(address)
+                sent = [sender.send(message(b"")) for _ in range(count)]
+                while client.received < count:
+                    client.read_frame()
+                accepted, undelivered = set(), iter(sent)
+                for frame in client.frames:
+                    if frame.kind == "disposition":
+                        accepted.update(range(frame.first, (frame.last or frame.first) + 1))
+                    elif frame.kind == "transfer":
+                        self.assertIn(next(undelivered), accepted, kind)
+                receiver.detach()
+
     def test_a_client_with_an_idle_timeout_gets_heartbeats(self):
         client = self.broker.connect(idle_timeout=100)
         while client.heartbeats < 2:

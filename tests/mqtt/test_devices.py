@@ -109,9 +109,10 @@ class Devices(OnOneNode):
     def test_a_publish_is_answered_before_it_returns(self):
         t, count = self.t, 50
         t.session().subscribe(t.topic).disconnect()
-        for subscribed, qos in (0, 1), (1, 1), (1, 2):
-            client, answered = t.subscriber(subscribed), set()
-            client.write(*(packets.publish(V5, t.topic, bytes([id]), qos, id=id) for id in range(1, count + 1)))
+        cases = [("", t.topic, 0, 1), ("", t.topic, 1, 1), ("", t.topic, 1, 2), ("$share/group/", f"{t.name}/shared", 1, 1)]
+        for prefix, topic, subscribed, qos in cases:
+            client, answered = t.connect().subscribe(prefix + topic, subscribed), set()
+            client.write(*(packets.publish(V5, topic, bytes([id]), qos, id=id) for id in range(1, count + 1)))
             for _ in range(2 * count):
                 if (packet := client.read()).kind == Kind.PUBLISH:
                     self.assertIn(packet.payload[0], answered)

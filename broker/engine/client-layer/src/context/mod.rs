@@ -275,6 +275,15 @@ impl Context {
         self.confirming.pop()
     }
 
+    /// Whether the due confirms must be sent before this event is handled, because it may deliver their messages. A queue
+    /// confirms a message before it delivers it, so this never delays a delivery.
+    #[inline]
+    #[must_use]
+    pub fn must_confirm_before(&self, event: &QueueEvent) -> bool {
+        !self.confirming.is_empty()
+            && !matches!(event, ToChannel::Confirmed(..) | ToChannel::Refused(..) | ToChannel::Missed(..))
+    }
+
     /// Publishes the counters, and sends the collected requests to the queues and the other messages to their recipients.
     pub(crate) fn flush(&mut self) {
         self.protocol_counters.take(&mut self.counters);

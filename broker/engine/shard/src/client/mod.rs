@@ -260,6 +260,13 @@ impl QueueClient {
     ) {
         self.last_activity = now;
         self.resend_timeout = settings.resend_after;
+        // The leader confirms a message before it delivers it, and a connection that does both must see that order.
+        if matches!(
+            message,
+            ToEntry::Deliver { .. } | ToEntry::Read { .. } | ToEntry::Got { .. } | ToEntry::Fetched { .. }
+        ) {
+            self.flush_answers(queue, replies);
+        }
         match message {
             ToEntry::Confirmed { session, confirms } => self.publishers.confirm(session, &confirms),
             ToEntry::Refused { session, ranges, .. } => self.publishers.refuse(session, &ranges, settings.codec),
@@ -380,14 +387,18 @@ impl QueueClient {
         }
     }
 
-    /// Ends the turn: passes on its confirms as ranges, and reports the written deliveries.
-    pub(crate) fn flush(&mut self, queue: QueueId, replies: &mut Replies) {
+    fn flush_answers(&mut self, queue: QueueId, replies: &mut Replies) {
         let (attached, out) = (self.attached, &mut self.out);
         self.publishers.flush(queue, replies, |message| {
             if attached {
                 out.push(message);
             }
         });
+    }
+
+    /// Ends the turn: passes on its confirms as ranges, and reports the written deliveries.
+    pub(crate) fn flush(&mut self, queue: QueueId, replies: &mut Replies) {
+        self.flush_answers(queue, replies);
         for number in std::mem::take(&mut self.wrote) {
             let Some(consumer) = self.consumers.get_mut(&number) else { continue };
             let messages = std::mem::take(&mut consumer.written);

@@ -262,7 +262,7 @@ impl Publishers {
         }
     }
 
-    /// Ends the turn: passes on its answers as ranges, and ends closed sessions without pending publishes.
+    /// Passes on the collected answers as ranges, and ends closed sessions without pending publishes.
     pub(super) fn flush(&mut self, queue: QueueId, replies: &mut Replies, mut send: impl FnMut(ToLeader)) {
         let mut answered = std::mem::take(&mut self.answered);
         for session in answered.drain(..) {

@@ -72,7 +72,11 @@ impl Client {
     /// Passes each run of events for the same channel to its link.
     pub(super) fn on_queue_events(&mut self, events: QueueEvents) -> Result<(), Fault> {
         let mut events = events.into_iter().peekable();
-        while let Some(&(number, _)) = events.peek() {
+        while let Some(&(number, ref first)) = events.peek() {
+            // A link either publishes or consumes, so no run has both confirms and deliveries.
+            if self.connection.context.must_confirm_before(first) {
+                self.send_confirms()?;
+            }
             let mut run = std::iter::from_fn(|| events.next_if(|(other, _)| *other == number).map(|(_, event)| event));
             // A link that fails leaves the rest of its run, which its closing channel still needs.
             self.with_link(number, Input::Events(&mut run))?;

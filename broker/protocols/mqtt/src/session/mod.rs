@@ -340,6 +340,13 @@ impl Session {
         match event {
             Event::Queues(events) => {
                 for (_, event) in events {
+                    // A connection that drains after a fault still needs the remaining events.
+                    if self.connection.context.must_confirm_before(&event)
+                        && let Err(fault) = self.send_answers()
+                        && !self.fail(fault)
+                    {
+                        break;
+                    }
                     self.notify_channel(|channel, ctx, sink| channel.on_event(ctx, sink, event))?;
                 }
             }

@@ -105,8 +105,20 @@ impl Session {
 
     pub(super) fn on_queue_events(&mut self, events: QueueEvents) -> Result<(), Fault> {
         events.into_iter().try_for_each(|(number, event)| {
+            if self.connection.context.must_confirm_before(&event) {
+                self.send_confirms();
+            }
             self.with_channel(number, event, Channel::on_event, |channel, ctx, event| channel.on_event(ctx, &event))
         })
+    }
+
+    pub(super) fn send_confirms(&mut self) {
+        let ctx = &mut self.connection.context;
+        while let Some(number) = ctx.next_confirming_channel() {
+            if let Some(Slot::Open(channel)) = self.channels.get_mut(&number) {
+                channel.send_confirms(ctx, &mut self.wire.out);
+            }
+        }
     }
 
     pub(super) fn on_proposal(&mut self, result: ProposalResult) -> Result<(), Fault> {

@@ -67,12 +67,7 @@ impl StateMachine for Session {
     }
 
     fn advance(&mut self) -> Result<(), End> {
-        let ctx = &mut self.connection.context;
-        while let Some(number) = ctx.next_confirming_channel() {
-            if let Some(Slot::Open(channel)) = self.channels.get_mut(&number) {
-                channel.send_confirms(ctx, &mut self.wire.out);
-            }
-        }
+        self.send_confirms();
         self.send_alarm_notice();
         if self.may_close() { Err(End::ByClient) } else { Ok(()) }
     }
