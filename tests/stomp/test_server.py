@@ -85,13 +85,15 @@ class Server(unittest.TestCase):
         self.assertEqual((found["auto_delete"], found["arguments"]["x-max-priority"]), (True, 3))
 
     def test_topics_in_the_syntax_of_activemq_reach_every_subscriber(self):
-        clients = [self.broker.connect() for _ in range(3)]
+        clients = [self.broker.connect() for _ in range(4)]
         clients[0].subscribe("topic://news.>")
         clients[1].subscribe("news.eu", subscription_type="MULTICAST")
         clients[2].subscribe("/topic/news.*")
+        clients[3].subscribe("news.>", subscription_type="MULTICAST")
+        self.assertEqual(clients[3].call("SEND", destination="news.eu,news.us", destination_type="MULTICAST").command, "ERROR")
         clients[0].send("topic://news.eu", b"1")
         clients[0].send("news.eu", b"2", destination_type="MULTICAST")
-        self.assertEqual([[frame.body for frame in client.take(2)] for client in clients], [[b"1", b"2"]] * 3)
+        self.assertEqual([[frame.body for frame in client.take(2)] for client in clients], [[b"1", b"2"]] * 4)
 
     def test_an_ambiguous_name_must_be_an_existing_queue(self):
         client = self.broker.connect()

@@ -12,7 +12,7 @@ use warren_broker::operations::queue_name;
 use warren_client_layer::channel::Declare;
 use warren_convert::stomp::{HeaderError, number};
 use warren_fields::{FieldTable, Value};
-use warren_stomp::{Command, Destination, Frame, escape_name};
+use warren_stomp::{Command, Destination, Frame};
 
 use crate::fault::Fault;
 
@@ -106,9 +106,7 @@ pub(crate) fn destination(frame: &Frame) -> Result<Cow<'_, [u8]>, Fault> {
     if !is_plain || frame.header(kind) != Some(b"MULTICAST") {
         return Ok(destination.into());
     }
-    let mut topic = b"/topic/".to_vec();
-    escape_name(destination, &mut topic);
-    Ok(topic.into())
+    Ok([b"multicast://", destination].concat().into())
 }
 
 /// Whether a frame has any header that [`shared_queue`] reads.
