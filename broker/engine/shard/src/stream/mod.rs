@@ -76,6 +76,8 @@ pub(crate) struct Stream {
     /// When retention was last checked, and whether the log has grown since.
     retention_checked_at: Option<Moment>,
     grown: bool,
+    /// The bytes of the messages that were committed since that check, if the stream has a size limit.
+    growth: u64,
     /// The removal of all messages below this offset has been proposed.
     kept_from: u64,
 }
@@ -110,6 +112,7 @@ impl Stream {
             pending_counts: Vec::new(),
             retention_checked_at: None,
             grown: true,
+            growth: 0,
             kept_from: 0,
             common,
         }
@@ -331,6 +334,9 @@ impl Stream {
     ) {
         let Committed { index, weights, entry, .. } = committed;
         self.grown |= !weights.is_empty();
+        if self.retention.max_bytes.is_some() {
+            self.growth += weights.iter().copied().map(u64::from).sum::<u64>();
+        }
         let Some(readers) = &mut self.readers else {
             if index >= self.inherited {
                 self.common.limits.inherit(queue_state);

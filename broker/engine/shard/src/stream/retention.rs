@@ -17,6 +17,9 @@ use crate::step::Discard;
 
 /// How often retention is checked, in microseconds.
 pub(super) const RETENTION_INTERVAL: u64 = 1_000_000;
+/// Under RabbitMQ's rules, it is also checked when the log has grown by an eighth of its size limit, and by at least this
+/// many bytes. Each removal takes a log entry.
+const MIN_GROWTH: u64 = 256 << 10;
 /// How long a record stays if its timestamp is too old on arrival, in microseconds. Kafka checks only every few minutes,
 /// and consumers that follow a replay of old records rely on that.
 const GRACE: u64 = 10_000_000;
@@ -106,11 +109,13 @@ impl Stream {
         let is_recently_checked =
             self.retention_checked_at.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_INTERVAL);
         let has_max_age = self.retention.max_age.is_some();
-        if !self.is_bounded() || is_recently_checked || !(self.grown || has_max_age) {
+        let has_burst = !self.rules.kafka_retention
+            && self.retention.max_bytes.is_some_and(|limit| self.growth >= (limit / 8).max(MIN_GROWTH));
+        if !self.is_bounded() || (is_recently_checked && !has_burst) || !(self.grown || has_max_age) {
             return;
         }
         self.retention_checked_at = Some(cluster.now);
-        self.grown = false;
+        (self.grown, self.growth) = (false, 0);
         let (from, end) = (first(log.queue_state()), log.queue_state().next_offset());
         if let Some(length) = self.rules.history_length {
             // These messages were copies, so they do not count as discarded.

@@ -395,6 +395,16 @@ fn size_retention_removes_the_oldest_messages_and_readers_skip_them() {
 }
 
 #[test]
+fn a_burst_is_trimmed_to_the_size_limit_before_the_next_periodic_check() {
+    let mut node = Node::new(Rules { max_bytes: Some(100_000), ..Rules::default() }, small());
+    for _ in 0..100 {
+        node.publish(500);
+    }
+    let status = node.status();
+    assert!((1_000..10_000).contains(&status.ready), "{status:?}");
+}
+
+#[test]
 fn age_retention_removes_only_expired_messages() {
     let rules = Rules { kind: Kind::Stream { max_age: Some(60_000) }, ..Rules::default() };
     let mut node = Node::new(rules, crate::settings());
