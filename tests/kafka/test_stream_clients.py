@@ -3,11 +3,9 @@
 import gzip
 import unittest
 
-import pika
 from confluent_kafka import Consumer, TopicPartition
 from tests.kafka.harness import KafkaCluster
 from tests.stream import wire as stream
-from tests.support.cluster import eventually
 
 
 class SharedLog(unittest.TestCase):
@@ -43,29 +41,3 @@ class SharedLog(unittest.TestCase):
         consumer = Consumer(cluster.config({"group.id": "group"}))
         self.addCleanup(consumer.close)
         self.assertEqual(consumer.committed([TopicPartition("shared", 0)], 60)[0].offset, 4)
-
-    def test_each_reader_that_skips_an_unreadable_batch_records_an_incident(self):
-        cluster = self.enterContext(KafkaCluster("stream.listen=127.0.0.1:0", nodes=1))
-        node = cluster.nodes[0]
-        client = stream.Client(int(cluster.address(node, "stream").rsplit(":", 1)[1]))
-        self.addCleanup(client.close)
-        # The sub-batch claims to be compressed with gzip, but is not.
-        entries = [stream.sub_batch([stream.data(b"lost")], 1), stream.entry(stream.data(b"next"))]
-        for publisher, name in enumerate(["kafka", "amqp"]):
-            cluster.create(name)
-            client.code("declare_publisher", stream.u8(publisher), "", name)
-            client.publish(publisher, list(enumerate(entries)))
-
-        self.assertEqual([record.value() for record in cluster.consume("kafka", 1)], [b"next"])
-        with pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", node.port)) as connection:
-            channel = connection.channel()
-            channel.basic_qos(prefetch_count=2)
-            deliveries = channel.consume("amqp", arguments={"x-stream-offset": "first"}, inactivity_timeout=60)
-            self.assertEqual(next(deliveries)[2], b"next")
-
-        def incidents():
-            found = {(it["kind"], it["queue"], it["text"].split(":")[0]) for it in node.get("/api/incidents")["incidents"]}
-            return found == {("skipped-data", "kafka", "a Kafka fetch skipped offset 0"),
-                             ("skipped-data", "amqp", "a consumer skipped offset 0")}
-
-        eventually("both incidents", incidents)

@@ -1,5 +1,6 @@
 """Limits, malformed input, TLS, logins, alarms and commands, on single nodes."""
 
+import gzip
 import json
 import pathlib
 import random
@@ -13,7 +14,7 @@ import unittest
 from tests.authentication.servers import Service, password
 from tests.stream.harness import StreamCluster
 from tests.stream.versus import consume
-from tests.stream.wire import KEYS, OK, RESPONSE, Client, Closed, data, entry, u8, u16, u32, u64
+from tests.stream.wire import KEYS, OK, RESPONSE, Client, Closed, data, entry, sub_batch, u8, u16, u32, u64
 from tests.support.certificates import Authority
 from tests.support.cluster import WARREN, eventually
 from tests.support.tokens import token, trust_tokens
@@ -98,6 +99,18 @@ class Server(unittest.TestCase):
             confirmed += client.receive("confirm").unpack("BI")[1]
         client.subscribe(0, "budget")
         self.assertEqual(len(client.read_until(999)), 1000)
+
+    def test_an_unreadable_sub_batch_is_refused_and_the_rest_of_its_frame_is_stored(self):
+        # The second message expands so much that it is checked on another thread.
+        client, (small, large) = self.publisher("compressed"), (data(b"small"), data(bytes(300_000)))
+        unreadable = [bytes, lambda plain: gzip.compress(plain)[:-12], lambda plain: gzip.compress(plain[:-1]), lambda plain: gzip.compress(plain * 2)]
+        entries = [entry(small), *(sub_batch([message], 1, compress) for message in (small, large) for compress in (gzip.compress, *unreadable)), entry(small)]
+        client.send("publish", u8(0), [u64(number) + item for number, item in enumerate(entries)])
+        refused = [client.receive("publish_error").unpack("BIQH")[2:] for _ in range(8)]
+        self.assertEqual(refused, [(number, PRECONDITION_FAILED) for number in (2, 3, 4, 5, 7, 8, 9, 10)])
+        self.assertEqual(client.receive("confirm").unpack("BI4Q")[2:], (0, 1, 6, 11))
+        client.subscribe(0, "compressed")
+        self.assertEqual([offset for offset, *_ in client.read_until(3)], [0, 1, 2, 3])
 
     def test_a_revoked_permission_ends_the_publisher(self):
         self.broker.add_user("revoked", ".*")

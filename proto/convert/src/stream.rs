@@ -35,22 +35,40 @@ const UNKNOWN_CODEC: Malformed = Malformed("unknown compression of a sub-batch")
 const CORRUPT: Malformed = Malformed("a sub-batch cannot be decompressed");
 const TOO_LARGE: Malformed = Malformed("a sub-batch has more than 64 MiB before compression");
 
-/// Checks that clients of other protocols can read a published entry, as far as that needs no decompression.
+/// Checks that clients of other protocols can read a published entry. It decompresses up to 64 MiB.
 ///
 /// # Errors
-/// The entry is a sub-batch with an unknown codec or more than 64 MiB, or an uncompressed one with a wrong count.
+/// The entry is a sub-batch that has an unknown codec, is corrupt, exceeds 64 MiB, or does not match its count.
 #[inline]
 pub fn check(entry: &Entry<'_>) -> Result<(), Malformed> {
-    let Some(header) = entry.sub_batch else { return Ok(()) };
-    match Compression::from_code(header.codec).ok_or(UNKNOWN_CODEC)? {
-        Compression::None => {
-            let count =
-                |count: usize, entry: Result<Entry<'_>, _>| entry.ok()?.sub_batch.is_none().then_some(count + 1);
-            (entries(entry.data).try_fold(0, count) == Some(header.messages.into())).then_some(()).ok_or(MALFORMED)
-        }
-        _ if header.uncompressed_size as usize > MAX_DECOMPRESSED => Err(TOO_LARGE),
-        _ => Ok(()),
-    }
+    check_within(entry, MAX_DECOMPRESSED).unwrap_or(Err(TOO_LARGE))
+}
+
+/// Like [`check`], but returns `None` as soon as the entry turns out to be [large](crate::batch::is_large).
+#[must_use]
+pub fn check_if_small(entry: &Entry<'_>) -> Option<Result<(), Malformed>> {
+    check_within(entry, small_size(entry.data.len()))
+}
+
+/// Returns `None` if the entry decompresses to more than `limit` bytes.
+#[inline]
+fn check_within(entry: &Entry<'_>, limit: usize) -> Option<Result<(), Malformed>> {
+    let Some(header) = entry.sub_batch else { return Some(Ok(())) };
+    Some(match Compression::from_code(header.codec) {
+        None => Err(UNKNOWN_CODEC),
+        Some(Compression::None) => check_count(entry.data, header.messages),
+        Some(_) if header.uncompressed_size as usize > MAX_DECOMPRESSED => Err(TOO_LARGE),
+        Some(codec) => match codec.decompress(entry.data, limit) {
+            Ok(messages) => check_count(&messages, header.messages),
+            Err(DecompressError::Corrupt(..)) => Err(CORRUPT),
+            Err(DecompressError::TooLarge(_)) => return None,
+        },
+    })
+}
+
+fn check_count(messages: &[u8], expected: u16) -> Result<(), Malformed> {
+    let count = |count: usize, entry: Result<Entry<'_>, _>| entry.ok()?.sub_batch.is_none().then_some(count + 1);
+    (entries(messages).try_fold(0, count) == Some(expected.into())).then_some(()).ok_or(MALFORMED)
 }
 
 /// Whether a chunk can contain the message's body as it is. Any other batch must be unpacked, and any other message
@@ -265,14 +283,23 @@ mod tests {
             (is_admitted, sizes.collect::<Vec<_>>())
         };
         assert_eq!(read(plain.len()), (false, vec![Ok(SIZE); 3]));
-        assert_eq!(read(100), (true, vec![Ok(SIZE), Ok(SIZE), Err(MALFORMED)]));
+        assert_eq!(read(100), (false, vec![Ok(SIZE), Ok(SIZE), Err(MALFORMED)]));
     }
 
     #[test]
     fn unreadable_sub_batches_are_not_admitted() {
         let checked = |body: &[u8]| check(&entries(body).next().unwrap().unwrap());
         assert!(every_kind().all(|body| checked(&body).is_ok()));
-        assert_eq!(checked(&sub_batch(Compression::None, 5, &ENTRIES[..5])), Err(MALFORMED));
+        for codec in Compression::ALL {
+            for plain in [&ENTRIES[..5], &ENTRIES[..ENTRIES.len() - 1], &ENTRIES.repeat(2)] {
+                assert_eq!(checked(&sub_batch(codec, plain.len(), plain)), Err(MALFORMED), "{codec:?}");
+            }
+        }
+        for codec in &Compression::ALL[1..] {
+            let mut body = sub_batch(*codec, ENTRIES.len(), ENTRIES);
+            body[SUB_BATCH_HEADER] ^= 0x40;
+            assert_eq!(checked(&body), Err(CORRUPT), "{codec:?}");
+        }
         assert_eq!(checked(b"\xf0\0\x01\0\0\0\0\0\0\0\0"), Err(UNKNOWN_CODEC));
     }
 }

@@ -155,6 +155,7 @@ pub struct Publish {
     /// The publisher's ID.
     pub publisher: u8,
     has_filter_values: bool,
+    has_compressed: bool,
     count: usize,
     entries: Bytes,
 }
@@ -183,11 +184,20 @@ impl Publish {
     fn read(frame: &Bytes, from: &mut Reader<'_>, version: u16) -> Result<Self, DecodeError> {
         let (publisher, count, has_filter_values) = (from.u8()?, from.u32()? as usize, version >= 2);
         let entries = frame.slice_ref(from.rest());
-        (0..count).try_for_each(|_| Published::read(from, has_filter_values).map(drop))?;
+        let mut has_compressed = false;
+        for _ in 0..count {
+            has_compressed |= Published::read(from, has_filter_values)?.entry.is_compressed();
+        }
         if !from.rest().is_empty() {
             return Err(from.error(Problem::Trailing));
         }
-        Ok(Self { publisher, has_filter_values, count, entries })
+        Ok(Self { publisher, has_filter_values, has_compressed, count, entries })
+    }
+
+    /// Whether any entry is a compressed sub-batch.
+    #[must_use]
+    pub fn has_compressed(&self) -> bool {
+        self.has_compressed
     }
 
     /// The number of entries.

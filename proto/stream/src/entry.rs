@@ -53,6 +53,13 @@ impl<'a> Entry<'a> {
         Ok(Self { encoded: &start[..start.len() - from.rest().len()], data, sub_batch })
     }
 
+    /// Whether it is a sub-batch with a codec.
+    #[inline]
+    #[must_use]
+    pub fn is_compressed(&self) -> bool {
+        self.sub_batch.is_some_and(|batch| batch.codec != 0)
+    }
+
     /// The number of offsets that the entry occupies.
     #[inline]
     #[must_use]

@@ -176,7 +176,7 @@ impl Session {
                         self.blocked = Some(publish);
                         break;
                     }
-                    self.publish(&publish);
+                    self.publish(publish);
                 }
                 Command::Request { key, correlation, request } => {
                     // A request sees the effect of the publishes before it.

@@ -1,16 +1,19 @@
 //! Publishers. The entries that a publisher sends in one turn become one append, and one frame confirms them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 
 use tracing::{debug, warn};
+use warren_broker::heavy;
 use warren_catalog::Verb;
 use warren_client_layer::report::PublisherReport;
 use warren_client_layer::streams::{Stream, StreamError};
+use warren_convert::stream::{check, check_if_small};
 use warren_message::Malformed;
 use warren_replication::types::Offset;
-use warren_stream::{Code, Output, Publish};
+use warren_stream::entry::Entry;
+use warren_stream::{Code, Output, Publish, Published};
 
 use super::{BoxFuture, MAX_REFERENCE, Reply, Session};
 use crate::fault;
@@ -76,6 +79,23 @@ impl DeclaredPublisher {
     }
 }
 
+/// The errors of the entries that other protocols could not read, by their positions in the frame.
+async fn find_unreadable(publish: &Publish) -> BTreeMap<usize, Malformed> {
+    let mut unreadable = BTreeMap::new();
+    for (position, Published { entry, .. }) in publish.entries().enumerate() {
+        if entry.is_compressed() {
+            // A frame can hold many sub-batches that are slow to decompress, and shards share this thread.
+            tokio::task::yield_now().await;
+        }
+        let checked = match check_if_small(&entry) {
+            Some(checked) => checked,
+            None => heavy::run(|| check(&entry)).await,
+        };
+        unreadable.extend(checked.err().map(|error| (position, error)));
+    }
+    unreadable
+}
+
 impl Session {
     pub(super) fn declare_publisher(&mut self, reply: Reply, id: u8, reference: String, name: String) {
         let streams = self.streams.clone();
@@ -122,7 +142,19 @@ impl Session {
         });
     }
 
-    pub(super) fn publish(&mut self, publish: &Publish) {
+    /// Stages the valid entries of a frame, and refuses the others. The input pauses while sub-batches are decompressed.
+    pub(super) fn publish(&mut self, publish: Publish) {
+        if !publish.has_compressed() || !self.work.publishers.contains_key(&publish.publisher) {
+            return self.stage(&publish, |_, entry| check(entry));
+        }
+        let checked = async move { (find_unreadable(&publish).await, publish) };
+        self.wait(checked, |session, (mut unreadable, publish)| {
+            session.stage(&publish, |position, _| unreadable.remove(&position).map_or(Ok(()), Err));
+        });
+    }
+
+    /// `check` gets each entry with its position in the frame.
+    fn stage(&mut self, publish: &Publish, mut check: impl FnMut(usize, &Entry<'_>) -> Result<(), Malformed>) {
         let (id, out) = (publish.publisher, &mut self.wire.out);
         let Some(publisher) = self.work.publishers.get_mut(&id) else {
             return out.publish_error(id, publish.entries().map(|it| it.publishing_id), Code::PublisherDoesNotExist);
@@ -130,12 +162,12 @@ impl Session {
         let max_size = self.connection.context.settings().max_message_size;
         publisher.report.published += publish.count() as u64;
         publisher.staging.reserve(publish.count(), publish.size());
-        for published in publish.entries() {
+        for (position, published) in publish.entries().enumerate() {
             let entry = published.entry;
             let stored = if entry.sub_batch.is_some() { entry.encoded } else { entry.data };
             let checked = match stored.len() as u64 > max_size {
                 true => Err(Malformed("the message exceeds amqp.max-message-size")),
-                false => warren_convert::stream::check(&entry),
+                false => check(position, &entry),
             };
             if let Err(error) = checked {
                 if publisher.report.errored == 0 {
