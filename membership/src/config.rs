@@ -13,6 +13,10 @@ pub struct MembershipConfig {
     pub node_name: String,
     /// The cluster's name. Nodes that gossip a different name are ignored.
     pub cluster_name: String,
+    /// The cluster's name for clients, which `join_cluster` copies to the joining node.
+    pub public_name: String,
+    /// Whether the node waits for an existing cluster instead of forming one.
+    pub joins_only: bool,
     /// Membership addresses (`host:port`) of the nodes to contact first. The node listed first forms the
     /// cluster. A node without seeds forms one alone.
     pub seeds: Vec<String>,

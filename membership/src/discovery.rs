@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use warren_replication::types::NodeId;
 
 use crate::core::Core;
 
@@ -24,6 +25,8 @@ pub struct Discovery {
     pub silent: usize,
     /// The number of addresses of the seed, if there is a single seed and it includes this node.
     pub listed: Option<usize>,
+    /// Whether gossip shows enough nodes to form the cluster or to elect its leader.
+    pub has_enough: bool,
 }
 
 /// Resolves the seeds, and probes them and the registered nodes that gossip does not show.
@@ -45,7 +48,24 @@ pub(crate) async fn discover(core: &Core) -> Discovery {
     }
     let own = core.config.listen;
     let probes: JoinSet<bool> = addresses.into_iter().take(MAX_PROBES).map(|peer| is_listening(peer, own)).collect();
-    Discovery { silent: probes.join_all().await.into_iter().filter(|is_listening| *is_listening).count(), listed }
+    let silent = probes.join_all().await.into_iter().filter(|is_listening| *is_listening).count();
+    Discovery { silent, listed, has_enough: has_enough(core) }
+}
+
+fn has_enough(core: &Core) -> bool {
+    let Some((gossip, raft)) = core.gossip().zip(core.raft()) else { return false };
+    let voters: BTreeSet<NodeId> = raft.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect();
+    if !voters.is_empty() {
+        let mut present = gossip.others_of(core.peers.cluster(), core.node());
+        present.insert(core.node());
+        return voters.intersection(&present).count() * 2 > voters.len();
+    }
+    let (roster, expected) = (gossip.roster().borrow().clone(), core.config.expected_size);
+    match roster.values().filter(|seen| seen.record.cluster().is_some()).count() {
+        // A minority of the seeds also needs the first seed.
+        0 => roster.len() >= expected && expected * 2 > core.config.seeds.len(),
+        members => members >= expected,
+    }
 }
 
 /// Whether a process other than this one, which listens on `own`, accepts connections at `peer`.

@@ -84,7 +84,7 @@ fn gossiped(core: &Core) -> BTreeSet<Process> {
 }
 
 /// The processes in gossip that belong to this node's cluster. A node with a new disk does not belong to it yet.
-fn cluster_processes(core: &Core) -> BTreeSet<Process> {
+pub(crate) fn cluster_processes(core: &Core) -> BTreeSet<Process> {
     let Some(gossip) = core.gossip() else { return BTreeSet::new() };
     let roster = gossip.roster().borrow().clone();
     let ours = roster.values().filter(|seen| seen.record.cluster() == core.peers.cluster());
@@ -115,7 +115,15 @@ async fn form_or_join(core: &Arc<Core>) -> Result<(), MembershipError> {
             let found = clusters.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
             return Err(MembershipError::SeveralClusters { name: core.config.cluster_name.clone(), found });
         }
-        if formed.is_empty() {
+        if formed.is_empty() && core.config.joins_only {
+            if core.waiting.is_due() {
+                let seeds = core.config.seeds.join(", ");
+                core.waiting.set_reason(format!(
+                    "no node of the cluster responds at {seeds}: start one, or repeat `rabbitmqctl join_cluster` if \
+                     that node was reset"
+                ));
+            }
+        } else if formed.is_empty() {
             match form::step(core, &seen, &mut complete).await? {
                 form::Step::Formed => return Ok(()),
                 form::Step::Wait(why) if core.waiting.is_due() => core.waiting.set_reason(why.text(core, &seen).await),
@@ -249,7 +257,7 @@ fn first_version(core: &Core) -> Option<u32> {
 
 /// Whether Raft's log names this node and no other. An empty catalog or empty metrics prove nothing: a node that joins
 /// or restarts has them too, and must not raise the version while a node of an earlier release is down.
-async fn is_only_member(core: &Core) -> bool {
+pub(crate) async fn is_only_member(core: &Core) -> bool {
     let (Some(raft), me) = (core.raft(), core.node().0) else { return false };
     let is_alone =
         raft.with_raft_state(move |state| state.membership_state.effective().nodes().map(|(node, _)| *node).eq([me]));
@@ -259,6 +267,10 @@ async fn is_only_member(core: &Core) -> bool {
 /// Fails if other nodes in gossip belong to a different cluster and none belongs to this one. The data directory is
 /// then in the wrong place.
 fn check_cluster(core: &Core) -> Result<(), MembershipError> {
+    // A node without seeds expects no peers. A cluster may still gossip with its address, which a member once had.
+    if core.config.seeds.is_empty() {
+        return Ok(());
+    }
     let (Some(own), Some(gossip)) = (core.peers.cluster(), core.gossip()) else { return Ok(()) };
     let roster = gossip.roster().borrow().clone();
     let others = || roster.values().filter(|seen| seen.record.process() != core.process);

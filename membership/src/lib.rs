@@ -5,7 +5,7 @@
 //! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6). `elections.rs`: elections of the
 //!   catalog leader. `balancer.rs`: moves of replicas.
 //! * `start.rs`: startup. `form.rs`: forming a new cluster. `join.rs`: joining and registration. `waiting.rs`: the
-//!   reason why a node cannot serve yet. `leave.rs`: graceful shutdown.
+//!   reason why a node cannot serve yet. `leave.rs`: graceful shutdown. `resign.rs`: leaving permanently.
 //! * `rollback.rs`, `watermarks.rs`: detection of rolled-back disks (§5.5).
 //! * `raft_leader.rs`: the requests that the Raft leader handles; `service.rs` and `peers.rs` are their gRPC server and
 //!   clients.
@@ -40,6 +40,7 @@ mod raft_leader;
 mod read_index;
 mod recover;
 mod removal;
+mod resign;
 mod rollback;
 mod service;
 mod start;
@@ -75,7 +76,8 @@ pub use crate::endpoints::{Advertised, Endpoint};
 pub use crate::gossip::Load;
 pub use crate::probe::{NodeInfo, ProbeError, probe};
 pub use crate::propose::ProposeError;
-pub use crate::recover::{Recovery, recovery};
+pub use crate::recover::{Recovery, recovery, stored_catalog};
+pub use crate::resign::ResignError;
 pub use crate::usage::{QuotaReport, QuotaUse, Usage};
 pub use crate::view::{NodeView, Quorum, RaftRole};
 
@@ -204,6 +206,19 @@ impl Membership {
         let core = self.inner.core.clone();
         let joined = self.inner.handle.spawn(async move { start::run(core, prepared, observer, &damaged).await });
         joined.await.map_err(|_| MembershipError::Stopped)?
+    }
+
+    /// Instead of [`Self::join`]: removes this node from its cluster permanently, and stops. The node's data is
+    /// obsolete afterwards, unless the node was the only member.
+    ///
+    /// # Errors
+    /// If the node has the last copy of a queue, or no majority confirms the removal within `timeout`.
+    pub async fn resign(self, timeout: Duration) -> Result<(), ResignError> {
+        let prepared = self.inner.prepared.lock().take().ok_or(MembershipError::Stopped)?;
+        let resigning = resign::run(self.inner.core.clone(), prepared, Instant::now() + timeout);
+        let resigned = self.inner.handle.spawn(resigning).await;
+        self.end().await;
+        resigned.map_err(|_| MembershipError::Stopped)?
     }
 
     /// This process.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::{Code, Status};
-use warren_peer::catalog::Nothing;
+use warren_peer::catalog::{Greeting, Nothing};
+use warren_store::ClusterId;
 use warren_trust::Trust;
 
 use crate::clock;
@@ -36,6 +37,10 @@ pub struct NodeInfo {
     pub name: String,
     /// The name of its cluster.
     pub cluster: String,
+    /// The cluster's name for clients; empty before release 0.4.0.
+    pub public_name: String,
+    /// The ID of its cluster, if it has joined one and runs release 0.4.0 or later.
+    pub cluster_id: Option<ClusterId>,
     /// Where other nodes reach its replication port.
     pub peer: String,
     /// The offset of its clock from the local clock, in milliseconds; positive if it is ahead.
@@ -58,7 +63,9 @@ pub async fn probe(address: &str, trust: &Trust) -> Result<Option<NodeInfo>, Pro
             // Assume that the node read its clock halfway through the round trip.
             let local = sent_at.midpoint(received_at);
             let ahead = i64::try_from(greeting.clock).unwrap_or(i64::MAX).saturating_sub_unsigned(local);
-            Ok(Some(NodeInfo { name: greeting.name, cluster: greeting.cluster, peer: greeting.peer, ahead }))
+            let Greeting { name, cluster, public_name, cluster_id, peer, .. } = greeting;
+            let cluster_id = (cluster_id != 0).then_some(ClusterId(cluster_id));
+            Ok(Some(NodeInfo { name, cluster, public_name, cluster_id, peer, ahead }))
         }
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(ProbeError::Request(Box::new(status))),

@@ -237,24 +237,33 @@ impl Core {
     pub(crate) async fn remove_node(&self, node: NodeId, force: bool) -> Result<Outcomes, Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let raft = self.raft().ok_or(Denied::NotLeader)?;
-        if self.liveness.live_process(node).is_some() {
+        // This process always counts as alive, but has not registered if it only runs in order to resign.
+        let mut live = self.liveness.live_list();
+        live.retain(|process| self.catalog.state().is_registered(process));
+        if live.iter().any(|process| process.node == node) {
             return Err(Denied::Refused("the node is running; stop it first".to_owned()));
         }
+        let forget = Command::Forget { node, live, force };
         let disk = self.catalog.state().node(node).map(|node| node.process.member());
         if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now()))) {
             return Err(Denied::Unavailable("the node still holds a lease".to_owned()));
         }
         // Operators may stop another node as soon as the catalog shows the removal. A decommissioned catalog leader is
         // still a voter, so demote it first; otherwise the majority could be lost.
-        if self.catalog.state().balancing().is_dismissed(node) {
+        // The same holds for a node that resigns, which cannot start again once it is forgotten.
+        let is_present = self.roster.get().is_some_and(|roster| roster.borrow().keys().any(|it| it.node == node));
+        let resigns = is_present && {
+            let mut trial = self.catalog.state().clone();
+            trial.apply(&forget).0.is_ok()
+        };
+        if resigns || self.catalog.state().balancing().is_dismissed(node) {
             let _guard = self.membership_lock.lock().await;
             if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {
                 raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true).await?;
             }
         }
-        let live = self.liveness.live_list();
         // The catalog refuses if the node has the last copy of a queue. The node then also stays in Raft.
-        let outcomes = self.write(vec![Command::Forget { node, live, force }]).await?.outcomes;
+        let outcomes = self.write(vec![forget]).await?.outcomes;
         if outcomes.iter().all(Result::is_ok) {
             let _guard = self.membership_lock.lock().await;
             let membership = raft.server_metrics().borrow().membership_config.clone();

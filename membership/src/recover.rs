@@ -75,6 +75,14 @@ impl Recovery {
     }
 }
 
+/// The catalog on a stopped node's disk, including changes that may not be committed.
+///
+/// # Errors
+/// If the directory cannot be read.
+pub fn stored_catalog(database: &Arc<Database>) -> Result<State, MembershipError> {
+    read(database).map(|(state, _)| state).map_err(|error| MembershipError::Catalog(error.to_string()))
+}
+
 /// Replays the whole catalog log on this disk, including uncommitted entries: no other node remains that could have
 /// newer state.
 fn read(database: &Arc<Database>) -> Result<(State, Option<LogId>), StorageError> {

@@ -39,7 +39,7 @@ impl Core {
         }
     }
 
-    async fn ask_about_removal(&self) -> Option<String> {
+    pub(crate) async fn ask_about_removal(&self) -> Option<String> {
         let roster = self.gossip()?.roster().borrow().clone();
         let records = roster.values().map(|seen| &seen.record);
         for record in records.filter(|record| record.cluster() == self.peers.cluster()) {

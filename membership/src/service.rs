@@ -215,6 +215,8 @@ impl Catalog for Service {
             cluster: config.cluster_name.clone(),
             clock: clock::wall(),
             peer: config.peer_address.to_string(),
+            public_name: config.public_name.clone(),
+            cluster_id: self.core.peers.cluster().map_or(0, |cluster| cluster.0),
         }))
     }
 

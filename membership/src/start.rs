@@ -85,21 +85,35 @@ pub(crate) async fn run(
     observer: Arc<dyn Observer>,
     damaged: &[(QueueId, Damage)],
 ) -> Result<(), MembershipError> {
-    let Prepared { listener, listen, proposals, writes } = prepared;
-    let listener = tokio::net::TcpListener::from_std(listener)
-        .map_err(|error| MembershipError::Listen { address: listen, error })?;
     if core.catalog.observe(observer).is_err() {
         return Err(MembershipError::Stopped);
     }
+    vote(&core, prepared).await?;
+    tokio::spawn(controller::run(core.clone()));
+    tokio::spawn(balancer::run(core.clone()));
+    tokio::spawn(keeper::report(core.clone()));
+    tokio::select! {
+        joined = join::join(&core, damaged) => joined?,
+        reason = failed(&core) => return Err(MembershipError::Catalog(reason)),
+    }
+    tokio::spawn(keeper::keep(core));
+    Ok(())
+}
+
+/// Starts gossip and Raft. The process then votes in the catalog, but has not registered.
+pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), MembershipError> {
+    let Prepared { listener, listen, proposals, writes } = prepared;
+    let listener = tokio::net::TcpListener::from_std(listener)
+        .map_err(|error| MembershipError::Listen { address: listen, error })?;
     let remembered =
         raft::watermarks::load(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
     let transport = Sealed(core.config.trust.clone());
-    let gossip = Gossip::start(&core.config, listen, record(&core), &remembered, &transport).await;
+    let gossip = Gossip::start(&core.config, listen, record(core), &remembered, &transport).await;
     let gossip = gossip.map_err(MembershipError::Gossip)?;
     core.roster.get_or_init(|| gossip.roster());
-    rollback::check_disk(&core, &gossip, &remembered).await?;
+    rollback::check_disk(core, &gossip, &remembered).await?;
     gossip.update_record(|record| record.in_doubt = false).await;
-    let (raft, led) = start_raft(&core).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;
+    let (raft, led) = start_raft(core).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;
     if !core.set_gossip(gossip) || !core.set_raft(raft) {
         return Err(MembershipError::Stopped);
     }
@@ -117,14 +131,6 @@ pub(crate) async fn run(
     tokio::spawn(liveness::run(core.clone()));
     tokio::spawn(rollback::exchange_watermarks(core.clone()));
     tokio::spawn(elections::run(core.clone(), led));
-    tokio::spawn(controller::run(core.clone()));
-    tokio::spawn(balancer::run(core.clone()));
-    tokio::spawn(keeper::report(core.clone()));
-    tokio::select! {
-        joined = join::join(&core, damaged) => joined?,
-        reason = failed(&core) => return Err(MembershipError::Catalog(reason)),
-    }
-    tokio::spawn(keeper::keep(core));
     Ok(())
 }
 

@@ -64,7 +64,8 @@ class Socket(NodeTest):
     def test_the_http_port_has_no_operator(self):
         self.start()
         for method, path, status in (("GET", "/api/users", 400), ("GET", "/api/local/clients", 400),
-                                     ("GET", "/control/status", 404), ("POST", "/control/stop", 404)):
+                                     ("GET", "/control/status", 404), ("POST", "/control/stop", 404),
+                                     ("POST", "/control/lifecycle", 404)):
             request = urllib.request.Request(f"http://127.0.0.1:{self.port('http')}{path}", method=method,
                                              headers={"Authorization": "Warren-Operator"})
             with self.subTest(path), self.assertRaises(urllib.error.HTTPError) as refused:
@@ -85,7 +86,7 @@ class Checks(NodeTest):
         for command in ("ping", "status", "listeners", "check_port_connectivity", "check_local_alarms"):
             self.ctl(command)
         for command in ("check_virtual_hosts", "list_users"):
-            self.ctl(command, status=64)
+            self.ctl(command, "--timeout", "1", status=64)
         self.ctl("await_startup", "--timeout", "1", status=75)
         self.ctl("shutdown")
         self.assertEqual(node.poll(), 0)

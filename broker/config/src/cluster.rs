@@ -37,6 +37,22 @@ pub struct ClusterConfig {
     pub lease: Period,
     /// The number of catalog changes between two snapshots of the catalog.
     pub snapshot_interval: u64,
+    /// Derived settings, which no file or variable sets.
+    #[serde(skip)]
+    pub joining: Joining,
+}
+
+/// How a node takes part in a cluster that `rabbitmqctl join_cluster` builds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Joining {
+    /// The name by which the nodes recognize each other in gossip; absent = `cluster.name`.
+    pub gossip_name: Option<String>,
+    /// Why the node can neither join nor be joined, and the fix.
+    pub obstacle: Option<String>,
+    /// Whether the peer and membership ports are defaults, which the node may replace with free ones.
+    pub picks_ports: bool,
+    /// Whether the node must wait for an existing cluster instead of forming one.
+    pub joins_only: bool,
 }
 
 /// When a node imports [`ClusterConfig::definitions`].
@@ -66,6 +82,7 @@ impl Default for ClusterConfig {
             admit_without_secret: false,
             lease: Period::millis(600),
             snapshot_interval: 5_000,
+            joining: Joining::default(),
         }
     }
 }

@@ -33,7 +33,7 @@ mod websocket;
 mod write;
 
 pub use balancing::BalancingConfig;
-pub use cluster::{ClusterConfig, ImportDefinitions};
+pub use cluster::{ClusterConfig, ImportDefinitions, Joining};
 pub use error::{ConfigError, Problem, list};
 pub use kafka::{KafkaConfig, KafkaMechanism};
 pub use lenient::{deserialize_lenient, remove_value};

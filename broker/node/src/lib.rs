@@ -11,6 +11,7 @@
 //! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `file_limit.rs` the number of
 //!   open files, and `incidents.rs` the unacknowledged incidents
 //! - `protocols.rs` binds and starts the listeners of the optional protocols
+//! - `lifecycle/` stops, starts, resets and joins the node for `rabbitmqctl`
 //! - `readiness.rs` decides whether a node without a majority reports ready
 //! - `first_start.rs` imports definitions and sets up a new cluster; `log.rs` publishes the log to its exchange
 
@@ -24,6 +25,7 @@ mod first_start;
 mod handle;
 mod incidents;
 mod lag;
+pub mod lifecycle;
 mod log;
 mod protocols;
 mod readiness;
@@ -129,6 +131,9 @@ pub enum NodeError {
         /// Its errors, or why it cannot be read.
         reason: String,
     },
+    /// The node's stored membership cannot be used.
+    #[error(transparent)]
+    Lifecycle(#[from] lifecycle::LifecycleError),
     /// The node's part in the catalog failed while it ran.
     #[error("the catalog on this node failed: {0}")]
     Catalog(String),
@@ -159,10 +164,10 @@ pub fn run(
     log: LogLines,
     on_serving: Box<dyn FnOnce()>,
     stop: Boxed<()>,
-) -> Boxed<Result<(), NodeError>> {
+) -> Boxed<Result<lifecycle::Next, NodeError>> {
     // An `async fn` is compiled in the crate that awaits it. The box keeps the node's tasks in this crate,
     // which is fully optimized.
-    Box::pin(serve(config, log, on_serving, stop))
+    Box::pin(lifecycle::run(config, log, on_serving, stop))
 }
 
 type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T>>>;
@@ -171,12 +176,9 @@ async fn serve(
     config: Config,
     log: LogLines,
     on_serving: Box<dyn FnOnce()>,
-    signal: Boxed<()>,
+    control: Option<&mut warren_http_server::ControlSocket>,
+    mut stop: Boxed<()>,
 ) -> Result<(), NodeError> {
-    // Declared first, so that the socket disappears last: `rabbitmqctl shutdown` waits for that.
-    let requested = CancellationToken::new();
-    let mut control = settings::control(&config, requested.clone())?;
-    let mut stop = std::pin::pin!(requested.run_until_cancelled(signal));
     storage::check(&config.node.data)?;
     // Listeners come first, so that a wrong address is reported before anything else happens.
     let trust = trust(&config).map_err(NodeError::Secret)?;
@@ -280,7 +282,7 @@ async fn serve(
         settings::http(config, &database, metrics.is_some()),
         trust.clone(),
     );
-    if let Some(control) = &mut control {
+    if let Some(control) = control {
         control.attach(&api);
     }
     if let Some(https) = https.clone() {
@@ -303,6 +305,7 @@ async fn serve(
         _ = &mut stop => return Ok(()),
     }
     let cluster = membership.cluster().ok_or(MembershipError::Stopped)?;
+    tasks.spawn(lifecycle::remember_peers(Arc::clone(&node)));
     events::follow(&membership, node.resources.clone(), &shards);
 
     let link_config = LinkConfig { trust: trust.clone(), ..LinkConfig::new(membership.process(), cluster) };

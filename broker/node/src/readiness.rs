@@ -31,6 +31,8 @@ struct Outage {
     silent: usize,
     /// The pods that exist, if the seed is a headless Service.
     pods: Option<usize>,
+    /// See [`Discovery::has_enough`].
+    has_enough: bool,
 }
 
 impl Outage {
@@ -39,7 +41,7 @@ impl Outage {
         let size = if self.registered == 0 { self.expected } else { self.registered };
         let too_few_run = self.alive + self.silent <= self.registered / 2;
         // Without a list of pods, a node that has served cannot distinguish stopped peers from a partition.
-        let more_to_start = self.pods.map_or(self.is_starting, |pods| pods < size);
+        let more_to_start = self.pods.map_or(self.is_starting && !self.has_enough, |pods| pods < size);
         size > 1 && too_few_run && more_to_start
     }
 }
@@ -59,7 +61,7 @@ pub(super) async fn watch(node: Arc<Node>) {
 /// `None` unless the node is waiting for its cluster.
 async fn outage(node: &Node, in_kubernetes: bool) -> Option<Outage> {
     node.outage().and_then(|_| node.membership.waits_for())?;
-    let Discovery { silent, listed } = node.membership.discover().await;
+    let Discovery { silent, listed, has_enough } = node.membership.discover().await;
     let nodes = node.membership.nodes();
     Some(Outage {
         is_starting: *node.stage.lock() == Stage::Starting,
@@ -67,6 +69,7 @@ async fn outage(node: &Node, in_kubernetes: bool) -> Option<Outage> {
         expected: node.config.cluster.size(),
         alive: nodes.iter().filter(|node| node.alive).count(),
         silent,
+        has_enough,
         pods: listed.filter(|_| in_kubernetes),
     })
 }
@@ -77,7 +80,15 @@ mod tests {
 
     #[test]
     fn a_node_without_a_majority_is_ready_only_while_peers_remain_to_be_started() {
-        let first = Outage { is_starting: true, registered: 3, expected: 3, alive: 1, silent: 0, pods: None };
+        let first = Outage {
+            is_starting: true,
+            registered: 3,
+            expected: 3,
+            alive: 1,
+            silent: 0,
+            pods: None,
+            has_enough: false,
+        };
         let new = Outage { registered: 0, alive: 0, ..first };
         let served = Outage { is_starting: false, ..first };
         for (case, outage, expected) in [
@@ -87,6 +98,7 @@ mod tests {
             ("new cluster, second pod", Outage { pods: Some(2), ..new }, true),
             ("the other pods were deleted", Outage { pods: Some(1), ..served }, true),
             ("a majority runs", Outage { alive: 2, ..first }, false),
+            ("rolling restart, before the catalog is read", Outage { has_enough: true, ..new }, false),
             ("new single node", Outage { expected: 1, ..new }, false),
             ("rollout with a wrong secret", Outage { silent: 2, ..first }, false),
             ("rollout with a wrong secret and a new disk", Outage { silent: 2, ..new }, false),

@@ -5,14 +5,13 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use tokio::net::{TcpListener, lookup_host};
-use tokio_util::sync::CancellationToken;
 use warren_broker::integrity::ScrubSettings;
 use warren_catalog::VOTES_ONLY;
 use warren_client_layer::listener::Listener;
 use warren_client_layer::report::Tuning;
 use warren_client_layer::tls;
 use warren_config::{BalancingConfig, Config};
-use warren_http_server::{ControlSocket, Encryption};
+use warren_http_server::Encryption;
 use warren_membership::{Advertised, AutomaticRebalance, BalancingSettings, Timing};
 use warren_oauth::{Source, Tokens};
 use warren_trust::Trust;
@@ -213,7 +212,9 @@ pub(super) async fn membership(
     };
     Ok(warren_membership::MembershipConfig {
         node_name: config.node.name.clone(),
-        cluster_name: config.cluster.name.clone(),
+        cluster_name: config.cluster.joining.gossip_name.as_ref().unwrap_or(&config.cluster.name).clone(),
+        public_name: config.cluster.name.clone(),
+        joins_only: config.cluster.joining.joins_only,
         seeds: config.cluster.seeds.clone(),
         expected_size: config.cluster.size(),
         listen: config.membership.listen,
@@ -296,17 +297,6 @@ pub(super) fn http(
         drills: http.drills.clone().filter(|_| http.listen.ip().is_loopback()),
         has_control_socket: config.control.socket.is_some(),
     }
-}
-
-/// Opens the control socket, if the node has one. A stop request cancels `stop`.
-pub(super) fn control(config: &Config, stop: CancellationToken) -> Result<Option<ControlSocket>, NodeError> {
-    let Some(path) = &config.control.socket else { return Ok(None) };
-    let socket = ControlSocket::open(path, &config.node.name, &config.node.data, stop);
-    socket.map(Some).map_err(|error| NodeError::Address {
-        option: "control.socket",
-        value: path.display().to_string(),
-        error,
-    })
 }
 
 #[cfg(test)]

@@ -7,12 +7,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Child, Command, ExitCode, Stdio};
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 use tracing::{error, info, warn};
 use warren_config::rabbitmq::{Environment, Loaded, Note, storage};
 use warren_config::{Config, Console};
+use warren_http_client::Client;
+use warren_http_client::model::{NodeStatus, control_paths};
 
 use super::server::{self, Settings, variables};
 use super::{CliError, output, secret};
@@ -20,6 +23,8 @@ use super::{CliError, output, secret};
 const NAME: &str = "rabbitmq-server";
 /// RabbitMQ's flags have a single hyphen.
 const DETACHED: &str = "-detached";
+/// How long a detached start waits for the node's control socket.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Run a Warren node with RabbitMQ's configuration.
 #[derive(Debug, Parser)]
@@ -40,16 +45,12 @@ pub(super) fn main() -> Result<ExitCode, CliError> {
 }
 
 pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, CliError> {
-    let environment = Environment::read(variables())?;
-    let Loaded { mut config, mut notes, plugins } = settings.load_rabbitmq(&environment)?;
-    storage::prepare(&environment, &config).map_err(|error| CliError::Node(error.to_string()))?;
-    if is_detached {
-        return detach().map(|()| ExitCode::SUCCESS).map_err(|error| CliError::Node(format!("cannot detach: {error}")));
+    if let Some(stopped) = server::stopped() {
+        return server::hold(&stopped, &|| load(settings).map(|loaded| loaded.config));
     }
-    // Without a secret, any local user could administer a single node through its ports for peers.
-    let cluster = &mut config.cluster;
-    if cluster.seeds.is_empty() && cluster.secret_file.is_none() && cluster.secret.is_none() {
-        cluster.secret = Some(secret::draw()?.as_str().into());
+    let Loaded { mut config, mut notes, plugins } = load(settings)?;
+    if is_detached {
+        return detach(&config).map(|()| ExitCode::SUCCESS);
     }
     let log = server::start_logging(&config).or_else(|error| {
         // Containers often have a read-only /var/log.
@@ -84,6 +85,19 @@ pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, Cl
     })
 }
 
+/// Reads the configuration, and creates the data directory.
+fn load(settings: &Settings) -> Result<Loaded, CliError> {
+    let environment = Environment::read(variables())?;
+    let mut loaded = settings.load_rabbitmq(&environment)?;
+    storage::prepare(&environment, &loaded.config).map_err(|error| CliError::Node(error.to_string()))?;
+    // Without a secret, any local user could administer a single node through its ports for peers.
+    let cluster = &mut loaded.config.cluster;
+    if cluster.seeds.is_empty() && cluster.secret_file.is_none() && cluster.secret.is_none() {
+        cluster.secret = Some(secret::draw()?.as_str().into());
+    }
+    Ok(loaded)
+}
+
 /// Prints the notes to standard error, for commands that have no log.
 pub(super) fn report(loaded: Loaded) -> Config {
     for note in loaded.notes {
@@ -95,12 +109,35 @@ pub(super) fn report(loaded: Loaded) -> Config {
     loaded.config
 }
 
-/// Starts the same command in the background, out of reach of the terminal's signals.
-fn detach() -> io::Result<()> {
+/// Starts the node in the background. Returns once it has replaced the pid file and answers on its control socket,
+/// because scripts run `rabbitmqctl` next.
+fn detach(config: &Config) -> Result<(), CliError> {
+    let failed = |error| CliError::Node(format!("cannot detach: {error}"));
+    let Some(socket) = &config.control.socket else { return spawn().map(drop).map_err(failed) };
+    let client = Client::over_socket(socket, Duration::from_secs(5));
+    let answers = || client.get::<NodeStatus>(control_paths::STATUS, &[]).is_ok();
+    if answers() {
+        output::complain(&format!("warning: {} is already running", config.node.name));
+        return Ok(());
+    }
+    let (mut node, started) = (spawn().map_err(failed)?, Instant::now());
+    while !answers() && started.elapsed() < DETACH_TIMEOUT {
+        if let Some(status) = node.try_wait().map_err(failed)? {
+            return Err(CliError::Node(format!(
+                "the node has ended with {status}; run it without {DETACHED} to see why"
+            )));
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    Ok(())
+}
+
+/// Starts the same command, out of reach of the terminal's signals.
+fn spawn() -> io::Result<Child> {
     let arguments = std::env::args_os().skip(1).filter(|argument| argument != DETACHED);
     let mut command = Command::new(std::env::current_exe()?);
     command.arg0(NAME).args(arguments).process_group(0);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(drop)
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
 }
 
 /// Reports readiness to a unit with `Type=notify`.

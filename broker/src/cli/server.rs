@@ -9,6 +9,7 @@ use warren_config::rabbitmq::{self, Environment, Loaded};
 use warren_config::{Config, load};
 use warren_local_cluster::process::write_pid_file;
 use warren_node::LogLines;
+use warren_node::lifecycle::{self, Next, Stopped};
 
 use super::error::ValueError;
 use super::{CliError, output, rabbitmq_server};
@@ -17,6 +18,9 @@ use crate::telemetry;
 /// Pause before a node restarts itself, so that a lasting shortage does not make it restart in a
 /// busy loop.
 const BREATH: Duration = Duration::from_secs(1);
+
+/// The variable that makes the re-executed program a stopped process. It holds a [`Stopped`] as JSON.
+const STOPPED: &str = "WARREN_STOPPED";
 
 /// Which node to run.
 #[derive(Debug, clap::Args)]
@@ -70,9 +74,56 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if args.settings.rabbitmq {
         return rabbitmq_server::run(&args.settings, false);
     }
+    if let Some(stopped) = stopped() {
+        return hold(&stopped, &|| args.settings.load());
+    }
     let config = args.settings.load()?;
     let log = start_logging(&config)?;
     serve(config, log, Box::new(|| {}))
+}
+
+/// The settings of this process, if `rabbitmqctl stop_app` has stopped its broker.
+pub(super) fn stopped() -> Option<Stopped> {
+    serde_json::from_str(&std::env::var(STOPPED).ok()?).ok()
+}
+
+/// Runs a stopped process until it exits or starts the broker again. `load` reads the current configuration.
+pub(super) fn hold(stopped: &Stopped, load: &dyn Fn() -> Result<Config, CliError>) -> Result<ExitCode, CliError> {
+    let _pid_file = stopped.pid_file.clone().filter(|file| file.exists()).map(PidFile);
+    runtime(1)?.block_on(async {
+        let stop = stop_signal().map_err(CliError::signals)?;
+        // `start_app` reports an invalid configuration. Until then, the process works without a log.
+        let _log = load().and_then(|config| start_logging(&config));
+        let next = lifecycle::hold(stopped, &|| load().map_err(|error| error.to_string()), Box::pin(stop)).await;
+        proceed(next.map_err(|error| CliError::Node(error.to_string()))?, None)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Re-executes the program unless it is to exit. The process ID stays, so containers and systemd units keep running.
+fn proceed(next: Next, stopped: Option<&Stopped>) -> Result<(), CliError> {
+    let error = match next {
+        Next::Exit => return Ok(()),
+        Next::Start => restart::in_place_with(|program| {
+            program.env_remove(STOPPED);
+        }),
+        Next::Stop => match serde_json::to_string(&stopped) {
+            Ok(settings) => restart::in_place_with(|program| {
+                program.env(STOPPED, settings);
+            }),
+            Err(error) => error.into(),
+        },
+    };
+    if restart::is_stop_requested() { Ok(()) } else { Err(CliError::Node(format!("cannot restart: {error}"))) }
+}
+
+/// A runtime with this many worker threads; 0 = one per core.
+fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, CliError> {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if threads > 0 {
+        runtime.worker_threads(threads);
+    }
+    runtime.enable_all().build().map_err(|error| CliError::Node(format!("cannot start the runtime: {error}")))
 }
 
 pub(super) fn start_logging(config: &Config) -> Result<LogLines, CliError> {
@@ -81,12 +132,7 @@ pub(super) fn start_logging(config: &Config) -> Result<LogLines, CliError> {
 
 /// Runs a node, and calls `on_serving` when clients can log in.
 pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>) -> Result<ExitCode, CliError> {
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if config.node.threads > 0 {
-        runtime.worker_threads(config.node.threads);
-    }
-    let runtime =
-        runtime.enable_all().build().map_err(|error| CliError::Node(format!("cannot start the runtime: {error}")))?;
+    let (runtime, stopped) = (runtime(config.node.threads)?, Stopped::of(&config));
     // The pid file and the control socket may be on the disk of the data directory.
     warren_store::make_room(&config.node.data);
     let pid_file = match config.node.pid_file.clone().map(PidFile::write).transpose() {
@@ -107,7 +153,7 @@ pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>
                 }
                 Err(CliError::Node(format!("{error}; cannot restart: {}", restart::in_place())))
             }
-            ended => ended.map_err(|error| CliError::Node(error.to_string())),
+            ended => proceed(ended.map_err(|error| CliError::Node(error.to_string()))?, stopped.as_ref()),
         }
     });
     // The pid file is removed last: whoever waits for that may start the node again, since nothing

@@ -78,7 +78,7 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
     if let Err(error) = TcpStream::connect_timeout(&at, TIMEOUT) {
         return vec![unreachable(at, &error, "cluster.seeds")];
     }
-    let NodeInfo { name, cluster, peer, ahead } = match runtime.block_on(probe(&at.to_string(), trust)) {
+    let NodeInfo { name, cluster, peer, ahead, .. } = match runtime.block_on(probe(&at.to_string(), trust)) {
         Ok(Some(info)) => info,
         Ok(None) => {
             let says = format!("the node at {at} accepts this node; it runs an older version that reports no details");

@@ -22,6 +22,8 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
     let config = MembershipConfig {
         node_name: name.clone(),
         cluster_name: "scale".to_owned(),
+        public_name: String::new(),
+        joins_only: false,
         seeds: (0..3).map(|seed| address(seed).to_string()).collect(),
         expected_size: 3,
         listen: at,

@@ -32,6 +32,8 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
         let config = MembershipConfig {
             node_name: "suite".to_owned(),
             cluster_name: "suite".to_owned(),
+            public_name: String::new(),
+            joins_only: false,
             seeds: Vec::new(),
             expected_size: 1,
             listen: address,

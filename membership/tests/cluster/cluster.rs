@@ -63,6 +63,8 @@ pub(crate) fn config(name: &str) -> MembershipConfig {
     MembershipConfig {
         node_name: name.to_owned(),
         cluster_name: "test".to_owned(),
+        public_name: String::new(),
+        joins_only: false,
         seeds: Vec::new(),
         expected_size: 1,
         listen: any,

@@ -25,8 +25,8 @@ use crate::keys::{Stored, entry_key, location_key};
 use crate::logs::load_extents;
 use crate::view::View;
 
-const DUE: &str = "rebuild";
-const COMPLETE: &str = "rebuilt";
+pub(crate) const DUE: &str = "rebuild";
+pub(crate) const COMPLETE: &str = "rebuilt";
 /// The column families with range deletions. Reads skip the blocks that those cover, so only a compaction finds damage there.
 pub(crate) const FAMILIES: [&str; 3] = [LOG, RAFT_LOG, RAFT_STATE];
 

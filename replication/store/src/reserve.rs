@@ -12,7 +12,7 @@ use rustix::io::Errno;
 
 use crate::error::StoreError;
 
-const FILE: &str = "reserve";
+pub(crate) const FILE: &str = "reserve";
 /// The size of the reserve in bytes, which exceeds that of all memtables. On a small disk, it is capped at a quarter of
 /// the disk.
 pub(crate) const MAX_RESERVE: u64 = 128 << 20;

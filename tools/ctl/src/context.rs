@@ -36,10 +36,23 @@ impl Context {
         };
         let format = Format::parse(arguments.option("formatter"))?;
         let node = Node::locate(&arguments, timeout)?;
-        let status = match command.needs {
+        let mut status = match command.needs {
             Needs::Nothing => NodeStatus { name: node.environment.node_name(), ..NodeStatus::default() },
             Needs::Process | Needs::Ready | Needs::Started => node.status()?,
         };
+        if status.is_stopped && matches!(command.needs, Needs::Ready | Needs::Started) {
+            let text = "this command requires the 'rabbit' app to be running on the target node. Start it with \
+                        'rabbitmqctl start_app'.";
+            return Err(Error::Usage(text.to_owned()));
+        }
+        // `wait` and `await_startup` accept a node that awaits its peers, so the script's next command waits for them.
+        if command.needs == Needs::Started && status.awaits_peers {
+            let started = Instant::now();
+            while status.is_starting && started.elapsed() < timeout {
+                std::thread::sleep(POLL);
+                status = node.status()?;
+            }
+        }
         let must_be_started = command.needs == Needs::Started || command.needs == Needs::Ready && !status.awaits_peers;
         if must_be_started && status.is_starting {
             let reason = status.not_serving.unwrap_or_default();

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::translation::{Entry, Translation};
 use super::{Note, listeners};
 use crate::error::Origin;
-use crate::{MembershipConfig, PeerConfig, Place, Secret};
+use crate::{ClusterConfig, MembershipConfig, PeerConfig, Place, Secret};
 
 const BACKEND: &str = "cluster_formation.peer_discovery_backend";
 const CLASSIC_NODES: &str = "cluster_formation.classic_config.nodes";
@@ -40,14 +40,10 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     let (backend, cookie) = (t.take(BACKEND), t.take("-setcookie"));
     let hint = t.take("cluster_formation.target_cluster_size_hint").and_then(|entry| t.number::<u8>(&entry));
     if !is_clustered {
-        // Nodes with different values of `cluster.name` never meet, so only a single node can use its own name.
+        // Federation tells brokers apart by this name, so each single node needs its own.
         let name = name.map(|name| name.value).or_else(|| t.get("node.name"));
         t.set_default("cluster.name", name);
-        // Any free port will do, so that several nodes can run on one machine.
-        for option in ["peer.listen", "membership.listen"] {
-            t.set_default(option, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-        }
-        return;
+        return single(t, interface, cookie);
     }
     let backend = backend.unwrap_or_else(|| Entry::new(BACKEND, "classic_config", Origin::Default));
     let cause = t.entries.iter().find(|(key, _)| key.starts_with(CLASSIC_NODES)).map(|(_, entry)| entry.clone());
@@ -60,21 +56,58 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     }
     if let Some(size) = t.get::<usize>("cluster.expected-size").filter(|size| *size > 1) {
         t.notes.push(Note::Info(format!(
-            "a new cluster forms when {size} nodes run; if each node starts only after the previous one is healthy, \
-             set WARREN_CLUSTER__EXPECTED_SIZE=1"
+            "a new cluster forms when {size} nodes run; until then, a node is healthy but serves no clients"
         )));
     }
+    listen(t, interface, &peers.host, peers.offset, &cause);
+    if let Err(NoSecret { cookie, reason }) = secret(t, cookie) {
+        t.refuse(cookie.as_deref().unwrap_or(&cause), reason);
+    }
+}
+
+/// A node without peer discovery. It opens its ports for `join_cluster` only if it has a secret.
+fn single(t: &mut Translation<'_>, interface: Option<IpAddr>, cookie: Option<Entry>) {
+    t.joining.obstacle = match secret(t, cookie) {
+        Ok(()) if t.get("cluster.admit-without-secret") == Some(true) => {
+            Some("cluster.admit-without-secret would admit any node; remove it".to_owned())
+        }
+        Ok(()) => None,
+        Err(NoSecret { cookie, reason }) => {
+            if let Some(cookie) = cookie {
+                t.warn(&cookie, format!("join_cluster will fail to and from this node: {reason}"));
+            }
+            Some(reason)
+        }
+    };
+    if t.joining.obstacle.is_some() {
+        // Any free port will do, so that several nodes can run on one machine.
+        for option in ["peer.listen", "membership.listen"] {
+            t.set_default(option, SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        }
+        return;
+    }
+    // Nodes with peer discovery have the default name, and may list this node.
+    t.joining.gossip_name = (!t.is_overridden("cluster.name")).then(|| ClusterConfig::default().name);
+    let ports = ["peer.listen", "peer.advertise", "membership.listen", "membership.advertise"];
+    t.joining.picks_ports = !ports.iter().any(|option| t.is_overridden(option));
+    let own = t.environment.node_name();
+    let host = own.split_once('@').map_or("", |(_, host)| host);
+    let interface = interface.or((host == "localhost").then_some(Ipv4Addr::LOCALHOST.into()));
+    listen(t, interface, host, 0, &Entry::new("node name", host, Origin::Default));
+}
+
+/// Sets the addresses for peers, which reach this node as `host`, at the default ports plus `offset`.
+fn listen(t: &mut Translation<'_>, interface: Option<IpAddr>, host: &str, offset: u16, cause: &Entry) {
     let ip = interface.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     for (section, port) in [("peer", PeerConfig::default().listen.port()), ("membership", membership_port(0))] {
-        t.set_default(&format!("{section}.listen"), SocketAddr::new(ip, port + peers.offset));
+        t.set_default(&format!("{section}.listen"), SocketAddr::new(ip, port + offset));
     }
     for section in ["peer", "membership", "http"] {
         let listen = t.get::<SocketAddr>(&format!("{section}.listen"));
         if let Some(listen) = listen.filter(|listen| listen.ip().is_unspecified()) {
-            t.set(&format!("{section}.advertise"), format!("{}:{}", peers.host, listen.port()), &cause);
+            t.set(&format!("{section}.advertise"), format!("{host}:{}", listen.port()), cause);
         }
     }
-    secret(t, cookie, &cause);
 }
 
 fn membership_port(offset: u16) -> u16 {
@@ -152,10 +185,17 @@ fn stateful_set(t: &mut Translation<'_>, host: &str, count: usize) -> Option<Vec
     Some(pods.chain(service).collect())
 }
 
+/// Why the node has no cluster secret, with the fix.
+struct NoSecret {
+    /// The cookie, if there is a weak one.
+    cookie: Option<Box<Entry>>,
+    reason: String,
+}
+
 /// Uses the cookie as the secret, unless Warren's own sources provide one.
-fn secret(t: &mut Translation<'_>, argument: Option<Entry>, cause: &Entry) {
+fn secret(t: &mut Translation<'_>, argument: Option<Entry>) -> Result<(), NoSecret> {
     if t.is_overridden("cluster.secret-file") || t.is_overridden("cluster.secret") {
-        return;
+        return Ok(());
     }
     const FIX: &str = "Give all nodes the same output of `warren secret` as RABBITMQ_ERLANG_COOKIE, or in a file \
                        that WARREN_CLUSTER__SECRET_FILE names";
@@ -167,7 +207,10 @@ fn secret(t: &mut Translation<'_>, argument: Option<Entry>, cause: &Entry) {
             Ok(text) => {
                 Entry::new("Erlang cookie", text.expose().trim(), Origin::File(Place { file, line: 1, column: 1 }))
             }
-            Err(error) => return t.refuse(cause, format!("a cluster needs a shared secret ({error}). {FIX}")),
+            Err(error) => {
+                let reason = format!("a cluster needs a shared secret ({error}). {FIX}");
+                return Err(NoSecret { cookie: None, reason });
+            }
         },
     };
     let secret = Secret::from(cookie.value.as_str());
@@ -180,7 +223,8 @@ fn secret(t: &mut Translation<'_>, argument: Option<Entry>, cause: &Entry) {
             "the cookie is too weak to protect a cluster, which needs at least 32 random characters. {FIX}. To accept \
              the risk on a private network, set WARREN_CLUSTER__ALLOW_WEAK_SECRET=true"
         );
-        return t.refuse(&cookie, reason);
+        return Err(NoSecret { cookie: Some(Box::new(cookie)), reason });
     }
     t.set("cluster.secret", secret, &cookie);
+    Ok(())
 }

@@ -55,6 +55,7 @@ pub(super) struct Translation<'a> {
     pub(super) entries: BTreeMap<String, Entry>,
     pub(super) notes: Vec<Note>,
     pub(super) problems: Vec<(Origin, Problem)>,
+    pub(super) joining: crate::Joining,
     layers: &'a Layers,
     base: Base,
     ignored: Vec<String>,
@@ -68,6 +69,7 @@ impl<'a> Translation<'a> {
             entries: BTreeMap::new(),
             notes: Vec::new(),
             problems: Vec::new(),
+            joining: crate::Joining::default(),
             layers,
             base: Base::default(),
             ignored: Vec::new(),
@@ -209,7 +211,8 @@ impl<'a> Translation<'a> {
             });
             return Err(ConfigError::Invalid(self.problems));
         }
-        let config = self.layers.resolve(&self.base)?;
+        let mut config = self.layers.resolve(&self.base)?;
+        config.cluster.joining = self.joining;
         if !self.ignored.is_empty() {
             self.ignored.sort();
             let keys = self.ignored.join(", ");

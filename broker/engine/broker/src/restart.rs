@@ -34,15 +34,22 @@ pub fn is_stop_requested() -> bool {
 /// reason if that fails or a stop was requested.
 #[must_use]
 pub fn in_place() -> io::Error {
+    in_place_with(|_| {})
+}
+
+/// Like [`in_place`], and lets `adjust` change the new program's environment.
+#[must_use]
+pub fn in_place_with(adjust: impl FnOnce(&mut Command)) -> io::Error {
     // From here on, a signal terminates the process, so none can slip between the check and the `exec`.
     IS_RESTARTING.store(true, Ordering::SeqCst);
     if is_stop_requested() {
         return io::Error::other("the node was asked to stop");
     }
     let mut arguments = std::env::args_os();
-    match std::env::current_exe() {
-        // The name selects the command, as with `rabbitmq-server`.
-        Ok(program) => Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec(),
-        Err(error) => error,
-    }
+    // After a package upgrade has replaced the file, only this link still leads to the program.
+    let program = std::env::current_exe().ok().filter(|file| file.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let mut command = Command::new(program);
+    // The name selects the command, as with `rabbitmq-server`.
+    adjust(command.arg0(arguments.next().unwrap_or_default()).args(arguments));
+    command.exec()
 }

@@ -14,8 +14,40 @@ pub mod control_paths {
     pub const STATUS: &str = "/control/status";
     /// `POST` begins an orderly shutdown.
     pub const STOP: &str = "/control/stop";
+    /// `POST` carries out an [`Operation`](super::Operation), and returns an [`Operated`](super::Operated).
+    pub const LIFECYCLE: &str = "/control/lifecycle";
     /// `PUT` drains the node and rejects its clients until `DELETE` or a restart.
     pub const MAINTENANCE: &str = "/control/maintenance";
+}
+
+/// A change of the node's life cycle.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Operation {
+    /// Begins an orderly shutdown of the process.
+    Stop,
+    /// Begins an orderly shutdown of the broker. The process keeps its control socket and its data directory.
+    StopApp,
+    /// Begins to start the stopped broker, with the current configuration.
+    StartApp,
+    /// Removes the stopped node from its cluster, and deletes its data.
+    Reset,
+    /// Deletes the stopped node's data without asking its cluster.
+    ForceReset,
+    /// Checks that this node can reach the named one and is trusted by it, without changing anything.
+    CheckJoin(String),
+    /// Makes the stopped node join the cluster of the named node at its next start.
+    Join(String),
+}
+
+/// The result of an [`Operation`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Operated {
+    /// It is done, or has begun.
+    Done,
+    /// The node is in the requested state already.
+    Unchanged,
 }
 
 /// A node's view of itself. While it reads its data directory, only the fields up to `not_serving` are set.
@@ -34,6 +66,8 @@ pub struct NodeStatus {
     pub data: PathBuf,
     /// Whether the node has not finished its start.
     pub is_starting: bool,
+    /// Whether `rabbitmqctl stop_app` has stopped the broker.
+    pub is_stopped: bool,
     /// Why the node does not serve clients, apart from maintenance mode.
     pub not_serving: Option<String>,
     /// Whether the node can serve only after more nodes have been started, which `/health/ready` accepts.

@@ -1,17 +1,8 @@
 //! RabbitMQ's commands that Warren cannot carry out, with the alternatives.
 
 /// Names separated by spaces, and their alternative.
-const ALTERNATIVES: [(&str, &str); 12] = [
+const ALTERNATIVES: [(&str, &str); 10] = [
     ("eval eval_file exec remote_shell", "It has no Erlang runtime. Use the other commands or the HTTP API."),
-    (
-        "stop_app",
-        "A node cannot run without its broker. Use `rabbitmq-upgrade drain` to turn clients away, or `rabbitmqctl stop`. \
-         To form a cluster, configure cluster_formation.* in rabbitmq.conf.",
-    ),
-    (
-        "reset force_reset",
-        "Stop the node, run `rabbitmqctl forget_cluster_node` on another node if there is one, and empty its data directory.",
-    ),
     (
         "force_boot",
         "A cluster starts when a majority of its nodes runs. If the majority is lost, use `warren recover`.",

@@ -59,6 +59,24 @@ fn a_weak_cookie_never_becomes_the_secret_silently() {
 }
 
 #[test]
+fn a_single_node_opens_its_peer_ports_only_with_a_secret() {
+    let (name, allow) = (("RABBITMQ_NODENAME", "rabbit@mq"), ("WARREN_CLUSTER__ALLOW_WEAK_SECRET", "true"));
+    let (weak, strong) = (("RABBITMQ_ERLANG_COOKIE", "cookie"), ("RABBITMQ_ERLANG_COOKIE", COOKIE));
+    for (variables, is_open) in [
+        (vec![name], false),
+        (vec![name, weak], false),
+        (vec![name, weak, allow], true),
+        (vec![name, strong], true),
+        (vec![name, strong, ("WARREN_CLUSTER__ADMIT_WITHOUT_SECRET", "true")], false),
+    ] {
+        let Config { cluster, peer, membership, .. } = load(&[], &variables).config;
+        assert_eq!(cluster.joining.obstacle.is_none(), is_open, "{variables:?}");
+        assert_eq!([peer.listen, membership.listen].map(|at| at.ip().is_loopback()), [!is_open; 2], "{variables:?}");
+        assert_eq!(cluster.name, "rabbit@mq");
+    }
+}
+
+#[test]
 fn a_single_node_finds_its_data_under_a_new_hostname() {
     for fixed in [("RABBITMQ_MNESIA_BASE", "ROOT/base"), ("RABBITMQ_MNESIA_DIR", "ROOT/data")] {
         let root = tempfile::tempdir().unwrap();

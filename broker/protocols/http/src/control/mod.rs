@@ -1,6 +1,7 @@
 //! The control socket (`control.socket`). It serves the whole API to the local operator without a login,
 //! and the routes below `/control/`, which no other listener has.
 
+mod lifecycle;
 mod maintenance;
 mod routes;
 mod socket;
@@ -11,10 +12,11 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{ConnectInfo, Request};
+use axum::http::Method;
 use axum::response::IntoResponse;
 use axum::{Json, Router};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 use warren_http_client::model::{NodeStatus, control_paths};
 
@@ -23,6 +25,7 @@ use crate::error::ApiError;
 use crate::listener::Caller;
 use crate::routes::normalize_path;
 use crate::server::Server;
+pub use lifecycle::OperationRequest;
 use routes::Local;
 
 /// An open control socket. Dropping it removes the socket's file.
@@ -36,12 +39,19 @@ pub struct ControlSocket {
 
 impl ControlSocket {
     /// Starts to listen at `path` for the node with this name and data directory. Until [`ControlSocket::attach`],
-    /// the socket only reports that the node is starting. `stop` is cancelled when the operator stops the node.
+    /// the socket only reports that the node is starting, or that it `is_stopped`. `operations` receives the
+    /// operator's requests to stop, start, reset or join the node.
     ///
     /// # Errors
     /// If the socket cannot be created, or a running node uses it.
-    pub fn open(path: &Path, node: &str, data: &Path, stop: CancellationToken) -> io::Result<Self> {
-        let local = Arc::new(Local { node: node.to_owned(), data: std::path::absolute(data)?, stop });
+    pub fn open(
+        path: &Path,
+        node: &str,
+        data: &Path,
+        is_stopped: bool,
+        operations: mpsc::Sender<OperationRequest>,
+    ) -> io::Result<Self> {
+        let local = Arc::new(Local { node: node.to_owned(), data: std::path::absolute(data)?, operations });
         let (file, listener) = socket::bind(path)?;
         let router = Arc::<OnceLock<Router>>::default();
         let respond = {
@@ -50,13 +60,22 @@ impl ControlSocket {
                 let caller = Caller::plain(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
                 request.extensions_mut().insert(ConnectInfo(caller));
                 request.extensions_mut().insert(FromSocket);
-                let reason = || format!("{} is starting: reading its data directory", local.node);
+                let reason = || match is_stopped {
+                    true => format!("the broker on {} is stopped; start it with `rabbitmqctl start_app`", local.node),
+                    false => format!("{} is starting: reading its data directory", local.node),
+                };
+                let is_post = request.method() == Method::POST;
                 match (router.get(), request.uri().path()) {
                     (Some(router), _) => router.clone().oneshot(normalize_path(request)).await.into_response(),
                     (None, control_paths::STATUS) => {
-                        Json(NodeStatus { not_serving: Some(reason()), ..local.status() }).into_response()
+                        let not_serving = Some(reason());
+                        Json(NodeStatus { not_serving, is_starting: !is_stopped, is_stopped, ..local.status() })
+                            .into_response()
                     }
-                    (None, control_paths::STOP) if !request.method().is_safe() => local.stop().into_response(),
+                    (None, control_paths::STOP) if is_post => lifecycle::stop(&local).await.into_response(),
+                    (None, control_paths::LIFECYCLE) if is_post => {
+                        lifecycle::operate(&local, request).await.into_response()
+                    }
                     (None, _) => ApiError::unavailable(reason()).into_response(),
                 }
             }

@@ -1,4 +1,4 @@
-//! The routes that only the control socket has: the node's status, its maintenance mode, and stopping it.
+//! The routes that only the control socket has: the node's status, its maintenance mode, and its life cycle.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::routing::{get, post, put};
 use axum::{Extension, Json, Router};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::mpsc;
 use warren_broker::descriptors;
-use warren_http_client::model::{NodeStatus, control_paths};
+use warren_http_client::model::{NodeStatus, Operated, control_paths};
 use warren_service::globals;
 
-use super::maintenance;
+use super::{OperationRequest, lifecycle, maintenance};
 use crate::auth::access::{ADMINISTRATOR, guard};
 use crate::error::ApiResult;
 use crate::state::Api;
@@ -23,7 +23,7 @@ use crate::state::Api;
 pub(super) struct Local {
     pub(super) node: String,
     pub(super) data: PathBuf,
-    pub(super) stop: CancellationToken,
+    pub(super) operations: mpsc::Sender<OperationRequest>,
 }
 
 impl Local {
@@ -39,12 +39,6 @@ impl Local {
             ..NodeStatus::default()
         }
     }
-
-    pub(super) fn stop(&self) -> StatusCode {
-        tracing::info!("received a stop request on the control socket, shutting down");
-        self.stop.cancel();
-        StatusCode::NO_CONTENT
-    }
 }
 
 type Node = Extension<Arc<Local>>;
@@ -56,7 +50,8 @@ pub(super) fn router(api: Api, local: Arc<Local>) -> Router {
     let audited = from_fn(move |request: Request, next: Next| guard(guarded.clone(), "", ADMINISTRATOR, request, next));
     Router::new()
         .route(control_paths::STATUS, get(status))
-        .route(control_paths::STOP, post(async |Extension(local): Node| local.stop()))
+        .route(control_paths::STOP, post(async |Extension(local): Node| lifecycle::stop(&local).await))
+        .route(control_paths::LIFECYCLE, post(operate))
         .route(control_paths::MAINTENANCE, put(drain).delete(revive))
         .route_layer(audited)
         .layer(Extension(local))
@@ -92,6 +87,10 @@ async fn status(api: Api, Extension(local): Node) -> Json<NodeStatus> {
         nodes,
         ..local.status()
     })
+}
+
+async fn operate(Extension(local): Node, request: Request) -> ApiResult<Json<Operated>> {
+    lifecycle::operate(&local, request).await
 }
 
 async fn drain(api: Api, Extension(local): Node) -> ApiResult<StatusCode> {

@@ -1,0 +1,71 @@
+//! Removes a stopped node from its cluster at its own request, for `rabbitmqctl reset`.
+//!
+//! The process votes in the catalog while it does so, because one of two nodes has no majority alone. It does not
+//! register, so the other nodes still count it as stopped and assign no queue to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+use warren_catalog::Refusal;
+
+use crate::core::Core;
+use crate::propose::{self, ProposeError};
+use crate::start::{self, Prepared};
+use crate::{MembershipError, join, waiting};
+
+/// The interval between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout of one request to the catalog leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a node is still a member of its cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum ResignError {
+    /// The node's membership did not start.
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
+    /// The cluster refuses, for example because the node has the last copy of a queue.
+    #[error("{0}")]
+    Refused(String),
+    /// The cluster has not confirmed the removal in time.
+    #[error("the cluster has no majority: {0}")]
+    NoMajority(String),
+}
+
+/// Returns once the node is the only member, or the cluster has confirmed that it is none.
+pub(crate) async fn run(core: Arc<Core>, prepared: Prepared, deadline: Instant) -> Result<(), ResignError> {
+    let resigned = timeout_at(deadline, async {
+        start::vote(&core, prepared).await?;
+        if join::is_only_member(&core).await { Ok(()) } else { resign(&core).await }
+    });
+    let resigned = resigned.await.unwrap_or_else(|_| {
+        let missing = waiting::without_majority(&core, &join::cluster_processes(&core));
+        Err(ResignError::NoMajority(missing.or_else(|| core.waits_for()).unwrap_or_else(|| "no response".to_owned())))
+    });
+    core.stopping.send_replace(true);
+    if let Some((gossip, raft)) = core.gossip().zip(core.raft()) {
+        gossip.update_record(|record| record.leaving = true).await;
+        // The log is already durable.
+        let _ = raft.shutdown().await;
+        // The announcement spreads in the next gossip round.
+        sleep(core.config.timing.gossip * 2).await;
+    }
+    resigned
+}
+
+async fn resign(core: &Core) -> Result<(), ResignError> {
+    // The other nodes may still see the process that has just stopped.
+    let grace_end = Instant::now() + core.config.timing.detector() * 3;
+    // The evidence is that a catalog lists this disk as retired, which is permanent.
+    while core.check_member(core.process).is_ok() && core.ask_about_removal().await.is_none() {
+        match propose::forget(core, core.node(), false, Instant::now() + REQUEST_TIMEOUT).await {
+            // The node was admitted but never registered, so no queue depends on it.
+            Err(ProposeError::Refused(Refusal::Node(why))) if why == "no such node" => break,
+            Err(ProposeError::Refused(refusal)) => return Err(ResignError::Refused(refusal.to_string())),
+            Err(ProposeError::Denied(why)) if Instant::now() >= grace_end => return Err(ResignError::Refused(why)),
+            _ => sleep(RETRY_INTERVAL).await,
+        }
+    }
+    Ok(())
+}
