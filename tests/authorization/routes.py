@@ -398,7 +398,7 @@ WARREN_ONLY = [
     get("/metrics", PUBLIC, reveals=NAMES),
     get("/metrics/per-object", PUBLIC, reveals=NAMES),
     get("/metrics/detailed?family=queue_coarse_metrics", PUBLIC, reveals=NAMES),
-    get("health/checks/reached-target-cluster-size", ANY_TAG),
+    get("health/checks/reached-target-cluster-size", PUBLIC),
     *(get(f"health/checks/quorum-queues-without-elected-leaders/{scope}{pattern}", ANY_TAG)
       for scope in ("all-vhosts", "vhost/$vhost") for pattern in ("", "/pattern/a")),
     get("health/checks/node-is-quorum-critical", ANY_TAG, success="503", lists=("$vhost", MONITORING)),

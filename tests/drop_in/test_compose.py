@@ -35,6 +35,16 @@ class Compose(Case):
             self.assertNotEqual(recreated.host.hostname, broker.host.hostname)
             self.assertEqual(receive(recreated, "orders", **shop), b"kept")
 
+    @warren_only
+    def test_bitnamis_variables_and_volumes(self):
+        project, login = self.compose("bitnami").up(), ("ops", "typed")
+        self.wait_for_cluster(project.containers.values(), login)
+        self.assertEqual([user["name"] for user in api(project["joining"], "users", login)], ["ops"])
+        publish(project["stats"], "orders", b"kept", login=login)
+        project.down()
+        self.wait_for_cluster(project.up().containers.values(), login)
+        self.assertEqual(receive(project["joining"], "orders", login=login), b"kept")
+
     def test_a_start_script_and_a_crash(self):
         project = self.compose("script").up()
         project["broker"].wait_for_log("provisioned")

@@ -1,5 +1,6 @@
 //! The options that all nodes of a cluster share.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,10 @@ pub struct ClusterConfig {
     /// How many nodes a new cluster waits for before it forms; absent = as many
     /// as there are seeds.
     pub expected_size: Option<usize>,
+    /// The number of nodes that the health check `reached-target-cluster-size` waits for.
+    pub target_size: Option<usize>,
+    /// Labels that the API's overview shows.
+    pub tags: BTreeMap<String, String>,
     /// The definitions to import: a file as RabbitMQ exports it, or a directory of such files.
     pub definitions: Option<PathBuf>,
     /// When they are imported.
@@ -74,6 +79,8 @@ impl Default for ClusterConfig {
             display_name: None,
             seeds: Vec::new(),
             expected_size: None,
+            target_size: None,
+            tags: BTreeMap::new(),
             definitions: None,
             import_definitions: ImportDefinitions::FirstStart,
             secret_file: None,

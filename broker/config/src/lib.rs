@@ -18,6 +18,7 @@ mod mqtt;
 mod network;
 mod oauth;
 mod options;
+mod origins;
 pub mod rabbitmq;
 mod scrub;
 mod secret;
@@ -26,6 +27,7 @@ mod stomp;
 mod stream;
 mod text;
 mod tls;
+mod topology;
 mod units;
 mod users;
 mod validate;
@@ -47,12 +49,14 @@ pub use options::{
     AlarmConfig, AmqpConfig, Config, Dialect, HttpConfig, MembershipConfig, NodeConfig, PeerConfig, PolicyConfig,
     ReplicationConfig,
 };
+pub use origins::Origins;
 pub use scrub::ScrubConfig;
 pub use secret::Secret;
 pub use source::{Place, SourceError, SourceFile, read_text};
 pub use stomp::StompConfig;
 pub use stream::StreamConfig;
-pub use tls::{CIPHER_SUITES, ClientCertificates, LoginFrom, TlsConfig, TlsVersion};
+pub use tls::{CIPHER_SUITES, ClientCertificates, LoginFrom, MetricsConfig, TlsConfig, TlsVersion};
+pub use topology::{NewVhostLimits, TopologyConfig};
 pub use units::{Period, Share, Size, UnitError};
 pub use users::{Mechanism, UserConfig};
 pub use websocket::WebSocketConfig;

@@ -11,7 +11,7 @@ use figment::{Figment, Metadata, Profile, Provider};
 
 use super::error::Origin;
 use super::lenient::deserialize_lenient;
-use super::{Config, ConfigError, Problem, SourceFile};
+use super::{Config, ConfigError, Origins, Problem, SourceFile};
 
 /// Environment variables with this prefix, and `__` between section and option, are settings:
 /// `WARREN_AMQP__LISTEN` is `amqp.listen`.
@@ -54,12 +54,40 @@ impl Base {
         self.origins.insert(option.to_owned(), from);
     }
 
-    /// Restates a problem in terms of the foreign key, if one has set the option.
+    /// Records the foreign key of an option or of a list item, without setting it. With [`Origin::Default`], it is the
+    /// key that the user would have to add.
+    pub(crate) fn trace(&mut self, option: &str, from: (String, Origin)) {
+        self.origins.insert(option.to_owned(), from);
+    }
+
+    /// The foreign key and place of the option with this path, or of the list or table that contains it.
+    fn source(&self, path: &[String]) -> Option<(&String, &(String, Origin))> {
+        (1..=path.len()).rev().find_map(|length| self.origins.get_key_value(&path[..length].join(".")))
+    }
+
+    /// Restates a problem in terms of the foreign key, if one has set the option or requires it.
     fn blame(&self, problem: &Problem) -> Option<(Origin, Problem)> {
-        let option = |length| self.origins.get_key_value(&problem.path[..length].join("."));
-        let (option, (key, origin)) = (1..=problem.path.len()).rev().find_map(option)?;
-        let key = if key == option { key.clone() } else { format!("{key} ({option})") };
-        Some((origin.clone(), Problem { path: vec![key], reason: problem.reason.clone() }))
+        let restated = |key: String, reason: String| Problem { path: vec![key], reason };
+        let source = self.source(&problem.path);
+        let key = match source {
+            Some((option, (key, _))) if key != option => format!("{key} ({option})"),
+            _ => problem.key(),
+        };
+        let own = source.map(|(_, (_, origin))| origin);
+        match self.cause(problem).filter(|_| own.is_none_or(|origin| *origin == Origin::Default)) {
+            Some((cause, origin)) => {
+                Some((origin.clone(), restated(cause.clone(), format!("{key}: {}", problem.reason))))
+            }
+            None => Some((own?.clone(), restated(key, problem.reason.clone()))),
+        }
+    }
+
+    /// The setting that makes an unset option a problem: one that the reason names, or else one of the same section.
+    fn cause(&self, problem: &Problem) -> Option<&(String, Origin)> {
+        let written = || self.origins.iter().filter(|(_, (_, origin))| *origin != Origin::Default);
+        let section = problem.path.first().map(String::as_str);
+        let named = written().find(|(option, _)| problem.reason.contains(option.as_str()));
+        named.or_else(|| written().find(|(option, _)| option.split('.').next() == section)).map(|(_, from)| from)
     }
 }
 
@@ -111,6 +139,11 @@ impl Layers {
             }
             let wrong: Vec<String> = problems.iter().map(|problem| problem.path.join(".")).collect();
             problems.extend(config.problems(&wrong));
+            let mut origins = Origins::default();
+            if let Ok(value) = Value::serialize(&config) {
+                self.trace(base, &mut Vec::new(), &value, &mut origins);
+            }
+            config.origins = origins;
             config
         });
         config.filter(|_| problems.is_empty()).ok_or_else(|| {
@@ -123,18 +156,47 @@ impl Layers {
         })
     }
 
+    /// Records the origins of the values at and below `path`.
+    fn trace(&self, base: &Base, path: &mut Vec<String>, value: &Value, origins: &mut Origins) {
+        let children: Vec<(String, &Value)> = match value {
+            Value::Dict(_, values) => values.iter().map(|(name, value)| (name.clone(), value)).collect(),
+            Value::Array(_, values) => values.iter().enumerate().map(|(index, it)| (index.to_string(), it)).collect(),
+            Value::String(_, text) if Origins::is_quoted(path) => {
+                let own = self.origin(path).map(|origin| (path.join("."), origin));
+                let source = own.or_else(|| base.source(path).map(|(_, from)| from.clone()));
+                if let Some((key, origin)) = source.filter(|(_, origin)| *origin != Origin::Default) {
+                    origins.add(text, &origin, &key);
+                }
+                return;
+            }
+            _ => return,
+        };
+        for (name, child) in children {
+            path.push(name);
+            self.trace(base, path, child, origins);
+            path.pop();
+        }
+    }
+
+    /// The layer that sets an option, if any does.
+    fn origin(&self, path: &[String]) -> Option<Origin> {
+        if self.command_line.sets(path) {
+            Some(Origin::CommandLine)
+        } else if self.environment.layer.sets(path) {
+            Some(Origin::Environment(Environment::variable(path)))
+        } else {
+            self.file.as_ref().filter(|file| file.sets(path)).map(|file| Origin::File(file.locate(path)))
+        }
+    }
+
     /// Finds the layer that a problem is in.
     fn blame(&self, base: &Base, problem: Problem) -> (Origin, Problem) {
-        let origin = if self.command_line.sets(&problem.path) {
-            Origin::CommandLine
-        } else if self.environment.layer.sets(&problem.path) {
-            Origin::Environment(Environment::variable(&problem.path))
-        } else if let Some(blamed) = base.blame(&problem).filter(|_| !self.is_in_file(&problem.path)) {
-            return blamed;
-        } else {
-            self.file.as_ref().map_or(Origin::Default, |file| Origin::File(file.locate(&problem.path)))
-        };
-        (origin, problem)
+        if let Some(origin) = self.origin(&problem.path) {
+            return (origin, problem);
+        }
+        base.blame(&problem).unwrap_or_else(|| {
+            (self.file.as_ref().map_or(Origin::Default, |file| Origin::File(file.locate(&problem.path))), problem)
+        })
     }
 }
 
@@ -164,6 +226,10 @@ fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
         ("http.key", &mut config.http.key),
         ("http.key-password-file", &mut config.http.key_password_file),
         ("http.authorities", &mut config.http.authorities),
+        ("metrics.certificate", &mut config.metrics.certificate),
+        ("metrics.key", &mut config.metrics.key),
+        ("metrics.key-password-file", &mut config.metrics.key_password_file),
+        ("metrics.authorities", &mut config.metrics.authorities),
         ("web-mqtt.certificate", &mut config.web_mqtt.certificate),
         ("web-mqtt.key", &mut config.web_mqtt.key),
         ("web-mqtt.authorities", &mut config.web_mqtt.authorities),

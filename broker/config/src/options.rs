@@ -1,5 +1,6 @@
 //! The sections and options of the configuration, with their defaults.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -39,10 +40,14 @@ pub struct Config {
     pub membership: MembershipConfig,
     /// Management API, metrics and health.
     pub http: HttpConfig,
+    /// The metrics listener with a certificate of its own.
+    pub metrics: crate::MetricsConfig,
     /// Local administration without a login.
     pub control: crate::control::ControlConfig,
     /// The node's cluster, and how the node finds it.
     pub cluster: ClusterConfig,
+    /// The cluster's rules for virtual hosts, queues and exchanges.
+    pub topology: crate::TopologyConfig,
     /// Moving replicas between nodes.
     pub balancing: crate::BalancingConfig,
     /// Time-outs and windows of the replication protocol.
@@ -65,6 +70,9 @@ pub struct Config {
     pub auth_ldap: crate::auth::LdapConfig,
     /// The HTTP backend.
     pub auth_http: crate::auth::HttpAuthConfig,
+    /// Where the options were set. This is not an option.
+    #[serde(skip)]
+    pub origins: crate::Origins,
 }
 
 /// `[node]`
@@ -91,6 +99,8 @@ pub struct NodeConfig {
     pub stop_wait: Period,
     /// The size of the files that hold large entries.
     pub segment_size: Size,
+    /// Labels that the API's overview shows.
+    pub tags: BTreeMap<String, String>,
 }
 
 /// `[amqp]`
@@ -122,6 +132,14 @@ pub struct AmqpConfig {
     pub frame_max: Size,
     /// The maximum number of channels per connection, offered to clients.
     pub channel_max: u16,
+    /// The maximum number of channels of all connections to this node.
+    pub max_channels: Option<u64>,
+    /// The maximum number of consumers per channel.
+    pub max_consumers_per_channel: Option<usize>,
+    /// The prefetch limit of consumers that set none, 0 = no limit.
+    pub default_prefetch: u16,
+    /// The prefetch limit of a whole channel until its first `basic.qos`, 0 = no limit.
+    pub default_channel_prefetch: u16,
     /// How long a client may take from connecting to an open connection.
     pub handshake_timeout: Period,
     /// The maximum bytes of one connection's publishes on their way inside the cluster. Beyond that
@@ -184,6 +202,21 @@ with_tls_options! {
         /// Another address for the API, where other machines must use TLS regardless of `admit_without_tls`.
         #[serde(deserialize_with = "address::read_if_any")]
         pub tls_listen: Option<SocketAddr>,
+        /// Further addresses like `tls_listen`.
+        #[serde(deserialize_with = "address::read_all")]
+        pub tls_also_listen: Vec<SocketAddr>,
+        /// A path under which the API and the page are also served.
+        pub path_prefix: String,
+        /// A path under which the metrics listeners also serve `/metrics`.
+        pub metrics_path: String,
+        /// The origins whose pages may call the API; `*` allows all.
+        pub cors_origins: Vec<String>,
+        /// How long browsers may cache the answer to a preflight request.
+        pub cors_max_age: Period,
+        /// Headers that are added to all responses of the API, or replace the node's own.
+        pub headers: BTreeMap<String, String>,
+        /// The time after its login at which a session of the page ends.
+        pub session_timeout: Period,
         /// Whether other machines are also answered without TLS.
         pub admit_without_tls: bool,
         /// Addresses and CIDR networks of reverse proxies whose `X-Forwarded-For` header is trusted.
@@ -259,6 +292,7 @@ impl Default for NodeConfig {
             pid_file: None,
             stop_wait: Period::secs(10),
             segment_size: Size::mib(32),
+            tags: BTreeMap::new(),
         }
     }
 }
@@ -277,6 +311,10 @@ impl Default for AmqpConfig {
             heartbeat: Period::secs(60),
             frame_max: Size::bytes(128 * 1024),
             channel_max: 2047,
+            max_channels: None,
+            max_consumers_per_channel: None,
+            default_prefetch: 0,
+            default_channel_prefetch: 0,
             handshake_timeout: Period::secs(10),
             publish_budget: Size::mib(16),
             max_message_size: Size::mib(128),
@@ -314,6 +352,13 @@ impl Default for HttpConfig {
             key_password: None,
             key_password_file: None,
             tls_listen: None,
+            tls_also_listen: Vec::new(),
+            path_prefix: String::new(),
+            metrics_path: "/metrics".to_owned(),
+            cors_origins: Vec::new(),
+            cors_max_age: Period::secs(30 * 60),
+            headers: BTreeMap::new(),
+            session_timeout: Self::MAX_SESSION_TIMEOUT,
             versions: TlsVersion::ALL.to_vec(),
             ciphers: Vec::new(),
             honor_cipher_order: false,
@@ -378,6 +423,9 @@ impl MembershipConfig {
 }
 
 impl HttpConfig {
+    /// The longest `session_timeout`. The cluster remembers a logout only for this long.
+    pub const MAX_SESSION_TIMEOUT: Period = Period::secs(12 * 60 * 60);
+
     /// The address under which the other nodes reach the management API.
     #[must_use]
     pub fn advertised(&self) -> String {

@@ -90,26 +90,61 @@ impl Default for TlsConfig {
     }
 }
 
-impl HttpConfig {
-    /// The TLS options of the HTTP listeners, in the form of `[tls]`.
-    #[must_use]
-    pub fn tls(&self) -> TlsConfig {
-        TlsConfig {
-            listen: self.tls_listen,
-            certificate: self.certificate.clone(),
-            key: self.key.clone(),
-            key_password: self.key_password.clone(),
-            key_password_file: self.key_password_file.clone(),
-            versions: self.versions.clone(),
-            ciphers: self.ciphers.clone(),
-            honor_cipher_order: self.honor_cipher_order,
-            authorities: self.authorities.clone(),
-            client_certificates: self.client_certificates,
-            depth: self.depth,
-            ..TlsConfig::default()
+with_tls_options! {
+    /// `[metrics]`
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+    pub struct MetricsConfig {
+        /// An address that serves only the metrics, and where other machines must use TLS.
+        #[serde(deserialize_with = "address::read_if_any")]
+        pub tls_listen: Option<SocketAddr>,
+    }
+}
+
+impl Default for MetricsConfig {
+    fn default() -> Self {
+        Self {
+            tls_listen: None,
+            certificate: None,
+            key: None,
+            key_password: None,
+            key_password_file: None,
+            versions: TlsVersion::ALL.to_vec(),
+            ciphers: Vec::new(),
+            honor_cipher_order: false,
+            authorities: None,
+            client_certificates: ClientCertificates::default(),
+            depth: None,
         }
     }
 }
+
+/// Gives sections with `tls_listen` and the options of [`with_tls_options`] a conversion to [`TlsConfig`].
+macro_rules! as_tls {
+    ($($name:ident),*) => {$(
+        impl $name {
+            /// The section's TLS options, in the form of `[tls]`.
+            #[must_use]
+            pub fn tls(&self) -> TlsConfig {
+                TlsConfig {
+                    listen: self.tls_listen,
+                    certificate: self.certificate.clone(),
+                    key: self.key.clone(),
+                    key_password: self.key_password.clone(),
+                    key_password_file: self.key_password_file.clone(),
+                    versions: self.versions.clone(),
+                    ciphers: self.ciphers.clone(),
+                    honor_cipher_order: self.honor_cipher_order,
+                    authorities: self.authorities.clone(),
+                    client_certificates: self.client_certificates,
+                    depth: self.depth,
+                    ..TlsConfig::default()
+                }
+            }
+        }
+    )*};
+}
+as_tls!(HttpConfig, MetricsConfig);
 
 /// A version of the TLS protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! The options for the first user of a cluster, and for logins.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,12 @@ pub struct UserConfig {
     pub default_write: String,
     /// The pattern of its read permission.
     pub default_read: String,
+    /// Further virtual hosts that are made with it, each with its default queue type or an empty string.
+    pub additional_vhosts: BTreeMap<String, String>,
+    /// Whether it is also made if definitions are imported at every start, provided that they have no user.
+    pub default_with_definitions: bool,
+    /// Whether its password is reset to the configured one at every start.
+    pub update_default_password: bool,
     /// The user that [`Mechanism::Anonymous`] logs in as.
     pub anonymous_user: String,
     /// That user's password.
@@ -45,6 +52,9 @@ impl Default for UserConfig {
             default_configure: ".*".to_owned(),
             default_write: ".*".to_owned(),
             default_read: ".*".to_owned(),
+            additional_vhosts: BTreeMap::new(),
+            default_with_definitions: false,
+            update_default_password: false,
             anonymous_user: "guest".to_owned(),
             anonymous_password: "guest".into(),
             loopback_only: vec!["guest".to_owned()],

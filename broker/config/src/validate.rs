@@ -72,7 +72,7 @@ impl Config {
                 "expected a file, since tls.listen is set",
             );
         }
-        for (section, tls) in [("tls", tls), ("http", &self.http.tls())] {
+        for (section, tls) in [("tls", tls), ("http", &self.http.tls()), ("metrics", &self.metrics.tls())] {
             let key = |option: &str| format!("{section}.{option}");
             expect(
                 tls.client_certificates == ClientCertificates::Ignored
@@ -100,6 +100,55 @@ impl Config {
                 "expected a file: HTTPS requires both a certificate and a key",
             );
         }
+        expect(
+            http.tls_listen.is_some() || http.tls_also_listen.is_empty() || !known(&["http.tls-listen"]),
+            "http.tls-listen",
+            "expected an address, since http.tls-also-listen is set",
+        );
+        expect(
+            http.path_prefix.is_empty()
+                || is_path(&http.path_prefix)
+                    && !["/api", "/health", "/metrics", "/page"].contains(&&*http.path_prefix),
+            "http.path-prefix",
+            "expected a path such as /rabbitmq, other than /api, /health, /metrics and /page",
+        );
+        expect(is_path(&http.metrics_path), "http.metrics-path", "expected a path such as /metrics");
+        for (name, value) in &http.headers {
+            let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+            let is_value = value.chars().all(|c| c == ' ' || c.is_ascii_graphic());
+            expect(is_name && is_value, &format!("http.headers.{name}"), "expected a header in printable ASCII");
+        }
+        expect(
+            (Period::secs(1)..=crate::HttpConfig::MAX_SESSION_TIMEOUT).contains(&http.session_timeout),
+            "http.session-timeout",
+            "expected 1s to 12h",
+        );
+        let metrics = &self.metrics;
+        for (path, key) in [(&metrics.certificate, "metrics.certificate"), (&metrics.key, "metrics.key")] {
+            expect(
+                metrics.tls_listen.is_none() || path.is_some() || !known(&[key]),
+                key,
+                "expected a file, since metrics.tls-listen is set",
+            );
+        }
+        expect(
+            metrics.tls_listen.is_some() || metrics.certificate.is_none() || !known(&["metrics.tls-listen"]),
+            "metrics.tls-listen",
+            "expected an address, since metrics.certificate is set",
+        );
+        expect(
+            self.topology.min_quorum_replicas.is_none_or(|count| count <= 15),
+            "topology.min-quorum-replicas",
+            "expected at most 15",
+        );
+        expect(
+            self.users
+                .additional_vhosts
+                .iter()
+                .all(|(name, kind)| !name.is_empty() && ["", "classic", "quorum", "stream"].contains(&kind.as_str())),
+            "users.additional-vhosts",
+            "expected names, each with no queue type or one of classic, quorum and stream",
+        );
         let oauth = &self.oauth;
         let fetches_from_issuer = oauth.jwks_file.is_none() && oauth.jwks_url.is_none();
         let issuer = oauth.issuer.as_ref().filter(|_| fetches_from_issuer && oauth.discovery_url.is_none());
@@ -230,9 +279,15 @@ impl Config {
 }
 
 /// Whether this is a version of three numbers, since some clients parse it.
-fn is_version(text: &str) -> bool {
+pub(crate) fn is_version(text: &str) -> bool {
     let numbers: Vec<&str> = text.split('.').collect();
     numbers.len() == 3 && numbers.iter().all(|number| number.parse::<u16>().is_ok())
+}
+
+/// Whether this is the path of a URL, without empty segments or characters that need escaping.
+fn is_path(text: &str) -> bool {
+    let is_segment = |it: &str| !it.is_empty() && it.chars().all(|c| c.is_ascii_alphanumeric() || "-._~".contains(c));
+    text.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment))
 }
 
 /// Whether responses from this URL cannot be tampered with. Loopback is allowed for testing.

@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use warren_broker::passwords::hash;
+use warren_broker::passwords::{hash, is_hash_of};
 use warren_broker::ports::{CatalogAccess, ProposalError};
+use warren_broker::vhosts::Metadata;
 use warren_broker::{events, vhosts};
-use warren_catalog::{Command, Outcome, Pattern, Permissions, Refusal, State, Subject, standby};
-use warren_config::{ImportDefinitions, UserConfig, read_text};
+use warren_catalog::{
+    Command, Outcome, Pattern, Permissions, Refusal, State, Subject, TopologyRules, VhostLimits, standby,
+};
+use warren_config::{ImportDefinitions, NewVhostLimits, UserConfig, read_text};
 use warren_definitions::ImportError;
 use warren_http_client::model::Imported;
 use warren_membership::ProposeError;
@@ -28,7 +31,8 @@ const MAX_RETRIES: u32 = 30;
 pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
     let cluster = &node.config.cluster;
     let has_users = || node.catalog().users().len() > 0;
-    // A standby site gets all of this from the active site.
+    store_rules(node).await?;
+    // A standby site gets the rest from the active site.
     if has_users() && standby::is_passive(&node.catalog()) {
         return Ok(());
     }
@@ -39,7 +43,9 @@ pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
     match (&cluster.definitions, cluster.import_definitions) {
         (Some(path), ImportDefinitions::EveryStart | ImportDefinitions::WhenChanged) => {
             import(node, path).await?;
-            if !has_users() {
+            if !has_users() && node.config.users.default_with_definitions {
+                create_default_user(node).await.map_err(|error| NodeError::FirstUser(error.to_string()))?;
+            } else if !has_users() {
                 tracing::warn!("the definitions contain no user, and no default user is created with them");
             }
         }
@@ -52,10 +58,39 @@ pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
             }
         }
     }
+    if node.config.users.update_default_password {
+        update_password(node).await.map_err(|error| NodeError::FirstUser(error.to_string()))?;
+    }
     match &cluster.display_name {
         Some(name) => set_global(node, globals::CLUSTER_NAME, name).await,
         None => Ok(()),
     }
+}
+
+/// Stores `[topology]` in the catalog. A witness has no queues, and often a minimal configuration.
+async fn store_rules(node: &Node) -> Result<(), NodeError> {
+    let config = &node.config.topology;
+    let mut vhost_limits = Vec::new();
+    for NewVhostLimits { pattern, max_connections, max_queues } in config.vhost_limits.iter().cloned() {
+        Pattern::check(&pattern)
+            .map_err(|error| NodeError::Setting(format!("invalid pattern `{pattern}`: {error}")))?;
+        vhost_limits.push((pattern, VhostLimits { max_connections, max_queues, ..VhostLimits::default() }));
+    }
+    let next = || {
+        let stored = TopologyRules::stored(&node.catalog());
+        let rules = TopologyRules {
+            // A node without the option must not take replicas away.
+            min_quorum_replicas: config.min_quorum_replicas.unwrap_or(stored.min_quorum_replicas),
+            client_local_leaders: config.client_local_leaders,
+            relaxed_redeclaration: config.relaxed_redeclaration,
+            max_vhosts: config.max_vhosts,
+            max_queues: config.max_queues,
+            max_exchanges: config.max_exchanges,
+            vhost_limits: vhost_limits.clone(),
+        };
+        (rules != stored && !node.config.node.votes_only).then(|| rules.command())
+    };
+    propose_once(node, next).await.map_err(|error| NodeError::Parameter("topology", error))
 }
 
 async fn import(node: &Arc<Node>, path: &Path) -> Result<(), NodeError> {
@@ -118,12 +153,17 @@ fn definition_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
 }
 
 async fn set_global(node: &Node, name: &'static str, value: &str) -> Result<(), NodeError> {
+    let next = || global_update(&node.catalog(), name, value);
+    propose_once(node, next).await.map_err(|error| NodeError::Parameter(name, error))
+}
+
+/// Proposes the command of `next` until it has none or one is accepted. Other nodes may be configured with another
+/// value, so waiting until the catalog has this one might not end.
+async fn propose_once(node: &Node, next: impl Fn() -> Option<Command>) -> Result<(), ProposeError> {
     let propose = |command| handle::propose(&node.membership, &node.events, events::BROKER, command);
-    // Other nodes may be configured with another value, so one accepted proposal is enough.
     let is_done = std::cell::Cell::new(false);
-    let next = || global_update(&node.catalog(), name, value).filter(|_| !is_done.get());
     let once = |command| async { propose(command).await.inspect(|_| is_done.set(true)) };
-    propose_all(next, once).await.map_err(|error| NodeError::Parameter(name, error))
+    propose_all(|| next().filter(|_| !is_done.get()), once).await
 }
 
 /// The command that sets a global parameter, unless it has that value.
@@ -133,10 +173,14 @@ fn global_update(catalog: &State, name: &str, value: &str) -> Option<Command> {
 }
 
 async fn create_default_user(node: &Node) -> Result<(), Box<dyn std::error::Error>> {
+    // The node that has formed the cluster may still be creating its own administrator.
+    if node.config.cluster.joining.joins_only {
+        return Ok(());
+    }
     let users = &node.config.users;
     // A failure after the user exists would leave it without permissions.
     for pattern in [&users.default_configure, &users.default_write, &users.default_read] {
-        Pattern::check(pattern).map_err(|error| format!("invalid permission {pattern:?}: {error}"))?;
+        Pattern::check(pattern).map_err(|error| format!("invalid permission `{pattern}`: {error}"))?;
     }
     let password_hash = hash(users.password()?.expose().to_owned(), node.config.kafka.offers_scram()).await?;
     let propose = |command| handle::propose(&node.membership, &node.events, events::BROKER, command);
@@ -147,27 +191,47 @@ async fn create_default_user(node: &Node) -> Result<(), Box<dyn std::error::Erro
     Ok(propose_all(next, propose).await?)
 }
 
-/// The next step towards the default vhost, user and permissions; `None` when nothing is left to do.
+/// Gives the default user the configured password, if the user exists and has another one.
+async fn update_password(node: &Node) -> Result<(), Box<dyn std::error::Error>> {
+    let (name, password) = (&node.config.users.default_user, node.config.users.password()?.expose().to_owned());
+    let Some(current) = node.catalog().user(name).map(|user| user.password_hash.clone()) else { return Ok(()) };
+    if is_hash_of(current, password.clone()).await {
+        return Ok(());
+    }
+    let password_hash = hash(password, node.config.kafka.offers_scram()).await?;
+    let next = || {
+        let catalog = node.catalog();
+        let tags = catalog.user(name)?.tags.clone();
+        let command = Command::PutUser { name: name.clone(), password_hash: password_hash.clone(), tags };
+        Some(catalog.if_unchanged(&Subject::Users, command))
+    };
+    Ok(propose_once(node, next).await?)
+}
+
+/// The next step towards the default vhosts, user and permissions; `None` when nothing is left to do.
 /// Deriving it from the catalog keeps a late retry from overwriting what other nodes or an
 /// administrator have done meanwhile.
 fn next_command(catalog: &State, users: &UserConfig, password_hash: &str) -> Option<Command> {
-    let (user, vhost) = (users.default_user.clone(), users.default_vhost.clone());
-    let has_vhost = catalog.vhost(&vhost).is_ok();
+    let user = users.default_user.clone();
+    let names = || std::iter::once(&users.default_vhost).chain(users.additional_vhosts.keys());
     if catalog.users().len() == 0 {
-        let tags = users.default_tags.iter().cloned().collect();
-        return Some(match has_vhost {
-            true => Command::PutUser { name: user, password_hash: password_hash.to_owned(), tags },
-            false => Command::PutVhost { name: vhost },
+        if let Some(name) = names().find(|name| catalog.vhost(name).is_err()) {
+            return Some(Command::PutVhost { name: name.clone() });
+        }
+        let typed = users.additional_vhosts.iter().filter(|(_, kind)| !kind.is_empty()).find_map(|(name, kind)| {
+            let before = Metadata::of(catalog, name);
+            let metadata = Metadata { default_queue_type: Some(kind.clone()), ..before.clone() };
+            (metadata != before).then(|| metadata.keep(name))
         });
+        let tags = users.default_tags.iter().cloned().collect();
+        return typed.or(Some(Command::PutUser { name: user, password_hash: password_hash.to_owned(), tags }));
     }
+    let granted = &catalog.user(&user)?.permissions;
+    let is_untouched = granted.keys().all(|vhost| names().any(|name| name == vhost));
+    let vhost = names().find(|name| is_untouched && catalog.vhost(name).is_ok() && !granted.contains_key(*name))?;
     let [configure, write, read] =
         [&users.default_configure, &users.default_write, &users.default_read].map(Pattern::new);
-    let permissions = Permissions { configure, write, read };
-    (has_vhost && catalog.user(&user)?.permissions.is_empty()).then_some(Command::SetPermissions {
-        user,
-        vhost,
-        permissions,
-    })
+    Some(Command::SetPermissions { user, vhost: vhost.clone(), permissions: Permissions { configure, write, read } })
 }
 
 /// Proposes commands until `next` has none. A new cluster's first elections can outlast the timeout

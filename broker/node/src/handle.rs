@@ -45,6 +45,8 @@ pub(super) const HTTP: &str = "http";
 pub(super) const HTTPS: &str = "https";
 /// RabbitMQ's name for the protocol of the metrics listener.
 pub(super) const METRICS: &str = "http/prometheus";
+/// The name of the metrics listener with TLS.
+pub(super) const SECURED_METRICS: &str = "https/prometheus";
 /// RabbitMQ's name for AMQP with TLS.
 pub(super) const SECURED: &str = "amqp/ssl";
 

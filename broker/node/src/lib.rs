@@ -62,8 +62,9 @@ use warren_broker::transfer;
 use warren_catalog::Led;
 use warren_client_layer::{Clients, Registry};
 use warren_config::rabbitmq::storage::{self, StorageError};
-use warren_config::{Config, HttpConfig};
+use warren_config::{Config, HttpConfig, Origins};
 use warren_http_client::model::Resources;
+use warren_http_server::Additional;
 use warren_membership::{Membership, MembershipError};
 use warren_replication::types::Moment;
 use warren_shard::step::Input;
@@ -134,6 +135,9 @@ pub enum NodeError {
     /// The node's stored membership cannot be used.
     #[error(transparent)]
     Lifecycle(#[from] lifecycle::LifecycleError),
+    /// An option is invalid, or an error was traced to the setting that causes it.
+    #[error("{0}")]
+    Setting(String),
     /// The node's part in the catalog failed while it ran.
     #[error("the catalog on this node failed: {0}")]
     Catalog(String),
@@ -143,6 +147,15 @@ pub enum NodeError {
 }
 
 impl NodeError {
+    /// Adds the user's file, line and key to an error that a setting causes.
+    fn located(self, origins: &Origins) -> Self {
+        use NodeError::{Address, Definitions, FirstUser, Listener, Secret, Setting};
+        let is_configured =
+            matches!(self, Address { .. } | Definitions { .. } | FirstUser(_) | Listener(_) | Secret(_) | Setting(_));
+        let located = origins.locate(&self.to_string()).filter(|_| is_configured && !self.is_restartable());
+        located.map_or(self, Setting)
+    }
+
     /// Whether running the program again may help, at once or when the machine has more of some
     /// resource.
     #[must_use]
@@ -167,7 +180,10 @@ pub fn run(
 ) -> Boxed<Result<lifecycle::Next, NodeError>> {
     // An `async fn` is compiled in the crate that awaits it. The box keeps the node's tasks in this crate,
     // which is fully optimized.
-    Box::pin(lifecycle::run(config, log, on_serving, stop))
+    let origins = config.origins.clone();
+    Box::pin(
+        async move { lifecycle::run(config, log, on_serving, stop).await.map_err(|error| error.located(&origins)) },
+    )
 }
 
 type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T>>>;
@@ -184,14 +200,10 @@ async fn serve(
     let trust = trust(&config).map_err(NodeError::Secret)?;
     let peer = bind("peer.listen", config.peer.listen).await?;
     let http = bind("http.listen", config.http.listen).await?;
-    let metrics = metrics(&config.http).await?;
     let amqp_listeners = settings::amqp_listeners(&config)?;
     let optional = protocols::bind(&config)?;
     let https = settings::https(&config)?;
-    let secured_http = match config.http.tls_listen {
-        Some(address) => Some(bind("http.tls-listen", address).await?),
-        None => None,
-    };
+    let additional = additional_http(&config).await?;
     let tokens = settings::tokens(&config)?;
     let backends = warren_broker::auth::Backends::new(&config)?.map(Arc::new);
 
@@ -203,7 +215,7 @@ async fn serve(
     let starting =
         tokio::spawn(warren_http_server::starting(config.node.name.clone(), waits_for, early, https.clone()));
     let http = TcpListener::from_std(http)?;
-    let mut listeners = settings::listeners(&config, &http, metrics.as_ref(), &amqp_listeners)?;
+    let mut listeners = settings::listeners(&config, &http, &additional, &amqp_listeners)?;
     listeners.extend(optional.iter().map(|bound| (bound.name, bound.listener.address())));
     let advertised = optional.iter().map(|bound| bound.advertised.clone()).collect();
 
@@ -256,7 +268,7 @@ async fn serve(
         blocked: is_blocked,
         resources,
         listeners,
-        tls: settings::tls_servers(&amqp_listeners, &optional, https.as_ref()),
+        tls: settings::tls_servers(&amqp_listeners, &optional, https.as_ref(), &additional),
         exchange_stats: Arc::default(),
         since: Instant::now(),
         stage: Mutex::new(Stage::Starting),
@@ -279,7 +291,7 @@ async fn serve(
     starting.abort();
     let api = warren_http_server::Server::new(
         services::start(&node, Arc::clone(&client_layer), mqtt.clone(), stall, &tasks),
-        settings::http(config, &database, metrics.is_some()),
+        settings::http(config, &database, additional.metrics.is_some()),
         trust.clone(),
     );
     if let Some(control) = control {
@@ -288,11 +300,15 @@ async fn serve(
     if let Some(https) = https.clone() {
         tasks.spawn(async move { https.server.follow().await });
     }
+    if let Some((_, server)) = &additional.secured_metrics {
+        let server = Arc::clone(server);
+        tasks.spawn(async move { server.follow().await });
+    }
     if let Some(tokens) = tokens {
         tasks.spawn(async move { tokens.follow().await });
     }
     tasks.spawn(readiness::watch(Arc::clone(&node)));
-    tasks.until_failure(api.clone().serve(http, secured_http, metrics, shares.http, https));
+    tasks.until_failure(api.clone().serve(http, additional, shares.http, https));
 
     let (users, users_changed) = watch::channel(());
     let bandwidth = Some(config.balancing.bandwidth.get()).filter(|limit| *limit > 0);
@@ -470,6 +486,21 @@ fn close(database: &warren_store::Database) {
 async fn bind(option: &'static str, address: SocketAddr) -> Result<TcpListener, NodeError> {
     let listener = TcpListener::bind(address).await;
     listener.map_err(|error| NodeError::Address { option, value: address.to_string(), error })
+}
+
+/// Binds the HTTP listeners besides `http.listen`.
+async fn additional_http(config: &Config) -> Result<Additional, NodeError> {
+    let mut additional = Additional::default();
+    for address in config.http.tls_listen.iter().chain(&config.http.tls_also_listen) {
+        additional.secured.push(bind("http.tls-listen", *address).await?);
+    }
+    if let Some(address) = config.metrics.tls_listen {
+        let server = Arc::new(warren_client_layer::tls::load(config.metrics.tls())?);
+        additional.secured_metrics = Some((bind("metrics.tls-listen", address).await?, server));
+    }
+    // This comes last, because its default port yields to configured ones.
+    additional.metrics = metrics(&config.http).await?;
+    Ok(additional)
 }
 
 /// The listener where RabbitMQ's metrics are usually scraped. If its default port is taken, that

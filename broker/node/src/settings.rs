@@ -11,13 +11,13 @@ use warren_client_layer::listener::Listener;
 use warren_client_layer::report::Tuning;
 use warren_client_layer::tls;
 use warren_config::{BalancingConfig, Config};
-use warren_http_server::Encryption;
+use warren_http_server::{Additional, Encryption};
 use warren_membership::{Advertised, AutomaticRebalance, BalancingSettings, Timing};
 use warren_oauth::{Source, Tokens};
 use warren_trust::Trust;
 
 use super::NodeError;
-use super::handle::{HTTP, HTTPS, METRICS, SECURED};
+use super::handle::{HTTP, HTTPS, METRICS, SECURED, SECURED_METRICS};
 use super::protocols::Bound;
 
 /// How many shards a node has.
@@ -63,6 +63,10 @@ pub(super) fn clients(config: &Config, sockets: usize) -> warren_client_layer::S
         loopback_users: config.users.loopback_only.clone(),
         max_connections: amqp.max_connections.min(sockets - max_handshakes),
         max_handshakes,
+        max_channels: amqp.max_channels,
+        max_consumers_per_channel: amqp.max_consumers_per_channel,
+        default_prefetch: amqp.default_prefetch.into(),
+        default_channel_prefetch: amqp.default_channel_prefetch.into(),
         max_message_size: amqp.max_message_size.get(),
         max_properties_size: amqp.frame_max.as_usize().saturating_sub(FRAME_OVERHEAD),
         publish_budget: amqp.publish_budget.as_usize(),
@@ -121,11 +125,14 @@ pub(super) fn tls_servers(
     amqp: &[Listener],
     optional: &[Bound],
     https: Option<&Encryption>,
+    additional: &Additional,
 ) -> Vec<(&'static str, Arc<warren_tls::Server>)> {
     // All AMQP listeners with TLS load the same files.
     let amqp = amqp.iter().find_map(Listener::tls).map(|server| (SECURED, server.settings()));
     let optional = optional.iter().filter_map(|bound| Some((bound.name, bound.listener.tls()?.settings())));
-    amqp.into_iter().chain(optional).chain(https.map(|https| (HTTPS, Arc::clone(&https.server)))).collect()
+    let https = https.map(|https| (HTTPS, Arc::clone(&https.server)));
+    let metrics = additional.secured_metrics.as_ref().map(|(_, server)| (SECURED_METRICS, Arc::clone(server)));
+    amqp.into_iter().chain(optional).chain(https).chain(metrics).collect()
 }
 
 /// The checker of access tokens, if the configuration says where their keys are.
@@ -161,7 +168,7 @@ pub(super) fn tokens(config: &Config) -> io::Result<Option<Arc<Tokens>>> {
 pub(super) fn listeners(
     config: &Config,
     http: &TcpListener,
-    metrics: Option<&TcpListener>,
+    additional: &Additional,
     amqp: &[Listener],
 ) -> io::Result<Vec<(&'static str, SocketAddr)>> {
     let http = http.local_addr()?;
@@ -170,8 +177,12 @@ pub(super) fn listeners(
     listeners.push((HTTP, http));
     // Without an address of its own, HTTPS shares that of HTTP.
     listeners.extend(config.http.certificate.as_ref().map(|_| (HTTPS, config.http.tls_listen.unwrap_or(http))));
-    if let Some(metrics) = metrics {
+    listeners.extend(config.http.tls_also_listen.iter().map(|address| (HTTPS, *address)));
+    if let Some(metrics) = &additional.metrics {
         listeners.push((METRICS, metrics.local_addr()?));
+    }
+    if let Some((metrics, _)) = &additional.secured_metrics {
+        listeners.push((SECURED_METRICS, metrics.local_addr()?));
     }
     listeners.extend(secured.iter().map(|amqp| (SECURED, amqp.address())));
     Ok(listeners)
@@ -294,6 +305,15 @@ pub(super) fn http(
         has_metrics_listener,
         per_object_metrics: http.per_object_metrics,
         trusted_proxies: http.trusted_proxies.clone(),
+        path_prefix: http.path_prefix.clone(),
+        metrics_path: http.metrics_path.clone(),
+        cors_origins: http.cors_origins.clone(),
+        cors_max_age: http.cors_max_age.get(),
+        headers: http.headers.clone(),
+        session_timeout: http.session_timeout.get(),
+        node_tags: config.node.tags.clone(),
+        cluster_tags: config.cluster.tags.clone(),
+        target_size: config.cluster.target_size,
         drills: http.drills.clone().filter(|_| http.listen.ip().is_loopback()),
         has_control_socket: config.control.socket.is_some(),
     }

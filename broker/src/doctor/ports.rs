@@ -24,6 +24,8 @@ fn listeners(config: &Config) -> Vec<(String, SocketAddr, bool)> {
         ("tls.listen", config.tls.listen, false),
         ("http.listen", Some(config.http.listen), false),
         ("http.metrics-listen", config.http.metrics_listen, false),
+        ("http.tls-listen", config.http.tls_listen, false),
+        ("metrics.tls-listen", config.metrics.tls_listen, false),
         ("peer.listen", Some(config.peer.listen), false),
         ("membership.listen", Some(config.membership.listen), true),
     ];

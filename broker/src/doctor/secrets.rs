@@ -54,7 +54,8 @@ fn amqp(config: &Config) -> Vec<Finding> {
 }
 
 fn https(config: &Config) -> Vec<Finding> {
-    config.http.certificate.as_ref().map_or_else(Vec::new, |_| certificates(config.http.tls()))
+    let listeners = [config.http.tls(), config.metrics.tls()];
+    listeners.into_iter().filter(|listener| listener.certificate.is_some()).flat_map(certificates).collect()
 }
 
 /// Loads a listener's files as the node does, and reports the earliest expiry in each.

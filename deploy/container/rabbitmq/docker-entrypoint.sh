@@ -9,7 +9,14 @@ if [ "$(id -u)" = 0 ] && [ "$name" != "${name#rabbitmq}" ]; then
     if [ "$name" = rabbitmq-server ]; then
         # A mounted directory often belongs to root. A failure is not fatal: files may be mounted
         # read-only, and the node reports any file that it cannot use.
-        find /var/lib/rabbitmq ! -user rabbitmq -exec chown --no-dereference rabbitmq:rabbitmq {} + || true
+        if mountpoint -q /bitnami || mountpoint -q /bitnami/rabbitmq; then
+            install --directory --mode 755 /bitnami/rabbitmq /bitnami/rabbitmq/mnesia || true
+        fi
+        # The other paths are the volumes of Bitnami's image.
+        for data in /var/lib/rabbitmq /bitnami/rabbitmq/mnesia /opt/bitnami/rabbitmq/.rabbitmq \
+            /opt/bitnami/rabbitmq/var/lib/rabbitmq; do
+            [ ! -d $data ] || find $data ! -user rabbitmq -exec chown --no-dereference rabbitmq:rabbitmq {} + || true
+        done
     fi
     exec setpriv --reuid rabbitmq --regid rabbitmq --init-groups -- "$@"
 fi

@@ -21,6 +21,7 @@
 //! - `parameters.rs`: runtime parameters of shovels, federation, …
 //! - `policies.rs`: the policies in force and the plans that they give queues; `shortlist.rs`: a prefix index of the
 //!   policies; `policy_change.rs`: changes of single policies
+//! - `rules.rs`: the limits and defaults for the whole cluster that come from the nodes' configuration
 //! - `links.rs`: the buffers and taps of other clusters' links, and objects that cannot have links
 //! - `reconfigure.rs`: moves a queue to the replicas that its plan requires
 //! - `balance`: rebalancing, decommissioning, and rebuilding the replicas of lost nodes
@@ -75,6 +76,7 @@ pub mod refusal;
 mod replication;
 pub mod retention;
 mod retries;
+mod rules;
 mod sharing;
 mod shortlist;
 pub mod snapshot;
@@ -108,6 +110,7 @@ pub use queues::Queue;
 pub use receipts::ProposalId;
 pub use reconfigure::next_reconfiguration;
 pub use refusal::{Refusal, Resource};
+pub use rules::TopologyRules;
 pub use topology::{Binding, Destination, Exchange, Vhost};
 pub use unclean::{Takeover, unclean_elections};
 pub use users::{InvalidTopicPermission, Permissions, TopicPermissions, User, Verb};

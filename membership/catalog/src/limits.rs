@@ -235,6 +235,9 @@ impl State {
         DeclareExchange { vhost, name, .. }: &DeclareExchange,
     ) -> Result<(), Refusal> {
         let known = self.vhost(vhost)?;
+        if !known.exchanges.contains_key(name) {
+            self.admit_exchange(name)?;
+        }
         let Some(limit) = known.limits.quota.max_exchanges else { return Ok(()) };
         let declared = || known.exchanges.keys().filter(|name| !name.is_empty() && !is_reserved(name)).count() as u64;
         if known.exchanges.contains_key(name) || is_passive(self) || declared() < limit {
@@ -292,7 +295,7 @@ impl State {
             Some(limit) if self.queue_count(vhost) >= limit => {
                 Err(Refusal::QueueLimit { vhost: vhost.to_owned(), queue: queue.to_owned(), limit })
             }
-            _ => Ok(()),
+            _ => self.admit_queue(queue),
         }
     }
 }

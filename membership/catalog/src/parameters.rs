@@ -77,6 +77,9 @@ impl State {
         if self.parameters.get(key) != Some(value) {
             self.parameters.values.insert(key.clone(), value.to_owned());
             self.parameters.changed(changes);
+            if self.affects_plans(key) {
+                self.replan_all(changes);
+            }
         }
         Ok(Outcome::Done)
     }
@@ -90,6 +93,9 @@ impl State {
             return Err(Refusal::UnknownParameter(Box::new(key.clone())));
         }
         self.parameters.changed(changes);
+        if self.affects_plans(key) {
+            self.replan_all(changes);
+        }
         Ok(Outcome::Done)
     }
 

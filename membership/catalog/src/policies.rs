@@ -191,13 +191,32 @@ impl State {
     pub(super) fn first_plan(&self, declare: &DeclareQueue) -> Arc<Plan> {
         let DeclareQueue { vhost, name, durable, exclusive, arguments, .. } = declare;
         let size = arguments::group_size(arguments).filter(|_| self.has_group_sizes());
-        Arc::new(plan(&self.policies, self.version, (vhost, name), *durable, *exclusive, arguments, size))
+        let plan = plan(&self.policies, self.version, (vhost, name), *durable, *exclusive, arguments, size);
+        Arc::new(self.with_rules(plan, &self.policies, (vhost, name), arguments))
+    }
+
+    /// Applies the topology rules to the plan that `policies` give a queue.
+    fn with_rules(
+        &self,
+        mut plan: Plan,
+        policies: &Policies,
+        (vhost, name): (&str, &str),
+        arguments: &Arguments,
+    ) -> Plan {
+        let kind = arguments::queue_type(arguments);
+        let has_locator = || {
+            let mut applied = policies.matching(vhost, name, kind).take(1).chain(policies.operators(vhost, name, kind));
+            arguments::client_local(arguments).is_some() || applied.any(|policy| policy.mode.is_some())
+        };
+        self.topology_rules().adjust(&mut plan, kind, has_locator);
+        plan
     }
 
     /// The plan that a queue would have under other policies.
     #[must_use]
-    pub fn plan_under(policies: &Policies, queue: &Queue) -> Plan {
-        next_plan(policies, super::VERSION, queue, &queue.arguments, size_in_effect(queue))
+    pub fn plan_under(&self, policies: &Policies, queue: &Queue) -> Plan {
+        let plan = next_plan(policies, super::VERSION, queue, &queue.arguments, size_in_effect(queue));
+        self.with_rules(plan, policies, (&queue.vhost, &queue.name), &queue.arguments)
     }
 
     /// The plan that a queue would have with these arguments. A change of its group size takes effect.
@@ -210,7 +229,8 @@ impl State {
 
     /// The plan that a queue would have with these arguments and this group size in effect.
     pub(super) fn plan_of_size(&self, queue: &Queue, arguments: &Arguments, size: Option<u32>) -> Plan {
-        next_plan(&self.policies, self.version, queue, arguments, size.filter(|_| self.has_group_sizes()))
+        let plan = next_plan(&self.policies, self.version, queue, arguments, size.filter(|_| self.has_group_sizes()));
+        self.with_rules(plan, &self.policies, (&queue.vhost, &queue.name), arguments)
     }
 
     pub(super) fn apply_policies(
@@ -236,7 +256,7 @@ impl State {
     /// The parameters of all individually set policies.
     pub fn written_policies(&self) -> impl Iterator<Item = &ParameterKey> {
         let all = self.parameters.of(POLICY_COMPONENT).chain(self.parameters.of(OPERATOR_POLICY_COMPONENT));
-        // Entries without a vhost are sessions of the management page.
+        // Entries without a vhost are sessions of the management page, and the topology rules.
         all.map(|(key, _)| key).filter(|key| !key.vhost.is_empty())
     }
 

@@ -137,7 +137,7 @@ impl State {
         if self.vhosts.contains_key(name) {
             return Ok(Outcome::Done);
         }
-        let mut vhost = Vhost::default();
+        let mut vhost = Vhost { limits: self.admit_vhost(name)?, ..Vhost::default() };
         vhost.exchanges.insert(String::new(), Exchange::new(ExchangeKind::Direct));
         for (exchange, kind) in PREDECLARED {
             let internal = exchange == "amq.rabbitmq.trace";

@@ -34,7 +34,7 @@ use super::unclean::Takeover;
 ///
 /// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links,
 /// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`,
-/// ActiveMQ's addresses, IDs of proposals, and missing partitions of topics.
+/// ActiveMQ's addresses, IDs of proposals, missing partitions of topics, and topology rules.
 pub const VERSION: u32 = 9;
 
 /// The first version whose nodes can read storage format 4.

@@ -107,6 +107,29 @@ pub(crate) fn complete(chain: &mut Vec<CertificateDer<'static>>, mut candidates:
     }
 }
 
+/// The authorities of a bundle whose expiry concerns a listener: the issuers of its own chain, and the authority that
+/// lasts longest, without which no client's authority is valid. Bundles often contain unrelated, expired authorities.
+pub(crate) fn in_use<'a>(chain: &[CertificateDer<'_>], bundle: &[CertificateDer<'a>]) -> Vec<CertificateDer<'a>> {
+    let parsed: Vec<_> = bundle.iter().filter_map(|der| Some((der, Fields::of(der)?))).collect();
+    let mut used = vec![false; parsed.len()];
+    // A renewed authority may be listed beside its predecessor.
+    let newest = |subject: Option<&[u8]>| {
+        let named = (0..parsed.len()).filter(|index| subject.is_none_or(|name| parsed[*index].1.subject == name));
+        named.max_by_key(|index| parsed[*index].1.expiry())
+    };
+    for certificate in chain.iter().filter_map(|der| Fields::of(der)) {
+        let mut next = newest(Some(certificate.issuer));
+        while let Some(index) = next.filter(|index| !used[*index]) {
+            used[index] = true;
+            next = newest(Some(parsed[index].1.issuer));
+        }
+    }
+    if let Some(index) = newest(None) {
+        used[index] = true;
+    }
+    parsed.iter().zip(used).filter(|(_, is_used)| *is_used).map(|((der, _), _)| (*der).clone()).collect()
+}
+
 /// Verifies a signature with the contents of a `SubjectPublicKeyInfo`.
 fn verifies(
     public_key: &[u8],

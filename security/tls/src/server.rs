@@ -14,7 +14,7 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ServerConfig, SupportedCipherSuite};
 
-use crate::certificate::{Fields, complete};
+use crate::certificate::{Fields, complete, in_use};
 use crate::verifier::ClientVerifier;
 use crate::{Changes, certificates, identity, invalid, read_pem, root_store};
 
@@ -97,7 +97,7 @@ impl FileExpiry {
 pub struct Expiry {
     /// The listener's certificate and its intermediates.
     pub chain: FileExpiry,
-    /// The CAs of client certificates.
+    /// Among the CAs for client certificates, the issuers of the chain and the CA that lasts longest.
     pub authorities: Option<FileExpiry>,
 }
 
@@ -196,7 +196,7 @@ fn load(settings: &ServerSettings) -> io::Result<(Arc<ServerConfig>, Expiry)> {
         None => builder.with_no_client_auth(),
         Some(clients) => {
             let trusted = certificates(&clients.file)?;
-            expiry.authorities = Some(FileExpiry::of(&clients.file, &trusted));
+            expiry.authorities = Some(FileExpiry::of(&clients.file, &in_use(&identity.cert, &trusted)));
             let verifier = ClientVerifier::new(root_store(&clients.file, trusted)?, clients, provider)?;
             builder.with_client_cert_verifier(Arc::new(verifier))
         }

@@ -191,6 +191,21 @@ fn expiry_covers_intermediates_and_client_authorities() {
     assert_eq!(earliest, [(&*fixture("deep.pem"), intermediate), (&*fixture("root.pem"), root)]);
 }
 
+#[test]
+fn an_expired_authority_counts_only_if_the_listener_depends_on_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let has_expired = |names: &[&str]| {
+        let file = directory.path().join("bundle.pem");
+        let bundle: Vec<u8> = names.iter().flat_map(|name| std::fs::read(fixture(name)).unwrap()).collect();
+        std::fs::write(&file, bundle).unwrap();
+        let clients = Some(ClientAuthorities { file, required: false, depth: None });
+        let expiry = Server::new(ServerSettings { clients, ..settings("leaf.pem", "leaf.key") }).unwrap().expiry();
+        expiry.earliest().any(|(_, time)| time < std::time::SystemTime::now())
+    };
+    assert!(!has_expired(&["v1-expired.pem", "root.pem"]));
+    assert!(has_expired(&["v1-expired.pem"]));
+}
+
 #[tokio::test(start_paused = true)]
 async fn changed_files_are_reloaded_unless_they_are_invalid() {
     let directory = tempfile::tempdir().unwrap();

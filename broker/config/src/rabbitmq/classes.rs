@@ -12,37 +12,71 @@ pub(super) enum Class {
     Ignored,
     /// It would have a visible effect, but none on security or durability. The node warns with this text.
     Warned(&'static str),
+    /// Like `Warned`, unless the key has one of the listed values, which describe what Warren does anyway.
+    Unless(&'static [&'static str], &'static str),
+    /// Like `Unless` on a node with peers, and like `Ignored` on a single node.
+    InCluster(&'static [&'static str], &'static str),
     /// It affects security or durability. The node does not start, unless the key has one of the listed values,
     /// which describe what Warren does anyway.
     Refused(&'static [&'static str], &'static str),
 }
 
-use Class::{Ignored, Refused, Warned};
+use Class::{Ignored, InCluster, Refused, Unless, Warned};
+
+const PEER_PORTS: &str = "nodes use the ports of peer.listen and membership.listen, by default 7100 and 7200";
 
 /// Classes, and their key prefixes separated by spaces. The longest matching prefix applies.
 const CLASSES: &[(Class, &str)] = &[
     (
         Ignored,
         "aws background_gc_enabled background_gc_target_interval classic_queue cluster_formation \
-         cluster_keepalive_interval cluster_partition_handling collect_statistics collect_statistics_interval \
-         credentials_obfuscation default_worker_pool_size definitions.hashing definitions.tls delegate_count \
-         deprecated_features distribution erlang federation hipe_compile initial_frame_max log log_levels \
-         management.db_cache_multiplier management.delegate_count management.disable_stats \
-         management.enable_queue_totals management.listener.server management.rates_mode \
-         management.require_auth_for_api_reference management.sample_retention_policies management.tcp \
-         management_agent memory_monitor_interval message_store_shutdown_timeout metadata_store \
-         mirroring_sync_batch_size mirroring_sync_max_throughput mnesia_table_loading_retry_limit \
-         mnesia_table_loading_retry_timeout motd_file net_ticktime num_acceptors product prometheus.tcp \
-         queue_index_embed_msgs_below queue_leader_locator queue_master_locator quorum_queue raft \
-         ranch_connection_max reverse_dns_lookups shovel socket_writer sysmon_handler tcp_listen_options \
-         vhost_restart_strategy vm_memory_calculation_strategy vm_memory_high_watermark_paging_ratio",
+         cluster_keepalive_interval collect_statistics collect_statistics_interval credentials_obfuscation \
+         default_worker_pool_size definitions.hashing definitions.tls delegate_count distribution erlang federation \
+         hipe_compile initial_frame_max log log_levels management.db_cache_multiplier management.delegate_count \
+         management.enable_queue_totals management.listener.server management.tcp management_agent \
+         memory_monitor_interval message_store_shutdown_timeout metadata_store mirroring_sync_batch_size \
+         mirroring_sync_max_throughput mnesia_table_loading_retry_limit mnesia_table_loading_retry_timeout \
+         net_ticktime num_acceptors prometheus.tcp queue_index_embed_msgs_below quorum_queue raft \
+         ranch_connection_max shovel socket_writer sysmon_handler tcp_listen_options vhost_restart_strategy \
+         vm_memory_calculation_strategy vm_memory_high_watermark_paging_ratio",
     ),
     (
         // These exist only as Erlang terms.
         Ignored,
         "backing_queue_module channel_operation_timeout credit_flow_* disk_monitor_* fhc_* lazy_queue_* mirroring_* \
-         msg_store_* queue_explicit_gc_* queue_index_* quorum_commands_soft_limit server_properties writer_gc_threshold",
+         msg_store_* queue_explicit_gc_* queue_index_* quorum_commands_soft_limit quorum_membership_* writer_gc_threshold",
     ),
+    (
+        InCluster(&["pause_minority"], "only the nodes with a majority serve clients, as with pause_minority"),
+        "cluster_partition_handling",
+    ),
+    (
+        InCluster(&[], PEER_PORTS),
+        "distribution.listener.port_range stream.replication.port_range erlang.kernel.inet_dist_listen_*",
+    ),
+    (
+        Unless(&["false"], "nodes are never removed automatically; see `warren node delete`"),
+        "quorum_queue.continuous_membership_reconciliation.auto_remove quorum_membership_reconciliation_auto_remove",
+    ),
+    (Unless(&["true"], "deprecated features cannot be disabled"), "deprecated_features permit_deprecated_features"),
+    (Unless(&["false"], "connections are listed with addresses, not host names"), "reverse_dns_lookups"),
+    (Unless(&[""], "clients do not receive additional server properties"), "server_properties"),
+    (
+        Unless(&["false", "basic"], "the API always has the same statistics and history"),
+        "management.disable_stats management.disable_management_stats management.rates_mode \
+         management.sample_retention_policies management_agent.disable_metrics_collector",
+    ),
+    (Unless(&["false"], "the API's reference needs no login"), "management.require_auth_for_api_reference"),
+    (
+        Unless(&["true"], "Warren always sets this socket option"),
+        "tcp_listen_options.nodelay mqtt.tcp_listen_options.nodelay stomp.tcp_listen_options.nodelay",
+    ),
+    (
+        Unless(&["false"], "log lines have Warren's text or JSON format"),
+        "log.console.formatter log.console.use_colors log.exchange.formatter log.file.formatter",
+    ),
+    (Unless(&["false"], "rotated log files are not compressed"), "log.file.rotation.compress"),
+    (Warned("the log is rotated by log.file.rotation.size and .count"), "log.default.rotation"),
     (
         Ignored,
         "mqtt.num_acceptors mqtt.retained_message_store_dets_sync_interval mqtt.tcp_listen_options web_mqtt.cowboy_opts \
@@ -61,7 +95,10 @@ const CLASSES: &[(Class, &str)] = &[
         Warned("`channel_max` limits the sessions and the links of a connection"),
         "link_max_per_session session_max_per_connection",
     ),
-    (Warned("events are AMQP 0-9-1 messages, which are converted for other consumers"), "event_exchange.protocol"),
+    (
+        Unless(&["amqp_0_9_1"], "events are AMQP 0-9-1 messages, which are converted for other consumers"),
+        "event_exchange.protocol",
+    ),
     (
         Ignored,
         "stream.credits_required_for_unblocking stream.initial_credits stream.num_acceptors stream.read_ahead \
@@ -89,23 +126,17 @@ const CLASSES: &[(Class, &str)] = &[
     ),
     (Warned("streams are stored in the node's data directory"), "stream.data_dir"),
     (Warned("a client with a certificate logs in by choosing the mechanism EXTERNAL"), "stream.ssl_cert_login"),
-    (
-        Warned("this limit is not enforced; see `warren vhost limit` and `warren user limit`"),
-        "channel_max_per_node cluster_exchange_limit cluster_queue_limit consumer_max_per_channel default_limits \
-         runtime_parameters vhost_max management.http.max_body_size",
-    ),
-    (Warned("all queue and exchange types are always available"), "queue_types exchange_types"),
-    (Warned("tags of nodes and clusters are not stored"), "cluster_tags node_tags"),
+    (Warned("this limit is not enforced"), "default_limits runtime_parameters management.http.max_body_size"),
+    (Unless(&["true"], "all queue and exchange types are always available"), "queue_types exchange_types"),
     (Warned("messages are not intercepted"), "message_interceptors mqtt.message_interceptors"),
-    (Warned("events are published in the virtual host /"), "event_exchange.vhost"),
+    (Unless(&["/"], "events are published in the virtual host /"), "event_exchange.vhost"),
     (Warned("trace files are not written; the firehose works"), "tracing"),
     (Warned("new passwords are hashed with Argon2; imported hashes keep their algorithm"), "password_hashing_module"),
-    (
-        Warned("redeclaring a queue with another type fails"),
-        "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
-    ),
     (Warned("shovels declare their queues unless their own definition forbids it"), "shovel.topology"),
-    (Warned("nodes are never removed automatically; see `warren node delete`"), "cluster_formation.node_cleanup"),
+    (
+        Unless(&["true"], "nodes are never removed automatically; see `warren node delete`"),
+        "cluster_formation.node_cleanup.only_log_warning",
+    ),
     (Warned("the log is rotated by size only; set log.file.rotation.size"), "log.file.rotation.date"),
     (
         Warned("all categories are logged to the same outputs"),
@@ -113,15 +144,6 @@ const CLASSES: &[(Class, &str)] = &[
          log.upgrade.file",
     ),
     (Warned("there is no access log; changes are in the audit log"), "management.http_log_dir"),
-    (
-        Warned("the API, the page and the metrics are served at their default paths"),
-        "management.path_prefix prometheus.path",
-    ),
-    (
-        Warned("the HTTP API sends its own security headers and allows no cross-origin requests"),
-        "management.cors management.csp management.headers management.hsts",
-    ),
-    (Warned("the management page has its own session handling"), "management.login_session_timeout"),
     (
         Warned("the management page has no single sign-on"),
         "management.enable_uaa management.uaa_client_id management.uaa_location management.oauth_*",
@@ -159,10 +181,6 @@ const CLASSES: &[(Class, &str)] = &[
         Refused(&[], "Warren keeps all data in one directory; set RABBITMQ_MNESIA_DIR"),
         "raft.data_dir raft.wal_data_dir erlang.mnesia.dir",
     ),
-    (
-        Refused(&["1", "2", "3"], "durable queues have three replicas by default; set more with a policy"),
-        "quorum_queue.initial_cluster_size",
-    ),
 ];
 
 /// Classes of variables, by their names without `RABBITMQ_`. Other variables are not mentioned, because applications
@@ -170,21 +188,17 @@ const CLASSES: &[(Class, &str)] = &[
 const VARIABLES: &[(Class, &str)] = &[
     (
         Ignored,
-        "CTL_* DIST_PORT DISTRIBUTION_BUFFER_SIZE FEATURE_FLAGS* IO_THREAD_POOL_SIZE LOG MAX_NUMBER_OF_* MOTD_FILE \
-         PLUGINS_* PRODUCT_* SCHEDULER_BIND_TYPE",
+        "CTL_* DISTRIBUTION_BUFFER_SIZE FEATURE_FLAGS* IO_THREAD_POOL_SIZE LOG MAX_NUMBER_OF_* PLUGINS_DIR \
+         PLUGINS_EXPAND_DIR SCHEDULER_BIND_TYPE",
     ),
+    (InCluster(&[], PEER_PORTS), "DIST_PORT"),
     (
         Warned(
             "RabbitMQ does not read this variable; the default user is set by RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS",
         ),
-        "USERNAME PASSWORD DEFAULT_USERNAME DEFAULT_PASSWORD",
+        "DEFAULT_USERNAME DEFAULT_PASSWORD",
     ),
     (Refused(&[], "Warren keeps all data in one directory; set RABBITMQ_MNESIA_DIR"), "QUORUM_DIR STREAM_DIR"),
-    (
-        Refused(&[], "RabbitMQ's image no longer accepts this variable either; use the key in rabbitmq.conf"),
-        "SSL_CACERTFILE SSL_CERTFILE SSL_DEPTH SSL_FAIL_IF_NO_PEER_CERT SSL_KEYFILE SSL_VERIFY MANAGEMENT_SSL_* \
-         VM_MEMORY_HIGH_WATERMARK",
-    ),
 ];
 
 /// The class of a key of rabbitmq.conf.
@@ -216,6 +230,7 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     for name in t.environment.names().collect::<BTreeSet<_>>() {
         classified.extend(t.environment.entry(name).zip(find(VARIABLES, name)));
     }
+    let has_peers = t.get::<Vec<String>>("cluster.seeds").is_some_and(|seeds| !seeds.is_empty());
     // One warning covers all keys with the same text.
     let mut warnings: BTreeMap<String, Entry> = BTreeMap::new();
     for (entry, class) in classified {
@@ -224,11 +239,13 @@ pub(super) fn translate(t: &mut Translation<'_>) {
                 t.refuse(&entry, reason);
                 continue;
             }
-            Ignored | Refused(..) => {
+            Warned(text) => format!("no effect: {text}"),
+            Unless(same, text) if !same.contains(&entry.value.as_str()) => format!("no effect: {text}"),
+            InCluster(same, text) if has_peers && !same.contains(&entry.value.as_str()) => format!("no effect: {text}"),
+            Ignored | Unless(..) | InCluster(..) | Refused(..) => {
                 t.ignore(&entry);
                 continue;
             }
-            Warned(text) => format!("no effect: {text}"),
         };
         warnings.entry(text).and_modify(|first| first.key += &format!(", {}", entry.key)).or_insert(entry);
     }

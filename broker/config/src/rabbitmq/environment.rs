@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::bitnami;
 use super::sources::read_lossy;
 use super::translation::Entry;
 use crate::error::Origin;
@@ -16,6 +17,8 @@ pub struct Environment {
     process: BTreeMap<String, String>,
     /// The assignments of rabbitmq-env.conf, by the name as written.
     assigned: BTreeMap<String, (String, Place)>,
+    /// The values that Bitnami's conventions give to unset variables, by the name without the prefix.
+    fallbacks: BTreeMap<&'static str, Entry>,
     directory: PathBuf,
     hostname: String,
 }
@@ -47,8 +50,10 @@ impl Environment {
         let process: BTreeMap<String, String> = variables.into_iter().collect();
         let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
         let hostname = hostname.as_ref().or(process.get("HOSTNAME")).map_or("localhost", |name| name.trim()).to_owned();
-        let mut this = Self { process, assigned: BTreeMap::new(), directory: PathBuf::new(), hostname };
+        let (assigned, fallbacks) = (BTreeMap::new(), BTreeMap::new());
+        let mut this = Self { process, assigned, fallbacks, directory: PathBuf::new(), hostname };
         this.directory = directory.map_or_else(|| this.system_path("etc/rabbitmq"), Path::to_owned);
+        this.fallbacks = bitnami::fallbacks(&this);
         let file = this.file("CONF_ENV_FILE", "rabbitmq-env.conf");
         if file.is_file() {
             this.assign(&file, &read_lossy(&file)?)?;
@@ -59,7 +64,7 @@ impl Environment {
     /// The value of `RABBITMQ_{name}`. An empty variable counts as unset.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.find(name).map(|(value, _)| value)
+        self.find(name).map(|(value, _)| value).or_else(|| self.fallbacks.get(name).map(|entry| entry.value.as_str()))
     }
 
     /// The node's name, such as `rabbit@host`.
@@ -105,7 +110,7 @@ impl Environment {
 
     /// `RABBITMQ_{name}` as a setting.
     pub(super) fn entry(&self, name: &str) -> Option<Entry> {
-        let (value, place) = self.find(name)?;
+        let Some((value, place)) = self.find(name) else { return self.fallbacks.get(name).cloned() };
         let variable = format!("{PREFIX}{name}");
         let origin = place.map_or_else(|| Origin::Environment(variable.clone()), |place| Origin::File(place.clone()));
         Some(Entry::new(variable, value, origin))

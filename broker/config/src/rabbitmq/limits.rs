@@ -1,10 +1,14 @@
-//! Maps protocol limits, timeouts, the default queue type and resource alarms.
+//! Maps protocol limits, timeouts, the defaults of queues and consumers, the product's name and resource alarms.
 
+use super::erlang::Term;
 use super::translation::{Entry, Translation};
-use crate::{Period, Share, Size};
+use crate::validate::is_version;
+use crate::{Period, Share, Size, read_text};
 
 pub(super) fn translate(t: &mut Translation<'_>) {
     connections(t);
+    consumers(t);
+    product(t);
     if let Some(entry) = t.take("default_queue_type") {
         let kind = entry.value.trim_start_matches("rabbit_").trim_end_matches("_queue");
         t.set("amqp.default-queue-type", kind, &entry);
@@ -41,6 +45,44 @@ fn connections(t: &mut Translation<'_>) {
         {
             // Some files use a huge number for "never". A century is as good, and is safe to add to a clock.
             t.set(option, Period::millis(millis.min(36_500 * DAY)), &entry);
+        }
+    }
+}
+
+fn consumers(t: &mut Translation<'_>) {
+    t.map("channel_max_per_node", "amqp.max-channels", Translation::limit);
+    t.map("consumer_max_per_channel", "amqp.max-consumers-per-channel", Translation::limit);
+    let Some(entry) = t.take("default_consumer_prefetch") else { return };
+    let parts = if let Some(Term::Tuple(parts)) = &entry.term { &parts[..] } else { &[] };
+    let parsed = match parts {
+        [Term::Atom(is_global), Term::Integer(count)] => is_global.parse::<bool>().ok().zip(u16::try_from(*count).ok()),
+        _ => None,
+    };
+    let expected = "a term such as {false, 10} in advanced.config, with a count of at most 65535";
+    if let Some((is_global, count)) = t.expect(&entry, parsed, expected) {
+        t.set("amqp.default-prefetch", count, &entry);
+        t.set("amqp.default-channel-prefetch", if is_global { count } else { 0 }, &entry);
+    }
+}
+
+/// Maps the name and version that clients see, and logs the message of the day.
+fn product(t: &mut Translation<'_>) {
+    let environment = t.environment;
+    let [name, version, motd] =
+        [("product.name", "PRODUCT_NAME"), ("product.version", "PRODUCT_VERSION"), ("motd_file", "MOTD_FILE")]
+            .map(|(key, variable)| environment.entry(variable).or(t.take(key)));
+    if let Some(entry) = name {
+        t.set("amqp.product", &entry.value, &entry);
+    }
+    match version {
+        Some(entry) if is_version(&entry.value) => t.set("amqp.version", &entry.value, &entry),
+        Some(entry) => t.warn(&entry, "not reported to clients, which expect three numbers such as 3.13.7"),
+        None => {}
+    }
+    if let Some(entry) = motd {
+        match read_text(&entry.path()) {
+            Ok(text) => t.inform(&entry, text.trim()),
+            Err(error) => t.warn(&entry, error.to_string()),
         }
     }
 }

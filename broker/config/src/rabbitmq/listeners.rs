@@ -10,10 +10,11 @@ const ANY_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 pub(super) fn translate(t: &mut Translation<'_>) {
     let any = all_interfaces();
     let (ip, port) = (t.environment.entry("NODE_IP_ADDRESS"), t.environment.entry("NODE_PORT"));
+    let variable = port.clone().or_else(|| ip.clone());
     let ip = ip.filter(|ip| ip.value != "auto").and_then(|ip| ip_address(t, &ip)).unwrap_or(any);
     let port = port.and_then(|port| t.number(&port)).unwrap_or(5672);
     // As in RabbitMQ, listeners in a file replace the one of the variables.
-    t.set_default("amqp.listen", SocketAddr::new(ip, port));
+    t.set_from("amqp.listen", SocketAddr::new(ip, port), variable.as_ref());
     if let Some(none) = amqp(t, "listeners.tcp", "amqp", any) {
         t.set("amqp.plaintext", false, &none);
     }
@@ -34,24 +35,29 @@ fn amqp(t: &mut Translation<'_>, key: &str, section: &str, any: IpAddr) -> Optio
     if let Some(entry) = t.take(key) {
         return t.choice(&entry, &[("none", ())]).map(|()| entry);
     }
-    let mut addresses: Vec<SocketAddr> = Vec::new();
+    let mut addresses: Vec<(SocketAddr, &Entry)> = Vec::new();
     for (_, entry) in &listed {
         let parsed = socket_address(&entry.value, any);
-        addresses.extend(t.expect(entry, parsed, "a port, or an IP address and a port such as 127.0.0.1:5672"));
+        let parsed = t.expect(entry, parsed, "a port, or an IP address and a port such as 127.0.0.1:5672");
+        addresses.extend(parsed.map(|address| (address, entry)));
     }
     // A socket on all interfaces already covers the other addresses with its port.
     let covers = |wide: &SocketAddr, other: &SocketAddr| {
         wide.port() == other.port() && (wide.ip() == ANY_IPV6 || wide.ip() == ANY_IPV4 && other.is_ipv4())
     };
-    let mut distinct: Vec<SocketAddr> = Vec::new();
-    for address in &addresses {
-        if !distinct.contains(address) && !addresses.iter().any(|wide| wide != address && covers(wide, address)) {
-            distinct.push(*address);
+    let mut distinct: Vec<(SocketAddr, &Entry)> = Vec::new();
+    for (address, entry) in &addresses {
+        let is_covered = addresses.iter().any(|(wide, _)| wide != address && covers(wide, address));
+        if !is_covered && distinct.iter().all(|(known, _)| known != address) {
+            distinct.push((*address, *entry));
         }
     }
-    let ((first, others), (_, entry)) = distinct.split_first().zip(listed.first())?;
+    let ((first, entry), others) = distinct.split_first()?;
     t.set(&format!("{section}.listen"), first, entry);
-    t.set(&format!("{section}.also-listen"), others, entry);
+    t.set(&format!("{section}.also-listen"), others.iter().map(|(address, _)| address).collect::<Vec<_>>(), entry);
+    for (index, (_, entry)) in others.iter().enumerate() {
+        t.trace(&format!("{section}.also-listen.{index}"), entry);
+    }
     None
 }
 
@@ -99,35 +105,39 @@ pub(super) fn ip_address(t: &mut Translation<'_>, entry: &Entry) -> Option<IpAdd
 fn http(t: &mut Translation<'_>) {
     let mut listen = SocketAddr::new(ANY_IPV4, 15672);
     let is_legacy_tls = super::tls::has_legacy_listener(t);
-    let mut has_plain = !is_legacy_tls && take_address(t, "management.listener", &mut listen);
-    has_plain |= take_address(t, "management.tcp", &mut listen);
+    let legacy = if is_legacy_tls { None } else { take_address(t, "management.listener", &mut listen) };
+    let plain = take_address(t, "management.tcp", &mut listen).or(legacy);
     // With only a TLS listener, RabbitMQ serves no plain HTTP. Warren keeps it for local commands.
-    if !has_plain && (is_legacy_tls || t.has("management.ssl")) {
+    if plain.is_none() && (is_legacy_tls || t.has("management.ssl")) {
         listen.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    t.set_default("http.listen", listen);
+    t.set_from("http.listen", listen, plain.as_ref());
     // RabbitMQ has no unauthenticated metrics on the management port.
     t.set_default("http.public-metrics", false);
     t.map("prometheus.return_per_object_metrics", "http.per-object-metrics", Translation::boolean);
 
     let mut metrics = SocketAddr::new(ANY_IPV4, 15692);
-    let mut is_wanted = t.plugins.iter().any(|name| name == "rabbitmq_prometheus");
-    if let Some(entry) = t.take("prometheus.tcp.listener") {
-        // Without an address the node would choose one on all interfaces.
-        let loopback = (entry.value == "none").then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-        let parsed = loopback.or_else(|| socket_address(&entry.value, ANY_IPV4));
-        metrics = t.expect(&entry, parsed, "none, or an IP address and a port").unwrap_or(metrics);
-        is_wanted = true;
+    let listener = t.take("prometheus.tcp.listener");
+    // Without an address the node would choose one on all interfaces.
+    let closed = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    if let Some(entry) = &listener {
+        let parsed = if entry.value == "none" { Some(closed) } else { socket_address(&entry.value, metrics.ip()) };
+        metrics = t.expect(entry, parsed, "none, or an IP address and a port").unwrap_or(metrics);
     }
-    if take_address(t, "prometheus.tcp", &mut metrics) || is_wanted {
-        t.set_default("http.metrics-listen", metrics);
+    match take_address(t, "prometheus.tcp", &mut metrics).or(listener) {
+        Some(entry) => t.set("http.metrics-listen", metrics, &entry),
+        None if t.has("prometheus.ssl") => t.set_default("http.metrics-listen", closed),
+        None if t.plugins.iter().any(|name| name == "rabbitmq_prometheus") => {
+            t.set_default("http.metrics-listen", metrics);
+        }
+        None => {}
     }
 }
 
-/// Applies `PREFIX.ip` and `PREFIX.port`. Returns whether either is set.
-pub(super) fn take_address(t: &mut Translation<'_>, prefix: &str, address: &mut SocketAddr) -> bool {
+/// Applies `PREFIX.ip` and `PREFIX.port`. Returns the setting that errors in the address point at, if either is set.
+pub(super) fn take_address(t: &mut Translation<'_>, prefix: &str, address: &mut SocketAddr) -> Option<Entry> {
     let (ip, port) = (t.take(&format!("{prefix}.ip")), t.take(&format!("{prefix}.port")));
     address.set_ip(ip.as_ref().and_then(|ip| ip_address(t, ip)).unwrap_or(address.ip()));
     address.set_port(port.as_ref().and_then(|port| t.number(port)).unwrap_or(address.port()));
-    ip.is_some() || port.is_some()
+    port.or(ip)
 }

@@ -78,7 +78,11 @@ fn outputs(t: &mut Translation<'_>) -> (bool, bool) {
     let mut to_console = t.take("log.console").and_then(|entry| t.boolean(&entry)) == Some(true);
     for key in ["log.syslog", "log.journald"] {
         if let Some(entry) = t.take(key).filter(|entry| t.boolean(entry) == Some(true)) {
-            t.warn(&entry, "not supported; logging to the console instead");
+            if key == "log.journald" && environment.raw("JOURNAL_STREAM").is_some() {
+                t.inform(&entry, "logging to the console, which systemd sends to the journal");
+            } else {
+                t.warn(&entry, "not supported; logging to the console instead");
+            }
             to_console = true;
         }
     }

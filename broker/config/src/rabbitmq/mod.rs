@@ -3,12 +3,14 @@
 //! - `environment.rs` reads the `RABBITMQ_*` variables and rabbitmq-env.conf
 //! - `conf.rs` and `erlang.rs` parse the two file formats; `advanced.rs` flattens Erlang terms into the keys
 //!   of rabbitmq.conf; `sources.rs` merges all of them in RabbitMQ's order
+//! - `bitnami` adds the variables and directories of Bitnami's image
 //! - each mapper (`listeners.rs`, `users.rs`, `cluster.rs`, …) takes its keys from the `Translation` and sets
 //!   native options
 //! - `classes.rs` ignores, reports or refuses the remaining keys; `schema.rs` knows which keys exist
 
 mod advanced;
 mod auth;
+mod bitnami;
 mod classes;
 mod cluster;
 mod conf;
@@ -17,6 +19,7 @@ mod erlang;
 mod limits;
 mod listeners;
 mod log;
+mod management;
 mod mqtt;
 mod oauth;
 pub mod plugins;
@@ -30,6 +33,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod topology;
 mod translation;
 mod users;
 mod websocket;
@@ -76,6 +80,7 @@ pub fn load(
     let layers = Layers::read(file, environment.process(), overrides)?;
     let mut translation = Translation::new(environment, &layers);
     sources::read(&mut translation)?;
+    bitnami::translate(&mut translation);
     plugins::translate(&mut translation)?;
     // The cluster comes last, because it advertises the listeners' final ports.
     for translate in [
@@ -85,6 +90,8 @@ pub fn load(
         mqtt::translate,
         stomp::translate,
         limits::translate,
+        topology::translate,
+        management::translate,
         users::translate,
         log::translate,
         auth::translate,

@@ -91,6 +91,14 @@ fn entries(environment: &Environment) -> Result<Vec<Entry>, SourceError> {
         };
         return Ok(names.into_iter().map(|name| Entry::new(name, "", variable.origin.clone())).collect());
     }
+    let mut entries = entries_of_file(environment)?;
+    let added = super::bitnami::plugins(environment).into_iter();
+    let added: Vec<Entry> = added.filter(|plugin| entries.iter().all(|known| known.key != plugin.key)).collect();
+    entries.extend(added);
+    Ok(entries)
+}
+
+fn entries_of_file(environment: &Environment) -> Result<Vec<Entry>, SourceError> {
     let file = environment.enabled_plugins_file();
     if !file.is_file() {
         return Ok(Vec::new());

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::conf::{self, Content};
 use super::erlang::{self, Document, Term};
 use super::translation::{Entry, Translation};
-use super::{Note, advanced};
+use super::{Note, advanced, bitnami};
 use crate::error::Origin;
 use crate::source::place;
 use crate::{ConfigError, Place, SourceError, read_text};
@@ -32,6 +32,7 @@ pub(super) fn read(t: &mut Translation<'_>) -> Result<(), ConfigError> {
     }
     let additional = environment.file("CONFIG_FILES", "conf.d");
     files.extend(matching(&if additional.is_dir() { additional.join("*.conf") } else { additional })?);
+    files.extend(bitnami::additional_files(environment)?);
     for file in &files {
         read_conf(t, file, 0)?;
     }
@@ -107,7 +108,7 @@ fn is_erlang(file: &Path) -> Result<bool, SourceError> {
 }
 
 /// The files that match a path with `*` in its last part, in alphabetical order.
-fn matching(pattern: &Path) -> Result<Vec<PathBuf>, SourceError> {
+pub(super) fn matching(pattern: &Path) -> Result<Vec<PathBuf>, SourceError> {
     let name = pattern.file_name().unwrap_or_default().to_string_lossy();
     let (Some(directory), true) = (pattern.parent(), name.contains('*')) else {
         return Ok(Vec::from_iter(pattern.is_file().then(|| pattern.to_owned())));

@@ -63,11 +63,11 @@ pub fn prepare(environment: &Environment, config: &Config) -> Result<(), Storage
     std::fs::File::create(&file).and_then(write).map_err(|error| StorageError::Unwritable { path: file, error })
 }
 
-fn subdirectories(directory: &Path) -> Vec<PathBuf> {
+pub(super) fn subdirectories(directory: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-fn recorded_name(directory: &Path) -> Option<String> {
+pub(super) fn recorded_name(directory: &Path) -> Option<String> {
     std::fs::read_to_string(directory.join(NAME_FILE)).ok().filter(|name| !name.is_empty())
 }
 

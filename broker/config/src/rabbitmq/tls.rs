@@ -1,9 +1,10 @@
-//! Maps the keys of the TLS options, for AMQP and for the management API.
+//! Maps the keys of the TLS options, for AMQP, the management API and the metrics.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::listeners::take_address;
-use super::translation::{Entry, Translation};
+use super::listeners::{all_interfaces, take_address};
+use super::translation::{Entry, Translation, is_under};
+use crate::error::Origin;
 use crate::{CIPHER_SUITES, ClientCertificates, LoginFrom, TlsVersion};
 
 /// Erlang's options that have no counterpart, because Warren has no renegotiation, no finite-field Diffie-Hellman and
@@ -16,18 +17,21 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     if let Some(entry) = t.take("ssl_options") {
         t.choice(&entry, &[("none", ()), ("", ())]);
     }
+    // The management API may inherit `ssl_options`, so it comes first.
+    management(t);
     listener(t, "ssl_options", "tls");
     login(t);
-    management(t);
+    if let Some(first) = first_below(t, "prometheus.ssl") {
+        let mut address = SocketAddr::new(all_interfaces(), 15691);
+        let entry = take_address(t, "prometheus.ssl", &mut address).unwrap_or(first);
+        t.set("metrics.tls-listen", address, &entry);
+        listener(t, "prometheus.ssl", "metrics");
+    }
     if let Some(entry) = t.take("ssl_handshake_timeout") {
         t.warn(&entry, "handshake_timeout also limits the TLS handshake");
     }
     if let Some(entry) = t.take("ssl_allow_poodle_attack") {
         t.ignore(&entry);
-    }
-    if let Some((_, entry)) = t.take_all("prometheus.ssl").first() {
-        let fix = "remove prometheus.ssl.* and set management.ssl.*: the Prometheus port then also accepts HTTPS";
-        t.refuse(entry, format!("metrics cannot have a certificate of their own; {fix}"));
     }
 }
 
@@ -36,30 +40,82 @@ pub(super) fn has_legacy_listener(t: &Translation<'_>) -> bool {
     t.entries.get("management.listener.ssl").is_some_and(|entry| entry.value == "true")
 }
 
+fn first_below(t: &Translation<'_>, prefix: &str) -> Option<Entry> {
+    t.entries.iter().find(|(key, _)| is_under(key, prefix)).map(|(_, entry)| entry.clone())
+}
+
+/// Maps the TLS listener of `management.ssl`, and that of `management.listener`. They share their options.
 fn management(t: &mut Translation<'_>) {
-    let (address_prefix, prefix, port) = match has_legacy_listener(t) {
-        true => ("management.listener", "management.listener.ssl_opts", 15672),
-        false => ("management.ssl", "management.ssl", 15671),
-    };
     let switch = if has_legacy_listener(t) { t.take("management.listener.ssl") } else { None };
-    let first = t.entries.values().find(|entry| entry.key.starts_with("management.ssl.")).cloned();
-    let Some(origin) = switch.or(first) else { return };
-    let mut address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
-    take_address(t, address_prefix, &mut address);
-    t.set("http.tls-listen", address, &origin);
-    // RabbitMQ's plain management and Prometheus listeners are independent of this one.
-    t.set("http.admit-without-tls", true, &origin);
-    if t.get("http.listen") == Some(SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()))) {
-        t.set("http.listen", SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), &origin);
+    let current = first_below(t, "management.ssl");
+    for (name, entry) in t.take_all("management.ssl.ssl_opts") {
+        t.entries.insert(format!("management.ssl.{name}"), entry);
     }
-    listener(t, prefix, "http");
-    listener(t, "management.ssl.ssl_opts", "http");
+    if let Some(switch) = &switch {
+        add_legacy_options(t, switch);
+    }
+    let mut addresses: Vec<(SocketAddr, Entry)> = Vec::new();
+    for (cause, prefix, port) in [(switch, "management.listener", 15672), (current, "management.ssl", 15671)] {
+        let Some(cause) = cause else { continue };
+        let mut address = SocketAddr::new(all_interfaces(), port);
+        let written = take_address(t, prefix, &mut address);
+        if let Some((legacy, _)) = addresses.first() {
+            // A listener that nobody has asked for stays on the interface of the one that was configured.
+            address.set_ip(if written.is_none() { legacy.ip() } else { address.ip() });
+        }
+        if addresses.iter().all(|(known, _)| *known != address) {
+            addresses.push((address, written.unwrap_or(cause)));
+        }
+    }
+    let Some((first, origin)) = addresses.first() else { return };
+    t.set("http.tls-listen", first, origin);
+    if let Some((second, entry)) = addresses.get(1) {
+        t.set("http.tls-also-listen", [second].as_slice(), entry);
+    }
+    // RabbitMQ's plain management and Prometheus listeners are independent of these.
+    t.set("http.admit-without-tls", true, origin);
+    let plain = t.get::<SocketAddr>("http.listen");
+    if addresses.iter().any(|(address, _)| plain == Some(SocketAddr::from((Ipv4Addr::LOCALHOST, address.port())))) {
+        t.set("http.listen", SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), origin);
+    }
+    listener(t, "management.ssl", "http");
+}
+
+/// Adds the options of `management.listener` to those of `management.ssl`. As in RabbitMQ, a listener without options
+/// has those of AMQP, except that it does not ask for client certificates.
+fn add_legacy_options(t: &mut Translation<'_>, switch: &Entry) {
+    let mut options = t.take_all("management.listener.ssl_opts");
+    let is_inherited = options.is_empty();
+    if is_inherited {
+        let named = t.entries.iter().filter_map(|(key, entry)| Some((key.strip_prefix("ssl_options.")?, entry)));
+        let inherited = named.filter(|(name, _)| is_inheritable(name));
+        options = inherited.map(|(name, entry)| (name.to_owned(), entry.clone())).collect();
+    }
+    let has_certificate = t.has("management.ssl.certfile");
+    for (name, entry) in options {
+        let key = format!("management.ssl.{name}");
+        match t.entries.get(&key).map(|other| other.value == entry.value) {
+            None if is_inherited && has_certificate && ["keyfile", "password"].contains(&name.as_str()) => {}
+            None => drop(t.entries.insert(key, entry)),
+            Some(true) => {}
+            Some(false) if is_inherited => t.warn(switch, format!("this listener uses {key} instead of {}", entry.key)),
+            Some(false) => t.refuse(&entry, format!("expected the value of {key}: both listeners share their options")),
+        }
+    }
+}
+
+fn is_inheritable(name: &str) -> bool {
+    let names = ["certfile", "keyfile", "cacertfile", "password", "versions", "ciphers", "honor_cipher_order"];
+    names.iter().any(|inherited| is_under(name, inherited))
 }
 
 /// Maps Erlang's TLS options below `prefix` to a native section.
 fn listener(t: &mut Translation<'_>, prefix: &str, section: &str) {
     let option = |name: &str| format!("{section}.{name}");
     let take = |t: &mut Translation<'_>, name: &str| t.take(&format!("{prefix}.{name}"));
+    for (name, native) in [("certfile", "certificate"), ("keyfile", "key"), ("cacertfile", "authorities")] {
+        t.trace(&option(native), &Entry::new(format!("{prefix}.{name}"), "", Origin::Default));
+    }
     if let Some(entry) = take(t, "certfile") {
         t.set(&option("certificate"), entry.path(), &entry);
         // Erlang looks for the key in the certificate's file unless `keyfile` is set.
@@ -233,10 +289,36 @@ mod tests {
             ("ssl_options.verify = yes", "expected one of verify_peer"),
             ("ssl_options.psk_identity = a", "not supported"),
             ("ssl_cert_login_san_type = ip\nssl_cert_login_from = subject_alt_name", "expected one of dns"),
-            ("prometheus.ssl.port = 15691", "management.ssl"),
+            ("prometheus.ssl.port = 15691", "prometheus.ssl.certfile"),
+            ("management.ssl.port = 15671", "management.ssl.certfile"),
         ] {
             let error = error(&[("rabbitmq.conf", &format!("{FILES}{line}"))], &[]);
             assert!(error.contains("rabbitmq.conf:4") && error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_legacy_listener_inherits_options_and_coexists_with_the_current_one() {
+        let legacy =
+            "management.listener.ssl = true\nmanagement.listener.ip = 192.0.2.1\nssl_options.verify = verify_peer\n";
+        let http = config(&format!("{FILES}{legacy}")).http;
+        assert_eq!((http.certificate, http.client_certificates), (Some("/c.pem".into()), ClientCertificates::Ignored));
+        let both = format!("{FILES}{legacy}management.ssl.certfile = /m.pem\n");
+        let http = config(&both).http;
+        assert_eq!(
+            format!("{:?} {:?}", http.tls_listen, http.tls_also_listen),
+            "Some(192.0.2.1:15672) [192.0.2.1:15671]"
+        );
+        let error = error(&[("rabbitmq.conf", &format!("{both}management.listener.ssl_opts.certfile = /o.pem"))], &[]);
+        assert!(error.starts_with("rabbitmq.conf:8:1: management.listener.ssl_opts.certfile: "), "{error}");
+    }
+
+    #[test]
+    fn plain_metrics_are_public_only_if_they_have_a_listener_of_their_own() {
+        for (text, plain) in [("", 0), ("prometheus.tcp.port = 15692", 15692)] {
+            let config = config(&format!("prometheus.ssl.certfile = /c.pem\n{text}"));
+            let ports = [config.http.metrics_listen, config.metrics.tls_listen].map(|it| it.unwrap().port());
+            assert_eq!((ports, config.metrics.key), ([plain, 15691], Some("/c.pem".into())));
         }
     }
 

@@ -108,6 +108,19 @@ impl<'a> Translation<'a> {
         }
     }
 
+    /// Like [`Self::set`], for a value that is RabbitMQ's default unless a setting has contributed to it.
+    pub(super) fn set_from(&mut self, option: &str, value: impl Serialize, from: Option<&Entry>) {
+        match from {
+            Some(entry) => self.set(option, value, entry),
+            None => self.set_default(option, value),
+        }
+    }
+
+    /// Makes errors in an option or a list item point at `from`, without setting it.
+    pub(super) fn trace(&mut self, option: &str, from: &Entry) {
+        self.base.trace(option, (from.key.clone(), from.origin.clone()));
+    }
+
     /// Takes a setting, if it exists, and sets `option` to its text.
     pub(super) fn map_text(&mut self, key: &str, option: &str) {
         self.map(key, option, |_, entry| Some(entry.value.clone()));
@@ -151,6 +164,10 @@ impl<'a> Translation<'a> {
         self.notes.push(Note::Warning(format!("{}: {}: {}", entry.origin, entry.key, text.as_ref())));
     }
 
+    pub(super) fn inform(&mut self, entry: &Entry, text: impl AsRef<str>) {
+        self.notes.push(Note::Info(format!("{}: {}: {}", entry.origin, entry.key, text.as_ref())));
+    }
+
     /// Prevents the start.
     pub(super) fn refuse(&mut self, entry: &Entry, reason: impl Into<String>) {
         self.problems.push(entry.problem(reason));
@@ -183,6 +200,11 @@ impl<'a> Translation<'a> {
     /// A number of seconds, without a unit.
     pub(super) fn seconds(&mut self, entry: &Entry) -> Option<Period> {
         self.number(entry).map(Period::secs)
+    }
+
+    /// A number, or `None` for `infinity`.
+    pub(super) fn limit(&mut self, entry: &Entry) -> Option<u64> {
+        if entry.value == "infinity" { None } else { self.number(entry) }
     }
 
     pub(super) fn choice<T: Clone>(&mut self, entry: &Entry, choices: &[(&str, T)]) -> Option<T> {

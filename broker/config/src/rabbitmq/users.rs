@@ -111,9 +111,10 @@ fn definitions(t: &mut Translation<'_>) {
         t.refuse(&entry, "only local_filesystem is supported; download the file and set definitions.local.path");
     }
     let keys = ["definitions.local.path", "load_definitions", "management.load_definitions"];
+    let is_disabled = t.entries.get("load_definitions").is_some_and(|entry| entry.value == "none");
     let mut named: Vec<Entry> = keys.iter().filter_map(|key| t.take(key)).filter(|it| it.value != "none").collect();
     // RabbitMQ has no such variable, but set-ups use it to name their file.
-    if let Some(variable) = t.environment.entry("DEFINITIONS_FILE").filter(|_| named.is_empty()) {
+    if let Some(variable) = t.environment.entry("DEFINITIONS_FILE").filter(|_| named.is_empty() && !is_disabled) {
         match variable.path().exists() {
             true => named.push(variable),
             false => t.warn(&variable, format!("there is no file {}", variable.value)),
@@ -127,7 +128,8 @@ fn definitions(t: &mut Translation<'_>) {
     t.set("cluster.definitions", first.path(), first);
     let when = if skips { ImportDefinitions::WhenChanged } else { ImportDefinitions::EveryStart };
     t.set("cluster.import-definitions", when, first);
-    if t.get::<String>("users.default-user").is_some_and(|user| user != "guest") {
+    let is_skipped = t.get("users.default-with-definitions") != Some(true);
+    if is_skipped && t.get::<String>("users.default-user").is_some_and(|user| user != "guest") {
         let text = "as in RabbitMQ, the default user is not created when definitions are imported";
         t.notes.push(Note::Info(text.to_owned()));
     }

@@ -9,23 +9,29 @@ use super::translation::Translation;
 pub(super) fn translate(t: &mut Translation<'_>, prefix: &str, ports: [u16; 2], is_enabled: bool) {
     let key = |name: &str| format!("{prefix}.{name}");
     let option = |name: &str| format!("{}.{name}", prefix.replace('_', "-"));
+    // The plugin for AMQP 1.0 says `tls` where the others say `ssl`.
+    if prefix == "web_amqp" {
+        for (name, entry) in t.take_all(&key("tls")) {
+            t.entries.insert(key(&format!("ssl.{name}")), entry);
+        }
+    }
     for ((transport, name), port) in [("tcp", "listen"), ("ssl", "tls-listen")].into_iter().zip(ports) {
         let is_plain = transport == "tcp";
         let mut address = SocketAddr::new(all_interfaces(), port);
-        if is_plain
-            && let Some(entry) = t.take(&key("port"))
-            && let Some(port) = t.number(&entry)
-        {
+        let mut from = if is_plain { t.take(&key("port")) } else { None };
+        if let Some(port) = from.as_ref().and_then(|entry| t.number(entry)) {
             address.set_port(port);
         }
-        let mut is_wanted = take_address(t, &key(transport), &mut address) || is_plain;
+        from = take_address(t, &key(transport), &mut address).or(from);
+        let mut is_wanted = from.is_some() || is_plain;
         if let Some(entry) = t.take(&key(&format!("{transport}.listener"))) {
             is_wanted = entry.value != "none";
             let parsed = if is_wanted { socket_address(&entry.value, all_interfaces()) } else { Some(address) };
             address = t.expect(&entry, parsed, "none, or an IP address and a port").unwrap_or(address);
+            from = Some(entry);
         }
         if is_enabled && is_wanted {
-            t.set_default(&option(name), address);
+            t.set_from(&option(name), address, from.as_ref());
         }
     }
     if let Some(entry) = t.take(&key("ssl.certfile")) {

@@ -96,6 +96,8 @@ pub enum LimitError {
     VhostConnections { vhost: String, user: String, limit: u64 },
     #[error("connection refused for user '{user}': user connection limit ({limit}) is reached")]
     UserConnections { user: String, limit: u64 },
+    #[error("number of channels opened on this node has reached the maximum allowed limit of ({limit})")]
+    NodeChannels { limit: u64 },
     #[error("number of channels opened for user '{user}' has reached the maximum allowed user limit of ({limit})")]
     UserChannels { user: String, limit: u64 },
 }

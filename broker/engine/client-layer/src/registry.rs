@@ -191,12 +191,15 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Counts a new channel if the user's limit allows it.
-    pub(crate) fn open_channel(&mut self, broker: &dyn Broker) -> Result<(), LimitError> {
+    /// Counts a new channel if the node's and the user's limits allow it.
+    pub(crate) fn open_channel(&mut self, broker: &dyn Broker, node_limit: Option<u64>) -> Result<(), LimitError> {
         let user = &self.info.user;
         let limit = broker.catalog().user(user).and_then(|user| user.limits.max_channels);
         let remote = limit.and_then(|_| broker.usage_elsewhere().users.get(user).copied()).unwrap_or_default();
         let mut state = self.registry.state.lock();
+        if let Some(limit) = node_limit.filter(|limit| state.channels >= *limit) {
+            return Err(LimitError::NodeChannels { limit });
+        }
         if let Some((_, channels)) = state.users.get_mut(user) {
             if let Some(limit) = limit.filter(|limit| *channels + remote.1 >= *limit) {
                 return Err(LimitError::UserChannels { user: user.clone(), limit });

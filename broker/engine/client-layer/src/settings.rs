@@ -16,6 +16,14 @@ pub struct Settings {
     /// The number of additional sockets for clients in the handshake. It also allows the node to tell a client that
     /// the connection limit is reached.
     pub max_handshakes: usize,
+    /// The maximum number of open channels of all connections.
+    pub max_channels: Option<u64>,
+    /// The maximum number of consumers on an AMQP 0-9-1 channel.
+    pub max_consumers_per_channel: Option<usize>,
+    /// The prefetch limit of AMQP 0-9-1 and STOMP consumers that set none. 0 means no limit.
+    pub default_prefetch: u32,
+    /// The prefetch limit of a whole AMQP 0-9-1 channel until its first `basic.qos`. 0 means no limit.
+    pub default_channel_prefetch: u32,
     /// The maximum size of a message body, in bytes.
     pub max_message_size: u64,
     /// The maximum size of a message's encoded properties, in bytes. AMQP 0-9-1 delivers them in a single frame.
@@ -48,6 +56,10 @@ impl Default for Settings {
             loopback_users: vec!["guest".to_owned()],
             max_connections: 65_536,
             max_handshakes: 1024,
+            max_channels: None,
+            max_consumers_per_channel: None,
+            default_prefetch: 0,
+            default_channel_prefetch: 0,
             max_message_size: 128 << 20,
             max_properties_size: 131_052,
             publish_budget: 16 << 20,

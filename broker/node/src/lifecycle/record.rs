@@ -79,7 +79,7 @@ impl Record {
         if let Some(name) = &self.name {
             cluster.name.clone_from(name);
         }
-        cluster.joining.joins_only = cluster.seeds.is_empty();
+        cluster.joining.joins_only |= cluster.seeds.is_empty();
         cluster.expected_size =
             Some(if cluster.seeds.is_empty() { self.peers.len().max(1) + 1 } else { cluster.size() });
         let configured = std::mem::take(&mut cluster.seeds);

@@ -38,5 +38,5 @@ mod tests;
 
 pub use control::{ControlSocket, OperationRequest};
 pub use listener::Encryption;
-pub use server::{Server, starting};
+pub use server::{Additional, Server, starting};
 pub use state::{Certificate, Control, Services, Settings};

@@ -1,5 +1,7 @@
 //! Serves the API on the node's listeners.
 
+use std::sync::Arc;
+
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::from_fn;
@@ -8,6 +10,7 @@ use axum::routing::get;
 use axum::{Router, ServiceExt};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::service::Routes;
 use tower::ServiceExt as _;
@@ -17,7 +20,7 @@ use warren_trust::{Peer, Trust};
 use crate::error::ApiError;
 use crate::handlers::{health, page};
 use crate::listener::proxies::Proxies;
-use crate::listener::{Caller, Encryption, admit, connections};
+use crate::listener::{Caller, Encryption, admit, browsers, connections};
 use crate::peers::{FromPeer, PREFIX};
 use crate::routes;
 use crate::state::{Api, Services, Settings};
@@ -63,6 +66,17 @@ pub async fn starting(
     axum::serve(connections(listener, WHILE_STARTING, encryption), service).await
 }
 
+/// The optional listeners of the API.
+#[derive(Debug, Default)]
+pub struct Additional {
+    /// Listeners at which other machines must always use TLS.
+    pub secured: Vec<TcpListener>,
+    /// A listener for scrapers only.
+    pub metrics: Option<TcpListener>,
+    /// A listener for scrapers with its own certificate, at which other machines must use TLS.
+    pub secured_metrics: Option<(TcpListener, Arc<warren_tls::Server>)>,
+}
+
 /// The API of a running node. Clones share their state.
 #[derive(Clone)]
 pub struct Server(Api);
@@ -78,41 +92,41 @@ impl Server {
         &self.0
     }
 
-    /// Serves clients until the task is dropped. `metrics` is an additional listener for scrapers only, and
-    /// `secured` one at which other machines must always use TLS. It takes half of `max_connections`.
+    /// Serves clients until the task is dropped. The listeners of the API share `max_connections`.
     ///
     /// # Errors
     /// If a listener fails.
     pub async fn serve(
         self,
         listener: TcpListener,
-        secured: Option<TcpListener>,
-        metrics: Option<TcpListener>,
+        additional: Additional,
         max_connections: usize,
         encryption: Option<Encryption>,
     ) -> std::io::Result<()> {
         let api = self.0;
-        let proxies = Proxies::new(&api.settings.trusted_proxies, encryption.as_ref());
-        let scraped = async {
-            let Some(listener) = metrics else { return std::future::pending().await };
-            let service =
-                proxies.in_front_of(routes::metrics(api.clone())).into_make_service_with_connect_info::<Caller>();
-            axum::serve(connections(listener, SCRAPERS, encryption.clone()), service).await
-        };
-        let max_connections = if secured.is_some() { max_connections.div_ceil(2) } else { max_connections };
-        let managed = async |listener: Option<TcpListener>, encryption: Option<Encryption>| {
-            let Some(listener) = listener else { return std::future::pending().await };
-            let proxies = Proxies::new(&api.settings.trusted_proxies, encryption.as_ref());
-            let service = MapRequest::new(proxies.in_front_of(routes::router(api.clone())), routes::normalize_path);
-            let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
-            axum::serve(connections(listener, max_connections, encryption), service).await
-        };
+        let mut served = JoinSet::new();
+        let mut spawn =
+            |listener, router, (from, to): (String, &'static str), limit, encryption: Option<Encryption>| {
+                let router = Proxies::new(&api.settings.trusted_proxies, encryption.as_ref()).in_front_of(router);
+                let rewrite = move |request| routes::normalize_path(browsers::rebase(request, &from, to));
+                let service = MapRequest::new(router, rewrite);
+                let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
+                served.spawn(axum::serve(connections(listener, limit, encryption), service).into_future());
+            };
+        let limit = max_connections.div_ceil(1 + additional.secured.len());
         let strict = encryption.clone().map(|encryption| Encryption { admits_plain: false, ..encryption });
-        tokio::select! {
-            served = managed(Some(listener), encryption.clone()) => served,
-            served = managed(secured, strict) => served,
-            served = scraped => served,
+        let secured = additional.secured.into_iter().map(|listener| (listener, strict.clone()));
+        for (listener, encryption) in secured.chain([(listener, encryption.clone())]) {
+            spawn(listener, routes::router(api.clone()), (api.settings.path_prefix.clone(), ""), limit, encryption);
         }
+        let metrics = additional.metrics.map(|listener| (listener, encryption));
+        let secured = additional.secured_metrics;
+        let secured = secured.map(|(listener, server)| (listener, Some(Encryption { server, admits_plain: false })));
+        for (listener, encryption) in metrics.into_iter().chain(secured) {
+            let path = (api.settings.metrics_path.clone(), "/metrics");
+            spawn(listener, routes::metrics(api.clone()), path, SCRAPERS, encryption);
+        }
+        served.join_next().await.transpose()?.unwrap_or(Ok(()))
     }
 
     /// The internal routes for other nodes, to which the node's gRPC services can be added.

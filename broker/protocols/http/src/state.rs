@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -99,6 +100,24 @@ pub struct Settings {
     pub per_object_metrics: bool,
     /// The proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<Network>,
+    /// A path under which the API and the page are also served; empty if there is none.
+    pub path_prefix: String,
+    /// A path under which the metrics listeners also serve `/metrics`.
+    pub metrics_path: String,
+    /// The origins whose pages may call the API; `*` allows all.
+    pub cors_origins: Vec<String>,
+    /// How long browsers may cache the answer to a preflight request.
+    pub cors_max_age: Duration,
+    /// Headers that all responses of the API have.
+    pub headers: BTreeMap<String, String>,
+    /// The time after its login at which a session of the page ends.
+    pub session_timeout: Duration,
+    /// The tags of this node, which the overview shows.
+    pub node_tags: BTreeMap<String, String>,
+    /// The tags of the cluster, which the overview shows.
+    pub cluster_tags: BTreeMap<String, String>,
+    /// The number of nodes that the cluster is meant to have, if it is known.
+    pub target_size: Option<usize>,
     /// The directory of the local test cluster, if drills may inject faults into this node.
     pub drills: Option<PathBuf>,
     /// Whether the node has a control socket.

@@ -137,7 +137,7 @@ pub fn diff(catalog: &State, mut wanted: Vec<Policy>, is_visible: &dyn Fn(&str) 
     }
     let wanted = Policies::new(0, wanted);
     for (_, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
-        let then = State::plan_under(&wanted, queue);
+        let then = catalog.plan_under(&wanted, queue);
         if then != *queue.plan {
             diff.queues.push(PlanDiff {
                 queue: queue.name.clone(),

@@ -283,3 +283,21 @@ fn version_eight_activates_a_written_dead_letter_strategy_but_shrinks_no_queue()
     world.ok(Command::ApplyPolicies { revision: 3, policies: Vec::new() });
     assert_eq!([old, new].map(|id| world.queue(id).target.len()), [3, 1]);
 }
+
+#[test]
+fn topology_rules_grow_quorum_queues_and_apply_from_version_nine() {
+    let mut world = World::of(5);
+    world.ok(Command::RaiseVersion { to: 8 });
+    let arguments = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
+    let quorum = |name| DeclareQueue { arguments: arguments.clone(), ..durable(name) };
+    let (old, classic) = (world.declare(quorum("old")), world.declare(durable("classic")));
+    let rules = |min_quorum_replicas| TopologyRules { min_quorum_replicas, ..Default::default() }.command();
+    world.ok(rules(4));
+    assert_eq!(world.queue(old).target.len(), 3);
+
+    world.ok(Command::RaiseVersion { to: 9 });
+    assert_eq!(world.queue(old).target.len(), 4);
+    world.ok(rules(5));
+    let new = world.declare(quorum("new"));
+    assert_eq!([old, new, classic].map(|id| world.queue(id).target.len()), [5, 5, 3]);
+}

@@ -82,6 +82,7 @@ fn listener(node: &str, protocol: &str, interface: &str, port: &Value) -> Value 
         "https/web-stomp" => "STOMP over WebSockets and TLS",
         "http" => "HTTP API",
         "https" => "HTTP API over TLS (HTTPS)",
+        "https/prometheus" => "Prometheus exporter API over TLS (HTTPS)",
         "http/prometheus" => "Prometheus exporter API over HTTP",
         other => other,
     };

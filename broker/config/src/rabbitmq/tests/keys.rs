@@ -17,10 +17,11 @@ fn every_key_of_rabbitmq_is_mapped_or_classified() {
 
 #[test]
 fn keys_without_an_option_are_ignored_reported_or_refused() {
-    let text = "hipe_compile = true\nnode_tags.b = 1\nnode_tags.a = 1\nraft.wal_max_entries = 5\n\
+    let text = "hipe_compile = true\ntracing.username = 1\ntracing.dir = 1\nraft.wal_max_entries = 5\n\
                 management.disable_basic_auth = false";
     let loaded = load(&[("rabbitmq.conf", text)], &[]);
-    let expected = "rabbitmq.conf:3:1: node_tags.a, node_tags.b: no effect: tags of nodes and clusters are not stored";
+    let expected =
+        "rabbitmq.conf:3:1: tracing.dir, tracing.username: no effect: trace files are not written; the firehose works";
     assert_eq!(warnings(&loaded), [expected]);
     let Some(Note::Info(ignored)) = loaded.notes.last() else { panic!("{loaded:?}") };
     assert!(ignored.ends_with(": hipe_compile, management.disable_basic_auth, raft.wal_max_entries"), "{ignored}");
@@ -28,7 +29,6 @@ fn keys_without_an_option_are_ignored_reported_or_refused() {
         "management.disable_basic_auth = true",
         "credential_validator.min_length = 8",
         "raft.data_dir = /disk",
-        "quorum_queue.initial_cluster_size = 5",
         "default_users.a.password = b",
         "trust_store.directory = /a",
         "definitions.import_backend = https",
@@ -37,6 +37,47 @@ fn keys_without_an_option_are_ignored_reported_or_refused() {
         let key = line.split(' ').next().unwrap();
         assert!(conf_error(&format!("\n{line}")).starts_with(&format!("rabbitmq.conf:2:1: {key}: ")), "{line}");
     }
+}
+
+#[test]
+fn settings_that_describe_another_behaviour_are_reported() {
+    for (key, same, other) in
+        [("reverse_dns_lookups", "false", "true"), ("deprecated_features.permit.a", "true", "false")]
+    {
+        let count = |value| warnings(&load(&[("rabbitmq.conf", &format!("{key} = {value}"))], &[])).len();
+        assert_eq!([count(same), count(other)], [0, 1], "{key}");
+    }
+}
+
+#[test]
+fn the_larger_group_size_becomes_the_minimum_number_of_replicas() {
+    let target = "quorum_queue.continuous_membership_reconciliation.target_group_size = 5\n";
+    let enabled = format!("{target}quorum_queue.continuous_membership_reconciliation.enabled = true\n");
+    for (text, expected) in [
+        (target.to_owned(), None),
+        (enabled.clone(), Some(5)),
+        (format!("{enabled}quorum_queue.initial_cluster_size = 7"), Some(7)),
+        ("quorum_queue.initial_cluster_size = 3".to_owned(), Some(0)),
+    ] {
+        assert_eq!(conf(&text).topology.min_quorum_replicas, expected, "{text}");
+    }
+}
+
+#[test]
+fn later_errors_name_the_users_own_setting() {
+    let found = conf_error("\nlisteners.ssl.default = 5671");
+    assert!(found.starts_with("rabbitmq.conf:2:1: listeners.ssl.default: ssl_options.certfile "), "{found}");
+    let text =
+        "listeners.tcp.a = 127.0.0.1:1\nlisteners.tcp.b = 127.0.0.1:12\nload_definitions = /all\ndefault_pass = x";
+    let origins = conf(text).origins;
+    for (error, source) in [
+        ("cannot listen on 127.0.0.1:12: in use", ":2:1: listeners.tcp.b"),
+        ("/all/a.json: not JSON", ":3:1: load_definitions"),
+    ] {
+        let located = origins.locate(error).unwrap();
+        assert!(located.ends_with(&format!("rabbitmq.conf{source}: {error}")), "{located}");
+    }
+    assert_eq!(origins.locate("x is at /allowed and /var/all"), None);
 }
 
 #[test]

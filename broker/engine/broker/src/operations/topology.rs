@@ -114,7 +114,7 @@ impl Operations<'_> {
     /// See [`OperationError`].
     pub fn declare_queue(&self, declare: DeclareQueue) -> Result<Present, OperationError> {
         declare.check_name()?;
-        let declare = with_default_type(self.catalog, declare);
+        let declare = self.catalog.relax_redeclaration(with_default_type(self.catalog, declare));
         let resource = self.access.queue(&declare.name);
         self.access.check(self.catalog, Verb::Configure, &resource)?;
         let Ok((id, queue)) = self.catalog.queue_named(&declare.vhost, &declare.name) else {

@@ -94,6 +94,12 @@ pub fn unique_name(prefix: &str) -> String {
 }
 
 impl Channel {
+    /// The number of consumers.
+    #[must_use]
+    pub fn consumer_count(&self) -> usize {
+        self.consumer_tags.len()
+    }
+
     /// Starts a consumer, and replies [`Reply::Consuming`] before its first delivery.
     ///
     /// # Errors

@@ -186,7 +186,7 @@ impl Channel {
     /// The user's channel limit is reached.
     pub fn open(ctx: &mut Context, number: u16) -> Result<Self, LimitError> {
         if let Some(registration) = &mut ctx.registration {
-            registration.open_channel(ctx.clients.broker())?;
+            registration.open_channel(ctx.clients.broker(), ctx.clients.settings().max_channels)?;
             ctx.counters.channels += 1;
         }
         if let Some(events) = ctx.events() {

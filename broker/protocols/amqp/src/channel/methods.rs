@@ -85,6 +85,10 @@ impl Call<'_> {
 
     fn consume(&mut self, consume: basic::Consume) -> Result<(), Fault> {
         let basic::Consume { queue, consumer_tag: tag, no_ack, exclusive, nowait, arguments, .. } = consume;
+        let limit = self.ctx.settings().max_consumers_per_channel;
+        if let Some(limit) = limit.filter(|limit| self.inner.consumer_count() >= *limit) {
+            return Err(Fault::not_allowed(format_args!("reached maximum ({limit}) of consumers per channel")));
+        }
         let queue = self.sink.replies.queue_name(&queue)?.to_owned();
         self.sink.replies.nowait = nowait;
         Ok(self.inner.consume(self.ctx, &mut self.sink, Consume { queue, tag, no_ack, exclusive, arguments })?)

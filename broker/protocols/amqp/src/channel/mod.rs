@@ -46,12 +46,17 @@ struct Call<'a> {
 }
 
 impl Channel {
-    pub(crate) fn open(ctx: &mut Context, number: u16) -> Result<Self, LimitError> {
+    pub(crate) fn open(ctx: &mut Context, out: &mut Output, number: u16) -> Result<Self, LimitError> {
+        let (mut inner, mut replies) = (shared::Channel::open(ctx, number)?, Replies::new(number));
+        inner.set_consumer_prefetch(ctx.settings().default_prefetch);
+        if let limit @ 1.. = ctx.settings().default_channel_prefetch {
+            inner.set_channel_prefetch(ctx, &mut Encoder { out, replies: &mut replies }, limit);
+        }
         Ok(Self {
-            inner: shared::Channel::open(ctx, number)?,
+            inner,
             incoming: Incoming::default(),
             retained: Retained::default(),
-            replies: Replies::new(number),
+            replies,
             method: MethodId::default(),
             deferred: VecDeque::new(),
             deferred_bytes: 0,

@@ -162,7 +162,8 @@ pub(crate) fn of_page(api: &Api, parts: &Parts) -> Option<(Session, String)> {
     let cookies = parts.headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut cookies = cookies.flat_map(|value| value.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
     let (_, token) = cookies.find(|(known, _)| *known == name)?;
-    let session = Session::read(&catalog, &secret, token)?;
+    let timeout = api.settings.session_timeout.as_secs();
+    let session = Session::read(&catalog, &secret, token).filter(|session| now() < session.since + timeout)?;
     if now() >= session.seen + RENEWED {
         let renewed = Session { seen: now(), ..session.clone() };
         let cookie = cookie(&name, &renewed.sign(&catalog, &secret)?, &parts.headers);

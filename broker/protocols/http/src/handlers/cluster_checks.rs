@@ -39,11 +39,16 @@ pub(crate) async fn leaderless(user: User, api: Api, Path(path): Path<BTreeMap<S
     })
 }
 
+/// Whether the cluster has its target size, or else whether all its nodes run. The cluster operator's startup probe
+/// sends no credentials, and must pass while another member is down.
 pub(crate) async fn complete(api: Api) -> Response {
     let nodes = api.cluster.nodes();
-    let online = nodes.iter().filter(|node| node.alive).count();
-    if online == nodes.len() {
+    let (found, wanted, state) = match api.settings.target_size {
+        Some(target) => (nodes.len(), target, "have joined"),
+        None => (nodes.iter().filter(|node| node.alive).count(), nodes.len(), "are online"),
+    };
+    if found >= wanted {
         return ok().into_response();
     }
-    failed(&format!("{online} of {} nodes are online", nodes.len()), json!({}))
+    failed(&format!("{found} of {wanted} nodes {state}"), json!({}))
 }

@@ -187,7 +187,7 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
         "rates_mode": "basic", "sample_retention_policies": {"global": [600, 3600, 28800, 86400], "basic": [600, 3600], "detailed": [600]},
         "exchange_types": exchange_types(), "statistics_db_event_queue": 0, "disable_stats": false,
         "enable_queue_totals": false, "is_op_policy_updating_enabled": true, "release_series_support_status": "supported",
-        "default_queue_type": "classic", "cluster_tags": {}, "node_tags": {},
+        "default_queue_type": "classic", "cluster_tags": api.settings.cluster_tags, "node_tags": api.settings.node_tags,
         "message_stats": message_stats, "churn_rates": sum.to_json(&node_metrics::CHURN),
         "queue_totals": queue_totals,
         "object_totals": {"connections": connections, "channels": channels, "consumers": consumers, "exchanges": exchanges, "queues": queues},

@@ -6,6 +6,7 @@
 //! the encrypted page ([`admit`]).
 
 pub(crate) mod body_limit;
+pub(crate) mod browsers;
 pub(crate) mod proxies;
 
 use std::io::{self, ErrorKind};

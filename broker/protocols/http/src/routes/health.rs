@@ -95,8 +95,8 @@ fn cluster_wide(operations: Operations) -> Operations {
     let size = "/api/health/checks/reached-target-cluster-size";
     paths.into_iter().fold(operations, add).get(
         size,
-        ANY_USER,
-        "Fails if a node of the cluster is down",
+        PUBLIC,
+        "Fails if the cluster is below its target size, or has none and a node is down",
         cluster_checks::complete,
     )
 }

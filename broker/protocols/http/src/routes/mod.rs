@@ -22,8 +22,8 @@ use axum::routing::get;
 use crate::auth::sessions;
 use crate::dialect;
 use crate::handlers::{metrics, page};
-use crate::listener::admit;
 use crate::listener::body_limit::MAX_BODY_BYTES;
+use crate::listener::{admit, browsers};
 use crate::routes::operations::{Allowed, Operations, nowhere};
 use crate::state::Api;
 
@@ -60,6 +60,7 @@ pub(crate) fn router(api: Api) -> Router {
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(from_fn(admit))
         .layer(map_response(head))
+        .layer(from_fn_with_state(api.clone(), browsers::answer))
         .with_state(api)
 }
 

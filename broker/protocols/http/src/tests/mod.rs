@@ -123,6 +123,15 @@ fn settings() -> Settings {
         has_metrics_listener: false,
         per_object_metrics: false,
         trusted_proxies: Vec::new(),
+        path_prefix: String::new(),
+        metrics_path: "/metrics".to_owned(),
+        cors_origins: Vec::new(),
+        cors_max_age: std::time::Duration::ZERO,
+        headers: std::collections::BTreeMap::new(),
+        session_timeout: std::time::Duration::from_secs(3600),
+        node_tags: std::collections::BTreeMap::new(),
+        cluster_tags: std::collections::BTreeMap::new(),
+        target_size: None,
         drills: None,
         has_control_socket: false,
     }
@@ -155,7 +164,7 @@ impl Served {
         let metrics = Arc::clone(&services.metrics);
         metrics.sample().await;
         let api = Server::new(services, settings(), Trust::everybody());
-        tokio::spawn(api.serve(listener, None, None, 100, encryption));
+        tokio::spawn(api.serve(listener, crate::Additional::default(), 100, encryption));
         Self { cluster, metrics, address }
     }
 

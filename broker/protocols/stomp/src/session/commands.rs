@@ -76,7 +76,8 @@ impl Session {
         let destination = destinations::parse(ctx, &headers::destination(frame)?)?;
         let tag = consumer_tag(id, frame.header("destination"))?;
         let (mode, arguments) = (AckMode::of(frame)?, headers::consumer_arguments(frame, &destination)?);
-        let prefetch = frame.header("prefetch-count").map_or(Ok(0), |count| number(b"prefetch-count", count))?;
+        let default = ctx.settings().default_prefetch;
+        let prefetch = frame.header("prefetch-count").map_or(Ok(default), |count| number(b"prefetch-count", count))?;
         let bound = |exchange: &str, key: &str| {
             let declare = headers::subscription_queue(frame, &destination, key)?;
             let bind = Bind::queue(&ctx.info().vhost, exchange, &declare.name, key, ctx.owner());

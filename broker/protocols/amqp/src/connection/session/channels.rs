@@ -98,7 +98,7 @@ impl Session {
                 "number of channels opened ({count}) has reached the negotiated channel_max ({max})"
             )));
         }
-        self.channels.insert(number, Slot::Open(Box::new(Channel::open(ctx, number)?)));
+        self.channels.insert(number, Slot::Open(Box::new(Channel::open(ctx, &mut self.wire.out, number)?)));
         self.wire.out.send(number, &channel::OpenOk::default());
         Ok(())
     }

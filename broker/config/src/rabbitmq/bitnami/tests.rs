@@ -1,0 +1,98 @@
+use super::super::testing::{environment, error, load};
+use super::super::{Note, storage};
+use crate::{ClientCertificates, Share};
+
+const ADMINISTRATOR: [(&str, &str); 2] = [("RABBITMQ_USERNAME", "ops"), ("RABBITMQ_PASSWORD", "a#b")];
+
+/// The administrator and its password, whether it is restricted to loopback, and whether there is a warning.
+fn administrator(variables: &[(&str, &str)]) -> (String, bool, bool) {
+    let loaded = load(&[("secret", "from a file\n")], variables);
+    let users = loaded.config.users;
+    let login = format!("{}:{}", users.default_user, users.default_password.expose());
+    let warns = loaded.notes.iter().any(|note| matches!(note, Note::Warning(_)));
+    (login, users.loopback_only.contains(&users.default_user), warns)
+}
+
+#[test]
+fn the_administrator_never_becomes_guest_silently() {
+    let access = |value| ("RABBITMQ_MANAGEMENT_ALLOW_WEB_ACCESS", value);
+    let own = [("RABBITMQ_DEFAULT_USER", "own"), ("RABBITMQ_DEFAULT_PASS", "p")];
+    for (variables, login, is_local, warns) in [
+        (ADMINISTRATOR.to_vec(), "ops:a#b", false, false),
+        ([&ADMINISTRATOR[..], &[access("false")]].concat(), "ops:a#b", true, false),
+        ([ADMINISTRATOR, own].concat(), "own:p", false, true),
+        (vec![("RABBITMQ_PASSWORD_FILE", "ROOT/etc/rabbitmq/secret")], "user:from a file", false, false),
+        (vec![("RABBITMQ_SECURE_PASSWORD", "yes")], "user:bitnami", true, true),
+        (vec![access("true")], "user:bitnami", false, true),
+        (vec![("RABBITMQ_PASSWORD", "guest")], "guest:guest", true, false),
+        (vec![("RABBITMQ_VHOST", "shop")], "guest:guest", true, true),
+    ] {
+        assert_eq!(administrator(&variables), (login.to_owned(), is_local, warns), "{variables:?}");
+    }
+}
+
+#[test]
+fn variables_that_cannot_be_honoured_are_refused_by_name() {
+    for (name, value) in [
+        ("RABBITMQ_PASSWORD_FILE", "ROOT/missing"),
+        ("RABBITMQ_ERL_COOKIE_FILE", "ROOT/missing"),
+        ("RABBITMQ_HASHED_PASSWORD", "abc"),
+        ("RABBITMQ_NODE_TYPE", "queue"),
+        ("RABBITMQ_ENABLE_LDAP", "yes"),
+        ("RABBITMQ_MANAGEMENT_PORT_NUMBER", "http"),
+        ("RABBITMQ_VM_MEMORY_HIGH_WATERMARK", "half"),
+        ("RABBITMQ_VHOSTS", "a:lazy"),
+        ("RABBITMQ_SSL_CACERTFILE", "/ca.pem"),
+    ] {
+        let found = error(&[], &[(name, value)]);
+        assert!(found.starts_with(&format!("environment variable {name}: ")), "{found}");
+    }
+}
+
+#[test]
+fn variables_become_options() {
+    let variables = [
+        ("RABBITMQ_NODE_NAME", "mq@host"),
+        ("RABBITMQ_NODE_PORT_NUMBER", "1"),
+        ("RABBITMQ_SSL_CERT_FILE", "/c.pem"),
+        ("RABBITMQ_SSL_CACERTFILE", "/ca.pem"),
+        ("RABBITMQ_MANAGEMENT_SSL_PORT_NUMBER", "2"),
+        ("RABBITMQ_PLUGINS", "rabbitmq_management; rabbitmq_mqtt"),
+        ("RABBITMQ_VM_MEMORY_HIGH_WATERMARK", "55%"),
+        ("RABBITMQ_DISK_FREE_LIMIT", "{mem_relative, 1.5}"),
+        ("RABBITMQ_LOAD_DEFINITIONS", "yes"),
+        ("RABBITMQ_ENABLE_LDAP", "yes"),
+        ("RABBITMQ_LDAP_SERVERS", "a,b"),
+        ("RABBITMQ_LDAP_USER_DN_PATTERN", "cn=${username}"),
+    ];
+    let config = load(&[], &variables).config;
+    let ports = [Some(config.amqp.listen), config.tls.listen, config.http.tls_listen, config.mqtt.listen];
+    assert_eq!((&*config.node.name, ports.map(|address| address.unwrap().port())), ("mq@host", [1, 5671, 2, 1883]));
+    let clients = [config.tls.client_certificates, config.http.client_certificates];
+    assert_eq!(clients, [ClientCertificates::Ignored, ClientCertificates::Required]);
+    let alarms = config.alarms;
+    assert_eq!((alarms.memory_high_watermark, alarms.disk_free_limit_relative), (Share::Percent(55), Some(1.5)));
+    assert!(config.cluster.definitions.unwrap().ends_with("app/load_definition.json"));
+    assert_eq!(config.auth_ldap.servers, ["ldap://a:389", "ldap://b:389"]);
+}
+
+#[test]
+fn mounted_directories_are_used_unless_a_node_has_data_elsewhere() {
+    let root = tempfile::tempdir().unwrap();
+    let load = |variables: &[(&str, &str)]| {
+        let environment = environment(root.path(), &[], variables).unwrap();
+        (super::super::load(&environment, None, &[]).unwrap().config, environment)
+    };
+    let (earlier, environment) = load(&[]);
+    let volume = root.path().join("bitnami/rabbitmq");
+    ["mnesia", "conf"].into_iter().for_each(|name| std::fs::create_dir_all(volume.join(name)).unwrap());
+    std::fs::write(volume.join("conf/rabbitmq.conf"), "heartbeat = 5\nchannel_max = 5").unwrap();
+    std::fs::write(volume.join("conf/custom.conf"), "channel_max = 6").unwrap();
+    let named = [("RABBITMQ_NODE_NAME", "mq@host")];
+    let config = load(&named).0;
+    assert_eq!((config.amqp.heartbeat.get().as_secs(), config.amqp.channel_max), (5, 6));
+    assert_eq!(config.node.data, volume.join("mnesia/mq@host"));
+
+    storage::prepare(&environment, &earlier).unwrap();
+    assert_eq!(load(&named).0.node, earlier.node);
+}
