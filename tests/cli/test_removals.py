@@ -144,6 +144,15 @@ class Removals(unittest.TestCase):
         self.assertEqual(self.node.report("queues", "delete", "scripted"), {
             "done": True, "says": ["scripted and its messages are deleted"], "removed": ["queue 'scripted' in vhost '/' (0 messages)"]})
 
+    def test_a_virtual_host_before_the_subcommand_selects_the_queue(self):
+        self.node.put("/api/vhosts/other", {})
+        self.node.put("/api/permissions/other/guest", EVERYTHING)
+        paths = [f"/api/queues/{vhost}/twin" for vhost in ("%2F", "other")]
+        for path in paths:
+            self.node.put(path, {"durable": True})
+        self.node.warren("queues", "--vhost", "other", "delete", "twin")
+        self.assertEqual([self.exists(path) for path in paths], [True, False])
+
     def test_a_queue_that_is_no_longer_empty_needs_another_answer(self):
         self.node.declare("filling")
         terminal, _ = self.ask("queues", "delete", "filling")
@@ -175,7 +184,10 @@ class Removals(unittest.TestCase):
 
     def test_a_node_logs_the_policies_that_its_file_removes(self):
         self.put_policy("unlisted")
-        self.policy_file("listed").rename(self.node.folder / "policies.toml")
+        # A node does not apply the first version that it reads over existing policies.
+        (file := self.node.folder / "policies.toml").write_text("policy = []")
+        eventually("read", (self.node.folder / "data/policy-file.seen").exists)
+        self.policy_file("listed").rename(file)
         eventually("logged", lambda: any("removed a policy" in line and "unlisted" in line for line in self.node.log().splitlines()))
 
     def test_an_import_asks_only_if_it_overwrites(self):

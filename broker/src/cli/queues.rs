@@ -113,14 +113,27 @@ enum Action {
 struct Named {
     /// The queue's name.
     queue: String,
-    /// The virtual host.
-    #[arg(long, default_value = "/", value_name = "VHOST")]
-    vhost: String,
+    /// The virtual host. [default: /]
+    #[arg(long, value_name = "VHOST")]
+    vhost: Option<String>,
 }
 
-impl Named {
+/// A queue with its virtual host.
+struct Queue<'a> {
+    queue: &'a str,
+    vhost: &'a str,
+}
+
+impl Args {
+    /// `--vhost` may precede or follow the subcommand.
+    fn locate<'a>(&'a self, named: &'a Named) -> Queue<'a> {
+        Queue { queue: &named.queue, vhost: named.vhost.as_deref().or(self.vhost.as_deref()).unwrap_or("/") }
+    }
+}
+
+impl Queue<'_> {
     fn path(&self) -> String {
-        format!("/api/queues/{}/{}", encode(&self.vhost), encode(&self.queue))
+        format!("/api/queues/{}/{}", encode(self.vhost), encode(self.queue))
     }
 }
 
@@ -128,21 +141,22 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::new(&args.target);
     match &args.action {
         Some(Action::Rebalance(options)) => return rebalance::run(&client, options, args.vhost.as_deref()),
-        Some(Action::Sync { queue, wait }) => return sync(&client, queue, wait.map(|wait| wait.get())),
+        Some(Action::Sync { queue, wait }) => return sync(&client, &args.locate(queue), wait.map(|wait| wait.get())),
         Some(Action::Verify(options)) => return verify::run(&args.target, options, args.vhost.as_deref()),
         Some(Action::Elect { queue, .. }) => {
-            act(&client, queue, "elect")?;
+            act(&client, &args.locate(queue), "elect")?;
             output::say(&format!("the most up-to-date replica of {} will be elected leader", queue.queue))?;
         }
         Some(Action::Acknowledge { queue, vhost }) => {
             acknowledge(&client, queue.as_deref(), vhost.as_deref().or(args.vhost.as_deref()))?;
         }
         Some(Action::CancelSync { queue }) => {
-            act(&client, queue, "cancel_sync")?;
+            act(&client, &args.locate(queue), "cancel_sync")?;
             output::say(&format!("synchronization of {} is cancelled", queue.queue))?;
         }
-        Some(Action::Redrive { queue, to, count }) => return redrive(&client, queue, to.clone(), *count),
+        Some(Action::Redrive { queue, to, count }) => return redrive(&client, &args.locate(queue), to.clone(), *count),
         Some(Action::Purge { queue, consent }) => {
+            let queue = args.locate(queue);
             let removal = consent.review(|| {
                 let mut row: Value = client.get(&queue.path(), &[])?;
                 row["unacked"] = 0.into();
@@ -153,6 +167,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             output::say(&format!("{} is purged", queue.queue))?;
         }
         Some(Action::Delete { queue, if_empty, if_unused, consent }) => {
+            let queue = args.locate(queue);
             let mut row = Value::Null;
             let removal = consent.review(|| {
                 row = client.get(&queue.path(), &[])?;
@@ -217,13 +232,13 @@ fn list(queues: Vec<QueueRow>) -> Result<(), CliError> {
     Ok(())
 }
 
-fn act(client: &Client, queue: &Named, action: &str) -> Result<(), CliError> {
+fn act(client: &Client, queue: &Queue<'_>, action: &str) -> Result<(), CliError> {
     Ok(client.post(&format!("{}/actions", queue.path()), &QueueAction { action: action.to_owned() })?)
 }
 
 /// Moves dead letters, with as many requests as that takes. Each moves at most what is left of those
 /// that were there in the beginning, so that this ends however many die meanwhile.
-fn redrive(client: &Client, queue: &Named, to: Option<String>, count: Option<u64>) -> Result<ExitCode, CliError> {
+fn redrive(client: &Client, queue: &Queue<'_>, to: Option<String>, count: Option<u64>) -> Result<ExitCode, CliError> {
     let mut order = RedriveOrder { to, count };
     let mut moved = 0;
     let done = loop {
@@ -255,20 +270,20 @@ fn acknowledge(client: &Client, queue: Option<&str>, vhost: Option<&str>) -> Res
     let mut queues: Vec<QueueRow> = client.get("/api/queues", &query)?;
     queues.retain(|queue| queue.unclean.is_some() || !queue.unclean_before.is_empty());
     for QueueRow { name, vhost, .. } in &queues {
-        act(client, &Named { queue: name.clone(), vhost: vhost.clone() }, "acknowledge")?;
+        act(client, &Queue { queue: name, vhost }, "acknowledge")?;
     }
     output::say(&format!("acknowledged unclean takeovers of {}", plural(queues.len(), "queue")))
 }
 
 /// The mirrors of a queue that are catching up, and how far they are.
-fn lagging(client: &Client, queue: &Named) -> Result<Vec<String>, CliError> {
-    let query = [("vhost", queue.vhost.as_str()), ("name", queue.queue.as_str())];
+fn lagging(client: &Client, queue: &Queue<'_>) -> Result<Vec<String>, CliError> {
+    let query = [("vhost", queue.vhost), ("name", queue.queue)];
     let rows: Vec<QueueRow> = client.get("/api/queues", &query)?;
     let Some(row) = rows.into_iter().next() else { return Ok(Vec::new()) };
     Ok(row.parts().flat_map(|part| &part.lagging).map(|(node, mirror)| format!("{node}: {}", mirror.why)).collect())
 }
 
-fn sync(client: &Client, queue: &Named, wait: Option<Duration>) -> Result<ExitCode, CliError> {
+fn sync(client: &Client, queue: &Queue<'_>, wait: Option<Duration>) -> Result<ExitCode, CliError> {
     act(client, queue, "sync")?;
     let Some(wait) = wait else {
         output::say(&format!("{} is synchronizing; `warren queues` shows the progress", queue.queue))?;

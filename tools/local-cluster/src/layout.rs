@@ -177,7 +177,7 @@ impl Layout {
         self.nodes.extract_if(.., is_unstarted).for_each(|node| discard(&node.directory));
     }
 
-    /// Describes the options that differ from the existing nodes, for which they have no effect.
+    /// Describes the options that no node has, because they apply only to new nodes.
     #[must_use]
     pub fn unapplied(&self, options: &Options<'_>) -> Vec<String> {
         let files: Vec<DocumentMut> = self.nodes.iter().filter_map(|node| node.document().ok()).collect();
@@ -195,7 +195,10 @@ impl Layout {
             .collect();
         let copy = self.policy_file();
         if options.policy.is_some_and(|policy| std::fs::read(policy).ok() != std::fs::read(&copy).ok()) {
-            notes.push("--policy applies only to a new cluster: use `warren policy apply`".to_owned());
+            notes.push(match copy.exists() {
+                true => format!("--policy has no effect, because the nodes use {}", copy.display()),
+                false => "--policy applies only to a new cluster: use `warren policy apply`".to_owned(),
+            });
         }
         notes
     }
@@ -251,10 +254,8 @@ impl Layout {
         // More threads than cores only wake each other.
         let threads = std::thread::available_parallelism().map_or(1, usize::from).div_ceil(count).min(256);
         let policy_copy = self.policy_file();
-        if let Some(policy) = options.policy.filter(|_| is_new || !policy_copy.exists()) {
-            // The source may be the copy itself.
-            let text = std::fs::read(policy).map_err(ClusterError::file("copy the policy file", policy))?;
-            std::fs::write(&policy_copy, text).map_err(ClusterError::file("write", &policy_copy))?;
+        if let Some(policy) = options.policy.filter(|_| !policy_copy.exists()) {
+            std::fs::copy(policy, &policy_copy).map_err(ClusterError::file("copy the policy file", policy))?;
         }
         for (number, membership) in numbers.clone().zip(memberships) {
             let name = format!("node-{number}");

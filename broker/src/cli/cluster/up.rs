@@ -69,9 +69,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         witness: false,
     };
     let mut layout = Layout::open_or_create(&args.data, &options)?;
-    if layout.last_number() == last {
-        layout.unapplied(&options).iter().for_each(|note| output::complain(&format!("warning: {note}")));
-    }
+    layout.unapplied(&options).iter().for_each(|note| output::complain(&format!("warning: {note}")));
     let mut start = || {
         if args.all_protocols {
             layout.enable_all_protocols(args.amqp_port != Some(0))?;
