@@ -2,6 +2,7 @@
 //! peers that have not been started from peers that run but do not communicate with it.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -9,13 +10,17 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use warren_replication::types::NodeId;
+use warren_sockets::{family, source_towards, supports};
 
 use crate::core::Core;
+use crate::gossip::Gossip;
 
 /// The timeout for one DNS lookup or connection attempt.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of addresses to probe.
 const MAX_PROBES: usize = 32;
+/// The interval at which a node that cannot serve resolves its seeds.
+const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of probing for nodes through DNS and TCP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,17 +32,16 @@ pub struct Discovery {
     pub listed: Option<usize>,
     /// Whether gossip shows enough nodes to form the cluster or to elect its leader.
     pub has_enough: bool,
+    /// Whether this node cannot send to any other seed, so that starting more nodes does not help.
+    pub is_isolated: bool,
 }
 
 /// Resolves the seeds, and probes them and the registered nodes that gossip does not show.
 pub(crate) async fn discover(core: &Core) -> Discovery {
-    let mut addresses = BTreeSet::new();
-    for seed in &core.config.seeds {
-        if let Ok(Ok(found)) = timeout(TIMEOUT, lookup_host(seed)).await {
-            // A dual-stack node must count once.
-            addresses.extend(found.filter(|address| address.is_ipv4() == core.address.is_ipv4()));
-        }
-    }
+    let seeds = resolve_seeds(core).await;
+    // A dual-stack node must count once.
+    let mut addresses: BTreeSet<SocketAddr> =
+        seeds.iter().copied().filter(|address| address.is_ipv4() == core.address.is_ipv4()).collect();
     let listed = (core.config.seeds.len() == 1 && addresses.contains(&core.address)).then_some(addresses.len());
     addresses.extend(core.catalog.state().nodes().filter_map(|node| node.addresses.gossip.parse::<SocketAddr>().ok()));
     addresses.remove(&core.address);
@@ -49,7 +53,7 @@ pub(crate) async fn discover(core: &Core) -> Discovery {
     let own = core.config.listen;
     let probes: JoinSet<bool> = addresses.into_iter().take(MAX_PROBES).map(|peer| is_listening(peer, own)).collect();
     let silent = probes.join_all().await.into_iter().filter(|is_listening| *is_listening).count();
-    Discovery { silent, listed, has_enough: has_enough(core) }
+    Discovery { silent, listed, has_enough: has_enough(core), is_isolated: isolation(core, &seeds).is_some() }
 }
 
 fn has_enough(core: &Core) -> bool {
@@ -66,6 +70,56 @@ fn has_enough(core: &Core) -> bool {
         0 => roster.len() >= expected && expected * 2 > core.config.seeds.len(),
         members => members >= expected,
     }
+}
+
+/// Contacts the seeds while this node cannot serve, and records why if it cannot send to any of them.
+///
+/// Gossip resolves the seeds only once a minute. Nodes that start at the same time, such as the pods of a StatefulSet,
+/// usually do so before their names resolve.
+pub(crate) async fn contact_seeds(core: &Core, gossip: &Gossip) -> Infallible {
+    loop {
+        tokio::time::sleep(CONTACT_INTERVAL).await;
+        if core.waits_for().is_none() {
+            core.waiting.set_obstacle(None);
+            continue;
+        }
+        let seeds = resolve_seeds(core).await;
+        core.waiting.set_obstacle(isolation(core, &seeds));
+        let known: BTreeSet<SocketAddr> = gossip.roster().borrow().values().map(|seen| seen.record.catalog).collect();
+        seeds.difference(&known).take(MAX_PROBES).for_each(|seed| gossip.contact(*seed));
+    }
+}
+
+async fn resolve_seeds(core: &Core) -> BTreeSet<SocketAddr> {
+    let mut addresses = BTreeSet::new();
+    for seed in &core.config.seeds {
+        if let Ok(Ok(found)) = timeout(TIMEOUT, lookup_host(seed)).await {
+            addresses.extend(found);
+        }
+    }
+    addresses
+}
+
+/// The reason why this node cannot send to any seed on another machine, if there are such seeds.
+fn isolation(core: &Core, seeds: &BTreeSet<SocketAddr>) -> Option<String> {
+    let listen = core.config.listen;
+    let is_here = |seed: SocketAddr| {
+        seed == core.address || seed.ip().is_loopback() || source_towards(seed).is_ok_and(|own| own.ip() == seed.ip())
+    };
+    let obstacle = |seed: &SocketAddr| match source_towards(*seed) {
+        _ if !supports(listen, *seed) => Some(format!(
+            "the seed {seed} has an {} address, but membership.listen is {listen}; [::]:{} accepts both families",
+            family(*seed),
+            listen.port()
+        )),
+        Err(error) => Some(format!("this machine has no {} route to the seed {seed}: {error}", family(*seed))),
+        Ok(_) if core.address.ip().is_loopback() && core.config.advertise.is_none() => Some(format!(
+            "the seed {seed} is on another machine, but membership.listen is the loopback address {listen}"
+        )),
+        Ok(_) => None,
+    };
+    let obstacles: Option<Vec<String>> = seeds.iter().filter(|seed| !is_here(**seed)).map(obstacle).collect();
+    obstacles?.into_iter().next()
 }
 
 /// Whether a process other than this one, which listens on `own`, accepts connections at `peer`.

@@ -187,6 +187,12 @@ impl Gossip {
         self.roster.clone()
     }
 
+    /// Starts a round of gossip with an address.
+    pub(crate) fn contact(&self, address: SocketAddr) {
+        // This fails only if gossip has ended, which `ended` reports.
+        let _ = self.handle.gossip(address);
+    }
+
     /// The latest record of a node of this cluster, even if the node no longer gossips.
     pub(crate) fn last_record(&self, node: NodeId) -> Option<Record> {
         let cluster = self.own.lock().cluster;

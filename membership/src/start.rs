@@ -1,6 +1,6 @@
 //! Starts a process's membership. See `leave.rs` for the shutdown.
 
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use openraft::error::Fatal;
@@ -21,7 +21,7 @@ use crate::raft::network::Network;
 use crate::raft::{Raft, TypeConfig};
 use crate::service::Service;
 use crate::transport::Sealed;
-use crate::{MembershipError, Observer, balancer, controller, elections, join, liveness, raft, rollback};
+use crate::{MembershipError, Observer, balancer, controller, discovery, elections, join, liveness, raft, rollback};
 
 /// Threads of the membership runtime.
 const THREADS: usize = 2;
@@ -68,9 +68,8 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     let mut tries = if address.port() == 0 { PORT_TRIES } else { 1 };
     loop {
         tries -= 1;
-        let listener = TcpListener::bind(address)?;
-        listener.set_nonblocking(true)?;
-        match UdpSocket::bind(listener.local_addr()?) {
+        let listener = warren_sockets::bind_tcp(address)?;
+        match warren_sockets::bind_udp(listener.local_addr()?) {
             Ok(_) => return Ok(listener),
             Err(error) if tries == 0 => return Err(error),
             Err(_) => {}
@@ -111,7 +110,10 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     let gossip = Gossip::start(&core.config, listen, record(core), &remembered, &transport).await;
     let gossip = gossip.map_err(MembershipError::Gossip)?;
     core.roster.get_or_init(|| gossip.roster());
-    rollback::check_disk(core, &gossip, &remembered).await?;
+    tokio::select! {
+        checked = rollback::check_disk(core, &gossip, &remembered) => checked?,
+        never = discovery::contact_seeds(core, &gossip) => match never {},
+    }
     gossip.update_record(|record| record.in_doubt = false).await;
     let (raft, led) = start_raft(core).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;
     if !core.set_gossip(gossip) || !core.set_raft(raft) {
@@ -128,6 +130,8 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     tokio::spawn(propose::forward(core.clone(), proposals));
     tokio::spawn(propose::write(core.clone(), writes));
     tokio::spawn(crate::read_index::serve(core.clone()));
+    let seeking = core.clone();
+    tokio::spawn(async move { Some(discovery::contact_seeds(&seeking, seeking.gossip()?).await) });
     tokio::spawn(liveness::run(core.clone()));
     tokio::spawn(rollback::exchange_watermarks(core.clone()));
     tokio::spawn(elections::run(core.clone(), led));

@@ -29,8 +29,8 @@ pub(crate) struct Sealed(pub(crate) Trust);
 impl Transport for Sealed {
     async fn open(&self, listen: SocketAddr) -> Outcome<Box<dyn Socket>> {
         Ok(Box::new(SealedSocket {
-            wire: UdpSocket::bind(listen).await?,
-            loopback_codec: LoopbackCodec::new(listen).await?,
+            wire: UdpSocket::from_std(warren_sockets::bind_udp(listen)?)?,
+            loopback_codec: LoopbackCodec::new().await?,
             datagrams: Datagrams::new(self.0.clone()),
             buffer: vec![0; MAX_DATAGRAM].into(),
             decoding: None,
@@ -46,8 +46,15 @@ struct LoopbackCodec {
 }
 
 impl LoopbackCodec {
-    async fn new(listen: SocketAddr) -> Outcome<Self> {
-        let loopback = if listen.is_ipv4() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { IpAddr::V6(Ipv6Addr::LOCALHOST) };
+    /// Tries both families, because a machine that has disabled IPv6 can still listen on `[::]`, but lacks `::1`.
+    async fn new() -> Outcome<Self> {
+        match Self::on(Ipv4Addr::LOCALHOST.into()).await {
+            Ok(codec) => Ok(codec),
+            Err(_) => Self::on(Ipv6Addr::LOCALHOST.into()).await,
+        }
+    }
+
+    async fn on(loopback: IpAddr) -> Outcome<Self> {
         let codec = Codec::open((loopback, 0).into()).await?;
         let tap = UdpSocket::bind((loopback, 0)).await?;
         // A connected socket receives no datagrams from other senders.
@@ -84,7 +91,8 @@ impl SealedSocket {
     async fn receive(&mut self) -> Outcome<SocketAddr> {
         loop {
             let (length, from) = match self.wire.recv_from(&mut self.buffer).await {
-                Ok(received) => received,
+                // Sessions are keyed by the address that this node sends to.
+                Ok((length, from)) => (length, warren_sockets::canonical(from)),
                 Err(error) if matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::ConnectionRefused) => {
                     tracing::debug!(%error, "cannot receive a datagram");
                     continue;
@@ -138,7 +146,7 @@ impl Socket for SealedSocket {
                 }
                 Err(_) => {
                     tracing::debug!(%from, "ignoring malformed gossip");
-                    self.loopback_codec = LoopbackCodec::new(self.wire.local_addr()?).await?;
+                    self.loopback_codec = LoopbackCodec::new().await?;
                     self.decoding = None;
                 }
             }

@@ -25,12 +25,28 @@ pub(crate) struct Waiting(Mutex<Inner>);
 #[derive(Default)]
 struct Inner {
     reason: Option<String>,
+    /// Why the node cannot send to its seeds.
+    obstacle: Option<String>,
     since: Option<Instant>,
     updated: Option<Instant>,
     logged: Option<(Instant, String)>,
 }
 
+impl Inner {
+    fn explain(&self, reason: String) -> String {
+        match &self.obstacle {
+            Some(obstacle) => format!("{reason}; {obstacle}"),
+            None => reason,
+        }
+    }
+}
+
 impl Waiting {
+    /// Sets a network problem, which is appended to later reasons.
+    pub(crate) fn set_obstacle(&self, obstacle: Option<String>) {
+        self.0.lock().obstacle = obstacle;
+    }
+
     /// Whether it is time to call [`Self::set_reason`] again.
     pub(crate) fn is_due(&self) -> bool {
         let mut inner = self.0.lock();
@@ -44,6 +60,7 @@ impl Waiting {
     /// Sets the reason, and logs it if a log message is due.
     pub(crate) fn set_reason(&self, reason: String) {
         let mut inner = self.0.lock();
+        let reason = inner.explain(reason);
         let since = *inner.since.get_or_insert_with(Instant::now);
         let is_new = inner.logged.as_ref().is_none_or(|(at, logged)| at.elapsed() >= LOG_INTERVAL || *logged != reason);
         if is_new && since.elapsed() >= LOG_AFTER {

@@ -392,7 +392,7 @@ EMPTY_FILE = {"file": "policy.toml", "text": "policy = []"}
 
 WARREN_ONLY = [
     *(get(path, PUBLIC) for path in (
-        "/", "/api", "index.html", "openapi.json", "/health", "/health/live", "/health/ready")),
+        "/", "/api", "index.html", "openapi.json", "/health", "/health/live", "/health/ready", "/health/stoppable")),
     get("/health/primary?vhost=$vhost", in_vhost(EVERYONE, EVERYONE)),
     # Like RabbitMQ's Prometheus endpoint, the metrics need no login and are labelled with names.
     get("/metrics", PUBLIC, reveals=NAMES),

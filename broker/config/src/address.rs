@@ -1,7 +1,7 @@
-//! Reads the addresses to listen on.
+//! Reads the addresses to listen on, and those of other nodes.
 
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Deserializer, de};
 
@@ -18,6 +18,29 @@ pub(super) fn read_if_any<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
 /// Reads a list of addresses.
 pub(super) fn read_all<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<SocketAddr>, D::Error> {
     Ok(Vec::<Listen>::deserialize(deserializer)?.into_iter().map(|listen| listen.0).collect())
+}
+
+/// Reads a `host:port` that may be absent.
+pub(super) fn read_peer<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<String>::deserialize(deserializer)?.map(normalize))
+}
+
+/// Reads a list of `host:port`.
+pub(super) fn read_peers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    Ok(Vec::<String>::deserialize(deserializer)?.into_iter().map(normalize).collect())
+}
+
+/// Adds or removes the brackets of an IP address, so that a template such as `$(POD_IP):7100` fits both families. The
+/// port is mandatory, so the last colon always precedes it.
+fn normalize(text: String) -> String {
+    let parse = |(host, port): (&str, &str)| {
+        Some(SocketAddr::new(without_brackets(host).parse::<IpAddr>().ok()?, port.parse().ok()?))
+    };
+    text.rsplit_once(':').and_then(parse).map_or(text, |address| address.to_string())
+}
+
+pub(super) fn without_brackets(host: &str) -> &str {
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
 #[derive(Deserialize)]
@@ -56,5 +79,23 @@ impl de::Visitor<'_> for Address {
 
     fn visit_i64<E: de::Error>(self, port: i64) -> Result<SocketAddr, E> {
         Err(wrong(port))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ipv6_addresses_have_brackets() {
+        for (written, expected) in [
+            ("fd00::5:7100", "[fd00::5]:7100"),
+            ("[fd00:0::5]:7100", "[fd00::5]:7100"),
+            ("[192.0.2.1]:7100", "192.0.2.1:7100"),
+            ("node-1:7100", "node-1:7100"),
+            ("fd00::5", "fd00::5"),
+        ] {
+            assert_eq!(normalize(written.to_owned()), expected);
+        }
     }
 }

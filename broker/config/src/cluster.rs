@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Period, Secret};
+use crate::{Period, Secret, address};
 
 /// `[cluster]`
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -17,7 +17,10 @@ pub struct ClusterConfig {
     pub display_name: Option<String>,
     /// Membership addresses (`host:port`) of some nodes; the first one forms a new
     /// cluster. Empty = a cluster of this node alone.
+    #[serde(deserialize_with = "address::read_peers")]
     pub seeds: Vec<String>,
+    /// The family that the node advertises to its peers if its name has both; absent = the resolver's first address.
+    pub preferred_family: Option<AddressFamily>,
     /// How many nodes a new cluster waits for before it forms; absent = as many
     /// as there are seeds.
     pub expected_size: Option<usize>,
@@ -60,6 +63,16 @@ pub struct Joining {
     pub joins_only: bool,
 }
 
+/// A version of the Internet Protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AddressFamily {
+    /// IPv4.
+    Ipv4,
+    /// IPv6.
+    Ipv6,
+}
+
 /// When a node imports [`ClusterConfig::definitions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -78,6 +91,7 @@ impl Default for ClusterConfig {
             name: "warren".to_owned(),
             display_name: None,
             seeds: Vec::new(),
+            preferred_family: None,
             expected_size: None,
             target_size: None,
             tags: BTreeMap::new(),

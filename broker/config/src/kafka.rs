@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Size;
+use crate::{Size, address};
 
 /// `[kafka]`
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,6 +22,18 @@ pub struct KafkaConfig {
     pub advertised_tls_host: Option<String>,
     /// The port that metadata names for `tls_listen`.
     pub advertised_tls_port: Option<u16>,
+    /// The address for clients without TLS in another network, which are directed to `external_host`.
+    #[serde(deserialize_with = "address::read_if_any")]
+    pub external_listen: Option<SocketAddr>,
+    /// The address for clients with TLS in that network.
+    #[serde(deserialize_with = "address::read_if_any")]
+    pub external_tls_listen: Option<SocketAddr>,
+    /// The host that metadata names to the clients of both external listeners.
+    pub external_host: Option<String>,
+    /// The port that metadata names for `external_listen`.
+    pub external_port: Option<u16>,
+    /// The port that metadata names for `external_tls_listen`.
+    pub external_tls_port: Option<u16>,
     /// The ways in which clients may log in.
     pub mechanisms: Vec<KafkaMechanism>,
     /// Whether a metadata request creates the topics that it names.
@@ -42,6 +54,11 @@ impl Default for KafkaConfig {
             advertised_port: None,
             advertised_tls_host: None,
             advertised_tls_port: None,
+            external_listen: None,
+            external_tls_listen: None,
+            external_host: None,
+            external_port: None,
+            external_tls_port: None,
             mechanisms: vec![Plain, ScramSha256, ScramSha512, External],
             auto_create_topics: false,
             default_partitions: 1,
@@ -55,7 +72,8 @@ impl KafkaConfig {
     #[must_use]
     pub fn offers_scram(&self) -> bool {
         let is_scram = |mechanism: &_| matches!(mechanism, KafkaMechanism::ScramSha256 | KafkaMechanism::ScramSha512);
-        self.listen.or(self.tls_listen).is_some() && self.mechanisms.iter().any(is_scram)
+        let listeners = [self.listen, self.tls_listen, self.external_listen, self.external_tls_listen];
+        listeners.iter().any(Option::is_some) && self.mechanisms.iter().any(is_scram)
     }
 }
 

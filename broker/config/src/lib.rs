@@ -35,7 +35,7 @@ mod websocket;
 mod write;
 
 pub use balancing::BalancingConfig;
-pub use cluster::{ClusterConfig, ImportDefinitions, Joining};
+pub use cluster::{AddressFamily, ClusterConfig, ImportDefinitions, Joining};
 pub use error::{ConfigError, Problem, list};
 pub use kafka::{KafkaConfig, KafkaMechanism};
 pub use lenient::{deserialize_lenient, remove_value};

@@ -1,7 +1,8 @@
 //! The listeners of the optional protocols.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use crate::address::without_brackets;
 use crate::{Config, TlsConfig, WebSocketConfig};
 
 /// A protocol that is off unless it has a listener.
@@ -42,6 +43,10 @@ pub struct ProtocolListener {
     pub advertised_host: String,
     /// The port that clients are directed to, if it is not the listener's.
     pub advertised_port: Option<u16>,
+    /// Whether `advertised_host` is a default that other machines cannot use, although they can reach the listener.
+    pub follows_client: bool,
+    /// Whether the listener is for clients in another network, which know the nodes by other addresses.
+    pub is_external: bool,
 }
 
 /// The options of one protocol's listeners. Each pair is without TLS and with TLS.
@@ -53,11 +58,21 @@ struct Section<'a> {
     hosts: [Option<&'a String>; 2],
     ports: [Option<u16>; 2],
     websocket: Option<&'a WebSocketConfig>,
+    is_external: bool,
 }
 
 impl<'a> Section<'a> {
     fn new(protocol: Protocol, name: &'static str, addresses: [Option<SocketAddr>; 2], proxy_protocol: bool) -> Self {
-        Self { protocol, name, addresses, proxy_protocol, hosts: [None; 2], ports: [None; 2], websocket: None }
+        Self {
+            protocol,
+            name,
+            addresses,
+            proxy_protocol,
+            hosts: [None; 2],
+            ports: [None; 2],
+            websocket: None,
+            is_external: false,
+        }
     }
 
     fn websocket(protocol: Protocol, name: &'static str, config: &'a WebSocketConfig) -> Self {
@@ -82,6 +97,28 @@ impl Config {
                 ports: [stream.advertised_port, stream.advertised_tls_port],
                 ..Section::new(Protocol::Stream, "stream", [stream.listen, stream.tls_listen], amqp.proxy_protocol)
             },
+            Section {
+                hosts: [kafka.external_host.as_ref(), None],
+                ports: [kafka.external_port, kafka.external_tls_port],
+                is_external: true,
+                ..Section::new(
+                    Protocol::Kafka,
+                    "kafka",
+                    [kafka.external_listen, kafka.external_tls_listen],
+                    amqp.proxy_protocol,
+                )
+            },
+            Section {
+                hosts: [stream.external_host.as_ref(), None],
+                ports: [stream.external_port, stream.external_tls_port],
+                is_external: true,
+                ..Section::new(
+                    Protocol::Stream,
+                    "stream",
+                    [stream.external_listen, stream.external_tls_listen],
+                    amqp.proxy_protocol,
+                )
+            },
             Section::new(Protocol::Mqtt, "mqtt", [mqtt.listen, mqtt.tls_listen], mqtt.proxy_protocol),
             Section::websocket(Protocol::WebMqtt, "web-mqtt", &self.web_mqtt),
             Section::new(Protocol::Stomp, "stomp", [stomp.listen, stomp.tls_listen], stomp.proxy_protocol),
@@ -92,16 +129,21 @@ impl Config {
         for section in sections {
             for (index, key) in ["listen", "tls-listen"].into_iter().enumerate() {
                 let Some(address) = section.addresses[index].filter(|_| !self.node.votes_only) else { continue };
-                let host = section.hosts[index].or(section.hosts[0]).cloned();
+                let host = section.hosts[index].or(section.hosts[0]).map(|host| without_brackets(host).to_owned());
+                let default = self.default_advertised_host(address);
+                let is_local = default.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+                let prefix = if section.is_external { "external-" } else { "" };
                 let tls = || section.websocket.map_or_else(|| self.tls.clone(), |own| own.tls(&self.tls));
                 listeners.push(ProtocolListener {
                     protocol: section.protocol,
-                    option: format!("{}.{key}", section.name),
+                    option: format!("{}.{prefix}{key}", section.name),
                     address,
                     tls: (index == 1).then(tls),
                     websocket: section.websocket.cloned(),
                     proxy_protocol: section.proxy_protocol,
-                    advertised_host: host.unwrap_or_else(|| self.default_advertised_host(address)),
+                    follows_client: host.is_none() && is_local && address.ip().is_unspecified(),
+                    is_external: section.is_external,
+                    advertised_host: host.unwrap_or(default),
                     advertised_port: section.ports[index],
                 });
             }

@@ -1,7 +1,7 @@
 //! The sections and options of the configuration, with their defaults.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -165,6 +165,7 @@ pub struct PeerConfig {
     #[serde(deserialize_with = "address::read")]
     pub listen: SocketAddr,
     /// The `host:port` that the other nodes dial, if it is not `listen`.
+    #[serde(deserialize_with = "address::read_peer")]
     pub advertise: Option<String>,
 }
 
@@ -176,6 +177,7 @@ pub struct MembershipConfig {
     #[serde(deserialize_with = "address::read")]
     pub listen: SocketAddr,
     /// The `host:port` under which the other nodes reach it, if it is not `listen`.
+    #[serde(deserialize_with = "address::read_peer")]
     pub advertise: Option<String>,
 }
 
@@ -188,6 +190,7 @@ with_tls_options! {
         #[serde(deserialize_with = "address::read")]
         pub listen: SocketAddr,
         /// The `host:port` under which the other nodes reach it, if it is not `listen`.
+        #[serde(deserialize_with = "address::read_peer")]
         pub advertise: Option<String>,
         /// Another address that serves `/metrics`; absent = port 15692, if `listen` has its default
         /// port and 15692 is free.
@@ -453,7 +456,14 @@ impl Config {
     #[must_use]
     pub fn amqp_addresses(&self) -> [Vec<SocketAddr>; 2] {
         let all = |first: Option<SocketAddr>, others: &[SocketAddr]| match first {
-            Some(first) if !self.node.votes_only => [&[first], others].concat(),
+            Some(first) if !self.node.votes_only => {
+                // `[::]` includes IPv4. Earlier releases needed both addresses if `net.ipv6.bindv6only` was set.
+                let all = [&[first], others].concat();
+                let is_included = |it: &SocketAddr| {
+                    it.is_ipv4() && it.port() != 0 && all.contains(&(Ipv6Addr::UNSPECIFIED, it.port()).into())
+                };
+                all.iter().copied().filter(|address| !is_included(address)).collect()
+            }
             _ => Vec::new(),
         };
         let plain = self.amqp.plaintext.then_some(self.amqp.listen);

@@ -24,6 +24,18 @@ pub struct StreamConfig {
     pub advertised_tls_host: Option<String>,
     /// The port that metadata names for `tls_listen`.
     pub advertised_tls_port: Option<u16>,
+    /// The address for clients without TLS in another network, which are directed to `external_host`.
+    #[serde(deserialize_with = "address::read_if_any")]
+    pub external_listen: Option<SocketAddr>,
+    /// The address for clients with TLS in that network.
+    #[serde(deserialize_with = "address::read_if_any")]
+    pub external_tls_listen: Option<SocketAddr>,
+    /// The host that metadata names to the clients of both external listeners.
+    pub external_host: Option<String>,
+    /// The port that metadata names for `external_listen`.
+    pub external_port: Option<u16>,
+    /// The port that metadata names for `external_tls_listen`.
+    pub external_tls_port: Option<u16>,
     /// The maximum size of a client's frame.
     pub frame_max: Size,
     /// The heartbeat timeout that is proposed to clients; 0s means none.
@@ -39,6 +51,11 @@ impl Default for StreamConfig {
             advertised_port: None,
             advertised_tls_host: None,
             advertised_tls_port: None,
+            external_listen: None,
+            external_tls_listen: None,
+            external_host: None,
+            external_port: None,
+            external_tls_port: None,
             frame_max: Size::mib(1),
             heartbeat: Period::secs(60),
         }

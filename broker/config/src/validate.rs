@@ -224,6 +224,16 @@ impl Config {
             let has_files = listener.tls.is_none_or(|tls| tls.certificate.is_some() && tls.key.is_some());
             expect(has_files || !known(&["tls"]), &listener.option, "expected tls.certificate and tls.key as well");
         }
+        let stream = &self.stream;
+        for (section, listen, host) in [
+            ("kafka", kafka.external_listen.or(kafka.external_tls_listen), &kafka.external_host),
+            ("stream", stream.external_listen.or(stream.external_tls_listen), &stream.external_host),
+        ] {
+            let option = format!("{section}.external-host");
+            let has_host = host.as_ref().is_some_and(|host| !host.is_empty());
+            let reason = "expected the host at which clients of the external listener reach this node";
+            expect(listen.is_none() || has_host || !known(&[&option]), &option, reason);
+        }
         let stomp = &self.stomp;
         expect(
             (1..=1 << 30).contains(&stomp.max_frame_size.get()),
@@ -292,10 +302,14 @@ fn is_path(text: &str) -> bool {
 
 /// Whether responses from this URL cannot be tampered with. Loopback is allowed for testing.
 fn is_tamper_proof(address: &str) -> bool {
-    let host = address.strip_prefix("http://").and_then(|rest| rest.split(['/', ':']).next());
-    address.starts_with("https://") || matches!(host, Some("127.0.0.1" | "localhost"))
+    let after_host = |host: &str| address.strip_prefix("http://")?.strip_prefix(host);
+    let is_host = |host| after_host(host).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ':']));
+    address.starts_with("https://") || ["127.0.0.1", "[::1]", "localhost"].into_iter().any(is_host)
 }
 
 fn is_host_and_port(text: &str) -> bool {
-    text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0))
+    // An IPv6 address without a port has no brackets here.
+    let is_host =
+        |host: &str| !host.is_empty() && (!host.contains(':') || host.starts_with('[') && host.ends_with(']'));
+    text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0))
 }

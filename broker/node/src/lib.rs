@@ -15,6 +15,7 @@
 //! - `readiness.rs` decides whether a node without a majority reports ready
 //! - `first_start.rs` imports definitions and sets up a new cluster; `log.rs` publishes the log to its exchange
 
+mod addresses;
 mod alarms;
 mod catalog_requests;
 mod clients;
@@ -198,12 +199,12 @@ async fn serve(
     storage::check(&config.node.data)?;
     // Listeners come first, so that a wrong address is reported before anything else happens.
     let trust = trust(&config).map_err(NodeError::Secret)?;
-    let peer = bind("peer.listen", config.peer.listen).await?;
-    let http = bind("http.listen", config.http.listen).await?;
+    let peer = bind("peer.listen", config.peer.listen)?;
+    let http = bind("http.listen", config.http.listen)?;
     let amqp_listeners = settings::amqp_listeners(&config)?;
     let optional = protocols::bind(&config)?;
     let https = settings::https(&config)?;
-    let additional = additional_http(&config).await?;
+    let additional = additional_http(&config)?;
     let tokens = settings::tokens(&config)?;
     let backends = warren_broker::auth::Backends::new(&config)?.map(Arc::new);
 
@@ -483,35 +484,35 @@ fn close(database: &warren_store::Database) {
     }
 }
 
-async fn bind(option: &'static str, address: SocketAddr) -> Result<TcpListener, NodeError> {
-    let listener = TcpListener::bind(address).await;
+fn bind(option: &'static str, address: SocketAddr) -> Result<TcpListener, NodeError> {
+    let listener = warren_sockets::bind_tcp(address).and_then(TcpListener::from_std);
     listener.map_err(|error| NodeError::Address { option, value: address.to_string(), error })
 }
 
 /// Binds the HTTP listeners besides `http.listen`.
-async fn additional_http(config: &Config) -> Result<Additional, NodeError> {
+fn additional_http(config: &Config) -> Result<Additional, NodeError> {
     let mut additional = Additional::default();
     for address in config.http.tls_listen.iter().chain(&config.http.tls_also_listen) {
-        additional.secured.push(bind("http.tls-listen", *address).await?);
+        additional.secured.push(bind("http.tls-listen", *address)?);
     }
     if let Some(address) = config.metrics.tls_listen {
         let server = Arc::new(warren_client_layer::tls::load(config.metrics.tls())?);
-        additional.secured_metrics = Some((bind("metrics.tls-listen", address).await?, server));
+        additional.secured_metrics = Some((bind("metrics.tls-listen", address)?, server));
     }
     // This comes last, because its default port yields to configured ones.
-    additional.metrics = metrics(&config.http).await?;
+    additional.metrics = metrics(&config.http)?;
     Ok(additional)
 }
 
 /// The listener where RabbitMQ's metrics are usually scraped. If its default port is taken, that
 /// is an error only if the port was configured.
-async fn metrics(config: &HttpConfig) -> Result<Option<TcpListener>, NodeError> {
+fn metrics(config: &HttpConfig) -> Result<Option<TcpListener>, NodeError> {
     const USUAL: [u16; 2] = [15672, 15692];
     if let Some(address) = config.metrics_listen {
-        return bind("http.metrics-listen", address).await.map(Some);
+        return bind("http.metrics-listen", address).map(Some);
     }
     if config.listen.port() != USUAL[0] {
         return Ok(None);
     }
-    Ok(TcpListener::bind(SocketAddr::new(config.listen.ip(), USUAL[1])).await.ok())
+    Ok(bind("http.metrics-listen", SocketAddr::new(config.listen.ip(), USUAL[1])).ok())
 }

@@ -7,9 +7,9 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use warren_amqp10_server::Amqp10Server;
 use warren_broker::auth::{Credentials, Proof};
-use warren_client_layer::listener::{Handler, Listener};
+use warren_client_layer::listener::Listener;
 use warren_client_layer::websocket::Endpoint;
-use warren_client_layer::{Clients, tls};
+use warren_client_layer::{Advertisement, Clients, tls};
 use warren_config::{Config, Protocol, WebSocketConfig};
 use warren_membership::{Advertised, Membership, clock};
 use warren_mqtt_server::MqttServer;
@@ -24,12 +24,18 @@ pub(super) struct Bound {
     pub(super) name: &'static str,
     pub(super) listener: Listener,
     pub(super) advertised: Advertised,
+    /// See [`Advertisement::follows_client`].
+    follows_client: bool,
 }
 
 pub(super) fn bind(config: &Config) -> io::Result<Vec<Bound>> {
     let mut bound = Vec::new();
     for wanted in config.protocol_listeners() {
         let name = match (wanted.protocol, wanted.tls.is_some()) {
+            (Protocol::Kafka, false) if wanted.is_external => "kafka/external",
+            (Protocol::Kafka, true) if wanted.is_external => "kafka/external/ssl",
+            (Protocol::Stream, false) if wanted.is_external => "stream/external",
+            (Protocol::Stream, true) if wanted.is_external => "stream/external/ssl",
             (Protocol::Kafka, false) => warren_kafka_server::LISTENER,
             (Protocol::Kafka, true) => warren_kafka_server::TLS_LISTENER,
             (Protocol::Stream, false) => warren_stream_server::LISTENER,
@@ -48,7 +54,13 @@ pub(super) fn bind(config: &Config) -> io::Result<Vec<Bound>> {
         }
         let port = wanted.advertised_port.unwrap_or(listener.address().port());
         let advertised = Advertised { listener: name.to_owned(), host: wanted.advertised_host, port };
-        bound.push(Bound { protocol: wanted.protocol, name, listener, advertised });
+        bound.push(Bound {
+            protocol: wanted.protocol,
+            name,
+            listener,
+            advertised,
+            follows_client: wanted.follows_client,
+        });
     }
     Ok(bound)
 }
@@ -86,7 +98,9 @@ pub(super) fn spawn(
     };
     let spawn = |bound: Bound| {
         let handler = match bound.protocol {
-            Protocol::Kafka => Arc::clone(kafka.get_or_insert_with(|| start_kafka(config, clients, membership, stop))),
+            Protocol::Kafka => kafka
+                .get_or_insert_with(|| start_kafka(config, clients, membership, stop))
+                .handler(advertisement(&bound)),
             Protocol::Stream => StreamServer::handler(clients.registry(), stream(config, &bound)),
             Protocol::Mqtt => mqtt(warren_mqtt_server::Transport::Tcp),
             Protocol::WebMqtt => mqtt(warren_mqtt_server::Transport::WebSocket),
@@ -99,13 +113,13 @@ pub(super) fn spawn(
     bound.into_iter().map(spawn).collect()
 }
 
-/// Creates the handler of all Kafka listeners, and starts its coordinator.
+/// Creates the server of all Kafka listeners, and starts its coordinator.
 fn start_kafka(
     config: &Config,
     clients: &Arc<Clients>,
     membership: &Membership,
     stop: &CancellationToken,
-) -> Arc<dyn Handler> {
+) -> Arc<warren_kafka_server::Server> {
     let lease = membership.lease();
     let has_lease = Box::new(move || lease.borrow().micros_since(clock::now()) > 0);
     let server = warren_kafka_server::Server::new(Arc::clone(clients), config, has_lease);
@@ -121,8 +135,11 @@ fn stream(config: &Config, bound: &Bound) -> warren_stream_server::Settings {
         heartbeat: u16::try_from(config.stream.heartbeat.get().as_secs()).unwrap_or(u16::MAX),
         mechanisms: config.amqp.mechanisms.iter().map(|mechanism| mechanism.name()).collect(),
         anonymous: (config.users.anonymous_user.clone(), config.users.anonymous_password.clone()),
-        listener: bound.name,
-        host: bound.advertised.host.clone(),
-        port: bound.advertised.port,
+        advertised: advertisement(bound),
     }
+}
+
+fn advertisement(bound: &Bound) -> Advertisement {
+    let Advertised { host, port, .. } = bound.advertised.clone();
+    Advertisement { listener: bound.name, host, port, follows_client: bound.follows_client }
 }

@@ -58,10 +58,13 @@ pub(super) async fn watch(node: Arc<Node>) {
     }
 }
 
-/// `None` unless the node is waiting for its cluster.
+/// `None` unless the node is waiting for its cluster, and can send to its seeds.
 async fn outage(node: &Node, in_kubernetes: bool) -> Option<Outage> {
     node.outage().and_then(|_| node.membership.waits_for())?;
-    let Discovery { silent, listed, has_enough } = node.membership.discover().await;
+    let Discovery { silent, listed, has_enough, is_isolated } = node.membership.discover().await;
+    if is_isolated {
+        return None;
+    }
     let nodes = node.membership.nodes();
     Some(Outage {
         is_starting: *node.stage.lock() == Stage::Starting,

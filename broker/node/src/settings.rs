@@ -1,10 +1,10 @@
 //! Turns the configuration into the settings of the node's parts.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::net::{TcpListener, lookup_host};
+use tokio::net::TcpListener;
 use warren_broker::integrity::ScrubSettings;
 use warren_catalog::VOTES_ONLY;
 use warren_client_layer::listener::Listener;
@@ -17,6 +17,7 @@ use warren_oauth::{Source, Tokens};
 use warren_trust::Trust;
 
 use super::NodeError;
+use super::addresses::resolve;
 use super::handle::{HTTP, HTTPS, METRICS, SECURED, SECURED_METRICS};
 use super::protocols::Bound;
 
@@ -213,12 +214,14 @@ pub(super) async fn membership(
 ) -> Result<warren_membership::MembershipConfig, NodeError> {
     let peer = peer.local_addr()?;
     let http = http.local_addr()?;
+    // On a machine without IPv6, `[::]` stands for `0.0.0.0`.
+    let listen = warren_sockets::effective(config.membership.listen);
     let advertise = match &config.membership.advertise {
-        Some(address) => Some(resolve("membership.advertise", address, config.membership.listen, config).await?),
+        Some(address) => Some(resolve("membership.advertise", address, listen, &config.cluster).await?),
         None => None,
     };
     let peer_address = match &config.peer.advertise {
-        Some(address) => resolve("peer.advertise", address, peer, config).await?,
+        Some(address) => resolve("peer.advertise", address, peer, &config.cluster).await?,
         None => peer,
     };
     Ok(warren_membership::MembershipConfig {
@@ -228,7 +231,7 @@ pub(super) async fn membership(
         joins_only: config.cluster.joining.joins_only,
         seeds: config.cluster.seeds.clone(),
         expected_size: config.cluster.size(),
-        listen: config.membership.listen,
+        listen,
         advertise,
         peer_address,
         zone: if config.node.votes_only { VOTES_ONLY.to_owned() } else { config.node.zone.clone() },
@@ -258,36 +261,6 @@ fn balancing(config: &BalancingConfig) -> BalancingSettings {
         automatic: config.automatic.then_some(automatic),
         rebuild_after: Some(config.rebuild_after.get()).filter(|after| !after.is_zero()),
     }
-}
-
-/// Resolves the advertised address of a listener.
-async fn resolve(
-    option: &'static str,
-    address: &str,
-    listen: SocketAddr,
-    config: &Config,
-) -> Result<SocketAddr, NodeError> {
-    let failed = |error| NodeError::Address { option, value: address.to_owned(), error };
-    let found = lookup_host(address).await.map_err(failed)?.min_by_key(|found| listen.is_ipv4() && found.is_ipv6());
-    let mut found = found.ok_or_else(|| failed(io::Error::new(io::ErrorKind::NotFound, "no such host")))?;
-    // Debian resolves a machine's own name to 127.0.1.1, where no other machine reaches it.
-    if found.ip().is_loopback() && listen.ip().is_unspecified() && address.parse::<SocketAddr>().is_err() {
-        found.set_ip(address_towards(&config.cluster.seeds, listen.ip()).await.unwrap_or(found.ip()));
-    }
-    Ok(found)
-}
-
-/// The local address that leads to the first seed outside the loopback network. No packet is sent.
-async fn address_towards(seeds: &[String], any: IpAddr) -> Option<IpAddr> {
-    for seed in seeds {
-        for address in lookup_host(seed).await.into_iter().flatten().filter(|it| !it.ip().is_loopback()) {
-            let socket = UdpSocket::bind((any, 0)).ok()?;
-            if let Ok(local) = socket.connect(address).and_then(|()| socket.local_addr()) {
-                return Some(local.ip().to_canonical());
-            }
-        }
-    }
-    None
 }
 
 /// The settings of the HTTP API.

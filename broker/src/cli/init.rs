@@ -91,7 +91,7 @@ fn configure(file: &mut DocumentMut, args: &Args) -> Result<(), CliError> {
 
 /// The membership address of a node that is named without a port.
 fn seed(node: &str) -> String {
-    match node.parse::<IpAddr>() {
+    match node.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => std::net::SocketAddr::new(address, MEMBERSHIP).to_string(),
         Err(_) if node.contains(':') => node.to_owned(),
         Err(_) => format!("{node}:{MEMBERSHIP}"),
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     fn args(config: PathBuf, secret: Option<PathBuf>) -> Args {
-        let nodes = ["10.0.0.1", "b", "c:7300", "fd00::1"].map(str::to_owned).into();
+        let nodes = ["10.0.0.1", "b", "c:7300", "fd00::1", "[fd00::2]"].map(str::to_owned).into();
         Args { config, name: Some("a".to_owned()), address: [10, 0, 0, 1].into(), nodes, secret, votes_only: false }
     }
 
@@ -125,8 +125,8 @@ mod tests {
         std::fs::write(&file, "# mine\n[node]\n# where\ndata = \"d\"\n[amqp]\nchannel-max = 7\n").unwrap();
         run(&args(file.clone(), None)).unwrap();
         let config = load(Some(&file), [], &[]).unwrap();
-        assert_eq!(config.cluster.seeds, ["10.0.0.1:7200", "b:7200", "c:7300", "[fd00::1]:7200"]);
-        assert_eq!((config.node.name.as_str(), config.amqp.channel_max, config.cluster.size()), ("a", 7, 4));
+        assert_eq!(config.cluster.seeds, ["10.0.0.1:7200", "b:7200", "c:7300", "[fd00::1]:7200", "[fd00::2]:7200"]);
+        assert_eq!((config.node.name.as_str(), config.amqp.channel_max, config.cluster.size()), ("a", 7, 5));
         assert_eq!(config.cluster.secret_file.clone().unwrap(), folder.path().join(SECRET));
         assert!(std::fs::read_to_string(&file).unwrap().starts_with("# mine\n[node]\n"));
         let secret = std::fs::read_to_string(folder.path().join(SECRET)).unwrap();

@@ -5,8 +5,9 @@ use std::io::{Error, ErrorKind};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
-use warren_config::Config;
+use warren_config::{AddressFamily, Config};
 use warren_membership::{NodeInfo, probe};
+use warren_sockets::{effective, family, source_towards, supports};
 use warren_trust::Trust;
 
 use super::Finding;
@@ -38,7 +39,7 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
     findings.extend(advertised.filter_map(|(option, name)| resolve(option, name).err()));
     let mut others = Vec::new();
     for seed in &config.cluster.seeds {
-        match resolve("cluster.seeds", seed) {
+        match resolve("cluster.seeds", seed).and_then(|found| usable(config, seed, found)) {
             Ok(found) => others.extend(found.into_iter().filter(|address| !is_own(*address, &own))),
             Err(finding) => findings.push(finding),
         }
@@ -66,6 +67,25 @@ fn resolve(option: &str, name: &str) -> Result<Vec<SocketAddr>, Finding> {
         Finding::problem(NAMES, format!("{option}: {name} does not resolve: {error}"), advice)
     };
     Ok(name.to_socket_addrs().map_err(failed)?.collect())
+}
+
+/// The addresses of a seed that this node can send to. If there are both families, it needs only one.
+fn usable(config: &Config, seed: &str, mut found: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, Finding> {
+    let listen = effective(config.membership.listen);
+    if let Some(first) = found.first().filter(|_| !found.iter().any(|address| supports(listen, *address))) {
+        let says =
+            format!("cluster.seeds: {seed} has only {} addresses, but membership.listen is {listen}", family(*first));
+        return Err(Finding::problem(NAMES, says, "listen on [::], which accepts both families"));
+    }
+    found.retain(|address| supports(listen, *address));
+    let routed = found.iter().filter(|address| source_towards(**address).is_ok());
+    let is_preferred = |address: &SocketAddr| {
+        config.cluster.preferred_family.is_none_or(|it| (it == AddressFamily::Ipv4) == address.is_ipv4())
+    };
+    if let Some(best) = routed.min_by_key(|address| !is_preferred(address)).copied() {
+        found.retain(|address| address.is_ipv4() == best.is_ipv4());
+    }
+    Ok(found)
 }
 
 /// Whether an address is this node's. Several nodes may share the loopback range.

@@ -1,7 +1,7 @@
 //! The ports that the node listens on. If it runs, it has them.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use procfs::net::TcpState;
@@ -10,6 +10,7 @@ use warren_config::{Config, Secret};
 use warren_http_client::model::HealthView;
 use warren_http_client::{Client, ClientError, Target};
 use warren_replication::plural;
+use warren_sockets::{bind_tcp, bind_udp};
 
 use super::Finding;
 
@@ -44,8 +45,8 @@ pub(super) fn look(config: &Config) -> (Vec<Finding>, Option<i32>) {
     let serving = serving(config);
     for (option, address, udp) in listeners(config) {
         let place = format!("{option} = {address}");
-        let tried = TcpListener::bind(address).map(drop);
-        let tried = if udp { tried.and_then(|()| UdpSocket::bind(address).map(drop)) } else { tried };
+        let tried = bind_tcp(address).map(drop);
+        let tried = if udp { tried.and_then(|()| bind_udp(address).map(drop)) } else { tried };
         match tried {
             Ok(()) => free += 1,
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
@@ -86,7 +87,8 @@ pub(super) fn look(config: &Config) -> (Vec<Finding>, Option<i32>) {
 fn serving(config: &Config) -> Option<String> {
     let mut address = config.http.listen;
     if address.ip().is_unspecified() {
-        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        // `[::]` includes IPv4, and a machine that has disabled IPv6 lacks `::1`.
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let target = Target {
         node: format!("http://{address}"),
@@ -123,6 +125,8 @@ fn owner(address: SocketAddr) -> Option<(i32, String)> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::super::Grade;
     use super::*;
 

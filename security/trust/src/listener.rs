@@ -40,7 +40,7 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
                 () = taken.closed() => return,
             };
             let (stream, from) = match accepted {
-                Ok(accepted) => accepted,
+                Ok((stream, from)) => (stream, warren_sockets::canonical(from)),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer connection; retrying");
                     tokio::time::sleep(ACCEPT_AGAIN).await;

@@ -98,7 +98,7 @@ fn single(t: &mut Translation<'_>, interface: Option<IpAddr>, cookie: Option<Ent
 
 /// Sets the addresses for peers, which reach this node as `host`, at the default ports plus `offset`.
 fn listen(t: &mut Translation<'_>, interface: Option<IpAddr>, host: &str, offset: u16, cause: &Entry) {
-    let ip = interface.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let ip = interface.unwrap_or_else(listeners::all_interfaces);
     for (section, port) in [("peer", PeerConfig::default().listen.port()), ("membership", membership_port(0))] {
         t.set_default(&format!("{section}.listen"), SocketAddr::new(ip, port + offset));
     }
@@ -150,7 +150,7 @@ fn classic(t: &mut Translation<'_>, own: &str) -> Peers {
     let mut nodes = BTreeSet::new();
     for (_, entry) in t.take_all(CLASSIC_NODES) {
         let parts = entry.value.split_once('@').filter(|(name, host)| !name.is_empty() && !host.is_empty());
-        let parts = parts.filter(|_| entry.value.chars().all(|c| c.is_ascii_alphanumeric() || "@-_.".contains(c)));
+        let parts = parts.filter(|_| entry.value.chars().all(|c| c.is_ascii_alphanumeric() || "@-_.:".contains(c)));
         let parts = t.expect(&entry, parts, "a node name such as rabbit@host");
         nodes.extend(parts.map(|(name, host)| (host.to_owned(), name.to_owned())));
     }

@@ -1,6 +1,6 @@
 //! Maps the addresses of the AMQP, management and Prometheus listeners.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::translation::{Entry, Translation};
 
@@ -23,10 +23,9 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     http(t);
 }
 
-/// IPv6 and IPv4 if the machine has IPv6, as in RabbitMQ.
+/// IPv6 and IPv4, as in RabbitMQ. A machine without IPv6 listens on IPv4 alone.
 pub(super) fn all_interfaces() -> IpAddr {
-    let is_v6_only = std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|value| value.trim() == "1");
-    if !is_v6_only && UdpSocket::bind((ANY_IPV6, 0)).is_ok() { ANY_IPV6 } else { ANY_IPV4 }
+    ANY_IPV6
 }
 
 /// Sets `listen` and `also-listen` of a section. Returns the setting that turns the listeners off, if any.
@@ -103,7 +102,7 @@ pub(super) fn ip_address(t: &mut Translation<'_>, entry: &Entry) -> Option<IpAdd
 }
 
 fn http(t: &mut Translation<'_>) {
-    let mut listen = SocketAddr::new(ANY_IPV4, 15672);
+    let mut listen = SocketAddr::new(ANY_IPV6, 15672);
     let is_legacy_tls = super::tls::has_legacy_listener(t);
     let legacy = if is_legacy_tls { None } else { take_address(t, "management.listener", &mut listen) };
     let plain = take_address(t, "management.tcp", &mut listen).or(legacy);
@@ -116,7 +115,7 @@ fn http(t: &mut Translation<'_>) {
     t.set_default("http.public-metrics", false);
     t.map("prometheus.return_per_object_metrics", "http.per-object-metrics", Translation::boolean);
 
-    let mut metrics = SocketAddr::new(ANY_IPV4, 15692);
+    let mut metrics = SocketAddr::new(ANY_IPV6, 15692);
     let listener = t.take("prometheus.tcp.listener");
     // Without an address the node would choose one on all interfaces.
     let closed = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));

@@ -16,6 +16,7 @@ mod cluster;
 mod conf;
 mod environment;
 mod erlang;
+mod ipv6;
 mod limits;
 mod listeners;
 mod log;
@@ -97,6 +98,7 @@ pub fn load(
         auth::translate,
         tls::translate,
         oauth::translate,
+        ipv6::translate,
         cluster::translate,
         classes::translate,
     ] {

@@ -240,13 +240,16 @@ fn pairs(term: &Term) -> Option<Vec<(&str, &Term)>> {
     pairs.collect()
 }
 
-/// Applies `-APPLICATION key Value …` and `-setcookie`. The other arguments tune the Erlang VM.
+/// Applies `-APPLICATION key Value …`, `-proto_dist` and `-setcookie`. The other arguments tune the Erlang VM.
 fn read_arguments(t: &mut Translation<'_>, arguments: &Entry) {
     let words: Vec<&str> = arguments.value.split_whitespace().collect();
     let is_flag = |word: &str| word.strip_prefix(['-', '+']).is_some_and(|name| name.starts_with(char::is_alphabetic));
     for group in words.chunk_by(|_, next| !is_flag(next)) {
         match group {
             ["-setcookie", cookie] => t.insert(Entry::new("-setcookie", *cookie, arguments.origin.clone())),
+            ["-proto_dist", name] => {
+                t.insert(Entry::new("-proto_dist", name.trim_matches(['"', '\'']), arguments.origin.clone()))
+            }
             ["-config", ..] => t.refuse(arguments, "-config is not supported; set RABBITMQ_CONFIG_FILE instead"),
             [flag, settings @ ..] if flag.starts_with("-rabbit") || *flag == "-kernel" => {
                 let mut settings = settings;

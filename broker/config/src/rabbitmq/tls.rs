@@ -328,10 +328,10 @@ mod tests {
                        management.ssl.verify = verify_peer\n";
         let legacy = "management.listener.ssl = true\nmanagement.listener.ssl_opts.certfile = /c.pem\n";
         for (text, plain, tls) in [
-            (secured.to_owned(), "127.0.0.1:15672", "0.0.0.0:15671"),
-            (format!("{secured}management.tcp.port = 15672"), "0.0.0.0:15672", "0.0.0.0:15671"),
-            (legacy.to_owned(), "127.0.0.1:0", "0.0.0.0:15672"),
-            (format!("{legacy}management.listener.port = 443"), "127.0.0.1:15672", "0.0.0.0:443"),
+            (secured.to_owned(), "127.0.0.1:15672", "[::]:15671"),
+            (format!("{secured}management.tcp.port = 15672"), "[::]:15672", "[::]:15671"),
+            (legacy.to_owned(), "127.0.0.1:0", "[::]:15672"),
+            (format!("{legacy}management.listener.port = 443"), "127.0.0.1:15672", "[::]:443"),
         ] {
             let http = config(&text).http;
             assert_eq!((http.listen, http.tls_listen), (plain.parse().unwrap(), tls.parse().ok()), "{text}");

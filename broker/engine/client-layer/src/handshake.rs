@@ -242,7 +242,7 @@ impl OpenError {
 
 /// The connection's name in RabbitMQ's format.
 fn connection_name(id: u64, addresses: Option<(SocketAddr, SocketAddr)>) -> String {
-    let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+    use warren_sockets::canonical;
     match addresses {
         Some((peer, local)) => format!("{} -> {}", canonical(peer), canonical(local)),
         None => format!("<link.{id}>"),

@@ -16,6 +16,7 @@
 //! Clients name exchanges and queues, and every name is resolved by [`warren_broker::operations`], which checks the
 //! user's permissions. Only the node's own services may address a queue by its ID.
 
+mod advertised;
 pub mod channel;
 mod clients;
 mod confirms;
@@ -41,6 +42,7 @@ mod tests;
 pub mod tls;
 pub mod websocket;
 
+pub use advertised::Advertisement;
 pub use clients::Clients;
 pub use error::{ChannelError, LimitError};
 pub use events::node_name;

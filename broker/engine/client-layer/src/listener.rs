@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -28,9 +28,6 @@ use crate::websocket::{self, AcceptError, Endpoint};
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// The listen backlog. It is large because all clients reconnect simultaneously after a failover, and a dropped
-/// connection attempt is retried only after a second.
-const BACKLOG: u32 = 4096;
 
 /// The future that serves one connection.
 pub type ConnectionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -73,15 +70,9 @@ impl Listener {
     /// # Errors
     /// The address cannot be bound. The error names it.
     pub fn bind(address: SocketAddr, tls: Option<tls::Server>) -> io::Result<Self> {
-        let listen = || {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            // Allows a restarted node to bind the port immediately.
-            socket.set_reuseaddr(true)?;
-            socket.bind(address)?;
-            socket.listen(BACKLOG)
-        };
-        let socket =
-            listen().map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
+        let socket = warren_sockets::bind_tcp(address)
+            .and_then(TcpListener::from_std)
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
         Ok(Self {
             address: socket.local_addr()?,
             socket,
@@ -167,8 +158,7 @@ impl Acceptor {
                     continue;
                 }
             };
-            // A dual-stack listener reports IPv4 clients as `::ffff:a.b.c.d`.
-            let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+            let address = warren_sockets::canonical(address);
             // Reserved here, because more clients may be accepted before the task runs.
             let Some(permit) = self.clients.reserve_socket() else {
                 refused::log(None, address.ip(), "too many pending handshakes");

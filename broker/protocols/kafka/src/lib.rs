@@ -33,11 +33,11 @@ mod topic_partitions;
 
 use std::sync::Arc;
 
-use warren_client_layer::Clients;
 use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
 use warren_client_layer::report::Protocol;
+use warren_client_layer::{Advertisement, Clients};
 use warren_config::{Config, KafkaConfig, UserConfig};
 use warren_coordinator::Coordinator;
 
@@ -51,7 +51,7 @@ pub const TLS_LISTENER: &str = "kafka/ssl";
 
 static PROTOCOL: Protocol = Protocol { name: "Kafka", event_name: "kafka", metrics_label: "kafka" };
 
-/// The handler for a node's Kafka listeners.
+/// The state that a node's Kafka listeners share.
 pub struct Server {
     clients: Arc<Clients>,
     config: KafkaConfig,
@@ -60,12 +60,18 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates the handler and adds the protocol to the node's registry. A node has one for all of its Kafka listeners.
+    /// Creates the server and adds the protocol to the node's registry. A node has one for all of its Kafka listeners.
     #[must_use]
     pub fn new(clients: Arc<Clients>, config: &Config, has_lease: HasLease) -> Arc<Self> {
         clients.registry().add_protocol(&PROTOCOL);
         let coordinator = Coordinator::new(Arc::new(coordinator::cluster::Node::new(Arc::clone(&clients), has_lease)));
         Arc::new(Self { clients, config: config.kafka.clone(), users: config.users.clone(), coordinator })
+    }
+
+    /// The handler of a listener.
+    #[must_use]
+    pub fn handler(self: &Arc<Self>, advertised: Advertisement) -> Arc<dyn Handler> {
+        Arc::new(Listener { server: Arc::clone(self), advertised: Arc::new(advertised) })
     }
 
     /// The coordinator's background work, which runs until the future is dropped.
@@ -74,12 +80,17 @@ impl Server {
     }
 }
 
-impl Handler for Server {
+struct Listener {
+    server: Arc<Server>,
+    advertised: Arc<Advertisement>,
+}
+
+impl Handler for Listener {
     fn name(&self) -> &'static str {
         "Kafka"
     }
 
     fn serve(self: Arc<Self>, driver: Driver, handshake: Handshake) -> ConnectionFuture {
-        driver::serve(connection::open(self, driver, handshake))
+        driver::serve(connection::open(Arc::clone(&self.server), Arc::clone(&self.advertised), driver, handshake))
     }
 }

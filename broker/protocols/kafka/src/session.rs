@@ -8,19 +8,21 @@ use warren_broker::authorization::Tag;
 use warren_broker::operations::{Access, Operations, Partition, Topic};
 use warren_broker::ports::{Broker, Endpoint};
 use warren_catalog::{Command, Outcome, Owner, State, Verb};
+use warren_client_layer::Advertisement;
 use warren_client_layer::context::Context;
 use warren_client_layer::report::ConnectionInfo;
 use warren_client_layer::streams::{Stream, Streams};
 use warren_kafka::{ErrorCode, Uuid};
 use warren_replication::types::NodeId;
 
+use crate::Server;
 use crate::coordinator::transactions::Enlisted;
 use crate::error::Failure;
-use crate::{LISTENER, Server, TLS_LISTENER};
 
 /// A logged-in connection.
 pub(crate) struct Session {
     pub(crate) server: Arc<Server>,
+    pub(crate) advertised: Arc<Advertisement>,
     pub(crate) info: ConnectionInfo,
     pub(crate) access: Access,
     pub(crate) streams: Streams,
@@ -41,9 +43,17 @@ pub(crate) fn broker_id(node: NodeId) -> i32 {
 }
 
 impl Session {
-    pub(crate) fn new(server: Arc<Server>, context: &mut Context) -> Self {
+    pub(crate) fn new(server: Arc<Server>, advertised: Arc<Advertisement>, context: &mut Context) -> Self {
         let (info, access) = (context.info().clone(), context.access().clone());
-        Self { server, info, access, streams: context.streams(), enlisted: Mutex::default(), owner: context.owner() }
+        Self {
+            server,
+            advertised,
+            info,
+            access,
+            streams: context.streams(),
+            enlisted: Mutex::default(),
+            owner: context.owner(),
+        }
     }
 
     pub(crate) fn broker(&self) -> &dyn Broker {
@@ -52,7 +62,7 @@ impl Session {
 
     /// The live nodes that have the kind of listener that this client uses, ordered by node.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.broker().endpoints(if self.info.tls.is_some() { TLS_LISTENER } else { LISTENER })
+        self.advertised.endpoints_for(&self.info, self.broker())
     }
 
     /// Reads the catalog. Permission checks need [`Self::operate`].

@@ -1,6 +1,7 @@
 //! Tests connections against the in-memory broker.
 
 use bytes::BytesMut;
+use warren_client_layer::Advertisement;
 use warren_config::Config;
 use warren_fake_broker::{Node, Pipe};
 use warren_kafka::batch::Builder;
@@ -9,10 +10,13 @@ use warren_kafka::frame::{self, Header};
 use warren_kafka::messages::{fetch, produce, sasl_authenticate, sasl_handshake};
 use warren_kafka::{Api, ErrorCode};
 
-use crate::Server;
+use crate::{LISTENER, Server};
 
 fn node() -> Node {
-    Node::with_queues(|_, clients| Server::new(clients.clone(), &Config::default(), Box::new(|| true)))
+    let advertised = Advertisement { listener: LISTENER, ..Advertisement::default() };
+    Node::with_queues(|_, clients| {
+        Server::new(clients.clone(), &Config::default(), Box::new(|| true)).handler(advertised)
+    })
 }
 
 struct Client {

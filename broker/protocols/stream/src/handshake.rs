@@ -109,12 +109,9 @@ async fn negotiate(
                     connection.close(Vec::new(), Vec::new());
                     return Err(End::Fault(Code::PreconditionFailed, reason.to_owned()));
                 }
-                let port = settings.port.to_string();
-                wire.out.properties(
-                    key,
-                    correlation,
-                    &[("advertised_host", &settings.host), ("advertised_port", &port)],
-                );
+                let host = settings.advertised.host_for(connection.context.info());
+                let port = settings.advertised.port.to_string();
+                wire.out.properties(key, correlation, &[("advertised_host", &host), ("advertised_port", &port)]);
                 wire.frames.set_frame_max(tuning.frame_max);
                 info!(user = connection.context.info().user, vhost, "open");
                 return Ok(Opened { connection, wants_committed });

@@ -16,11 +16,11 @@ mod wire;
 
 use std::sync::Arc;
 
-use warren_client_layer::Registry;
 use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
 use warren_client_layer::report::Protocol;
+use warren_client_layer::{Advertisement, Registry};
 use warren_config::Secret;
 
 const PROTOCOL: Protocol = Protocol { name: "stream", event_name: "stream", metrics_label: "stream" };
@@ -45,12 +45,8 @@ pub struct Settings {
     pub mechanisms: Vec<&'static str>,
     /// The user and password that ANONYMOUS stands for.
     pub anonymous: (String, Secret),
-    /// [`LISTENER`] or [`TLS_LISTENER`].
-    pub listener: &'static str,
-    /// The advertised host.
-    pub host: String,
-    /// The advertised port.
-    pub port: u16,
+    /// The address that clients are directed to.
+    pub advertised: Advertisement,
 }
 
 /// The handler of one listener.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use tokio::time::Instant;
+use warren_client_layer::Advertisement;
 use warren_fake_broker::{Node, Pipe};
 use warren_stream::{Code, FrameReader, Key};
 
@@ -15,7 +16,7 @@ const CORRELATION: &[u8] = &[0, 0, 0, 1];
 const MESSAGE: &[u8] = b"\0\x53\x75\xa0\x05hello";
 
 fn node() -> Node {
-    let (product, version, host, anonymous) = Default::default();
+    let (product, version, anonymous) = Default::default();
     let mechanisms = vec!["PLAIN"];
     let settings = Settings {
         product,
@@ -24,9 +25,7 @@ fn node() -> Node {
         heartbeat: 60,
         mechanisms,
         anonymous,
-        listener: LISTENER,
-        host,
-        port: 1,
+        advertised: Advertisement { listener: LISTENER, port: 1, ..Advertisement::default() },
     };
     Node::with_queues(|_, clients| StreamServer::handler(clients.registry(), settings))
 }

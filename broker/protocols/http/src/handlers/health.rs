@@ -19,6 +19,8 @@ use crate::error::{ApiError, ApiResult};
 use crate::handlers::nodes::find_row;
 use crate::state::Api;
 
+const WOULD_LOSE_MAJORITY: &str = "stopping this node would leave the cluster without a majority";
+
 /// Whether the node serves clients.
 pub(crate) async fn serving(api: Api) -> ApiResult<Json<HealthView>> {
     check_serving(&api).map(|()| Json(view(&api)))
@@ -50,8 +52,24 @@ pub(crate) async fn live() -> Json<Value> {
 pub(crate) async fn ready(api: Api) -> Response {
     match check_serving(&api) {
         Err(error) if api.cluster.is_stopping() || !api.control.awaits_peers() => failed(error.reason(), json!({})),
-        _ => ok().into_response(),
+        Err(error) => Json(json!({ "status": "ok", "waiting": error.reason() })).into_response(),
+        Ok(()) => ok().into_response(),
     }
+}
+
+/// Fails while the majority depends on this node because other nodes are down, so that waiting for them helps.
+pub(crate) async fn stoppable(api: Api) -> Response {
+    let (voters, others) = count_voters(&api, &api.cluster.nodes());
+    match voters > 2 && others == voters / 2 && api.cluster.health().is_ok() {
+        true => failed(WOULD_LOSE_MAJORITY, json!({})),
+        false => ok().into_response(),
+    }
+}
+
+/// The number of the catalog's voters, and of those besides this node that are alive.
+fn count_voters(api: &Api, nodes: &[NodeRow]) -> (usize, usize) {
+    let voters = nodes.iter().filter(|node| ["leader", "follower"].contains(&node.raft.as_str()));
+    (voters.clone().count(), voters.filter(|node| node.alive && node.name != api.cluster.name()).count())
 }
 
 pub(crate) fn ok() -> Json<Value> {
@@ -224,9 +242,7 @@ pub(crate) async fn critical(user: User, api: Api) -> Response {
     if nodes.len() == 1 {
         return Json(json!({ "status": "ok", "reason": "single node cluster" })).into_response();
     }
-    let votes = |node: &&NodeRow| ["leader", "follower"].contains(&node.raft.as_str());
-    let voters = nodes.iter().filter(votes).count();
-    let others = nodes.iter().filter(votes).filter(|node| node.alive && node.name != api.cluster.name()).count();
+    let (voters, others) = count_voters(&api, &nodes);
     let live: BTreeSet<NodeId> = api.cluster.live().into_iter().map(|process| process.node).collect();
     let catalog = api.cluster.catalog();
     let Some(here) = catalog.node_named(api.cluster.name()).map(warren_catalog::Node::id) else {
@@ -246,7 +262,7 @@ pub(crate) async fn critical(user: User, api: Api) -> Response {
         })
         .collect();
     if others <= voters / 2 {
-        return failed("stopping this node would leave the cluster without a majority", json!({ "queues": queues }));
+        return failed(WOULD_LOSE_MAJORITY, json!({ "queues": queues }));
     }
     if stops.is_empty() {
         return ok().into_response();

@@ -78,7 +78,8 @@ fn index(headers: &HeaderMap, others: &str) -> Response {
 fn others(api: &Api, headers: &HeaderMap) -> String {
     let catalog = api.cluster.catalog();
     let here = catalog.node_named(api.cluster.name()).map(|node| node.addresses.http.clone()).unwrap_or_default();
-    let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+    let host =
+        |address: &str| address.rsplit_once(':').filter(|_| !address.ends_with(']')).map(|(host, _)| host.to_owned());
     let called = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let called = called.map(|called| host(called).unwrap_or_else(|| called.to_owned()));
     let scheme = if is_secure(headers) { "https" } else { "http" };

@@ -96,6 +96,7 @@ impl Listener for Bounded {
             };
             tokio::select! {
                 ((stream, from), place) = accepted => {
+                    let from = warren_sockets::canonical(from);
                     // If this fails, responses are slower, but not wrong.
                     let _ = stream.set_nodelay(true);
                     let Some(encryption) = self.encryption.clone() else {

@@ -13,10 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
-use warren_client_layer::Settings;
 use warren_client_layer::connection::{Connection, Event};
 use warren_client_layer::driver::{Driver, Input, Priority, StateMachine};
 use warren_client_layer::handshake::Handshake;
+use warren_client_layer::{Advertisement, Settings};
 use warren_kafka::frame;
 
 use crate::Server;
@@ -32,13 +32,18 @@ use wire::Wire;
 const MAX_IN_FLIGHT: usize = 1024;
 
 /// Logs a client in. Returns `None` after it was rejected or has disconnected.
-pub(crate) async fn open(server: Arc<Server>, mut driver: Driver, handshake: Handshake) -> Option<(Driver, Box<Open>)> {
+pub(crate) async fn open(
+    server: Arc<Server>,
+    advertised: Arc<Advertisement>,
+    mut driver: Driver,
+    handshake: Handshake,
+) -> Option<(Driver, Box<Open>)> {
     let mut wire = Wire::default();
     let login = handshake.with_timeout(Login::new(&server, &handshake, &mut driver, &mut wire).run()).await?;
     match login {
         Ok(mut connection) => {
             connection.expect_retries();
-            let session = Arc::new(Session::new(server, &mut connection.context));
+            let session = Arc::new(Session::new(server, advertised, &mut connection.context));
             let (requests, reauthentication) = Default::default();
             Some((driver, Box::new(Open { connection, session, wire, requests, reauthentication })))
         }
@@ -180,7 +185,8 @@ impl StateMachine for Open {
             Input::Event(Event::TokenRenewed(result)) => {
                 self.reauthentication.on_verified(result, &self.connection, &mut self.wire)?;
                 // A session has a copy of the token's permissions.
-                self.session = Arc::new(Session::new(Arc::clone(&self.session.server), &mut self.connection.context));
+                let (server, advertised) = (Arc::clone(&self.session.server), Arc::clone(&self.session.advertised));
+                self.session = Arc::new(Session::new(server, advertised, &mut self.connection.context));
             }
             // The connection has no channels or heartbeats.
             _ => {}

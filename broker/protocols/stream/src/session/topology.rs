@@ -99,11 +99,13 @@ impl Session {
 
     /// Names each stream's leader and its other in-sync replicas. If the leader has no listener, this node stands in.
     pub(super) fn metadata(&mut self, reply: Reply, names: &[String]) {
-        let (broker, settings) = (self.connection.context.broker(), &self.server.settings);
-        let (here, endpoints) = (broker.process().node, broker.endpoints(settings.listener));
+        let (broker, advertised) = (self.connection.context.broker(), &self.server.settings.advertised);
+        let client = self.connection.context.info();
+        let (here, endpoints) = (broker.process().node, advertised.endpoints_for(client, broker));
+        let host = advertised.host_for(client);
         let others = endpoints.iter().filter(|endpoint| endpoint.node != here);
         let others = others.map(|endpoint| (endpoint.node, Broker { host: &endpoint.host, port: endpoint.port }));
-        let own = Broker { host: &settings.host, port: settings.port };
+        let own = Broker { host: &host, port: advertised.port };
         let (nodes, brokers): (Vec<NodeId>, Vec<_>) = [(here, own)].into_iter().chain(others).unzip();
         let references: BTreeMap<NodeId, u16> = nodes.into_iter().zip(0..).collect();
         let describe = |name| {
