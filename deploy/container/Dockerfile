@@ -67,7 +67,7 @@ ENV PATH=/opt/rabbitmq/sbin:$PATH \
     HOME=/var/lib/rabbitmq \
     LANG=C.UTF-8
 VOLUME /var/lib/rabbitmq
-EXPOSE 1883 5671 5672 7100 7200 7200/udp 8883 15671 15672 15674 15675 15692 61613
+EXPOSE 1883 5551 5552 5671 5672 7100 7200 7200/udp 8883 9092 9093 15671 15672 15673 15674 15675 15676 15677 15678 15691 15692 61613 61614
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["rabbitmq-server"]
 
@@ -76,11 +76,13 @@ FROM base AS warren
 COPY --from=program /usr /usr
 # The UID is fixed because Kubernetes manifests and volume ownership refer to it.
 RUN useradd --uid 5672 --user-group --create-home --home-dir /var/lib/warren --shell /usr/sbin/nologin warren
+# [::] accepts IPv4 too, and also works on a machine without IPv6.
 ENV WARREN_NODE__DATA=/var/lib/warren/data \
-    WARREN_AMQP__LISTEN=0.0.0.0:5672 \
-    WARREN_HTTP__LISTEN=0.0.0.0:15672
+    WARREN_AMQP__LISTEN=[::]:5672 \
+    WARREN_HTTP__LISTEN=[::]:15672
 VOLUME /var/lib/warren
-EXPOSE 1883 5672 7100 7200 7200/udp 15672 15674 15675 15692 61613
+# The protocols other than AMQP are off until their addresses are set: see docs/install.md.
+EXPOSE 1883 5551 5552 5553 5554 5671 5672 7100 7200 7200/udp 8883 9092 9093 9094 9095 15672 15673 15674 15675 15676 15677 15678 15692 61613 61614
 USER 5672:5672
 # A node that is waiting for its peers counts as healthy, because a restart would not help.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5m CMD ["/bin/bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [[ $status == 200 ]]"]

@@ -5,11 +5,11 @@
 #   kubectl apply --filename deploy/kubernetes/warren.yaml
 #
 # `image` below has to name where your cluster finds the image (deploy/container).
-# Clients connect to the service `warren`. docs/install.md covers scaling,
-# volume expansion and upgrades.
+# Clients connect to the service `warren`. kustomization.yaml adds TLS and clients outside
+# Kubernetes. docs/install.md covers scaling, volume expansion and upgrades.
 
-# The nodes discover each other through this Service. It must list pods that are not ready:
-# a node without a majority counts the addresses to learn whether pods remain to be created.
+# The nodes discover each other through this Service. It must list pods that are not ready,
+# because a node becomes ready only after it has found a majority.
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,6 +33,13 @@ spec:
   selector: {app.kubernetes.io/name: warren}
   ports:
     - {name: amqp, port: 5672, appProtocol: amqp}
+    - {name: kafka, port: 9092}
+    - {name: stream, port: 5552}
+    - {name: mqtt, port: 1883}
+    - {name: stomp, port: 61613}
+    - {name: web-mqtt, port: 15675}
+    - {name: web-stomp, port: 15674}
+    - {name: web-amqp, port: 15678}
     - {name: http, port: 15672, appProtocol: http}
     - {name: metrics, port: 15692, appProtocol: http}
 ---
@@ -56,6 +63,8 @@ spec:
   replicas: 3
   selector:
     matchLabels: {app.kubernetes.io/name: warren}
+  # With OrderedReady, no pod would be recreated while an earlier one is down.
+  podManagementPolicy: Parallel
   # Mirrors catch up before the next pod is stopped.
   minReadySeconds: 10
   template:
@@ -65,7 +74,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       # A node that stops hands its queues over first, and waits for mirrors for WARREN_NODE__STOP_WAIT.
-      terminationGracePeriodSeconds: 360
+      terminationGracePeriodSeconds: 600
       affinity:
         podAntiAffinity:
           # Two nodes on one machine would go together, and with them the majority.
@@ -94,15 +103,28 @@ spec:
             # Pods have this label from Kubernetes 1.35 on; before, it is empty.
             - name: WARREN_NODE__ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # The node adds the brackets of an IPv6 address.
             - name: ADDRESS
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - {name: WARREN_HTTP__ADVERTISE, value: "$(ADDRESS):15672"}
-            - {name: WARREN_PEER__LISTEN, value: "0.0.0.0:7100"}
+            - {name: WARREN_PEER__LISTEN, value: "[::]:7100"}
             - {name: WARREN_PEER__ADVERTISE, value: "$(ADDRESS):7100"}
-            - {name: WARREN_MEMBERSHIP__LISTEN, value: "0.0.0.0:7200"}
+            - {name: WARREN_MEMBERSHIP__LISTEN, value: "[::]:7200"}
             - {name: WARREN_MEMBERSHIP__ADVERTISE, value: "$(ADDRESS):7200"}
+            - {name: WARREN_KAFKA__LISTEN, value: "[::]:9092"}
+            - {name: WARREN_STREAM__LISTEN, value: "[::]:5552"}
+            - {name: WARREN_MQTT__LISTEN, value: "[::]:1883"}
+            - {name: WARREN_STOMP__LISTEN, value: "[::]:61613"}
+            - {name: WARREN_WEB_MQTT__LISTEN, value: "[::]:15675"}
+            - {name: WARREN_WEB_STOMP__LISTEN, value: "[::]:15674"}
+            - {name: WARREN_WEB_AMQP__LISTEN, value: "[::]:15678"}
+            # Kafka and stream clients connect to each pod.
+            - {name: WARREN_KAFKA__ADVERTISED_HOST, value: "$(WARREN_NODE__NAME).warren-nodes.$(NAMESPACE).svc"}
+            - {name: WARREN_STREAM__ADVERTISED_HOST, value: "$(WARREN_NODE__NAME).warren-nodes.$(NAMESPACE).svc"}
             - {name: WARREN_CLUSTER__SEEDS, value: '["warren-nodes:7200"]'}
-            # How many nodes the cluster begins with; later ones join it.
+            # The number of nodes that form the cluster. It must be a majority of the first `replicas`.
             - {name: WARREN_CLUSTER__EXPECTED_SIZE, value: "3"}
             - {name: WARREN_CLUSTER__SECRET_FILE, value: /etc/warren/secret}
             - {name: WARREN_NODE__STOP_WAIT, value: "5m"}
@@ -112,6 +134,13 @@ spec:
               valueFrom: {secretKeyRef: {name: warren, key: password}}
           ports:
             - {name: amqp, containerPort: 5672}
+            - {name: kafka, containerPort: 9092}
+            - {name: stream, containerPort: 5552}
+            - {name: mqtt, containerPort: 1883}
+            - {name: stomp, containerPort: 61613}
+            - {name: web-mqtt, containerPort: 15675}
+            - {name: web-stomp, containerPort: 15674}
+            - {name: web-amqp, containerPort: 15678}
             - {name: http, containerPort: 15672}
             - {name: metrics, containerPort: 15692}
             - {name: peer, containerPort: 7100}
@@ -122,15 +151,25 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Fails on a node without a majority, unless that would keep the StatefulSet from
-          # creating the missing pods. Do not use /health here: a cold start would never finish.
           readinessProbe:
-            httpGet: {path: /health/ready, port: http}
+            httpGet: {path: /health, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
-            # Until the service sends no new clients here.
-            preStop: {exec: {command: [sleep, "5"]}}
+            # A rollout does not wait for other pods that are down, so this hook does, for up to four
+            # minutes. The Service then needs time to stop sending new clients here.
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - |
+                    is_needed() {
+                      exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/stoppable HTTP/1.0\r\n\r\n' >&3 &&
+                        read -r -t 5 _ status _ <&3 && [[ $status == 503 ]] && grep -q majority <&3
+                    }
+                    while ((SECONDS < 240)) && is_needed; do sleep 1; done
+                    sleep 5
           resources:
             requests: {cpu: "1", memory: 2Gi}
             # Publishers are held back at 40 % of it.

@@ -7,10 +7,12 @@ import subprocess
 import pika
 
 
-def create(directory: pathlib.Path) -> pika.SSLOptions:
-    """Writes NAME.pem and NAME-key.pem for `ca`, `server` and `client`, and returns the client's options."""
+def create(directory: pathlib.Path, *names: str) -> pika.SSLOptions:
+    """Writes NAME.pem and NAME-key.pem for `ca`, `server` and `client`, and returns the client's options. `names` are further
+    host names of the server."""
     directory.mkdir()
-    signed = ["-CA", "ca.pem", "-CAkey", "ca-key.pem", "-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=DNS:broker"]
+    signed = ["-CA", "ca.pem", "-CAkey", "ca-key.pem", "-addext", "basicConstraints=CA:FALSE", "-addext",
+              ",DNS:".join(["subjectAltName=DNS:broker", *names])]
     for name in ("ca", "server", "client"):
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc", "-subj", f"/CN={name}",
                         "-keyout", f"{name}-key.pem", "-out", f"{name}.pem", *signed * (name != "ca")],

@@ -13,6 +13,10 @@ policy: |
 env:
   - {name: WARREN_AMQP__HEARTBEAT, value: 20s}
 tls: {secretName: certificate}
+kafka: {enabled: true}
+stream: {enabled: true}
+external: {enabled: true, domain: example.com, annotations: {team: shop}}
+webAmqp: {enabled: true}
 mqtt: {enabled: true}
 webMqtt: {enabled: true}
 stomp: {enabled: true}

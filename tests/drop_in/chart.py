@@ -1,11 +1,16 @@
-"""Runs the Helm chart. It needs Helm, so `manifests.sh` renders the chart and selects this module."""
+"""Runs the Helm chart and the kustomization. They need their tools, so `manifests.sh` renders them and selects this module."""
 
+import concurrent.futures
 import os
 import pathlib
+import time
+import unittest.mock
 
 import yaml
 from tests.drop_in import certificates
-from tests.drop_in.support import Case, api, connect
+from tests.drop_in.engine.containers import TIMEOUT, eventually
+from tests.drop_in.engine.kubernetes import NAMESPACE
+from tests.drop_in.support import PORTS, TLS_PORTS, Case, api, connect, publish, receive
 
 RENDERED = pathlib.Path(os.environ["RENDERED"])
 
@@ -15,6 +20,73 @@ def secret(name: str, data: dict[str, str]) -> str:
 
 
 class Chart(Case):
+    def check_inside_and_outside(self, file: str, name: str, secrets: tuple[str, str], outside_brokers: list[str]) -> None:
+        """Runs clients with TLS in both networks at the same time. `secrets` names the credentials and the certificate."""
+        directory, login, domain = self.network.directory / "tls", ("shop", "existing"), f"{name}-nodes.{NAMESPACE}.svc"
+        certificates.create(directory, f"*.{domain}", "*.example.com", "localhost")
+        manifest = (RENDERED / file).read_text()
+        manifest += secret(secrets[0], {"user": login[0], "password": login[1], "secret": os.urandom(22).hex()})
+        manifest += secret(secrets[1], {"tls.crt": (directory / "server.pem").read_text(), "tls.key": (directory / "server-key.pem").read_text()})
+        cluster = self.apply(manifest).up()
+        self.wait_for_cluster(cluster.pods.values(), login)
+        host, _, port = outside_brokers[0].rpartition(":")
+        ports = {"kafka": int(port), "stream": 5553 if port == "9095" else int(port) + 1}
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            outside = pool.submit(self.run_clients, host, ports, login, self.outside(cluster), directory / "ca.pem")
+            inside = self.run_clients(f"{name}-1.{domain}", TLS_PORTS, login, authority=directory / "ca.pem")
+        self.assertEqual((inside, outside.result()), ([f"{name}-{n}.{domain}:9093" for n in range(3)], outside_brokers))
+        self.assertEqual(self.run_clients(cluster.pods[2].address, PORTS, login), [f"{name}-{n}.{domain}:9092" for n in range(3)])
+
+    def test_load_balancers_on_an_ipv6_only_network(self):
+        self.network.families = (6,)
+        brokers = [f"shop-warren-{ordinal}.example.com:9095" for ordinal in range(3)]
+        self.check_inside_and_outside("load-balancers.yaml", "shop-warren", ("credentials", "certificate"), brokers)
+
+    def test_node_ports_on_a_dual_stack_network(self):
+        self.network.families = (4, 6)
+        brokers = ["localhost:30100", "localhost:30102", "localhost:30104"]
+        self.check_inside_and_outside("node-ports.yaml", "shop-warren", ("credentials", "certificate"), brokers)
+
+    def test_the_kustomization(self):
+        brokers = [f"warren-{ordinal}.example.com:9095" for ordinal in range(3)]
+        self.check_inside_and_outside("kustomized.yaml", "warren", ("warren", "warren-tls"), brokers)
+
+    def test_pods_that_start_together_find_each_other_when_their_names_appear(self):
+        cluster = self.apply((RENDERED / "default.yaml").read_text())
+        # The Service lists no pod yet.
+        with unittest.mock.patch.object(self.network, "publish_names"):
+            for ordinal in range(3):
+                cluster.create(ordinal)
+            for pod in cluster.pods.values():
+                pod.wait_for_log("found 1 of 3 nodes")
+                self.assertFalse(cluster.passes(pod, cluster.container["readinessProbe"]))
+        self.network.publish_names()
+        since = time.monotonic()
+        cluster.up()
+        # Gossip itself resolves names once a minute.
+        self.assertLess(time.monotonic() - since, 40)
+
+    def test_pods_recover_while_the_first_is_down_and_a_rollout_waits_for_it(self):
+        cluster = self.apply((RENDERED / "default.yaml").read_text()).up()
+        login = ("admin", cluster.data("Secret", "warren")["password"])
+        self.wait_for_cluster(cluster.pods.values(), login)
+        publish(cluster.pods[0], "orders", b"kept", login=login)
+        cluster.lose_power()
+        for ordinal in (1, 2):
+            cluster.create(ordinal)
+        for pod in cluster.pods.values():
+            cluster.wait_until_ready(pod)
+        eventually("the first pod is down", lambda: sum(node["running"] for node in api(cluster.pods[2], "nodes", login)) == 2)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            deletion = pool.submit(cluster.delete, 2)
+            # Without the wait, the hook would end after 5 seconds.
+            self.assertRaises(TimeoutError, deletion.result, 10)
+            cluster.create(0)
+            deletion.result(TIMEOUT)
+        for ordinal in (1, 0):
+            cluster.up().delete(ordinal)
+        self.assertEqual(receive(cluster.up().pods[0], "orders", login=login), b"kept")
+
     def test_the_defaults_form_a_cluster_that_can_grow(self):
         cluster = self.apply((RENDERED / "default.yaml").read_text()).up()
         login = ("admin", cluster.data("Secret", "warren")["password"])

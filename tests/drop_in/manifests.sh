@@ -2,13 +2,12 @@
 # Checks the Helm chart, the Kubernetes manifests and the Compose files with their own tools, and runs the rendered chart.
 set -euo pipefail
 
-tools=${XDG_CACHE_HOME:-$HOME/.cache}/warren/manifest-tools
-if [[ ! -x $tools/python/bin/kubernetes-validate ]]; then
-    micromamba create --quiet --yes --prefix "$tools" --channel conda-forge kubernetes-helm docker-compose
-    python3 -m venv "$tools/python"
-    "$tools/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate==1.37.0
+PATH=$(tests/drop_in/tools.sh manifests kubernetes-helm docker-compose kubernetes-client):$PATH
+validator=${XDG_CACHE_HOME:-$HOME/.cache}/warren/kubernetes-validate
+if [[ ! -x $validator/bin/kubernetes-validate ]]; then
+    python3 -m venv "$validator"
+    "$validator/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate==1.37.0
 fi
-PATH=$tools/bin:$PATH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -21,10 +20,13 @@ values=tests/drop_in/chart-values.yaml
 helm lint --strict "$chart" --values "$values"
 helm template warren "$chart" --set image.repository=warren >"$work/default.yaml"
 helm template shop "$chart" --values "$values" >"$work/custom.yaml"
+helm template shop "$chart" --values "$values" --set replicas=3 >"$work/load-balancers.yaml"
+helm template shop "$chart" --values "$values" --set replicas=3,external.type=NodePort,external.host=localhost >"$work/node-ports.yaml"
+kubectl kustomize deploy/kubernetes >"$work/kustomized.yaml"
 if helm template shop "$chart" --values "$values" --set replica=5 &>/dev/null; then
     echo "the chart accepts an unknown value" >&2
     exit 1
 fi
-"$tools/python/bin/kubernetes-validate" --strict "$work"/*.yaml deploy/kubernetes/warren.yaml tests/drop_in/setups/statefulset.yaml
+"$validator/bin/kubernetes-validate" --strict "$work"/*.yaml deploy/kubernetes/warren.yaml tests/drop_in/setups/statefulset.yaml
 
-RENDERED=$work tests/drop_in/in_namespaces.sh tests.drop_in.chart
+RENDERED=$work tests/drop_in/in_namespaces.sh ${FILTER:+-k "$FILTER"} tests.drop_in.chart

@@ -7,6 +7,8 @@ import json
 import os
 import pathlib
 import socket
+import subprocess
+import sys
 import tempfile
 import unittest
 import urllib.error
@@ -19,6 +21,7 @@ from tests.drop_in.engine.compose import Project
 from tests.drop_in.engine.containers import TIMEOUT, Container, Network, Spec, eventually
 from tests.drop_in.engine.images import Builder, Image
 from tests.drop_in.engine.kubernetes import StatefulSet
+from tests.drop_in.engine.outside import Outside
 
 HERE = pathlib.Path(__file__).resolve().parent
 REPOSITORY = HERE.parents[1]
@@ -28,6 +31,8 @@ RABBITMQ = "rabbitmq:management"
 IS_WARREN = (WORK / "program").exists()
 WITHOUT_SYSTEMD = "apt-get purge --yes --auto-remove systemd systemd-sysv && sed -i /^systemd/d /etc/passwd /etc/shadow /etc/group /etc/gshadow"
 GUEST = ("guest", "guest")
+PORTS = {"kafka": 9092, "stream": 5552, "mqtt": 1883, "stomp": 61613, "web-mqtt": 15675, "web-stomp": 15674, "web-amqp": 15678}
+TLS_PORTS = {"kafka": 9093, "stream": 5551, "mqtt": 8883, "stomp": 61614, "web-mqtt": 15676, "web-stomp": 15673, "web-amqp": 15677}
 STARTED = "Server startup complete"
 warren_only = unittest.skipUnless(IS_WARREN, "RabbitMQ 3.10 from Debian cannot run this")
 
@@ -74,6 +79,24 @@ class Case(unittest.TestCase):
         """`docker run --detach`."""
         return Container(self.network.add_host(), Spec(builder().images[image], **options))
 
+    def outside(self, deployment: Project | StatefulSet) -> Outside:
+        """A machine that reaches only the published ports."""
+        outside = Outside(self.network)
+        self.addCleanup(outside.close)
+        deployment.expose(outside)
+        return outside
+
+    def run_clients(self, host: str, ports: dict[str, int], login: tuple[str, str] = GUEST, outside: Outside | None = None,
+                    authority: pathlib.Path | None = None) -> list[str]:
+        """Runs `clients.py` on another host of the network, or outside. Returns the Kafka brokers that it was directed to."""
+        machine, hosts = (outside.host, outside.hosts) if outside else (self.network.add_host(), self.network.directory / "hosts")
+        with_hosts = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+        options = json.dumps({"host": host, "ports": ports, "login": login, "authority": authority and str(authority)})
+        done = subprocess.run([*machine.enter, *with_hosts, sys.executable, "-Bm", "tests.drop_in.clients", options],
+                              capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return json.loads(done.stdout)
+
     def wait_for_cluster(self, nodes: Collection[Container], login: tuple[str, str] = GUEST) -> None:
         """Waits until each node reports that all of them are running. A node that waits for its peers is already healthy."""
 
@@ -105,7 +128,7 @@ def connect(container: Container, login: tuple[str, str] = GUEST, **options) -> 
 
 def is_open(container: Container, port: int) -> bool:
     container.check_running()
-    with socket.socket() as probe:
+    with socket.socket(socket.AF_INET6 if ":" in container.address else socket.AF_INET) as probe:
         return probe.connect_ex((container.address, port)) == 0
 
 
@@ -134,7 +157,8 @@ def get(container: Container, port: int, path: str, login: tuple[str, str] = GUE
     eventually(f"port {port} is open", lambda: is_open(container, port))
     # Warren answers urllib's default user agent in the format of its first release.
     headers = {"User-Agent": "drop-in", "Authorization": f"Basic {base64.b64encode(':'.join(login).encode()).decode()}"}
-    request = urllib.request.Request(f"http://{container.address}:{port}{path}", headers=headers)
+    host = f"[{container.address}]" if ":" in container.address else container.address
+    request = urllib.request.Request(f"http://{host}:{port}{path}", headers=headers)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=TIMEOUT) as response:
         return response.read().decode()
 

@@ -140,6 +140,26 @@ class Compose(Case):
         self.wait_for_cluster(project.up().containers.values())
         self.assertEqual(receive(project["rabbit-2"], "orders"), b"kept")
 
+    # RabbitMQ would need `-proto_dist inet6_tcp`.
+    @warren_only
+    def test_a_cluster_on_an_ipv6_only_network(self):
+        self.network.families = (6,)
+        nodes = list(self.compose("cluster").up().containers.values())
+        self.wait_for_cluster(nodes)
+        self.pass_message(nodes[0], nodes[2])
+
+    @warren_only
+    def test_a_node_that_cannot_send_to_its_peers_is_unhealthy_and_reports_why(self):
+        project = self.compose("cluster")
+        self.network.families = (6,)
+        self.network.add_host("rabbit-2")
+        self.network.families = (4,)
+        node = project.start("rabbit-1")
+        node.wait_for_log("this machine has no IPv6 route to the seed [fd00:2::")
+        check = node.try_exec(*node.health_check)
+        self.assertNotEqual(check.returncode, 0)
+        self.assertIn("no IPv6 route", check.stdout)
+
     @warren_only
     def test_a_volume_with_rabbitmqs_data_is_refused(self):
         volume = self.network.directory / "used"

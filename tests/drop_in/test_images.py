@@ -2,7 +2,8 @@
 
 import pika
 from tests.drop_in.engine.containers import eventually
-from tests.drop_in.support import RABBITMQ, REPOSITORY, Case, connect, publish, receive, warren_only
+from tests.drop_in.engine.kubernetes import NAMESPACE
+from tests.drop_in.support import PORTS, RABBITMQ, REPOSITORY, Case, connect, publish, receive, warren_only
 
 SECRET = """
 ---
@@ -37,8 +38,20 @@ class Images(Case):
         nodes = [project[f"node-{number}"] for number in (1, 2, 3)]
         self.wait_for_cluster(nodes)
         self.pass_message(nodes[0], nodes[2])
+        self.assertEqual(self.run_clients("node-2", PORTS), ["node-1:9092", "node-2:9092", "node-3:9092"])
+        published = self.run_clients("127.0.0.1", PORTS | {"web-stomp": 15681}, outside=self.outside(project))
+        self.assertEqual(published, ["127.0.0.1:9092", "127.0.0.1:9093", "127.0.0.1:9094"])
 
-    def test_the_manifest_forms_a_cluster_that_survives_the_replacement_of_a_pod(self):
+    def test_a_single_container_directs_clients_to_the_address_that_they_used(self):
+        self.network.families = (4, 6)
+        environment = {"WARREN_KAFKA__LISTEN": "[::]:9092", "WARREN_STREAM__LISTEN": "[::]:5552", "WARREN_USERS__LOOPBACK_ONLY": "[]"}
+        node = self.start("warren", environment=environment)
+        self.wait_for_cluster([node])
+        for address in node.host.addresses:
+            self.assertEqual(self.run_clients(address, {"kafka": 9092, "stream": 5552}), [f"{address}:9092"])
+
+    def test_the_manifest_forms_an_ipv6_cluster_that_survives_the_replacement_of_a_pod(self):
+        self.network.families = (6,)
         cluster = self.apply((REPOSITORY / "deploy/kubernetes/warren.yaml").read_text() + SECRET).up()
         login = ("admin", "from-the-secret")
         self.wait_for_cluster(cluster.pods.values(), login)
@@ -46,3 +59,5 @@ class Images(Case):
         cluster.delete(0)
         self.wait_for_cluster(cluster.up().pods.values(), login)
         self.assertEqual(receive(cluster.pods[0], "orders", login=login), b"kept")
+        brokers = self.run_clients(cluster.pods[1].address, PORTS, login)
+        self.assertEqual(brokers, [f"warren-{ordinal}.warren-nodes.{NAMESPACE}.svc:9092" for ordinal in range(3)])

@@ -226,6 +226,8 @@ ON_REQUEST = [
           ['tests/migration/from_rabbitmq.sh "$@"']),
     Suite("manifests", "Check the Helm chart, manifests and Compose files with their own tools, and run the chart (needs micromamba)",
           "python packages", ["tests/drop_in/manifests.sh"]),
+    Suite("kubernetes-api", "Install and upgrade the chart and the manifest on a real kube-apiserver (needs micromamba)", "python",
+          [f'tests/drop_in/control_plane.sh "$@" {UNITTEST_FILTER}'], after=()),
     Suite("ctl-tools", "Ansible's RabbitMQ modules and Nagios's RabbitMQ checks (installs both)", "python ctl-tools", [Unittest("ctl.tools")]),
     Suite("kafka-differential", 'Random programs on Warren and on Kafka 4.1 (OPTIONS="--seeds 100-199")', "python kafka",
           [python("kafka/differential/run.py")]),

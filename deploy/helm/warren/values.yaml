@@ -29,6 +29,27 @@ tls:
   # A Secret of type kubernetes.io/tls. It enables AMQP over TLS on port 5671, beside the plain port.
   secretName: ""
 
+kafka:
+  # Kafka's protocol on port 9092, and with `tls.secretName` also over TLS on port 9093.
+  enabled: false
+stream:
+  # The stream protocol on port 5552, and with `tls.secretName` also over TLS on port 5551.
+  enabled: false
+
+# A Service per pod for Kafka and stream clients outside Kubernetes. With `tls.secretName`, it accepts only TLS.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # LoadBalancer: clients are directed to POD.DOMAIN, which must resolve to that pod's load balancer. The ports are 9094 for
+  # Kafka and 5554 for streams, or 9095 and 5553 with TLS.
+  domain: ""
+  # NodePort: the name that clients are directed to. If empty, the IP address of the pod's machine.
+  host: ""
+  # NodePort: pod N uses this port + 2N for Kafka, and the next one for streams.
+  firstNodePort: 30100
+  annotations: {}
+
 mqtt:
   # MQTT on port 1883, and with `tls.secretName` also over TLS on port 8883.
   enabled: false

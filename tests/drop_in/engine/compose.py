@@ -8,11 +8,12 @@ import yaml
 from .containers import DOCKER_CAPABILITIES, Container, Mount, Network, Spec
 from .filesystem import Path
 from .images import Builder
+from .outside import Outside
 
 SUPPORTED = {"image", "build", "hostname", "environment", "volumes", "user", "entrypoint", "command", "healthcheck", "depends_on",
-             "read_only", "cap_drop", "security_opt"}
-# Tests connect to a container's own address, and stop containers themselves.
-IGNORED = {"ports", "restart", "stop_grace_period", "ulimits", "pull_policy"}
+             "read_only", "cap_drop", "security_opt", "ports"}
+# Tests stop containers themselves.
+IGNORED = {"restart", "stop_grace_period", "ulimits", "pull_policy"}
 
 
 def words(command: str | list[str] | None) -> list[str] | None:
@@ -61,6 +62,12 @@ class Project:
             if container.health_check and not self.is_job(container):
                 container.wait_until_healthy()
         return self
+
+    def expose(self, outside: Outside) -> None:
+        """Publishes the ports of the form `ADDRESS:PORT:PORT`."""
+        for name, container in self.containers.items():
+            for address, published, port in (mapping.split(":") for mapping in self.services[name].get("ports", [])):
+                outside.publish((address, int(published)), (container.address, int(port)))
 
     def down(self) -> None:
         """`docker compose down`, which keeps named volumes."""

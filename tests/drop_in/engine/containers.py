@@ -15,6 +15,7 @@ from .images import Image
 
 TIMEOUT = 120.0
 SUBNET = "192.168.2"
+IPV6_SUBNET = "fd00:2"
 DOCKER_CAPABILITIES = ("chown", "dac_override", "fowner", "fsetid", "kill", "setgid", "setuid", "setpcap", "net_bind_service",
                        "net_raw", "sys_chroot", "mknod", "audit_write", "setfcap")
 numbers = itertools.count(2)
@@ -60,7 +61,10 @@ class Host:
 
     def __init__(self, network: "Network", hostname: str | None, aliases: Sequence[str]):
         number = next(numbers)
-        self.network, self.address, self.device = network, f"{SUBNET}.{number}", f"veth{number}"
+        self.network, self.device = network, f"veth{number}"
+        families = {4: (f"{SUBNET}.{number}", "/24"), 6: (f"{IPV6_SUBNET}::{number}", "/64 nodad")}
+        self.addresses = [families[family][0] for family in network.families]
+        self.address = self.addresses[0]
         self.hostname = hostname or os.urandom(6).hex()
         self.names = [self.hostname, *aliases]
         net, uts = network.directory / f"net-{number}", network.directory / f"uts-{number}"
@@ -69,7 +73,10 @@ class Host:
         run("unshare", f"--net={net}", f"--uts={uts}", "hostname", self.hostname)
         self.namespaces, self.enter = (net, uts), ["nsenter", f"--net={net}", f"--uts={uts}"]
         run("ip", "link", "add", self.device, "master", "lan", "up", "type", "veth", "peer", "name", "eth0", "netns", net)
-        run(*self.enter, "sh", "-ec", f"ip addr add {self.address}/24 dev eth0; ip link set lo up; ip link set eth0 up")
+        # Like Docker, disable IPv6 on a network without it.
+        steps = ["echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6"] * (6 not in network.families)
+        steps += [f"ip addr add {''.join(families[family])} dev eth0" for family in network.families]
+        run(*self.enter, "sh", "-ec", "; ".join([*steps, "ip link set lo up", "ip link set eth0 up"]))
 
 
 class Network:
@@ -77,11 +84,15 @@ class Network:
 
     def __init__(self, directory: Path):
         self.directory, self.hosts, self.containers = directory, [], []
+        # The IP versions of the hosts that are added from now on.
+        self.families = (4,)
         if subprocess.run(["ip", "link", "show", "lan"], capture_output=True, check=False).returncode:
             run("ip", "link", "add", "name", "lan", "up", "type", "bridge")
             run("ip", "addr", "add", f"{SUBNET}.1/24", "dev", "lan")
+            run("ip", "addr", "add", f"{IPV6_SUBNET}::1/64", "dev", "lan", "nodad")
             run("ip", "link", "set", "lo", "up")
         (directory / "resolv.conf").write_text("nameserver 127.0.0.1\n")
+        (directory / "host.conf").write_text("multi on\n")
         (directory / "hosts").touch()
 
     def add_host(self, hostname: str | None = None, aliases: Sequence[str] = ()) -> Host:
@@ -97,7 +108,7 @@ class Network:
         run("umount", *host.namespaces)
 
     def publish_names(self) -> None:
-        lines = ["127.0.0.1 localhost", *(f"{host.address} {' '.join(host.names)}" for host in self.hosts)]
+        lines = ["127.0.0.1 localhost", *(f"{address} {' '.join(host.names)}" for host in self.hosts for address in host.addresses)]
         # One write of a fixed size, so that a reader never sees a truncated file.
         with (self.directory / "hosts").open("r+") as file:
             file.write("\n".join(lines).ljust(4095) + "\n")
@@ -143,7 +154,7 @@ class Container:
                     run("cp", "--archive", "--no-target-directory", root / mount.target, mount.source)
             root.bind(mount.source, mount.target, mount.read_only)
         (root / "/etc/hostname").write_text(f"{self.host.hostname}\n")
-        for name in ("hosts", "resolv.conf"):
+        for name in ("hosts", "host.conf", "resolv.conf"):
             root.bind(self.host.network.directory / name, f"/etc/{name}", read_only=True)
         if spec.read_only:
             root.make_read_only()

@@ -10,6 +10,7 @@ import yaml
 from .containers import DOCKER_CAPABILITIES, Container, Host, Mount, Network, Spec, eventually
 from .filesystem import Path
 from .images import Image
+from .outside import Outside
 
 SUPPORTED = {"name", "image", "command", "args", "env", "ports", "volumeMounts", "securityContext", "lifecycle",
              "startupProbe", "livenessProbe", "readinessProbe"}
@@ -41,24 +42,37 @@ class StatefulSet:
 
     def delete(self, ordinal: int) -> None:
         """Deletes a pod, and keeps its claims."""
-        pod = self.pods.pop(ordinal)
+        pod = self.pods[ordinal]
         if hook := self.container.get("lifecycle", {}).get("preStop"):
             pod.exec(*hook["exec"]["command"])
         pod.stop()
+        self.kill(ordinal)
+
+    def kill(self, ordinal: int) -> None:
+        """Kills a pod, and keeps its claims."""
+        pod = self.pods.pop(ordinal)
+        pod.kill()
         self.network.remove_host(pod.host)
+
+    def expose(self, outside: Outside) -> None:
+        """Publishes the Services that select one pod: a load balancer under its DNS name, or node ports on localhost."""
+        for (kind, _), item in self.objects.items():
+            if kind == "Service" and (name := item["spec"]["selector"].get("statefulset.kubernetes.io/pod-name")):
+                pod = self.pods[int(name.rpartition("-")[2])]
+                address = outside.add_name(f"{name}.example.com") if item["spec"]["type"] == "LoadBalancer" else "127.0.0.1"
+                for port in item["spec"]["ports"]:
+                    outside.publish((address, port.get("nodePort", port["port"])), (pod.address, port["port"]))
 
     def lose_power(self) -> None:
         """Kills all pods, and keeps their claims."""
-        while self.pods:
-            _, pod = self.pods.popitem()
-            pod.kill()
-            self.network.remove_host(pod.host)
+        for ordinal in list(self.pods):
+            self.kill(ordinal)
 
     def create(self, ordinal: int) -> None:
         name, service = f"{self.name}-{ordinal}", self.spec["serviceName"]
         assert self.objects["Service", service]["spec"]["clusterIP"] == "None"
         domain = f"{service}.{NAMESPACE}.svc.cluster.local"
-        host = self.network.add_host(name, [f"{name}.{domain}", service, domain])
+        host = self.network.add_host(name, [f"{name}.{domain}", f"{name}.{service}.{NAMESPACE}.svc", service, domain])
         claims = [claim["metadata"]["name"] for claim in self.spec.get("volumeClaimTemplates", [])]
         volumes = {claim: self.volume(f"{claim}-{name}", {}) for claim in claims}
         volumes |= {volume["name"]: self.volume(f"{volume['name']}-{host.address}", volume) for volume in self.pod.get("volumes", [])}
@@ -90,7 +104,8 @@ class StatefulSet:
         return directory
 
     def environment(self, container: dict, host: Host) -> dict[str, str]:
-        fields = {"metadata.name": host.hostname, "metadata.namespace": NAMESPACE, "status.podIP": host.address}
+        fields = {"metadata.name": host.hostname, "metadata.namespace": NAMESPACE, "status.podIP": host.address,
+                  "status.hostIP": "127.0.0.1"}
         # A node detects Kubernetes by this variable. There is no API server here.
         environment = {"KUBERNETES_SERVICE_HOST": "127.0.0.1"}
         for variable in container.get("env", []):

@@ -22,6 +22,15 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- define "warren.listeners" -}}
 {{- $all := list -}}
 {{- $tls := .Values.tls.secretName -}}
+{{- /* The parentheses allow `helm upgrade --reuse-values` from a chart without these values. */ -}}
+{{- if (.Values.kafka).enabled -}}
+{{- $all = append $all (dict "name" "kafka" "port" "9092" "variable" "WARREN_KAFKA__LISTEN") -}}
+{{- if $tls }}{{ $all = append $all (dict "name" "kafka-tls" "port" "9093" "variable" "WARREN_KAFKA__TLS_LISTEN") }}{{ end -}}
+{{- end -}}
+{{- if (.Values.stream).enabled -}}
+{{- $all = append $all (dict "name" "stream" "port" "5552" "variable" "WARREN_STREAM__LISTEN") -}}
+{{- if $tls }}{{ $all = append $all (dict "name" "stream-tls" "port" "5551" "variable" "WARREN_STREAM__TLS_LISTEN") }}{{ end -}}
+{{- end -}}
 {{- if .Values.mqtt.enabled -}}
 {{- $all = append $all (dict "name" "mqtt" "port" "1883" "variable" "WARREN_MQTT__LISTEN") -}}
 {{- if $tls }}{{ $all = append $all (dict "name" "mqtts" "port" "8883" "variable" "WARREN_MQTT__TLS_LISTEN") }}{{ end -}}
@@ -41,6 +50,23 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if .Values.webAmqp.enabled -}}
 {{- $all = append $all (dict "name" "web-amqp" "port" "15678" "variable" "WARREN_WEB_AMQP__LISTEN") -}}
 {{- if $tls }}{{ $all = append $all (dict "name" "web-amqp-tls" "port" "15677" "variable" "WARREN_WEB_AMQP__TLS_LISTEN") }}{{ end -}}
+{{- end -}}
+{{- toJson (dict "all" $all) -}}
+{{- end }}
+
+{{/*
+The enabled protocols that direct clients to particular pods, as a JSON object whose `all` lists their external listeners.
+With a certificate, the external listeners accept only TLS.
+*/}}
+{{- define "warren.directed" -}}
+{{- $all := list -}}
+{{- $tls := not (empty .Values.tls.secretName) -}}
+{{- $kind := ternary "TLS_" "" $tls -}}
+{{- if (.Values.kafka).enabled -}}
+{{- $all = append $all (dict "name" "kafka" "prefix" "WARREN_KAFKA__" "kind" $kind "port" (ternary "9095" "9094" $tls) "offset" 0) -}}
+{{- end -}}
+{{- if (.Values.stream).enabled -}}
+{{- $all = append $all (dict "name" "stream" "prefix" "WARREN_STREAM__" "kind" $kind "port" (ternary "5553" "5554" $tls) "offset" 1) -}}
 {{- end -}}
 {{- toJson (dict "all" $all) -}}
 {{- end }}

@@ -1,5 +1,5 @@
-# The nodes discover each other through this Service. It must list pods that are not ready:
-# a node without a majority counts the addresses to learn whether pods remain to be created.
+# The nodes discover each other through this Service. It must list pods that are not ready,
+# because a node becomes ready only after it has found a majority.
 apiVersion: v1
 kind: Service
 metadata:

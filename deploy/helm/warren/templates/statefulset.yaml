@@ -1,5 +1,6 @@
 {{- $name := include "warren.name" . }}
 {{- $secret := include "warren.secretName" . }}
+{{- $external := .Values.external | default dict }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,6 +11,8 @@ spec:
   replicas: {{ .Values.replicas }}
   selector:
     matchLabels: {{- include "warren.selector" . | nindent 6 }}
+  # With OrderedReady, no pod would be recreated while an earlier one is down.
+  podManagementPolicy: Parallel
   # Mirrors catch up before the next pod is stopped.
   minReadySeconds: 10
   template:
@@ -26,7 +29,7 @@ spec:
       # The variables of a Service named warren would be mistaken for options.
       enableServiceLinks: false
       # A stopping node hands its queues over, and waits up to WARREN_NODE__STOP_WAIT for mirrors.
-      terminationGracePeriodSeconds: 360
+      terminationGracePeriodSeconds: 600
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
         {{- range . }}
@@ -64,6 +67,18 @@ spec:
         - name: warren
           image: "{{ required "set image.repository to the registry path of your Warren image" .Values.image.repository }}:{{ .Values.image.tag }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if and $external.enabled (eq $external.type "NodePort") }}
+          # A pod's node ports follow from its ordinal, as in external.yaml.
+          command:
+            - bash
+            - -c
+            - |
+              ordinal=${WARREN_NODE__NAME##*-}
+              {{- range (include "warren.directed" . | fromJson).all }}
+              export {{ .prefix }}EXTERNAL_{{ .kind }}PORT=$(({{ add $external.firstNodePort .offset }} + 2 * ordinal))
+              {{- end }}
+              exec warren server
+          {{- end }}
           env:
             - {name: WARREN_CONFIG, value: /etc/warren/config/warren.toml}
             - name: WARREN_NODE__NAME
@@ -72,16 +87,19 @@ spec:
             - name: WARREN_NODE__ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - {name: WARREN_NODE__STOP_WAIT, value: 5m}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # The node adds the brackets of an IPv6 address.
             - name: ADDRESS
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - {name: WARREN_HTTP__ADVERTISE, value: "$(ADDRESS):15672"}
-            - {name: WARREN_PEER__LISTEN, value: "0.0.0.0:7100"}
+            - {name: WARREN_PEER__LISTEN, value: "[::]:7100"}
             - {name: WARREN_PEER__ADVERTISE, value: "$(ADDRESS):7100"}
-            - {name: WARREN_MEMBERSHIP__LISTEN, value: "0.0.0.0:7200"}
+            - {name: WARREN_MEMBERSHIP__LISTEN, value: "[::]:7200"}
             - {name: WARREN_MEMBERSHIP__ADVERTISE, value: "$(ADDRESS):7200"}
             - {name: WARREN_CLUSTER__SEEDS, value: '["{{ $name }}-nodes:7200"]'}
-            # Further nodes join the first three, so scaling beyond three restarts no pod.
-            - {name: WARREN_CLUSTER__EXPECTED_SIZE, value: "{{ min .Values.replicas 3 }}"}
+            # A majority of the pods forms the cluster, so that two clusters cannot form. Up to five pods share one value.
+            - {name: WARREN_CLUSTER__EXPECTED_SIZE, value: "{{ max (min .Values.replicas 3) (add1 (div .Values.replicas 2)) }}"}
             - {name: WARREN_CLUSTER__SECRET_FILE, value: /etc/warren/secret/secret}
             - name: WARREN_USERS__DEFAULT_USER
               valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: user}}
@@ -91,12 +109,26 @@ spec:
             - {name: WARREN_POLICY__FILE, value: /etc/warren/config/policy.toml}
             {{- end }}
             {{- if .Values.tls.secretName }}
-            - {name: WARREN_TLS__LISTEN, value: "0.0.0.0:5671"}
+            - {name: WARREN_TLS__LISTEN, value: "[::]:5671"}
             - {name: WARREN_TLS__CERTIFICATE, value: /etc/warren/tls/tls.crt}
             - {name: WARREN_TLS__KEY, value: /etc/warren/tls/tls.key}
             {{- end }}
             {{- range (include "warren.listeners" . | fromJson).all }}
-            - {name: {{ .variable }}, value: "0.0.0.0:{{ .port }}"}
+            - {name: {{ .variable }}, value: "[::]:{{ .port }}"}
+            {{- end }}
+            {{- range (include "warren.directed" . | fromJson).all }}
+            - {name: {{ .prefix }}ADVERTISED_HOST, value: "$(WARREN_NODE__NAME).{{ $name }}-nodes.$(NAMESPACE).svc"}
+            {{- if $external.enabled }}
+            - {name: {{ .prefix }}EXTERNAL_{{ .kind }}LISTEN, value: "[::]:{{ .port }}"}
+            - name: {{ .prefix }}EXTERNAL_HOST
+              {{- if eq $external.type "LoadBalancer" }}
+              value: "$(WARREN_NODE__NAME).{{ required "set external.domain to the DNS domain of the load balancers" $external.domain }}"
+              {{- else if $external.host }}
+              value: {{ quote $external.host }}
+              {{- else }}
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+              {{- end }}
+            {{- end }}
             {{- end }}
             {{- if .Values.webMqtt.enabled }}
             - {name: WARREN_WEB_MQTT__ORIGINS, value: {{ toJson .Values.webMqtt.origins | quote }}}
@@ -118,6 +150,11 @@ spec:
             {{- range (include "warren.listeners" . | fromJson).all }}
             - {name: {{ .name }}, containerPort: {{ .port }}}
             {{- end }}
+            {{- if $external.enabled }}
+            {{- range (include "warren.directed" . | fromJson).all }}
+            - {name: {{ .name }}-external, containerPort: {{ .port }}}
+            {{- end }}
+            {{- end }}
             - {name: http, containerPort: 15672}
             - {name: metrics, containerPort: 15692}
             - {name: peer, containerPort: 7100}
@@ -128,14 +165,25 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # With /health, the first pod would wait for pods that are created only when it is ready.
           readinessProbe:
-            httpGet: {path: /health/ready, port: http}
+            httpGet: {path: /health, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
-            # The Service needs time to stop sending new clients here.
-            preStop: {exec: {command: [sleep, "5"]}}
+            # A rollout does not wait for other pods that are down, so this hook does, for up to four
+            # minutes. The Service then needs time to stop sending new clients here.
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - |
+                    is_needed() {
+                      exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/stoppable HTTP/1.0\r\n\r\n' >&3 &&
+                        read -r -t 5 _ status _ <&3 && [[ $status == 503 ]] && grep -q majority <&3
+                    }
+                    while ((SECONDS < 240)) && is_needed; do sleep 1; done
+                    sleep 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
