@@ -1,7 +1,7 @@
 //! The addresses of a node that has no peer discovery, but can be joined. Warren has no port mapper: the nodes of a
 //! host use the first free ports from the default ones on, and `join_cluster` looks for them there.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr as UnixAddress, UnixDatagram};
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::net::lookup_host;
 use tokio::time::timeout;
-use warren_config::{Config, MembershipConfig, PeerConfig};
+use warren_config::{AddressFamily, Config, MembershipConfig, PeerConfig};
+use warren_sockets::{bind_tcp, bind_udp, source_towards, supports};
 
 /// The number of joinable nodes per host.
 const MAX_NODES: u16 = 16;
@@ -54,7 +55,7 @@ pub(super) async fn pick(config: &mut Config, previous: Option<u16>) -> Option<R
         }
         // Debian resolves a machine's own name to 127.0.1.1, and there is no seed to derive a better address from.
         if found.iter().all(|address| address.ip().is_loopback()) {
-            host = default_address().map(|ip| ip.to_string()).or(host);
+            host = default_host(config).or(host);
         }
     }
     let mut ports = previous.filter(|port| range().contains(port)).into_iter().chain(range());
@@ -79,8 +80,8 @@ fn peer_port(membership_port: u16) -> u16 {
 fn reserve(ip: IpAddr, port: u16) -> Option<Reservation> {
     let name = UnixAddress::from_abstract_name(format!("warren/ports/{ip}/{port}")).ok()?;
     let socket = UnixDatagram::bind_addr(&name).ok()?;
-    let are_free = [port, peer_port(port)].iter().all(|port| TcpListener::bind((ip, *port)).is_ok());
-    (are_free && UdpSocket::bind((ip, port)).is_ok()).then_some(Reservation { _socket: socket })
+    let are_free = [port, peer_port(port)].iter().all(|port| bind_tcp((ip, *port).into()).is_ok());
+    (are_free && bind_udp((ip, port).into()).is_ok()).then_some(Reservation { _socket: socket })
 }
 
 fn close(config: &mut Config, obstacle: String) {
@@ -92,14 +93,27 @@ fn close(config: &mut Config, obstacle: String) {
     config.cluster.joining.obstacle = Some(obstacle);
 }
 
-/// The local address that leads to the default IPv4 gateway. No packet is sent.
-fn default_address() -> Option<IpAddr> {
+/// The local address of the default route, as the host of an advertised address. No packet is sent.
+fn default_host(config: &Config) -> Option<String> {
+    // Only a default route leads to this address, which is reserved for documentation.
+    let elsewhere = Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1);
+    let mut targets = [default_gateway().map(IpAddr::V4), Some(IpAddr::V6(elsewhere))];
+    if config.cluster.preferred_family == Some(AddressFamily::Ipv6) {
+        targets.reverse();
+    }
+    let targets = targets.into_iter().flatten().map(|ip| SocketAddr::new(ip, range().start));
+    let mut usable = targets.filter(|target| supports(config.membership.listen, *target));
+    usable.find_map(|target| match source_towards(target).ok()?.ip() {
+        IpAddr::V4(ip) => Some(ip.to_string()),
+        IpAddr::V6(ip) => (!ip.is_unicast_link_local()).then(|| format!("[{ip}]")),
+    })
+}
+
+fn default_gateway() -> Option<Ipv4Addr> {
     let routes = std::fs::read_to_string("/proc/net/route").ok()?;
     let gateway = routes.lines().find_map(|route| match route.split_whitespace().collect::<Vec<_>>()[..] {
         [_, "00000000", gateway, ..] => u32::from_str_radix(gateway, 16).ok().filter(|gateway| *gateway != 0),
         _ => None,
     })?;
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect((Ipv4Addr::from(gateway.to_ne_bytes()), range().start)).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+    Some(Ipv4Addr::from(gateway.to_ne_bytes()))
 }

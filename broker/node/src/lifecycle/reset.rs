@@ -49,7 +49,8 @@ async fn resign(mut config: Config, lock: &DirectoryLock) -> Result<(), Lifecycl
             return Ok(());
         }
         // No queue or client is served, so the addresses of these listeners do not matter.
-        let unused = TcpListener::bind((config.membership.listen.ip(), 0)).await.map_err(refused)?;
+        let unused = warren_sockets::bind_tcp((config.membership.listen.ip(), 0).into());
+        let unused = unused.and_then(TcpListener::from_std).map_err(refused)?;
         let trust = settings::trust(&config).map_err(refused)?;
         let settings =
             settings::membership(&config, &unused, &unused, None, Vec::new(), trust).await.map_err(refused)?;
