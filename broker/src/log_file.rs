@@ -4,10 +4,14 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The minimum time between two checks whether the file was moved.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether the next line skips the rest of [`CHECK_INTERVAL`]. A process has one log file.
+static IS_CHECK_DUE: AtomicBool = AtomicBool::new(false);
 
 /// An open log file. Each write is one line.
 pub(crate) struct LogFile {
@@ -40,8 +44,13 @@ impl LogFile {
         fs::rename(&self.path, archive(0))
     }
 
+    /// Makes the next line check whether the file was moved.
+    pub(crate) fn check_before_next_line() {
+        IS_CHECK_DUE.store(true, Relaxed);
+    }
+
     fn was_moved(&mut self) -> bool {
-        if Instant::now() < self.next_check {
+        if !IS_CHECK_DUE.swap(false, Relaxed) && Instant::now() < self.next_check {
             return false;
         }
         self.next_check = Instant::now() + CHECK_INTERVAL;

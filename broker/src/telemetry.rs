@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use chrono::DateTime;
@@ -17,9 +17,9 @@ use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Layer, Registry};
+use tracing_subscriber::{Layer, Registry, reload};
 use warren_config::{Console, Level, LogConfig, LogFormat};
-use warren_node::{LogLines, LogTap};
+use warren_node::{LogControl, LogLines, LogTap};
 
 use crate::log_file::LogFile;
 use crate::log_guard::{Guarded, Usage, report_dropped};
@@ -36,26 +36,52 @@ pub fn init(config: &LogConfig) -> io::Result<LogLines> {
         Console::Stdout => Some(BoxMakeWriter::new(io::stdout)),
         Console::Off => None,
     };
-    let mut outputs = Vec::from_iter(console.map(|console| output(console, config.format, filter(config))));
+    let mut control = Control::default();
+    let mut outputs =
+        Vec::from_iter(console.map(|console| output(console, config.format, control.add(filter(config)))));
     if let Some(path) = &config.file {
         let file = LogFile::open(path, config.rotate_size.get(), config.rotate_count)?;
-        let filter = filter(config).with_default(level_filter(config.file_level.unwrap_or(config.level)));
+        let filter = control.add(filter(config).with_default(level_filter(config.file_level.unwrap_or(config.level))));
         outputs.push(output(BoxMakeWriter::new(Mutex::new(file)), config.file_format.unwrap_or(config.format), filter));
     }
     let (mut layers, usage): (Vec<_>, _) = outputs.into_iter().unzip();
     report_dropped(usage)?;
-    let (tap, lines) = LogTap::new();
+    let published = control.add(filter(config));
+    let (tap, lines) = LogTap::new(Arc::new(control));
     // Publishing lines causes logs below this level. If those were published as well, it would
     // never end.
-    layers.push(Messages(tap).with_filter(filter(config).and(LevelFilter::INFO)).boxed());
+    layers.push(Messages(tap).with_filter(published.and(LevelFilter::INFO)).boxed());
     tracing_subscriber::registry().with(layers).try_init().map_err(io::Error::other)?;
     Ok(lines)
+}
+
+/// The filters of all outputs.
+#[derive(Debug, Default)]
+struct Control(Vec<reload::Handle<Targets, Registry>>);
+
+impl Control {
+    fn add(&mut self, filter: Targets) -> reload::Layer<Targets, Registry> {
+        let (filter, handle) = reload::Layer::new(filter);
+        self.0.push(handle);
+        filter
+    }
+}
+
+impl LogControl for Control {
+    fn set_level(&self, level: Level) -> io::Result<()> {
+        let set = |filter: &mut Targets| *filter = filter.clone().with_default(level_filter(level));
+        self.0.iter().try_for_each(|handle| handle.modify(set)).map_err(io::Error::other)
+    }
+
+    fn reopen(&self) {
+        LogFile::check_before_next_line();
+    }
 }
 
 fn output(
     output: BoxMakeWriter,
     format: LogFormat,
-    filter: Targets,
+    filter: reload::Layer<Targets, Registry>,
 ) -> (Box<dyn Layer<Registry> + Send + Sync>, Usage) {
     let usage = Usage::default();
     let writer = Guarded { output, format, usage: usage.clone() };

@@ -372,6 +372,13 @@ impl Membership {
         }
     }
 
+    /// Replaces the listeners that this node advertises in [`Self::endpoints`]. Has no effect before it has joined.
+    pub async fn set_listeners(&self, listeners: Vec<Advertised>) {
+        if let Some(gossip) = self.inner.core.gossip() {
+            gossip.update_record(|record| record.listeners = listeners).await;
+        }
+    }
+
     /// Looks for other nodes in DNS and at their membership ports. This may take a few seconds.
     pub async fn discover(&self) -> Discovery {
         discovery::discover(&self.inner.core).await

@@ -82,6 +82,54 @@ class InCluster(unittest.TestCase):
         self.ctl(self.first, "ping")
         self.ctl(self.first, "status")
 
+    def test_replicas_are_added_removed_and_restarted(self):
+        declared = {"q": {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1},
+                    "s": {"x-queue-type": "stream", "x-initial-cluster-size": 1}}
+        for name, arguments in declared.items():
+            self.first.declare(name, arguments)
+            self.first.publish("", name, [b"kept"] * 3, confirm=True)
+        names = [node.name for node in self.cluster.nodes]
+
+        def holders(queue: str) -> list[str]:
+            return sorted(self.first.queue(queue)["in_sync"])
+
+        before = self.first.queue("s")
+        self.ctl(self.first, "restart_stream", "s")
+        self.assertGreater(self.first.queue("s")["epoch"], before["epoch"])
+        self.ctl(self.first, "delete_replica", "s", before["leader"], status=69)
+        self.ctl(self.first, "add_member", "s", names[0], status=69)
+        self.ctl(self.first, "add_member", "q", "rabbit@nowhere", status=64)
+        for name in names:
+            self.ctl(self.second, "add_replica", "s", f"rabbit@{name}")
+            self.ctl(self.second, "grow", name, "all")
+        self.assertEqual([holders("q"), holders("s")], [names, names])
+        self.ctl(self.third, "check_if_new_quorum_queue_replicas_have_finished_initial_sync")
+        for name in (names[2], names[2], names[0]):
+            self.ctl(self.first, "restart_stream", "s", "--preferred-leader-node", name)
+            self.assertEqual(self.first.queue("s")["leader"], name)
+
+        leader = self.first.queue("q")["leader"]
+        self.assertEqual(self.ctl(self.first, "shrink", leader), ["/\tq\t2\tok"])
+        remaining = [name for name in names if name != leader]
+        self.assertEqual([holders("q"), holders("s")], [remaining, names])
+        critical = self.run_at(self.cluster.named(remaining[0]), "check_if_node_is_quorum_critical", "--formatter", "json")
+        self.assertEqual([(queue["name"], queue["type"]) for queue in json.loads(critical.stderr)["queues"]],
+                         [("q", "rabbit_quorum_queue")])
+        self.ctl(self.first, "delete_member", "q", remaining[0])
+        self.assertRegex(self.ctl(self.first, "shrink", remaining[1])[0], "1\terror: .*last replica")
+        self.ctl(self.first, "delete_replica", "s", names[0])
+        for name, arguments in declared.items():
+            self.first.declare(name, arguments)
+            eventually("complete", lambda name=name: self.first.queue(name)["ready"] == 3)
+
+        self.ctl(self.first, "set_policy", "two", "^s$", '{"ha-mode": "exactly", "ha-params": 2}')
+        self.assertIn("policy 'two'", self.run_at(self.first, "add_replica", "s", names[0]).stderr)
+        self.cluster.named(remaining[1]).kill()
+        observer = self.cluster.named(leader)
+        check = ("check_for_quorum_queues_without_an_elected_leader", "--across-all-vhosts", ".*")
+        eventually("leaderless", lambda: "queue 'q'" in self.run_at(observer, *check).stderr)
+        self.assertIn("q", self.ctl(observer, "list_unresponsive_queues", "--queue-timeout", "0"))
+
     def test_a_rolling_restart(self):
         queues = [f"q{number}" for number in range(6)]
         connection = self.second.connect()

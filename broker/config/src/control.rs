@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::rabbitmq::plugins::Plugins;
 use crate::{SourceError, SourceFile};
 
 /// `[control]`
@@ -12,6 +13,9 @@ use crate::{SourceError, SourceFile};
 pub struct ControlConfig {
     /// The Unix socket that serves the HTTP API without a login; absent = no socket.
     pub socket: Option<PathBuf>,
+    /// The plugins that can be enabled and disabled through the socket. Not an option: only `rabbitmq-server` sets it.
+    #[serde(skip)]
+    pub plugins: Option<Plugins>,
 }
 
 /// The control socket that a configuration file sets. The file's other options are not checked, since they may

@@ -46,7 +46,7 @@ pub(super) fn limit_backlogs(limits: &AlarmConfig, data: &Path) {
 /// Watches the resources until the task is dropped.
 pub(super) async fn watch(
     membership: Membership,
-    limits: AlarmConfig,
+    mut limits: watch::Receiver<AlarmConfig>,
     data: PathBuf,
     others: [watch::Receiver<Option<String>>; 6],
     blocked: watch::Sender<Option<Arc<str>>>,
@@ -55,7 +55,7 @@ pub(super) async fn watch(
     let mut told: Vec<String> = Vec::new();
     let mut own: Vec<String> = Vec::new();
     loop {
-        let mut resources = measure(&limits, &data);
+        let mut resources = measure(&limits.borrow_and_update().clone(), &data);
         // No other node can take over from a lone one, so publishers must not use up its reserve, whatever the limit.
         if resources.disk_free == 0 && membership.nodes().len() <= 1 {
             resources.disk_free_limit = resources.disk_free_limit.max(1);
@@ -81,7 +81,10 @@ pub(super) async fn watch(
             *blocked = reason;
             changed
         });
-        tokio::time::sleep(LOOK).await;
+        tokio::select! {
+            () = tokio::time::sleep(LOOK) => {}
+            Ok(()) = limits.changed() => {}
+        }
     }
 }
 
@@ -100,7 +103,7 @@ fn reason(membership: &Membership, own: &[String]) -> Option<Arc<str>> {
     }
 }
 
-fn measure(limits: &AlarmConfig, data: &Path) -> Resources {
+pub(super) fn measure(limits: &AlarmConfig, data: &Path) -> Resources {
     let total = memory("self");
     Resources {
         // A resource that cannot be measured raises no alarm.

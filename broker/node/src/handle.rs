@@ -36,6 +36,8 @@ use warren_service::{BoxFuture, CertificateExpiry, Cluster, NodeStats};
 use warren_shard::step::Local;
 use warren_store::{Database, DiskSpace};
 
+use crate::protocols::Description;
+
 /// A node that has had no lease for this many microseconds is out of touch with its cluster. The
 /// catalog elects another leader in less time.
 const OUT_OF_TOUCH: u64 = 3_000_000;
@@ -75,9 +77,11 @@ pub(super) struct Node {
     pub(super) backends: Option<Arc<Backends>>,
     pub(super) blocked: watch::Receiver<Option<Arc<str>>>,
     pub(super) resources: watch::Receiver<Resources>,
-    /// Where clients connect: protocols and addresses.
+    /// The listeners of the optional protocols, which change with the enabled plugins.
+    pub(super) optional: watch::Receiver<Vec<Description>>,
+    /// The protocols and addresses of the other listeners.
     pub(super) listeners: Vec<(&'static str, SocketAddr)>,
-    /// The TLS side of each listener that has one, by protocol.
+    /// The TLS side of each of the other listeners that has one, by protocol.
     pub(super) tls: Vec<(&'static str, Arc<warren_tls::Server>)>,
     /// Counts of the messages that this node's clients published to exchanges.
     pub(super) exchange_stats: Arc<ExchangeStats>,
@@ -93,6 +97,18 @@ pub(super) struct Node {
     pub(super) registry: Arc<Registry>,
     /// The connection limit, after the open file limit was applied.
     pub(super) max_connections: usize,
+}
+
+impl Node {
+    fn all_listeners(&self) -> Vec<(&'static str, SocketAddr)> {
+        let optional = self.optional.borrow();
+        self.listeners.iter().copied().chain(optional.iter().map(|it| (it.name, it.address))).collect()
+    }
+
+    fn all_tls(&self) -> Vec<(&'static str, Arc<warren_tls::Server>)> {
+        let optional = self.optional.borrow();
+        self.tls.iter().cloned().chain(optional.iter().filter_map(|it| Some((it.name, it.tls.clone()?)))).collect()
+    }
 }
 
 /// The stages of a node's life.
@@ -290,7 +306,7 @@ impl Cluster for Node {
 
     fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
         let serves = self.health().is_ok();
-        self.listeners.iter().copied().filter(|(protocol, _)| serves || protocol.starts_with(HTTP)).collect()
+        self.all_listeners().into_iter().filter(|(protocol, _)| serves || protocol.starts_with(HTTP)).collect()
     }
 
     fn nodes(&self) -> Vec<NodeRow> {
@@ -364,7 +380,7 @@ impl Cluster for Node {
             scrub: self.scrubber.as_ref().map(|scrubber| scrubber.stats()),
             uptime: self.since.elapsed(),
             policy_file: self.config.policy.file.as_ref().map(|_| self.policy_file.borrow().is_none()),
-            certificates: self.tls.iter().flat_map(|(protocol, server)| expiries(protocol, server)).collect(),
+            certificates: self.all_tls().iter().flat_map(|(protocol, server)| expiries(protocol, server)).collect(),
         }
     }
 }
@@ -385,10 +401,10 @@ impl Control for Node {
 
     fn certificates(&self) -> Vec<Certificate> {
         let certificate = |(protocol, server): &(&'static str, Arc<warren_tls::Server>)| {
-            let address = self.listeners.iter().find(|(known, _)| known == protocol)?.1;
+            let address = self.all_listeners().iter().find(|(known, _)| known == protocol)?.1;
             Some(Certificate { protocol, address, expiry: server.expiry() })
         };
-        self.tls.iter().filter_map(certificate).collect()
+        self.all_tls().iter().filter_map(certificate).collect()
     }
 
     fn forget(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<(), ProposalError>> {

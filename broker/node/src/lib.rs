@@ -10,7 +10,8 @@
 //!   settings; `rules.rs` compiles queues' rules
 //! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `file_limit.rs` the number of
 //!   open files, and `incidents.rs` the unacknowledged incidents
-//! - `protocols.rs` binds and starts the listeners of the optional protocols
+//! - `protocols.rs` binds the optional protocols and creates handlers; `listeners.rs` opens and closes all of them
+//! - `runtime.rs` applies the settings that the local operator changes
 //! - `lifecycle/` stops, starts, resets and joins the node for `rabbitmqctl`
 //! - `readiness.rs` decides whether a node without a majority reports ready
 //! - `first_start.rs` imports definitions and sets up a new cluster; `log.rs` publishes the log to its exchange
@@ -27,10 +28,12 @@ mod handle;
 mod incidents;
 mod lag;
 pub mod lifecycle;
+mod listeners;
 mod log;
 mod protocols;
 mod readiness;
 mod rules;
+mod runtime;
 mod services;
 mod settings;
 mod tasks;
@@ -75,12 +78,10 @@ pub use alarms::{free, memory};
 use catalog_requests::Proposals;
 use events::{CatalogEvents, PeerEvents};
 use handle::{Node, Stage};
-pub use log::{LogLines, LogTap};
+pub use log::{LogControl, LogLines, LogTap};
 pub use settings::trust;
 use tasks::Tasks;
 
-/// How long clients may take to close their connections when the node stops.
-const CLOSE_CLIENTS: Duration = Duration::from_secs(5);
 /// How long clients wait at most for the policy file to be read at the start.
 const POLICIES: Duration = Duration::from_secs(5);
 /// How long links may take to finish the messages on their way when the node stops.
@@ -202,7 +203,7 @@ async fn serve(
     let peer = bind("peer.listen", config.peer.listen)?;
     let http = bind("http.listen", config.http.listen)?;
     let amqp_listeners = settings::amqp_listeners(&config)?;
-    let optional = protocols::bind(&config)?;
+    let optional = protocols::bind(config.protocol_listeners())?;
     let https = settings::https(&config)?;
     let additional = additional_http(&config)?;
     let tokens = settings::tokens(&config)?;
@@ -216,9 +217,9 @@ async fn serve(
     let starting =
         tokio::spawn(warren_http_server::starting(config.node.name.clone(), waits_for, early, https.clone()));
     let http = TcpListener::from_std(http)?;
-    let mut listeners = settings::listeners(&config, &http, &additional, &amqp_listeners)?;
-    listeners.extend(optional.iter().map(|bound| (bound.name, bound.listener.address())));
-    let advertised = optional.iter().map(|bound| bound.advertised.clone()).collect();
+    let listeners = settings::listeners(&config, &http, &additional, &amqp_listeners)?;
+    let advertised = optional.iter().map(|(it, _)| it.advertised.clone()).collect();
+    let listed = watch::Sender::new(Vec::from_iter(optional.iter().map(|(it, _)| it.clone())));
 
     let shares = Shares::of(descriptors::limit());
     let database = tokio::select! {
@@ -268,8 +269,9 @@ async fn serve(
         backends,
         blocked: is_blocked,
         resources,
+        optional: listed.subscribe(),
         listeners,
-        tls: settings::tls_servers(&amqp_listeners, &optional, https.as_ref(), &additional),
+        tls: settings::tls_servers(&amqp_listeners, https.as_ref(), &additional),
         exchange_stats: Arc::default(),
         since: Instant::now(),
         stage: Mutex::new(Stage::Starting),
@@ -288,6 +290,17 @@ async fn serve(
     tasks.spawn(incidents::watch(incidents.clone(), membership.clone(), raise));
     let (stall, is_stalled) = watch::channel(None);
     let mqtt = services::mqtt(&node, Arc::clone(&client_layer));
+    let closing = CancellationToken::new();
+    let handlers = protocols::Handlers {
+        config: config.clone(),
+        clients: Arc::clone(&client_layer),
+        amqp: Arc::clone(&amqp),
+        mqtt: mqtt.clone(),
+        kafka: OnceLock::new(),
+        stop: closing.clone(),
+    };
+    let listeners = Arc::new(listeners::Listeners::new(amqp_listeners, optional, handlers, membership.clone(), listed));
+    let (set_thresholds, thresholds) = watch::channel(config.alarms.clone());
     // From here on operators can see why a node does not serve clients yet.
     starting.abort();
     let api = warren_http_server::Server::new(
@@ -296,7 +309,8 @@ async fn serve(
         trust.clone(),
     );
     if let Some(control) = control {
-        control.attach(&api);
+        let (listeners, log) = (Arc::clone(&listeners), Arc::clone(&log.control));
+        control.attach(&api, Arc::new(runtime::Runtime::new(Arc::clone(&node), listeners, log, set_thresholds)));
     }
     if let Some(https) = https.clone() {
         tasks.spawn(async move { https.server.follow().await });
@@ -366,7 +380,7 @@ async fn serve(
     tasks.spawn(trust.follow());
     tasks.spawn(alarms::watch(
         membership.clone(),
-        config.alarms.clone(),
+        thresholds,
         data,
         [has_incidents, is_stalled, lagging, policy_file, files, unguarded],
         blocked,
@@ -386,10 +400,8 @@ async fn serve(
     tasks.spawn(clients::evict(Arc::clone(&node), users_changed));
     tasks.spawn(clients::redirect_links(Arc::clone(&node)));
     tasks.spawn(mqtt.clone().run());
-    let closing = CancellationToken::new();
     let links_stop = CancellationToken::new();
-    let local =
-        clients::LocalBroker { clients: Arc::clone(&client_layer), amqp: Arc::clone(&amqp), stop: closing.clone() };
+    let local = clients::LocalBroker { clients: Arc::clone(&client_layer), amqp, stop: closing };
     let connector = warren_links::Connector::of(Arc::new(local));
     let link_supervisor = tokio::spawn(warren_links::supervise(
         Arc::clone(&node.remote),
@@ -404,11 +416,7 @@ async fn serve(
     let is_blocked = Arc::new(move |vhost: &str| alarm.borrow().is_some() || registry.quotas().is_exhausted(vhost));
     let prepared =
         tokio::spawn(warren_prepared::supervise(membership.clone(), connector, is_blocked, links_stop.clone()));
-    let listening: Vec<_> = amqp_listeners
-        .into_iter()
-        .map(|listener| listener.spawn(Arc::clone(&client_layer), Arc::clone(&amqp), closing.clone()))
-        .chain(protocols::spawn(optional, config, &client_layer, &node.membership, &mqtt, &closing))
-        .collect();
+    listeners.start().await;
     *node.stage.lock() = Stage::Serving;
     if let Some(scrubber) = node.scrubber.clone() {
         tasks.spawn(scrubber.run(shards.clone()));
@@ -445,16 +453,7 @@ async fn serve(
     if tokio::time::timeout(CLOSE_LINKS, async { tokio::join!(link_supervisor, prepared) }).await.is_err() {
         info!("some links did not stop in time");
     }
-    closing.cancel();
-    let closed = async {
-        for listener in listening {
-            // A listener's panic was already logged.
-            let _ = listener.await;
-        }
-    };
-    if tokio::time::timeout(CLOSE_CLIENTS, closed).await.is_err() {
-        info!("some clients did not close their connections in time");
-    }
+    listeners.stop().await;
     if ended.is_ok() {
         membership.depart().await;
     }

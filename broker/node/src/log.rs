@@ -8,11 +8,24 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use warren_broker::events::Events;
+use warren_config::Level;
 
 /// The maximum number of buffered lines. Further ones are dropped.
 const WAITING: usize = 4096;
 /// How often to check whether the log has a reader.
 const LOOK: Duration = Duration::from_millis(250);
+
+/// Changes the process's logger while it runs.
+pub trait LogControl: std::fmt::Debug + Send + Sync {
+    /// Sets the level of all outputs, for the modules that have no level of their own.
+    ///
+    /// # Errors
+    /// The logger no longer exists.
+    fn set_level(&self, level: Level) -> std::io::Result<()>;
+
+    /// Makes the next line go to a new log file, if another program has moved the file.
+    fn reopen(&self);
+}
 
 /// The end that the logger puts lines into.
 #[derive(Clone, Debug)]
@@ -24,6 +37,7 @@ pub struct LogTap {
 /// The end that the node takes lines out of.
 #[derive(Debug)]
 pub struct LogLines {
+    pub(super) control: Arc<dyn LogControl>,
     lines: mpsc::Receiver<(&'static str, String)>,
     is_open: Arc<AtomicBool>,
 }
@@ -31,10 +45,10 @@ pub struct LogLines {
 impl LogTap {
     /// Both ends of a new tap, which is closed until the node opens it.
     #[must_use]
-    pub fn new() -> (Self, LogLines) {
+    pub fn new(control: Arc<dyn LogControl>) -> (Self, LogLines) {
         let (to, lines) = mpsc::channel(WAITING);
         let is_open = Arc::<AtomicBool>::default();
-        (Self { to, is_open: Arc::clone(&is_open) }, LogLines { lines, is_open })
+        (Self { to, is_open: Arc::clone(&is_open) }, LogLines { control, lines, is_open })
     }
 
     /// Adds a line if the log has a reader. `level` is `info`, `warning` or `error`.

@@ -1,36 +1,41 @@
-//! Binds and starts the listeners of the optional protocols.
+//! Binds the listeners of the optional protocols, and creates the handlers of all protocols.
 
 use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use warren_amqp10_server::Amqp10Server;
 use warren_broker::auth::{Credentials, Proof};
-use warren_client_layer::listener::Listener;
+use warren_client_layer::listener::{Handler, Listener};
 use warren_client_layer::websocket::Endpoint;
 use warren_client_layer::{Advertisement, Clients, tls};
-use warren_config::{Config, Protocol, WebSocketConfig};
-use warren_membership::{Advertised, Membership, clock};
+use warren_config::{Config, Protocol, ProtocolListener, WebSocketConfig};
+use warren_membership::Advertised;
 use warren_mqtt_server::MqttServer;
 use warren_mqtt_state::MqttState;
 use warren_stomp_server::{StompServer, Transport};
 use warren_stream_server::StreamServer;
 
-/// A bound listener.
-pub(super) struct Bound {
+/// A listener of an optional protocol, without its socket.
+#[derive(Clone)]
+pub(super) struct Description {
     protocol: Protocol,
+    /// The option that sets its address.
+    pub(super) option: String,
     /// The name under which the listener is listed and advertised.
     pub(super) name: &'static str,
-    pub(super) listener: Listener,
+    pub(super) address: SocketAddr,
     pub(super) advertised: Advertised,
     /// See [`Advertisement::follows_client`].
     follows_client: bool,
+    pub(super) tls: Option<Arc<warren_tls::Server>>,
 }
 
-pub(super) fn bind(config: &Config) -> io::Result<Vec<Bound>> {
+/// Binds all of these listeners, or none.
+pub(super) fn bind(listeners: Vec<ProtocolListener>) -> io::Result<Vec<(Description, Listener)>> {
     let mut bound = Vec::new();
-    for wanted in config.protocol_listeners() {
+    for wanted in listeners {
         let name = match (wanted.protocol, wanted.tls.is_some()) {
             (Protocol::Kafka, false) if wanted.is_external => "kafka/external",
             (Protocol::Kafka, true) if wanted.is_external => "kafka/external/ssl",
@@ -54,13 +59,9 @@ pub(super) fn bind(config: &Config) -> io::Result<Vec<Bound>> {
         }
         let port = wanted.advertised_port.unwrap_or(listener.address().port());
         let advertised = Advertised { listener: name.to_owned(), host: wanted.advertised_host, port };
-        bound.push(Bound {
-            protocol: wanted.protocol,
-            name,
-            listener,
-            advertised,
-            follows_client: wanted.follows_client,
-        });
+        let (address, tls) = (listener.address(), listener.tls().map(tls::Server::settings));
+        let (protocol, option, follows_client) = (wanted.protocol, wanted.option, wanted.follows_client);
+        bound.push((Description { protocol, option, name, address, advertised, follows_client, tls }, listener));
     }
     Ok(bound)
 }
@@ -76,58 +77,51 @@ fn endpoint(protocol: Protocol, config: WebSocketConfig) -> Endpoint {
     Endpoint { path, subprotocols, origins, max_frame_size, accepts_text, prefers_text }
 }
 
-/// Starts to accept clients. `stop` closes their connections, and each task ends after the last of its own.
-pub(super) fn spawn(
-    bound: Vec<Bound>,
-    config: &Config,
-    clients: &Arc<Clients>,
-    membership: &Membership,
-    mqtt_state: &MqttState,
-    stop: &CancellationToken,
-) -> Vec<JoinHandle<()>> {
-    warren_kafka_server::index_offsets(clients);
-    let mut kafka = None;
-    let stomp = |transport| {
-        let product = format!("{}/{}", config.amqp.product, config.amqp.version);
-        StompServer::handler(clients.registry(), config.stomp.clone(), product, transport)
-    };
-    let mqtt = |transport| {
-        let proof = Proof::Password(config.users.anonymous_password.expose().to_owned().into());
-        let anonymous = Credentials { user: config.users.anonymous_user.clone(), proof };
-        MqttServer::handler(clients.registry(), config.mqtt.clone(), anonymous, mqtt_state.clone(), transport)
-    };
-    let spawn = |bound: Bound| {
-        let handler = match bound.protocol {
-            Protocol::Kafka => kafka
-                .get_or_insert_with(|| start_kafka(config, clients, membership, stop))
-                .handler(advertisement(&bound)),
-            Protocol::Stream => StreamServer::handler(clients.registry(), stream(config, &bound)),
+/// The parts of a node from which the handlers of its protocols are made.
+pub(super) struct Handlers {
+    pub(super) config: Config,
+    pub(super) clients: Arc<Clients>,
+    pub(super) amqp: Arc<dyn Handler>,
+    pub(super) mqtt: MqttState,
+    /// The server of all Kafka listeners, once one has started.
+    pub(super) kafka: OnceLock<Arc<warren_kafka_server::Server>>,
+    /// Closes all client connections, and stops Kafka's coordinator.
+    pub(super) stop: CancellationToken,
+}
+
+impl Handlers {
+    /// The handler for a listener of an optional protocol, or else that of AMQP.
+    pub(super) fn of(&self, listener: Option<&Description>) -> Arc<dyn Handler> {
+        let Some(listener) = listener else { return Arc::clone(&self.amqp) };
+        let (config, registry) = (&self.config, self.clients.registry());
+        let stomp = |transport| {
+            let product = format!("{}/{}", config.amqp.product, config.amqp.version);
+            StompServer::handler(registry, config.stomp.clone(), product, transport)
+        };
+        let mqtt = |transport| {
+            let proof = Proof::Password(config.users.anonymous_password.expose().to_owned().into());
+            let anonymous = Credentials { user: config.users.anonymous_user.clone(), proof };
+            MqttServer::handler(registry, config.mqtt.clone(), anonymous, self.mqtt.clone(), transport)
+        };
+        match listener.protocol {
+            Protocol::Kafka => self.kafka.get_or_init(|| self.start_kafka()).handler(advertisement(listener)),
+            Protocol::Stream => StreamServer::handler(registry, stream(config, listener)),
             Protocol::Mqtt => mqtt(warren_mqtt_server::Transport::Tcp),
             Protocol::WebMqtt => mqtt(warren_mqtt_server::Transport::WebSocket),
             Protocol::Stomp => stomp(Transport::Tcp),
             Protocol::WebStomp => stomp(Transport::WebSocket),
-            Protocol::WebAmqp => Amqp10Server::websocket_handler(clients.registry(), super::settings::amqp10(config)),
-        };
-        bound.listener.spawn(Arc::clone(clients), handler, stop.clone())
-    };
-    bound.into_iter().map(spawn).collect()
+            Protocol::WebAmqp => Amqp10Server::websocket_handler(registry, super::settings::amqp10(config)),
+        }
+    }
+
+    fn start_kafka(&self) -> Arc<warren_kafka_server::Server> {
+        let server = warren_kafka_server::Server::new(Arc::clone(&self.clients), &self.config);
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(server.coordinate()));
+        server
+    }
 }
 
-/// Creates the server of all Kafka listeners, and starts its coordinator.
-fn start_kafka(
-    config: &Config,
-    clients: &Arc<Clients>,
-    membership: &Membership,
-    stop: &CancellationToken,
-) -> Arc<warren_kafka_server::Server> {
-    let lease = membership.lease();
-    let has_lease = Box::new(move || lease.borrow().micros_since(clock::now()) > 0);
-    let server = warren_kafka_server::Server::new(Arc::clone(clients), config, has_lease);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(server.coordinate()));
-    server
-}
-
-fn stream(config: &Config, bound: &Bound) -> warren_stream_server::Settings {
+fn stream(config: &Config, bound: &Description) -> warren_stream_server::Settings {
     warren_stream_server::Settings {
         product: config.amqp.product.clone(),
         version: config.amqp.version.clone(),
@@ -139,7 +133,7 @@ fn stream(config: &Config, bound: &Bound) -> warren_stream_server::Settings {
     }
 }
 
-fn advertisement(bound: &Bound) -> Advertisement {
+fn advertisement(bound: &Description) -> Advertisement {
     let Advertised { host, port, .. } = bound.advertised.clone();
     Advertisement { listener: bound.name, host, port, follows_client: bound.follows_client }
 }

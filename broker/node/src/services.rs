@@ -6,7 +6,6 @@ use tokio::sync::watch;
 use warren_backup::Backups;
 use warren_client_layer::Clients;
 use warren_http_server::Services;
-use warren_membership::clock;
 use warren_metrics::Metrics;
 use warren_mqtt_state::{MqttState, Settings};
 use warren_standby::Standby;
@@ -17,14 +16,13 @@ use crate::tasks::Tasks;
 
 /// Creates the service for MQTT's state. The caller runs it once the node has joined its cluster.
 pub(super) fn mqtt(node: &Arc<Node>, clients: Arc<Clients>) -> MqttState {
-    let (config, lease) = (&node.config.mqtt, node.membership.lease());
+    let config = &node.config.mqtt;
     let settings = Settings {
         exchange: config.exchange.clone(),
         max_retained_size: config.max_retained_size.get(),
         max_sessions_size: config.max_sessions_size.get(),
     };
-    let has_lease = Box::new(move || lease.borrow().micros_since(clock::now()) > 0);
-    MqttState::new(node.clone(), clients, settings, has_lease)
+    MqttState::new(node.clone(), clients, settings)
 }
 
 /// Creates the services, and starts their background work in `tasks`. `stall` receives the alarm of a stalled standby.

@@ -19,7 +19,6 @@ use warren_trust::Trust;
 use super::NodeError;
 use super::addresses::resolve;
 use super::handle::{HTTP, HTTPS, METRICS, SECURED, SECURED_METRICS};
-use super::protocols::Bound;
 
 /// How many shards a node has.
 pub(super) fn shards(config: &Config) -> usize {
@@ -121,19 +120,17 @@ pub(super) fn https(config: &Config) -> io::Result<Option<Encryption>> {
     Ok(Some(Encryption { server: Arc::new(server), admits_plain: config.http.admit_without_tls }))
 }
 
-/// The TLS side of each listener that has one, by protocol.
+/// The TLS side of the AMQP and HTTP listeners, by protocol.
 pub(super) fn tls_servers(
     amqp: &[Listener],
-    optional: &[Bound],
     https: Option<&Encryption>,
     additional: &Additional,
 ) -> Vec<(&'static str, Arc<warren_tls::Server>)> {
     // All AMQP listeners with TLS load the same files.
     let amqp = amqp.iter().find_map(Listener::tls).map(|server| (SECURED, server.settings()));
-    let optional = optional.iter().filter_map(|bound| Some((bound.name, bound.listener.tls()?.settings())));
     let https = https.map(|https| (HTTPS, Arc::clone(&https.server)));
     let metrics = additional.secured_metrics.as_ref().map(|(_, server)| (SECURED_METRICS, Arc::clone(server)));
-    amqp.into_iter().chain(optional).chain(https).chain(metrics).collect()
+    amqp.into_iter().chain(https).chain(metrics).collect()
 }
 
 /// The checker of access tokens, if the configuration says where their keys are.

@@ -233,7 +233,7 @@ fn list(queues: Vec<QueueRow>) -> Result<(), CliError> {
 }
 
 fn act(client: &Client, queue: &Queue<'_>, action: &str) -> Result<(), CliError> {
-    Ok(client.post(&format!("{}/actions", queue.path()), &QueueAction { action: action.to_owned() })?)
+    Ok(client.post(&format!("{}/actions", queue.path()), &QueueAction { action: action.to_owned(), node: None })?)
 }
 
 /// Moves dead letters, with as many requests as that takes. Each moves at most what is left of those

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use tracing::{error, info, warn};
+use warren_config::rabbitmq::plugins::Plugins;
 use warren_config::rabbitmq::{Environment, Loaded, Note, storage};
 use warren_config::{Config, Console};
 use warren_http_client::Client;
@@ -90,6 +91,7 @@ fn load(settings: &Settings) -> Result<Loaded, CliError> {
     let environment = Environment::read(variables())?;
     let mut loaded = settings.load_rabbitmq(&environment)?;
     storage::prepare(&environment, &loaded.config).map_err(|error| CliError::Node(error.to_string()))?;
+    loaded.config.control.plugins = Some(Plugins::resolve(&environment, |it| settings.load_rabbitmq(it))?);
     // Without a secret, any local user could administer a single node through its ports for peers.
     let cluster = &mut loaded.config.cluster;
     if cluster.seeds.is_empty() && cluster.secret_file.is_none() && cluster.secret.is_none() {

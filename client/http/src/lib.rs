@@ -135,6 +135,19 @@ impl Client {
         self.call("GET", path, query, None::<&()>)
     }
 
+    /// `GET` a health check. The response of a failed check, with status 503, is returned like that of a passed one.
+    ///
+    /// # Errors
+    /// See [`Self::get`].
+    pub fn check<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        let url = self.url(path, &[]);
+        let mut response = self.run("GET", &url, (), Timeout::Total)?;
+        if response.status() == ureq::http::StatusCode::SERVICE_UNAVAILABLE {
+            *response.status_mut() = ureq::http::StatusCode::OK;
+        }
+        read(response, &url)
+    }
+
     /// `PUT` a body to a path.
     ///
     /// # Errors

@@ -1,6 +1,9 @@
 //! Streams whose replicas a client chooses: their number, their nodes, and how many must be in sync. A policy with a
 //! replication mode takes precedence, so a choice that contradicts it is refused.
 //!
+//! An operator can also reassign a quorum queue. Its arguments stay unchanged, because clients declare it again, so
+//! its plan holds the number of replicas. It has no preferred leader.
+//!
 //! Assigned nodes are the stream's target, and [`Leaders::Assigned`] keeps rebalances from changing it. A
 //! *reassignment* replaces the target, and proceeds like a change of policy (§6.6).
 
@@ -66,10 +69,10 @@ impl State {
     }
 
     /// A refusal that names the policy which decides a stream's replication.
-    fn refused_by_policy(&self, stream: &Resource, demand: impl std::fmt::Display) -> Refusal {
+    fn refused_by_policy(&self, stream: &Resource, kind: QueueType, demand: impl std::fmt::Display) -> Refusal {
         let (Resource::Queue { vhost, name } | Resource::Exchange { vhost, name }) = stream;
-        let regular = self.policies.matching(vhost, name, QueueType::Stream).take(1);
-        let mut policies = regular.chain(self.policies.operators(vhost, name, QueueType::Stream));
+        let regular = self.policies.matching(vhost, name, kind).take(1);
+        let mut policies = regular.chain(self.policies.operators(vhost, name, kind));
         let policy = policies.find(|policy| policy.mode.is_some()).map_or("default", |policy| &policy.name);
         Refusal::Policy(format!("policy '{policy}' {demand}"))
     }
@@ -92,7 +95,7 @@ impl State {
     pub fn check_replication(&self, declare: &DeclareQueue) -> Result<(), Refusal> {
         let (plan, resource) = (self.first_plan(declare), Resource::queue(&declare.vhost, &declare.name));
         if let Some(size) = group_size(&declare.arguments) {
-            self.check_count(&plan, &resource, size as usize)?;
+            self.check_count(&plan, &resource, QueueType::Stream, size as usize)?;
         }
         self.check_minimum(&plan, &resource, &declare.arguments)
     }
@@ -111,22 +114,32 @@ impl State {
     fn check_minimum(&self, plan: &Plan, stream: &Resource, arguments: &Arguments) -> Result<(), Refusal> {
         let needed = plan.min_in_sync.of(self.replica_count(plan));
         match streams::min_in_sync(arguments).filter(|wanted| *wanted < needed && self.assigns_replicas()) {
-            Some(wanted) => Err(self
-                .refused_by_policy(stream, format_args!("needs {needed} replicas of {stream} in sync, not {wanted}"))),
+            Some(wanted) => Err(self.refused_by_policy(
+                stream,
+                QueueType::Stream,
+                format_args!("needs {needed} replicas of {stream} in sync, not {wanted}"),
+            )),
             None => Ok(()),
         }
     }
 
-    fn check_count(&self, plan: &Plan, stream: &Resource, wanted: usize) -> Result<(), Refusal> {
+    fn check_count(&self, plan: &Plan, stream: &Resource, kind: QueueType, wanted: usize) -> Result<(), Refusal> {
         let count = self.replica_count(plan);
         if count == wanted {
             return Ok(());
         }
-        Err(self.refused_by_policy(stream, format_args!("gives {stream} {}, not {wanted}", plural(count, "replica"))))
+        let count = plural(count, "replica");
+        Err(self.refused_by_policy(stream, kind, format_args!("gives {stream} {count}, not {wanted}")))
     }
 
     /// Checks that a stream can have its replicas on these nodes, and returns the plan that keeps them there.
-    fn assigned(&self, plan: &Plan, stream: &Resource, replicas: &[NodeId]) -> Result<Arc<Plan>, Refusal> {
+    fn assigned(
+        &self,
+        plan: &Plan,
+        stream: &Resource,
+        kind: QueueType,
+        replicas: &[NodeId],
+    ) -> Result<Arc<Plan>, Refusal> {
         let refuse = |why: &str| Err(Refusal::Node(format!("cannot assign the replicas of {stream}: {why}")));
         if !self.assigns_replicas() {
             return refuse("some nodes have not been upgraded");
@@ -151,9 +164,9 @@ impl State {
             return refuse(&format!("node '{}' {obstacle}", node.name));
         }
         if !is_assignable(plan) {
-            return Err(self.refused_by_policy(stream, format_args!("chooses the nodes of {stream}")));
+            return Err(self.refused_by_policy(stream, kind, format_args!("chooses the nodes of {stream}")));
         }
-        self.check_count(plan, stream, replicas.len())?;
+        self.check_count(plan, stream, kind, replicas.len())?;
         Ok(Arc::new(Plan { leaders: Leaders::Assigned, ..plan.clone() }))
     }
 
@@ -163,7 +176,7 @@ impl State {
     /// [`Refusal::Node`] if the nodes cannot hold the stream, and [`Refusal::Policy`] if a policy places it otherwise.
     pub fn check_assignment(&self, declare: &DeclareQueue, replicas: &[NodeId]) -> Result<Arc<Plan>, Refusal> {
         let stream = Resource::queue(&declare.vhost, &declare.name);
-        let plan = self.assigned(&self.first_plan(declare), &stream, replicas)?;
+        let plan = self.assigned(&self.first_plan(declare), &stream, QueueType::Stream, replicas)?;
         if !declare.live.iter().any(|process| replicas.contains(&process.node)) {
             return Err(Refusal::Node(format!("none of the nodes that are assigned to {stream} is running")));
         }
@@ -197,23 +210,43 @@ impl State {
         target.extend(added);
     }
 
+    /// Checks that a stream or quorum queue can move to these nodes, and returns its arguments and plan there.
+    ///
+    /// # Errors
+    /// [`Refusal::Node`] if the nodes cannot hold the queue, and [`Refusal::Policy`] if a policy places it otherwise.
+    pub fn check_reassignment(
+        &self,
+        queue: &Queue,
+        replicas: &[NodeId],
+    ) -> Result<(Arc<Arguments>, Arc<Plan>), Refusal> {
+        let minimum = self.topology_rules().min_quorum_replicas;
+        if !queue.is_stream() && replicas.len() < self.hosts().count().min(minimum as usize) {
+            let queue = queue.resource();
+            return Err(Refusal::Policy(format!("{queue} needs {minimum} replicas (topology.min-quorum-replicas)")));
+        }
+        let (arguments, plan) = if self.replica_count(&queue.plan) == replicas.len() {
+            (Arc::clone(&queue.arguments), Plan::clone(&queue.plan))
+        } else {
+            // A stream's number of replicas is an argument, so that definitions, backups and standby sites carry it.
+            let arguments = match queue.is_stream() {
+                true => Arc::new(with_size(&queue.arguments, Some(Value::I64(replicas.len() as i64)))),
+                false => Arc::clone(&queue.arguments),
+            };
+            let plan = self.plan_of_size(queue, &arguments, u32::try_from(replicas.len()).ok());
+            (arguments, plan)
+        };
+        Ok((arguments, self.assigned(&plan, &queue.resource(), queue.kind(), replicas)?))
+    }
+
     pub(super) fn reassign(
         &mut self,
         id: QueueId,
         replicas: &[NodeId],
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
-        let stream = self.queue(id).filter(|queue| queue.is_stream());
+        let stream = self.queue(id).filter(|queue| !queue.is_classic());
         let stream = stream.ok_or_else(|| Refusal::Argument(format!("stream {id} has been deleted")))?;
-        // The number of replicas is an argument, so that definitions, backups and standby sites carry it.
-        let (arguments, plan) = if self.replica_count(&stream.plan) == replicas.len() {
-            (Arc::clone(&stream.arguments), Plan::clone(&stream.plan))
-        } else {
-            let arguments = with_size(&stream.arguments, Some(Value::I64(replicas.len() as i64)));
-            let plan = self.plan_of_size(stream, &arguments, group_size(&arguments));
-            (Arc::new(arguments), plan)
-        };
-        let plan = self.assigned(&plan, &stream.resource(), replicas)?;
+        let (arguments, plan) = self.check_reassignment(stream, replicas)?;
         let before = Reassignment {
             target: stream.target.clone(),
             plan: Arc::clone(&stream.plan),

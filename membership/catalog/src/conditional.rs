@@ -25,6 +25,8 @@ pub enum Subject {
     /// The arguments of a queue, by vhost and name. For a partition of a super stream, also the number of replicas
     /// of each partition, which a reassignment changes individually.
     QueueArguments(String, String),
+    /// The target nodes of a queue, by vhost and name.
+    Replicas(String, String),
 }
 
 impl State {
@@ -62,6 +64,9 @@ impl State {
             Subject::Users => postcard::to_stdvec(&self.users),
             Subject::VhostLimits(name) => {
                 postcard::to_stdvec(&self.vhosts.get(name).map(|vhost| (vhost.limits, vhost.limits.quota)))
+            }
+            Subject::Replicas(vhost, name) => {
+                postcard::to_stdvec(&self.queue_named(vhost, name).ok().map(|(id, queue)| (id, &queue.target)))
             }
             Subject::QueueArguments(vhost, name) => {
                 postcard::to_stdvec(&self.queue_named(vhost, name).ok().map(|(id, queue)| {

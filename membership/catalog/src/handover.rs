@@ -143,6 +143,22 @@ impl State {
         self.handover_candidates(queue, live).find(|node| primary.is_none_or(|primary| primary == node))
     }
 
+    /// The command that starts a new epoch of a queue; `None` if it has no leader. It is a handover if another replica
+    /// can lead: the `preferred` one, if possible. Otherwise, or if the leader itself is preferred, the leader resigns,
+    /// and the controller holds an election.
+    #[must_use]
+    pub fn restart(&self, id: QueueId, preferred: Option<NodeId>, live: &BTreeSet<Process>) -> Option<Command> {
+        let queue = self.queue(id)?;
+        let (leader, epoch, version) = (queue.assignment.leader?, queue.assignment.epoch, queue.assignment.version);
+        let is_possible =
+            |to: &NodeId| queue.plan.group.is_none() && self.handover_candidates(queue, live).any(|node| node == *to);
+        let next = preferred.filter(is_possible).or_else(|| self.successor(queue, live));
+        Some(match next.filter(|_| preferred != Some(leader.node)) {
+            Some(to) => Command::PlanHandovers { moves: vec![(id, epoch, to)] },
+            None => Command::Resign { queue: id, epoch, version, live: vec![leader], released: false },
+        })
+    }
+
     /// Counts the queues that a node leads by whether others could lead them. Queues that exist
     /// only in one process do not count.
     #[must_use]

@@ -223,7 +223,7 @@ impl State {
     pub(super) fn plan_with(&self, queue: &Queue, arguments: &Arguments) -> Plan {
         let size = arguments::group_size(arguments);
         let is_changed = self.assigns_replicas() && size != arguments::group_size(&queue.arguments);
-        let size = size.filter(|size| is_changed || has_size(queue, *size));
+        let size = assigned_size(queue).or(size.filter(|size| is_changed || has_size(queue, *size)));
         self.plan_of_size(queue, arguments, size)
     }
 
@@ -416,7 +416,13 @@ impl State {
 /// The initial group size of an existing queue, if it is in effect. A queue never switches to it: queues from before
 /// version 8 must not lose replicas because of an argument that had no effect then.
 fn size_in_effect(queue: &Queue) -> Option<u32> {
-    arguments::group_size(&queue.arguments).filter(|size| has_size(queue, *size))
+    assigned_size(queue).or(arguments::group_size(&queue.arguments).filter(|size| has_size(queue, *size)))
+}
+
+/// The number of replicas that an operator has given a quorum queue.
+fn assigned_size(queue: &Queue) -> Option<u32> {
+    let Placement::Mirrored(Replicas::Count(size)) = queue.plan.placement else { return None };
+    (queue.plan.leaders == Leaders::Assigned && !queue.is_stream()).then_some(size)
 }
 
 fn has_size(queue: &Queue, size: u32) -> bool {
@@ -427,7 +433,9 @@ fn has_size(queue: &Queue, size: u32) -> bool {
 fn next_plan(policies: &Policies, version: u32, queue: &Queue, arguments: &Arguments, size: Option<u32>) -> Plan {
     let name = (queue.vhost.as_str(), queue.name.as_str());
     let mut plan = plan(policies, version, name, queue.durable, queue.exclusive.is_some(), arguments, size);
-    if queue.plan.leaders == Leaders::Assigned && is_assignable(&plan) {
+    // A policy that resizes a quorum queue ends its assignment. Otherwise the size would outlast the policy.
+    let is_kept = queue.is_stream() || plan.placement == queue.plan.placement;
+    if queue.plan.leaders == Leaders::Assigned && is_assignable(&plan) && is_kept {
         plan.leaders = Leaders::Assigned;
     }
     plan

@@ -300,7 +300,11 @@ impl State {
             arguments::check_same_property(resource, "durable", declare.durable, queue.durable)?;
         }
         arguments::check_same_property(resource, "auto_delete", declare.auto_delete, queue.auto_delete)?;
-        arguments::check_same_arguments(resource, arguments::QUEUE_ARGUMENTS, &declare.arguments, &queue.arguments)?;
+        // A reassignment changes a stream's size, and its clients must still be able to declare it.
+        let may_be_resized = self.assigns_replicas() && queue.is_stream();
+        for keys in arguments::QUEUE_ARGUMENTS.split(|key| may_be_resized && *key == streams::CLUSTER_SIZE) {
+            arguments::check_same_arguments(resource, keys, &declare.arguments, &queue.arguments)?;
+        }
         if self.checks_retries() {
             arguments::check_same_arguments(resource, retries::ARGUMENTS, &declare.arguments, &queue.arguments)?;
         }

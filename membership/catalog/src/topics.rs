@@ -81,7 +81,7 @@ pub enum SuperStreamCommand {
         /// The nodes of each new stream, preferred leader first.
         replicas: Vec<Vec<NodeId>>,
     },
-    /// Moves a stream to other nodes, or to more or fewer of them. It replaces a reassignment in progress.
+    /// Moves a stream or quorum queue to other nodes, or to more or fewer. It replaces a reassignment in progress.
     Reassign {
         /// The stream.
         stream: QueueId,

@@ -7,7 +7,22 @@ use crate::command::Command;
 /// The options of all commands.
 pub(crate) const GLOBAL: &str = "[-n|--node=<node>] [-p|--vhost=<vhost>] [-t|--timeout=<seconds>] [-q|--quiet] \
     [-s|--silent] [-l|--longnames] [--formatter=<format>] [--no-table-headers] [--table-headers] \
-    [--erlang-cookie=<unused>]";
+    [--dry-run] [--enabled-plugins-file=<file>] [--erlang-cookie=<unused>] [--print-stacktrace]";
+
+/// RabbitMQ's other options of all commands, and why Warren rejects them.
+const UNSUPPORTED: [(&str, &str); 4] = [
+    ("--printer --file", "redirect the standard output instead"),
+    ("--aliases-file --script-name", "use aliases of the shell instead"),
+    ("--plugins-dir --rabbitmq-home", "Warren loads no plugins or other code from a directory"),
+    ("--data-dir --mnesia-dir", "set RABBITMQ_MNESIA_BASE or RABBITMQ_MNESIA_DIR instead"),
+];
+
+fn invalid_option(word: &str) -> String {
+    match UNSUPPORTED.iter().find(|(names, _)| names.split(' ').any(|name| name == word.replace('_', "-"))) {
+        Some((_, reason)) => format!("The option {word} is not supported: {reason}."),
+        None => format!("Invalid option for this command: {word}"),
+    }
+}
 
 /// An option in a syntax.
 struct Declared {
@@ -46,6 +61,8 @@ pub(crate) fn split_command(words: &[String]) -> Option<(String, Vec<String>)> {
 /// A command line that matches its command's syntax.
 #[derive(Debug, Default)]
 pub(crate) struct Arguments {
+    /// The name under which the program was started.
+    pub(crate) program: &'static str,
     pub(crate) positional: Vec<String>,
     /// By long name. Flags have an empty value.
     options: BTreeMap<&'static str, String>,
@@ -87,7 +104,7 @@ impl Arguments {
     ) -> Result<(), String> {
         let (word, attached) = word.split_once('=').map_or((word, None), |(word, value)| (word, Some(value)));
         let option = declared(command.syntax, word).or_else(|| declared(GLOBAL, word));
-        let Declared { name, value } = option.ok_or_else(|| format!("Invalid option for this command: {word}"))?;
+        let Declared { name, value } = option.ok_or_else(|| invalid_option(word))?;
         let value = match (value, attached) {
             (None, None | Some("true")) => "",
             (None, Some("false")) => {
@@ -112,6 +129,13 @@ impl Arguments {
         };
         self.options.insert(name, value.to_owned());
         Ok(())
+    }
+
+    /// The same options for another command, which gets no positional arguments.
+    pub(crate) fn for_vhost(&self, vhost: &str) -> Self {
+        let mut options = self.options.clone();
+        options.insert("vhost", vhost.to_owned());
+        Self { program: self.program, positional: Vec::new(), options }
     }
 
     /// An argument that the syntax requires.

@@ -64,7 +64,7 @@ impl Context {
         if !command.banner.is_empty() {
             context.inform(command.banner)?;
         }
-        (command.run)(&context)
+        if context.arguments.flag("dry-run") { Ok(()) } else { (command.run)(&context) }
     }
 
     /// Replaces the placeholders of [`Command::banner`]. Other text in braces stays.
@@ -117,6 +117,15 @@ impl Context {
             return Ok(());
         }
         self.document(&self.expand(template), &json!({"result": "ok"}))
+    }
+
+    /// The error of a failed check. `details` is an object with the additional fields of its JSON form.
+    pub(crate) fn failed(&self, message: String, mut details: Value) -> Error {
+        if self.format != Format::Json {
+            return Error::Unavailable(message);
+        }
+        (details["result"], details["message"]) = ("error".into(), message.into());
+        Error::Document(details)
     }
 
     /// Prints a result that has a form for people and one for programs.

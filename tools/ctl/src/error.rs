@@ -23,6 +23,9 @@ pub(crate) enum Error {
     /// A check failed, or the object's state does not allow the change.
     #[error("{0}")]
     Unavailable(String),
+    /// A check failed, and `--formatter json` asks for the details as a document.
+    #[error("{0}")]
+    Document(serde_json::Value),
     /// The command could not do its job.
     #[error("{0}")]
     Failed(String),
@@ -38,7 +41,7 @@ impl Error {
             Self::Usage(_) => 64,
             Self::Data(_) => 65,
             Self::NoUser(_) => 67,
-            Self::Unreachable(_) | Self::Rejected { .. } | Self::Unavailable(_) => 69,
+            Self::Unreachable(_) | Self::Rejected { .. } | Self::Unavailable(_) | Self::Document(_) => 69,
             Self::Failed(_) | Self::Output(_) => 70,
             Self::Timeout(_) => 75,
         }

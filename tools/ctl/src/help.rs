@@ -27,3 +27,11 @@ pub(crate) fn overview(program: &str, groups: &[Group]) -> String {
     }
     format!("{text}\n{}\n\nRun `{program} help <command>` for the arguments of a command.", global_options())
 }
+
+/// The names of the commands that start with `prefix`, one per line.
+pub(crate) fn completions(groups: &[Group], prefix: &str) -> String {
+    let names = groups.iter().flat_map(|(_, commands)| *commands).map(Command::name);
+    let mut names: Vec<&str> = names.filter(|name| name.starts_with(prefix)).collect();
+    names.sort_unstable();
+    names.join("\n")
+}

@@ -37,7 +37,7 @@ pub fn main() -> Option<ExitCode> {
     let started_as = words.next()?;
     let program = PROGRAMS.into_iter().find(|name| Path::new(&started_as).file_name() == Some(name.as_ref()))?;
     let Err(error) = run(program, words.collect()) else { return Some(ExitCode::SUCCESS) };
-    warn(&format!("Error:\n{error}"));
+    warn(&if matches!(error, Error::Document(_)) { error.to_string() } else { format!("Error:\n{error}") });
     Some(ExitCode::from(error.status()))
 }
 
@@ -51,6 +51,12 @@ fn run(program: &'static str, words: Vec<OsString>) -> Result {
             Some((name, _)) => return print(&help::command(program, commands::find(program, groups, &name)?)),
             None => return print(&help::overview(program, groups)),
         },
+        Some((name, rest)) if name == "autocomplete" => {
+            return print(&help::completions(
+                groups,
+                rest.iter().find(|word| *word != "--").map_or("", String::as_str),
+            ));
+        }
         Some(found) => found,
         None if words == ["--version"] => ("version".to_owned(), Vec::new()),
         None if wants_help => return print(&help::overview(program, groups)),
@@ -60,7 +66,8 @@ fn run(program: &'static str, words: Vec<OsString>) -> Result {
     if wants_help {
         return print(&help::command(program, command));
     }
-    let arguments = Arguments::parse(command, &rest)
+    let mut arguments = Arguments::parse(command, &rest)
         .map_err(|reason| Error::Usage(format!("{reason}\n\nUsage: {}", help::synopsis(program, command))))?;
+    arguments.program = program;
     Context::run(command, arguments)
 }

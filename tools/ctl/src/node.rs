@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use warren_config::control::socket_in;
 use warren_config::rabbitmq::Environment;
-use warren_http_client::model::{NodeStatus, control_paths, resolve_node};
+use warren_http_client::model::{NodeSettings, NodeStatus, SettingChange, control_paths, resolve_node};
 use warren_http_client::{Client, ClientError, encode};
 
 use crate::arguments::Arguments;
@@ -34,6 +34,8 @@ impl Node {
         if arguments.flag("longnames") {
             variables.push(("RABBITMQ_USE_LONGNAME".to_owned(), "true".to_owned()));
         }
+        let plugins_file = arguments.option("enabled-plugins-file");
+        variables.extend(plugins_file.map(|file| ("RABBITMQ_ENABLED_PLUGINS_FILE".to_owned(), file.to_owned())));
         let read = |variables: &[(String, String)]| {
             Environment::read(variables.to_vec()).map_err(|error| Error::Failed(error.to_string()))
         };
@@ -77,6 +79,19 @@ impl Node {
 
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.send(|client| client.get(path, &[]))
+    }
+
+    pub(crate) fn settings(&self) -> Result<NodeSettings> {
+        self.get(control_paths::SETTINGS)
+    }
+
+    pub(crate) fn change(&self, change: &SettingChange) -> Result {
+        self.send(|client| client.post(control_paths::SETTINGS, change))
+    }
+
+    /// The response of a health check, whether it has passed or failed.
+    pub(crate) fn check(&self, path: &str) -> Result<serde_json::Map<String, Value>> {
+        self.send(|client| client.check(path))
     }
 
     pub(crate) fn rows(&self, path: &str) -> Result<Vec<Value>> {

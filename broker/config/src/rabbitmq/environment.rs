@@ -94,6 +94,13 @@ impl Environment {
         self.file("ENABLED_PLUGINS_FILE", "enabled_plugins")
     }
 
+    /// This environment with another value of `RABBITMQ_{name}`.
+    pub(super) fn with(&self, name: &str, value: String) -> Self {
+        let mut changed = self.clone();
+        changed.process.insert(format!("{PREFIX}{name}"), value);
+        changed
+    }
+
     /// The path in a variable, or else this file in the configuration directory.
     pub(super) fn file(&self, variable: &str, default: &str) -> PathBuf {
         self.path(variable).unwrap_or_else(|| self.directory.join(default))

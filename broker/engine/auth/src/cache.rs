@@ -68,6 +68,10 @@ impl Cache {
         entries.replies.get(key).cloned()
     }
 
+    pub(crate) fn clear(&self) {
+        *self.entries.lock() = Entries::default();
+    }
+
     /// Stores a reply. An existing entry keeps its expiry.
     pub(crate) fn insert(&self, key: Key, reply: Reply) {
         let mut entries = self.entries.lock();

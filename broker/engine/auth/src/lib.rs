@@ -81,6 +81,11 @@ impl Backends {
         self.remote(backend)?.ask(Request::Login { name: name.to_owned(), password: password.cloned() }).await
     }
 
+    /// Discards the cached replies of all backends.
+    pub fn clear_cache(&self) {
+        self.remotes.iter().for_each(Remote::clear_cache);
+    }
+
     /// The counters of each LDAP or HTTP backend.
     pub fn statistics(&self) -> impl Iterator<Item = (Backend, Statistics)> {
         self.remotes.iter().map(|remote| (remote.backend(), remote.statistics()))

@@ -77,6 +77,10 @@ impl Remote {
         self.0.client.backend()
     }
 
+    pub(crate) fn clear_cache(&self) {
+        self.0.cache.clear();
+    }
+
     pub(crate) fn statistics(&self) -> Statistics {
         let Shared { requests, failures, cache_hits, .. } = &*self.0;
         let [requests, failures, cache_hits] = [requests, failures, cache_hits].map(|counter| counter.load(Relaxed));

@@ -54,6 +54,26 @@ pub struct Listener {
     proxy_protocol: Option<bool>,
 }
 
+/// The address and options of a listener, without its socket.
+#[derive(Clone, Debug)]
+pub struct Binding {
+    address: SocketAddr,
+    tls: Option<Arc<tls::Server>>,
+    websocket: Option<Endpoint>,
+    proxy_protocol: Option<bool>,
+}
+
+impl Binding {
+    /// Binds the address again, after the listener's socket was closed.
+    ///
+    /// # Errors
+    /// See [`Listener::bind`].
+    pub fn bind(&self) -> io::Result<Listener> {
+        let Self { address, tls, websocket, proxy_protocol } = self.clone();
+        Ok(Listener { tls, websocket, proxy_protocol, ..Listener::bind(address, None)? })
+    }
+}
+
 /// The state that the connections of a listener share.
 struct Acceptor {
     clients: Arc<Clients>,
@@ -106,8 +126,22 @@ impl Listener {
         self.tls.as_deref()
     }
 
-    /// Starts to pass clients to `handler`. `stop` closes the connections, and the task ends after the last of them.
-    pub fn spawn(self, clients: Arc<Clients>, handler: Arc<dyn Handler>, stop: CancellationToken) -> JoinHandle<()> {
+    /// The means to reopen this listener.
+    #[must_use]
+    pub fn binding(&self) -> Binding {
+        let (tls, websocket) = (self.tls.clone(), self.websocket.clone());
+        Binding { address: self.address, tls, websocket, proxy_protocol: self.proxy_protocol }
+    }
+
+    /// Starts to pass clients to `handler`, and adds their tasks to `connections`. `stop` closes the socket and the
+    /// connections. Aborting the returned task closes only the socket.
+    pub fn spawn(
+        self,
+        clients: Arc<Clients>,
+        handler: Arc<dyn Handler>,
+        connections: TaskTracker,
+        stop: CancellationToken,
+    ) -> JoinHandle<()> {
         let Self { socket, address, tls, websocket, proxy_protocol } = self;
         let proxy_protocol = proxy_protocol.unwrap_or(clients.settings.proxy_protocol);
         let over = if websocket.is_some() { " over WebSocket" } else { "" };
@@ -115,7 +149,6 @@ impl Listener {
         info!(%address, "listening for {} connections{over}{with}", handler.name());
         let acceptor = Arc::new(Acceptor { clients, handler, tls, websocket, proxy_protocol, stop });
         tokio::spawn(async move {
-            let connections = TaskTracker::new();
             let reload_certificates = async {
                 if let Some(tls) = &acceptor.tls {
                     tls.reload_on_change().await;
@@ -127,8 +160,6 @@ impl Listener {
                 () = reload_certificates => {}
                 () = acceptor.stop.cancelled() => {}
             }
-            connections.close();
-            connections.wait().await;
         })
     }
 }

@@ -36,7 +36,7 @@ mod state;
 #[allow(clippy::unwrap_used, clippy::panic)]
 mod tests;
 
-pub use control::{ControlSocket, OperationRequest};
+pub use control::{ControlSocket, OperationRequest, RuntimeSettings};
 pub use listener::Encryption;
 pub use server::{Additional, Server, starting};
 pub use state::{Certificate, Control, Services, Settings};

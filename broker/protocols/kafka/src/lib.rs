@@ -41,7 +41,6 @@ use warren_client_layer::{Advertisement, Clients};
 use warren_config::{Config, KafkaConfig, UserConfig};
 use warren_coordinator::Coordinator;
 
-pub use coordinator::cluster::HasLease;
 pub use coordinator::index::index_offsets;
 
 /// The name of the listener without TLS, in the HTTP API and in gossip.
@@ -62,9 +61,9 @@ pub struct Server {
 impl Server {
     /// Creates the server and adds the protocol to the node's registry. A node has one for all of its Kafka listeners.
     #[must_use]
-    pub fn new(clients: Arc<Clients>, config: &Config, has_lease: HasLease) -> Arc<Self> {
+    pub fn new(clients: Arc<Clients>, config: &Config) -> Arc<Self> {
         clients.registry().add_protocol(&PROTOCOL);
-        let coordinator = Coordinator::new(Arc::new(coordinator::cluster::Node::new(Arc::clone(&clients), has_lease)));
+        let coordinator = Coordinator::new(Arc::new(coordinator::cluster::Node::new(Arc::clone(&clients))));
         Arc::new(Self { clients, config: config.kafka.clone(), users: config.users.clone(), coordinator })
     }
 

@@ -14,9 +14,7 @@ use crate::{LISTENER, Server};
 
 fn node() -> Node {
     let advertised = Advertisement { listener: LISTENER, ..Advertisement::default() };
-    Node::with_queues(|_, clients| {
-        Server::new(clients.clone(), &Config::default(), Box::new(|| true)).handler(advertised)
-    })
+    Node::with_queues(|_, clients| Server::new(clients.clone(), &Config::default()).handler(advertised))
 }
 
 struct Client {

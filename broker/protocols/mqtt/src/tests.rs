@@ -20,7 +20,7 @@ fn node() -> Node {
         let config = MqttConfig::default();
         let settings =
             Settings { exchange: config.exchange.clone(), max_retained_size: 1 << 20, max_sessions_size: 1 << 20 };
-        let state = MqttState::new(broker.clone(), clients.clone(), settings, Box::new(|| true));
+        let state = MqttState::new(broker.clone(), clients.clone(), settings);
         tokio::spawn(state.clone().run());
         let anonymous = Credentials { user: String::new(), proof: Proof::Certificate };
         MqttServer::handler(clients.registry(), config, anonymous, state, Transport::Tcp)

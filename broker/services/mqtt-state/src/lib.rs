@@ -35,7 +35,7 @@ use std::pin::Pin;
 pub use admin::{Owners, Statistics, Totals};
 pub use claim::{Claim, Connect, Ending, Will};
 pub use error::StateError;
-pub use service::{HasLease, MqttState, Settings};
+pub use service::{MqttState, Settings};
 pub use state::{Eviction, Retained};
 pub use summary::{Packets, Summary};
 

@@ -25,9 +25,6 @@ pub(crate) const TICK: Duration = Duration::from_millis(200);
 /// election of the catalog's leader must not disconnect all clients.
 pub(crate) const GRACE: Duration = Duration::from_secs(3);
 
-/// Reports whether the node holds a lease at this moment.
-pub type HasLease = Box<dyn Fn() -> bool + Send + Sync>;
-
 /// The configuration of the service.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -53,7 +50,6 @@ pub(crate) struct Node {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) settings: Settings,
-    pub(crate) has_lease: HasLease,
     pub(crate) counters: Counters,
     pub(crate) stop: CancellationToken,
     pub(crate) started_at: Instant,
@@ -91,18 +87,10 @@ impl MqttState {
     /// Creates the service. Every node must spawn [`Self::run`], even without an MQTT listener, because any node may lead
     /// a state stream.
     #[must_use]
-    pub fn new(broker: Arc<dyn Broker>, clients: Arc<Clients>, settings: Settings, has_lease: HasLease) -> Self {
+    pub fn new(broker: Arc<dyn Broker>, clients: Arc<Clients>, settings: Settings) -> Self {
         let (counters, stop, last_number) = Default::default();
-        let node = Arc::new(Node {
-            broker,
-            clients,
-            settings,
-            has_lease,
-            counters,
-            stop,
-            started_at: Instant::now(),
-            last_number,
-        });
+        let node =
+            Arc::new(Node { broker, clients, settings, counters, stop, started_at: Instant::now(), last_number });
         Self(Arc::new(Service { node, followers: Mutex::default() }))
     }
 
@@ -116,7 +104,7 @@ impl MqttState {
                 changes.mark_unchanged();
                 self.reconcile();
             }
-            if (node.has_lease)() {
+            if node.broker.expired_lease().is_none() {
                 leased_at = Instant::now();
             } else if leased_at.elapsed() > GRACE {
                 let closed: usize = self.followers().iter().map(|it| it.evict_all(Eviction::LeaseLost)).sum();

@@ -175,7 +175,8 @@ impl<'a> Term<'a> {
     fn may_act(self) -> bool {
         let is_importing = clock::wall() < self.follower.imported_at.load(SeqCst).saturating_add(IMPORT_PAUSE);
         // The lease is read first: it is renewed only after the catalog is up to date.
-        (self.follower.node.has_lease)() && self.follower.leader_epoch() == Some(self.epoch) && !is_importing
+        let has_lease = self.follower.node.broker.expired_lease().is_none();
+        has_lease && self.follower.leader_epoch() == Some(self.epoch) && !is_importing
     }
 
     async fn carry_out(self, steps: Vec<Step>, queues: Vec<QueueId>) -> Result<(), StateError> {

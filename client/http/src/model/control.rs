@@ -18,6 +18,9 @@ pub mod control_paths {
     pub const LIFECYCLE: &str = "/control/lifecycle";
     /// `PUT` drains the node and rejects its clients until `DELETE` or a restart.
     pub const MAINTENANCE: &str = "/control/maintenance";
+    /// `GET` returns the [`NodeSettings`](super::NodeSettings), and `POST` applies a
+    /// [`SettingChange`](super::SettingChange).
+    pub const SETTINGS: &str = "/control/settings";
 }
 
 /// A change of the node's life cycle.

@@ -121,9 +121,12 @@ pub struct LaggingRow {
 /// `POST /api/queues/{vhost}/{name}/actions`, as in RabbitMQ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueAction {
-    /// `sync`, `cancel_sync`, `elect` (any replica may become the leader) or `acknowledge`
-    /// (takeovers).
+    /// `sync`, `cancel_sync`, `elect` (any replica may become the leader), `acknowledge` (takeovers), `restart`,
+    /// `add_replica` or `delete_replica`.
     pub action: String,
+    /// The node of the replica, or the preferred leader after a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
 }
 
 /// A takeover after which messages may be missing.

@@ -3,9 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 
 use serde_json::{Value, json};
+use warren_http_client::model::QueueRow;
 
 use crate::command::{Command, Needs, command};
-use crate::context::Context;
+use crate::context::{Context, text};
 use crate::error::{Error, Result};
 use crate::node::api;
 
@@ -63,17 +64,113 @@ pub(super) const COMMANDS: &[Command] = &[
         check(c, "/api/health/checks/reached-target-cluster-size")?;
         c.passed("The cluster of node {node} has reached its target size")
     }),
+    command("check_if_metadata_store_is_initialized", "Checks that the node has loaded the catalog", |c| {
+        has_catalog(c, false)
+    })
+    .needs(Needs::Process)
+    .banner("Checking if metadata store on node {node} has finished initializing ..."),
+    command("check_if_metadata_store_is_initialized_with_data", "Also checks that a virtual host exists", |c| {
+        has_catalog(c, true)
+    })
+    .needs(Needs::Process)
+    .banner("Checking if metadata store on node {node} has finished initializing ..."),
+    command(
+        "check_if_any_deprecated_features_are_used",
+        "Fails if a feature that Warren deprecates is used",
+        deprecated,
+    )
+    .banner("Checking if any deprecated features are used ..."),
+    command(
+        "check_for_quorum_queues_without_an_elected_leader <pattern> [--across-all-vhosts]",
+        "Fails if a matching quorum queue has no leader",
+        leaderless,
+    ),
+    command(
+        "check_if_new_quorum_queue_replicas_have_finished_initial_sync",
+        "Fails if a quorum queue's replica on this node is not in sync",
+        synchronized,
+    )
+    .banner("Checking if node {node} runs promotable replicas of any queues ..."),
 ];
 
 /// Runs one of the API's health checks.
 pub(super) fn check(context: &Context, path: &str) -> Result {
-    context.node.get::<Value>(path).map(drop).map_err(|error| match error {
+    let mut response = context.node.check(path).map_err(|error| match error {
         Error::Rejected { status: 400, reason } => Error::Usage(reason),
-        Error::Rejected { reason, .. } => {
-            Error::Unavailable(format!("Check failed on node {}: {reason}", context.status.name))
-        }
         other => other,
-    })
+    })?;
+    if response.remove("status").is_some_and(|status| status == "ok") {
+        return Ok(());
+    }
+    let reason = response.remove("reason").unwrap_or_default();
+    Err(failed(context, text(&reason), response.into()))
+}
+
+/// The error of a check. It names the first few of the `queues` in `details`.
+fn failed(context: &Context, reason: &str, mut details: Value) -> Error {
+    let mut message = format!("Check failed on node {}: {reason}", context.status.name);
+    for (number, queue) in details.get_mut("queues").and_then(Value::as_array_mut).into_iter().flatten().enumerate() {
+        // Playbooks select queues by the name of RabbitMQ's module.
+        queue["type"] = format!("rabbit_{}_queue", text(&queue["type"])).into();
+        if number < 20 {
+            message += &format!("\n{}", text(&queue["readable_name"]));
+        }
+    }
+    context.failed(message, details)
+}
+
+fn has_catalog(context: &Context, needs_data: bool) -> Result {
+    let status = &context.status;
+    if status.is_starting || status.is_stopped {
+        return Err(failed(context, status.not_serving.as_deref().unwrap_or("the node is starting"), json!({})));
+    }
+    if needs_data && status.vhosts == 0 {
+        return Err(failed(context, "the cluster has no virtual host", json!({})));
+    }
+    context.passed("Metadata store on node {node} has completed its initialization")
+}
+
+fn deprecated(context: &Context) -> Result {
+    let used = context.node.rows("/api/deprecated-features/used")?;
+    let names: Vec<&str> = used.iter().map(|feature| text(&feature["name"])).collect();
+    if names.is_empty() {
+        return context.passed("Cluster reported no deprecated features in use");
+    }
+    Err(failed(context, &format!("{} are used", names.join(", ")), json!({"deprecated_features": names})))
+}
+
+fn leaderless(context: &Context) -> Result {
+    const CHECK: &str = "health/checks/quorum-queues-without-elected-leaders";
+    let (scope, shown) = match context.arguments.flag("across-all-vhosts") {
+        true => (vec!["all-vhosts"], "all vhosts"),
+        false => (vec!["vhost", context.vhost()?], "vhost {vhost}"),
+    };
+    context.inform(&format!("Checking leader replicas of quorum queues matching '{{0}}' in {shown} ..."))?;
+    let pattern = Some(context.arguments.at(0)).filter(|pattern| !pattern.is_empty()).unwrap_or(".*");
+    check(context, &api(CHECK, &[scope, vec!["pattern", pattern]].concat())?)?;
+    context.passed("Node {node} reported all quorum queue as having responsive leader replicas")
+}
+
+fn synchronized(context: &Context) -> Result {
+    let name = &context.status.name;
+    let lags = |part: &QueueRow| {
+        part.mirrors.contains(name)
+            && !(part.in_sync.contains(name) || part.trailing.contains_key(name) || part.leaving.contains(name))
+    };
+    let mut queues = Vec::new();
+    for queue in context.node.rows("/api/queues")?.into_iter().filter(|queue| queue["type"] == "quorum") {
+        let row: QueueRow = serde_json::from_value(queue).map_err(|error| Error::Failed(error.to_string()))?;
+        if row.parts().any(lags) {
+            let readable = format!("queue '{}' in vhost '{}'", row.name, row.vhost);
+            queues.push(
+                json!({"name": row.name, "readable_name": readable, "virtual_host": row.vhost, "type": "quorum"}),
+            );
+        }
+    }
+    if queues.is_empty() {
+        return context.passed("Node {node} reported no queues with promotable replicas");
+    }
+    Err(failed(context, "some replicas are not in sync", json!({"queues": queues})))
 }
 
 fn ping(context: &Context) -> Result {
@@ -149,7 +246,11 @@ fn describe(context: &Context, alarms: &[Alarm<'_>], is_local: bool) -> String {
 fn check_alarms(context: &Context, is_local: bool) -> Result {
     let alarms = alarms(context, is_local);
     let text = describe(context, &alarms, is_local);
-    if alarms.is_empty() { context.passed(&text) } else { Err(Error::Unavailable(text)) }
+    if alarms.is_empty() {
+        context.passed(&text)
+    } else {
+        Err(context.failed(text, json!({"alarms": alarms.iter().map(Alarm::json).collect::<Vec<_>>()})))
+    }
 }
 
 fn list_alarms(context: &Context) -> Result {

@@ -1,8 +1,8 @@
 //! Shovels and federation links.
 
 use crate::command::{Command, command};
-use crate::context::Context;
-use crate::error::Result;
+use crate::context::{Context, text};
+use crate::error::{Error, Result};
 use crate::node::api;
 use crate::table::Table;
 
@@ -21,7 +21,17 @@ pub(super) const COMMANDS: &[Command] = &[
         list(c, path, &["id", "type", "vhost", "exchange", "queue", "upstream", "status", "uri", "error"])
     })
     .banner("Listing federation links on node {node}..."),
+    command("restart_federation_link <id>", "Restarts a federation link, by its ID in federation_status", restart_link)
+        .banner("Restarting federation link {0} on node {node}"),
 ];
+
+fn restart_link(context: &Context) -> Result {
+    let id = context.arguments.at(0);
+    let link = context.node.rows("/api/federation-links")?.into_iter().find(|link| link["id"] == id);
+    let link = link.ok_or_else(|| Error::Unavailable(format!("No federation link has the ID {id}")))?;
+    let names = [text(&link["vhost"]), id, &context.status.name, "restart"];
+    context.node.delete(&api("federation-links/vhost", &names)?, &[])
+}
 
 fn shovel(context: &Context) -> Result<String> {
     api("shovels/vhost", &[context.arguments.vhost(), context.arguments.at(0)])

@@ -1,5 +1,8 @@
 //! The lists whose columns the user chooses. A column that Warren does not measure is empty.
 
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 
 use crate::command::{Command, command};
@@ -10,10 +13,22 @@ use crate::table::{Cell, Table};
 
 pub(super) const COMMANDS: &[Command] = &[
     command("list_queues [<column>...] [--online] [--offline] [--local]", "Lists the queues of a virtual host", queues),
+    command(
+        "list_unresponsive_queues [<column>...] [--local] [--queue-timeout=<count>]",
+        "Lists the queues that stay unavailable for some seconds, by default 15",
+        unresponsive,
+    )
+    .banner("Listing unresponsive queues for vhost {vhost} ..."),
     command("list_exchanges [<column>...]", "Lists the exchanges of a virtual host", exchanges),
     command("list_bindings [<column>...]", "Lists the bindings of a virtual host", bindings),
     command("list_connections [<column>...]", "Lists the connections of all nodes", connections),
     command("list_stomp_connections [<column>...]", "Lists the STOMP connections of all nodes", stomp_connections),
+    command("list_mqtt_connections [<column>...]", "Lists the MQTT connections of all nodes", |c| {
+        mqtt_connections(c, "MQTT")
+    }),
+    command("list_web_mqtt_connections [<column>...]", "Lists the Web MQTT connections of all nodes", |c| {
+        mqtt_connections(c, "Web MQTT")
+    }),
     command("list_channels [<column>...]", "Lists the channels of all nodes", channels),
     command("list_consumers [<column>...]", "Lists the consumers of a virtual host", consumers),
 ];
@@ -50,7 +65,30 @@ fn in_vhost(context: &Context, kind: &str) -> Result<Vec<Value>> {
 }
 
 fn is_down(queue: &Value) -> bool {
-    ["down", "unknown"].contains(&text(&queue["state"]))
+    is_down_state(text(&queue["state"]))
+}
+
+pub(super) fn is_down_state(state: &str) -> bool {
+    ["down", "unknown"].contains(&state)
+}
+
+fn queue_rows(context: &Context) -> Result<Vec<Value>> {
+    // With the virtual host in the path, the names `detailed` and `rebalance` would select other routes.
+    context.node.rows(&format!("/api/queues?vhost={}", warren_http_client::encode(context.vhost()?)))
+}
+
+fn unresponsive(context: &Context) -> Result {
+    let columns = columns(context, "name", "durable auto_delete arguments pid")?;
+    let (started, timeout) = (Instant::now(), context.arguments.number("queue-timeout").unwrap_or(15));
+    let mut rows = queue_rows(context)?;
+    rows.retain(|row| is_down(row) && (!context.arguments.flag("local") || row["node"] == context.status.name));
+    while !rows.is_empty() && started.elapsed().as_secs() < timeout {
+        std::thread::sleep(Duration::from_millis(500));
+        let down: BTreeSet<_> =
+            queue_rows(context)?.iter().filter(|row| is_down(row)).map(|row| row["id"].as_u64()).collect();
+        rows.retain(|row| down.contains(&row["id"].as_u64()));
+    }
+    print(context, &columns, &rows, queue_cell)
 }
 
 fn queues(context: &Context) -> Result {
@@ -63,8 +101,7 @@ fn queues(context: &Context) -> Result {
     let columns = columns(context, "name messages", others)?;
     context.inform("Timeout: {timeout}.0 seconds ...\nListing queues for vhost {vhost} ...")?;
     let [online, offline, local] = ["online", "offline", "local"].map(|flag| context.arguments.flag(flag));
-    // With the virtual host in the path, the names `detailed` and `rebalance` would select other routes.
-    let mut rows = context.node.rows(&format!("/api/queues?vhost={}", warren_http_client::encode(context.vhost()?)))?;
+    let mut rows = queue_rows(context)?;
     if online || offline || local {
         rows.retain(|row| if is_down(row) { offline } else { online || local && row["node"] == context.status.name });
     }
@@ -139,17 +176,33 @@ fn stomp_connections(context: &Context) -> Result {
     context.inform("Listing STOMP connections ...")?;
     let mut rows = context.node.rows("/api/connections")?;
     rows.retain(|row| text(&row["protocol"]).contains("STOMP"));
-    print(context, &columns, &rows, |row, column| match column {
-        "session_id" => Cell::from(&row["client_properties"][column]),
+    print(context, &columns, &rows, plugin_cell)?;
+    context.require_all_nodes()
+}
+
+fn mqtt_connections(context: &Context, protocol: &str) -> Result {
+    let others = "pid protocol host port peer_host peer_port ssl ssl_protocol ssl_key_exchange ssl_cipher ssl_hash vhost \
+        user node connection_state connected_at auth_mechanism timeout client_properties recv_oct send_oct";
+    let columns = columns(context, "client_id conn_name", others)?;
+    context.progress(&format!("Listing {protocol} connections ..."))?;
+    let mut rows = context.node.rows("/api/connections")?;
+    rows.retain(|row| text(&row["protocol"]).starts_with(protocol));
+    print(context, &columns, &rows, plugin_cell)?;
+    context.require_all_nodes()
+}
+
+/// A column of a STOMP or MQTT connection.
+fn plugin_cell(row: &Value, column: &str) -> Cell {
+    match column {
+        "session_id" | "client_id" => Cell::from(&row["client_properties"][column]),
         "conn_name" => Cell::from(&row["name"]),
-        "connection" => pid(&row["name"]),
+        "connection" | "pid" => pid(&row["name"]),
         "connection_state" => Cell::from(&row["state"]),
         "version" => text(&row["protocol"]).rsplit(' ').next().unwrap_or_default().to_owned().into(),
         "auth_login" => Cell::from(&row["user"]),
         "peer_addr" => Cell::from(&row["peer_host"]),
         _ => Cell::from(&row[column]),
-    })?;
-    context.require_all_nodes()
+    }
 }
 
 fn channels(context: &Context) -> Result {

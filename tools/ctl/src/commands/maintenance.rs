@@ -2,17 +2,18 @@
 
 use serde_json::{Value, json};
 use warren_http_client::encode;
-use warren_http_client::model::{DrainView, MoveRow, QueueRow, control_paths};
+use warren_http_client::model::{DrainView, MoveRow, QueueRow, SettingChange, control_paths};
 
 use super::clients::queue;
 use super::health::check;
-use crate::command::{Command, command};
+use crate::command::{Command, Needs, command};
 use crate::context::{Context, text, warn};
 use crate::error::{Error, Result};
 use crate::node::api;
 use crate::table::{Format, Table};
 
 const CRITICAL: &str = "/api/health/checks/node-is-quorum-critical";
+const VHOSTS: &str = "/api/health/checks/virtual-hosts";
 
 pub(super) const COMMANDS: &[Command] = &[
     command("check_if_node_is_quorum_critical", "Fails if stopping this node would cause an outage", check_critical)
@@ -27,7 +28,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .banner("Will wait for a synchronised mirror be online for all classic mirrored queues for {timeout} seconds..."),
     command("drain", "Moves queue leaders away and rejects clients, until `revive` or a restart", drain)
         .banner("Will put node {node} into maintenance mode. The node will no longer serve any client traffic!"),
-    command("revive", "Ends maintenance mode", |c| c.node.delete(control_paths::MAINTENANCE, &[])).banner(
+    command("revive", "Ends maintenance mode, and resumes suspended listeners", revive).banner(
         "Will put node {node} back into regular operating mode. \
          The node will again serve client traffic and host primary queue replicas.",
     ),
@@ -39,7 +40,36 @@ pub(super) const COMMANDS: &[Command] = &[
     command("post_upgrade", "Same as `rebalance all`", rebalance).banner("Executing post upgrade tasks..."),
     command("quorum_status <queue>", "Shows the replicas of a quorum queue", quorum_status)
         .banner("Status of quorum queue {0} on node {node} ..."),
+    command("force_boot", "Not needed: nodes can start in any order", |_| {
+        warn(
+            "Warning: this node is Warren, whose nodes start in any order, so nothing was changed. A cluster serves \
+             clients when a majority of its nodes runs. If the majority is permanently lost, use `warren recover`.",
+        );
+        Ok(())
+    })
+    .needs(Needs::Nothing),
+    command("change_cluster_node_type <type>", "Succeeds for disc, the only type", |c| match c.arguments.at(0) {
+        "disc" | "disk" => c.report("Node {node} is already a disc node"),
+        "ram" => Err(Error::Failed("This node is Warren, whose nodes all store the metadata on disk".to_owned())),
+        _ => Err(Error::Usage("The node type must be either disc or ram".to_owned())),
+    })
+    .needs(Needs::Process),
+    command("restart_vhost", "Succeeds if a virtual host is available; it has no processes to restart", |c| {
+        c.vhost()?;
+        check(c, VHOSTS)?;
+        c.report("Vhost '{vhost}' is already running on node '{node}'")
+    })
+    .banner("Trying to restart vhost '{vhost}' on node '{node}' ..."),
+    command("reconcile_vhosts", "Succeeds if the virtual hosts are available; they exist on all nodes", |c| {
+        check(c, VHOSTS)?;
+        c.report("All virtual hosts are already running")
+    }),
 ];
+
+fn revive(context: &Context) -> Result {
+    context.node.change(&SettingChange::SuspendListeners(false))?;
+    context.node.delete(control_paths::MAINTENANCE, &[])
+}
 
 fn check_critical(context: &Context) -> Result {
     if context.status.nodes.len() == 1 {
@@ -56,7 +86,7 @@ fn await_not_critical(context: &Context) -> Result {
             .passed("Target node seems to be the only one in a single node cluster, the command does not apply");
     }
     let passed = context.wait(|| match check(context, CRITICAL) {
-        Err(Error::Unavailable(_)) => Ok(None),
+        Err(Error::Unavailable(_) | Error::Document(_)) => Ok(None),
         other => other.map(Some),
     })?;
     // The last check supplies the reason.

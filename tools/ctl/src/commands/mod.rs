@@ -2,15 +2,21 @@
 
 mod clients;
 mod definitions;
+mod diagnostics;
+mod eval;
 mod health;
 mod lifecycle;
 mod limits;
 mod links;
 mod lists;
+mod logs;
 mod maintenance;
+mod mirroring;
 mod permissions;
 mod plugins;
 mod policies;
+mod replicas;
+mod settings;
 mod status;
 mod streams;
 mod unsupported;
@@ -24,18 +30,24 @@ use crate::error::{Error, Result};
 pub(crate) const NODE: &[Group] = &[
     ("Health checks", health::COMMANDS),
     ("Status", status::COMMANDS),
+    ("Diagnostics", diagnostics::COMMANDS),
+    ("Logs", logs::COMMANDS),
+    ("Settings", settings::COMMANDS),
     ("Nodes", lifecycle::COMMANDS),
     ("Maintenance", maintenance::COMMANDS),
+    ("Replicas", replicas::COMMANDS),
     ("Users", users::COMMANDS),
     ("Virtual hosts", vhosts::COMMANDS),
     ("Permissions", permissions::COMMANDS),
     ("Limits", limits::COMMANDS),
     ("Policies and parameters", policies::COMMANDS),
+    ("Mirroring policies", mirroring::COMMANDS),
     ("Lists", lists::COMMANDS),
     ("Queues and connections", clients::COMMANDS),
     ("Streams", streams::COMMANDS),
     ("Shovels and federation", links::COMMANDS),
     ("Definitions", definitions::COMMANDS),
+    ("Erlang expressions", eval::COMMANDS),
 ];
 
 /// The commands of `rabbitmq-plugins`.
@@ -55,6 +67,21 @@ pub(crate) fn find(program: &str, groups: &[Group], name: &str) -> Result<&'stat
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_command_of_rabbitmq_is_implemented_or_explained() {
+        let lines = include_str!("rabbitmq-4.2.txt").lines().filter(|line| !line.starts_with('#'));
+        let mut program = "";
+        for word in lines.flat_map(str::split_whitespace) {
+            if let Some(heading) = word.strip_suffix(':') {
+                program = heading;
+                continue;
+            }
+            let groups = if program == crate::PLUGINS { PLUGINS } else { NODE };
+            assert!(matches!(find(program, groups, word), Ok(_) | Err(Error::Failed(_))), "{program} {word}");
+        }
+        assert_eq!(program, "rabbitmq-upgrade", "the list is incomplete");
+    }
 
     #[test]
     fn each_command_has_its_own_name_and_is_in_the_manual() {

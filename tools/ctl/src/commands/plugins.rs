@@ -1,5 +1,5 @@
-//! `rabbitmq-plugins`. Warren loads no plugins: a plugin's features are built in and always on, or missing.
-//! The commands maintain the `enabled_plugins` file, and refuse to enable a missing feature.
+//! `rabbitmq-plugins`. Warren loads no plugins: a plugin's features are built in or missing. The commands maintain
+//! the `enabled_plugins` file, make a running node open or close the ports of protocols, and refuse missing features.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,8 @@ use std::os::unix::fs::MetadataExt;
 
 use serde_json::{Value, json};
 use warren_catalog::Pattern;
-use warren_config::rabbitmq::plugins::{self, PLUGINS, Support};
+use warren_config::rabbitmq::plugins::{self, PLUGINS, PROTOCOLS, Support, with_dependencies};
+use warren_http_client::model::{NodeSettings, SettingChange};
 
 use crate::command::{Command, Needs, command};
 use crate::context::{Context, warn};
@@ -28,29 +29,9 @@ pub(super) const COMMANDS: &[Command] = &[
         .needs(Needs::Nothing),
     command("set [<plugin>...] [--online] [--offline]", "Replaces the plugins in enabled_plugins", set)
         .needs(Needs::Nothing),
+    command("directories [--online] [--offline]", "Shows the path of enabled_plugins", directories)
+        .needs(Needs::Nothing),
 ];
-
-/// The plugins that a plugin enables implicitly, without the prefix `rabbitmq_`.
-const DEPENDENCIES: [(&str, &str); 14] = [
-    ("management", "management_agent web_dispatch"),
-    ("management_agent", "web_dispatch"),
-    ("prometheus", "management_agent"),
-    ("federation", "exchange_federation queue_federation"),
-    ("exchange_federation", "federation_common"),
-    ("queue_federation", "federation_common"),
-    ("federation_management", "federation management"),
-    ("federation_prometheus", "federation prometheus"),
-    ("shovel_management", "shovel management"),
-    ("shovel_prometheus", "shovel prometheus"),
-    ("stream_management", "stream management"),
-    ("web_mqtt", "mqtt"),
-    ("web_stomp", "stomp"),
-    ("peer_discovery_k8s", "peer_discovery_common"),
-];
-
-/// The only plugins that have an effect: a node opens the ports of their protocols only if they are enabled.
-const WITH_PORTS: [&str; 5] =
-    ["rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream", "rabbitmq_web_mqtt", "rabbitmq_web_stomp"];
 
 type Names = BTreeSet<String>;
 
@@ -62,25 +43,28 @@ fn built_in() -> Names {
     PLUGINS.iter().map(|(name, _)| *name).filter(|name| is_built_in(name)).map(str::to_owned).collect()
 }
 
-/// The built-in plugins among `names`, and their dependencies.
-fn with_dependencies(names: &Names) -> Names {
-    let (mut all, mut pending) = (Names::new(), Vec::from_iter(names.iter().cloned()));
-    while let Some(name) = pending.pop() {
-        let direct = DEPENDENCIES.iter().filter(|(plugin, _)| name.strip_prefix("rabbitmq_") == Some(plugin));
-        pending.extend(direct.flat_map(|(_, needs)| needs.split(' ')).map(|need| format!("rabbitmq_{need}")));
-        all.extend(is_built_in(&name).then_some(name));
-    }
-    all
-}
-
 /// The plugins that are listed explicitly.
 fn explicit(context: &Context) -> Result<Names> {
     plugins::enabled(&context.node.environment).map(Names::from_iter).map_err(|error| Error::Failed(error.to_string()))
 }
 
 /// The enabled plugins whose features Warren has.
-pub(super) fn active(context: &Context) -> Result<Names> {
+fn active(context: &Context) -> Result<Names> {
     Ok(with_dependencies(&explicit(context)?))
+}
+
+/// The plugins of the running node. They differ from the file's after a change with `--offline`.
+pub(super) fn running(context: &Context) -> Result<Names> {
+    context.node.settings().ok().and_then(|settings| settings.plugins).map_or_else(|| active(context), Ok)
+}
+
+fn directories(context: &Context) -> Result {
+    is_online(context)?;
+    context.inform("Listing plugin directories used by node {node}")?;
+    let file = context.node.environment.enabled_plugins_file().display().to_string();
+    let text =
+        format!("Plugin archives directory: (none)\nPlugin expansion directory: (none)\nEnabled plugins file: {file}");
+    context.document(&text, &json!({"plugins_dir": "", "plugins_expand_dir": "", "enabled_plugins_file": file}))
 }
 
 /// Whether a command applies to a running node. `--online` requires one.
@@ -89,7 +73,7 @@ fn is_online(context: &Context) -> Result<bool> {
     if online && offline {
         return Err(Error::Usage("Cannot set both online and offline".to_owned()));
     }
-    match !offline && context.node.status_if_running()?.is_some() {
+    match !offline && context.node.status_if_running()?.is_some_and(|status| !status.is_stopped) {
         false if online => Err(Error::Usage("This command requires the target node to be running.".to_owned())),
         is_running => Ok(is_running),
     }
@@ -102,7 +86,9 @@ fn list(context: &Context) -> Result {
     let regex = Pattern::new(pattern);
     context.progress(&format!("Listing plugins with pattern \"{pattern}\" ..."))?;
     let (explicit, active) = (explicit(context)?, active(context)?);
-    let (is_running, version) = (context.node.status().is_ok(), super::status::version(context));
+    let (is_running, version) =
+        (context.node.status().is_ok_and(|status| !status.is_stopped), super::status::version(context));
+    let started = if is_running { running(context)? } else { Names::new() };
     let names = match (arguments.flag("implicitly-enabled"), arguments.flag("enabled")) {
         (true, _) => active.clone(),
         (false, true) => &explicit & &active,
@@ -127,7 +113,7 @@ fn list(context: &Context) -> Result {
             (false, true) => ('e', "implicit"),
             (false, false) => (' ', "not_enabled"),
         };
-        let running = is_running && active.contains(name);
+        let running = started.contains(name);
         let marks = format!("[{mark}{}]", if running { '*' } else { ' ' });
         lines.push(match format {
             "minimal" => name.clone(),
@@ -157,7 +143,7 @@ fn is_enabled(context: &Context) -> Result {
         context.progress(&format!("Asking node {node} if p{} enabled...", subject(names)))?;
         format!(" on node {node}")
     };
-    let active = active(context)?;
+    let active = if context.arguments.flag("offline") { active(context)? } else { running(context)? };
     let missing: Vec<String> = names.iter().filter(|name| !active.contains(*name)).cloned().collect();
     match missing.is_empty() {
         true => context.result(&format!("P{} enabled{place}", subject(names))),
@@ -182,6 +168,11 @@ fn named(context: &Context, verb: &str, may_be_empty: bool) -> Result<Names> {
 fn require_built_in(names: &Names) -> Result {
     names.iter().try_for_each(|name| match plugins::support(name) {
         Some(Support::BuiltIn) => Ok(()),
+        // These enable their protocol, which is what scripts need them for.
+        Some(Support::Unsupported(feature)) if name.ends_with("_examples") => {
+            warn(&format!("Warning: {name} enables only its protocol: Warren does not have {feature}."));
+            Ok(())
+        }
         Some(Support::Unsupported(feature) | Support::Refused(feature)) => {
             Err(Error::Failed(format!("Cannot enable {name}: this node is Warren, which does not support {feature}")))
         }
@@ -199,7 +190,8 @@ fn enable(context: &Context) -> Result {
 
 fn set(context: &Context) -> Result {
     let names = named(context, "Enabling", true)?;
-    require_built_in(&names)?;
+    // The node has warned about the missing features in its file, and they must not block other changes.
+    require_built_in(&(&names - &explicit(context)?))?;
     apply(context, &names)
 }
 
@@ -209,19 +201,78 @@ fn disable(context: &Context) -> Result {
     if let Some(unknown) = names.iter().find(|name| plugins::support(name).is_none() && !kept.contains(*name)) {
         warn(&format!("Warning: plugin {unknown} not found"));
     }
-    kept.retain(|name| !names.contains(name) && with_dependencies(&Names::from([name.clone()])).is_disjoint(&names));
+    kept.retain(|name| !names.contains(name) && with_dependencies([name]).is_disjoint(&names));
     if context.arguments.flag("all") {
         kept.clear();
     }
     apply(context, &kept)
 }
 
-fn apply(context: &Context, wanted: &Names) -> Result {
-    let (current, is_online) = (explicit(context)?, is_online(context)?);
+/// The settings of the running node, which it reports once it has read its data directory.
+fn await_settings(context: &Context) -> Result<NodeSettings> {
+    let settings = context.wait(|| match context.node.settings() {
+        Err(Error::Rejected { status: 503, .. }) => Ok(None),
+        other => other.map(Some),
+    })?;
+    settings.ok_or_else(|| Error::Timeout("The node is still reading its data directory".to_owned()))
+}
+
+/// Whether the node has a listener for the protocol of a plugin.
+fn is_listening(context: &Context, plugin: &str) -> Result<bool> {
+    let protocol = plugin.trim_start_matches("rabbitmq_").replace('_', "-");
+    Ok(context.node.status()?.listeners.iter().any(|(name, _)| name.split('/').any(|part| part == protocol)))
+}
+
+/// Changes the file, and the node's listeners if it runs. Returns the plugins that were enabled before.
+fn change(context: &Context, wanted: &Names, is_online: bool) -> Result<Names> {
+    let current = explicit(context)?;
+    let running = if is_online { await_settings(context)?.plugins } else { None };
+    let before = running.clone().unwrap_or_else(|| with_dependencies(&current));
+    if is_online && running.is_none() {
+        for plugin in (&with_dependencies(wanted) - &before).iter().filter(|name| PROTOCOLS.contains(&name.as_str())) {
+            if !is_listening(context, plugin)? {
+                return Err(Error::Failed(format!(
+                    "Cannot enable {plugin}: this node runs as `warren server`, and reads no enabled_plugins. \
+                     Set the protocol's option `listen` in its configuration, and restart it."
+                )));
+            }
+        }
+    }
+    let file = context.node.environment.enabled_plugins_file();
+    let previous = fs::read(&file).ok();
+    // The file comes first, because it can be restored, unlike the connections of a disabled protocol.
     if *wanted != current {
         write(context, wanted)?;
     }
-    let (before, after) = (with_dependencies(&current), with_dependencies(wanted));
+    match running.map_or(Ok(()), |_| context.node.change(&SettingChange::Plugins(wanted.clone()))) {
+        Err(Error::Rejected { reason, .. }) => {
+            if *wanted != current {
+                let restored = previous.map_or_else(|| fs::remove_file(&file), |bytes| fs::write(&file, bytes));
+                restored
+                    .map_err(|error| Error::Failed(format!("{reason}\nCannot restore {}: {error}", file.display())))?;
+            }
+            Err(Error::Failed(format!("The plugins are unchanged: {reason}")))
+        }
+        other => other.map(|()| before),
+    }
+}
+
+/// Warns where the node does not follow its plugins.
+fn warn_about_ports(context: &Context, added: &Names, removed: &Names) -> Result {
+    for plugin in removed.iter().filter(|name| PROTOCOLS.contains(&name.as_str())) {
+        if is_listening(context, plugin)? {
+            warn(&format!("Warning: the port of {plugin} stays open, because one of Warren's own options sets it."));
+        }
+    }
+    if added.contains("rabbitmq_prometheus") && !is_listening(context, "prometheus")? {
+        warn("Warning: the port for metrics opens when the node restarts. The HTTP API already serves /metrics.");
+    }
+    Ok(())
+}
+
+fn apply(context: &Context, wanted: &Names) -> Result {
+    let is_online = is_online(context)?;
+    let (before, after) = (change(context, wanted, is_online)?, with_dependencies(wanted));
     let (added, removed) = (&after - &before, &before - &after);
     let section = |verb: &str, names: &Names| {
         let names: String = names.iter().map(|name| format!("  {name}\n")).collect();
@@ -238,10 +289,10 @@ fn apply(context: &Context, wanted: &Names) -> Result {
         (0, _, true) => format!("\nset {} plugins.", after.len()),
         (started, _, true) => format!("\nstarted {started} plugins."),
     };
-    if is_online && WITH_PORTS.iter().any(|name| before.contains(*name) != after.contains(*name)) {
-        warn("Warning: the plugin's ports open or close when the node restarts.");
+    if is_online {
+        warn_about_ports(context, &added, &removed)?;
     }
-    if removed.iter().any(|name| !WITH_PORTS.contains(&name.as_str())) {
+    if removed.iter().any(|name| !PROTOCOLS.contains(&name.as_str())) {
         warn("Warning: this node is Warren. The features of the disabled plugins are built in and remain available.");
     }
     let mode = if is_online { "online" } else { "offline" };
@@ -265,19 +316,4 @@ fn write(context: &Context, names: &Names) -> Result {
         let _ = std::os::unix::fs::chown(&file, Some(directory.uid()), Some(directory.gid()));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dependencies_are_built_in_plugins() {
-        for (plugin, needs) in DEPENDENCIES {
-            let mut names = needs.split(' ').chain([plugin]);
-            assert!(names.all(|name| is_built_in(&format!("rabbitmq_{name}"))), "{plugin}");
-        }
-        let all = with_dependencies(&Names::from(["rabbitmq_shovel_management", "rabbitmq_top"].map(str::to_owned)));
-        assert!(all.contains("rabbitmq_web_dispatch") && !all.contains("rabbitmq_top"));
-    }
 }

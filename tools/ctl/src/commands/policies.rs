@@ -1,14 +1,15 @@
 //! Policies, runtime parameters and global parameters.
 
 use serde_json::{Value, json};
+use warren_catalog::Pattern;
 
 use crate::command::{Command, command};
-use crate::context::Context;
-use crate::error::Result;
+use crate::context::{Context, text};
+use crate::error::{Error, Result};
 use crate::node::api;
 use crate::table::{Cell, Table};
 
-const POLICY: [&str; 6] = ["vhost", "name", "pattern", "apply-to", "definition", "priority"];
+pub(super) const POLICY: [&str; 6] = ["vhost", "name", "pattern", "apply-to", "definition", "priority"];
 
 pub(super) const COMMANDS: &[Command] = &[
     command(
@@ -25,6 +26,12 @@ pub(super) const COMMANDS: &[Command] = &[
         list(c, &POLICY, &c.node.rows(&api("policies", &[c.vhost()?])?)?)
     })
     .banner("Listing policies for vhost \"{vhost}\" ..."),
+    command(
+        "list_policies_that_match <name> [--object-type=<queue|exchange>]",
+        "Lists the policies that match a queue or an exchange, the one in force first",
+        matching,
+    )
+    .banner("Listing policies that match '{0}' in vhost '{vhost}' ..."),
     command(
         "set_operator_policy <name> <pattern> <json> [--priority=<integer>] [--apply-to=<kind>]",
         "Creates or updates an operator policy",
@@ -78,6 +85,26 @@ fn set_policy(context: &Context, kind: &str, applies_to: &str) -> Result {
     context.node.put(&api(kind, &[context.vhost()?, arguments.at(0)])?, &body)
 }
 
+fn matching(context: &Context) -> Result {
+    let kinds = match context.arguments.option("object-type").unwrap_or("queue") {
+        "exchange" => ["exchanges"; 2],
+        "queue" => match text(&super::clients::queue(context)?["type"]) {
+            "stream" => ["queues", "streams"],
+            "quorum" => ["queues", "quorum_queues"],
+            _ => ["queues", "classic_queues"],
+        },
+        other => return Err(Error::Usage(format!("Invalid object type {other}: expected queue or exchange"))),
+    };
+    let mut rows = context.node.rows(&api("policies", &[context.vhost()?])?)?;
+    rows.retain(|row| {
+        (row["apply-to"] == "all" || kinds.contains(&text(&row["apply-to"])))
+            && Pattern::new(text(&row["pattern"])).is_match(context.arguments.at(0))
+    });
+    // The API sorts by name, which also decides among equal priorities.
+    rows.sort_by_key(|row| std::cmp::Reverse(row["priority"].as_i64()));
+    list(context, &POLICY, &rows)
+}
+
 fn clear_policy(context: &Context, kind: &str) -> Result {
     context.node.delete(&api(kind, &[context.vhost()?, context.arguments.at(0)])?, &[])
 }
@@ -93,7 +120,7 @@ fn list_parameters(context: &Context) -> Result {
 }
 
 /// Values and definitions are JSON texts, even inside JSON output.
-fn list(context: &Context, columns: &[&str], rows: &[Value]) -> Result {
+pub(super) fn list(context: &Context, columns: &[&str], rows: &[Value]) -> Result {
     let cell = |row: &Value, column: &str| match column {
         "value" | "definition" => row[column].to_string().into(),
         _ => Cell::from(&row[column]),

@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("list_feature_flags [<column>...]", "Lists the feature flags", list_feature_flags)
         .banner("Listing feature flags ..."),
     command(
-        "enable_feature_flag <name>",
+        "enable_feature_flag <name> [-o|--opt-in] [-e|--experimental]",
         "Succeeds for the listed feature flags, which are always enabled",
         enable_flag,
     ),
@@ -127,7 +127,7 @@ fn status(context: &Context) -> Result {
     let NodeStatus { name, pid, uptime, is_under_maintenance, rabbitmq_version, resources, version, .. } = status;
     let plugins_file = context.node.environment.enabled_plugins_file().display().to_string();
     // A health check must not fail because this file has changed since the start.
-    let plugins = plugins::active(context).unwrap_or_default();
+    let plugins = plugins::running(context).unwrap_or_default();
     let (alarms, listeners, data) = (alarms(context, false), own_listeners(status), status.data.display().to_string());
     let mut runtime = vec![
         format!("OS PID: {pid}"),

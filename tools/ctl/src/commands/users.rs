@@ -82,15 +82,20 @@ fn update(context: &Context, mut fields: Value) -> Result {
     found(context.node.put(&path(context)?, &fields))?.ok_or_else(|| Error::NoUser(context.arguments.at(0).to_owned()))
 }
 
+/// Checks a password. The inner error is the reason of a rejection.
+pub(super) fn log_in(context: &Context, user: &str, password: &str) -> Result<std::result::Result<(), String>> {
+    let form = format!("username={}&password={}", encode(user), encode(password));
+    match context.node.post::<Value>("/api/login", form) {
+        Err(Error::Rejected { status: 401, reason }) => Ok(Err(reason)),
+        other => other.map(|_| Ok(())),
+    }
+}
+
 fn authenticate(context: &Context) -> Result {
     let user = context.arguments.at(0);
-    let form = format!("username={}&password={}", encode(user), encode(&password(context, 1)?));
-    match context.node.post::<Value>("/api/login", form) {
-        Err(Error::Rejected { status: 401, reason }) => {
-            Err(Error::Data(format!("Failed to authenticate user \"{user}\": {reason}")))
-        }
-        other => other.and_then(|_| context.report("Success")),
-    }
+    let verdict = log_in(context, user, &password(context, 1)?)?;
+    verdict.map_err(|reason| Error::Data(format!("Failed to authenticate user \"{user}\": {reason}")))?;
+    context.report("Success")
 }
 
 fn list(context: &Context) -> Result {

@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use warren_fake_broker::TIMEOUT;
 
 use super::{Node, ONE, TWO, log_in, message};
@@ -124,10 +125,16 @@ async fn read_to_end(stream: &mut TcpStream) -> String {
 async fn listeners_of_different_protocols_share_the_registry_and_the_sockets() {
     let node = Node::new(Settings { max_connections: 2, max_handshakes: 0, ..Settings::default() });
     let (stop, mut streams, mut tasks) = (CancellationToken::new(), Vec::new(), Vec::new());
+    let connections = TaskTracker::new();
     for protocol in [&ONE, &TWO] {
         let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).unwrap();
         let mut stream = TcpStream::connect(listener.address()).await.unwrap();
-        tasks.push(listener.spawn(Arc::clone(&node.clients), Arc::new(EchoServer(protocol)), stop.clone()));
+        tasks.push(listener.spawn(
+            Arc::clone(&node.clients),
+            Arc::new(EchoServer(protocol)),
+            connections.clone(),
+            stop.clone(),
+        ));
         assert_eq!(timeout(TIMEOUT, stream.read_u8()).await.unwrap().unwrap(), b'+');
         streams.push(stream);
     }
@@ -145,6 +152,8 @@ async fn listeners_of_different_protocols_share_the_registry_and_the_sockets() {
     stop.cancel();
     assert!(read_to_end(&mut streams[0]).await.contains("'shutdown'"));
     drop(streams);
+    connections.close();
+    timeout(TIMEOUT, connections.wait()).await.unwrap();
     for task in tasks {
         timeout(TIMEOUT, task).await.unwrap().unwrap();
     }

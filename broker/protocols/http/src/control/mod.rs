@@ -4,6 +4,7 @@
 mod lifecycle;
 mod maintenance;
 mod routes;
+mod settings;
 mod socket;
 
 use std::io;
@@ -27,6 +28,7 @@ use crate::routes::normalize_path;
 use crate::server::Server;
 pub use lifecycle::OperationRequest;
 use routes::Local;
+pub use settings::RuntimeSettings;
 
 /// An open control socket. Dropping it removes the socket's file.
 pub struct ControlSocket {
@@ -90,9 +92,9 @@ impl ControlSocket {
     }
 
     /// Serves the API from now on, and ends the maintenance mode of the node's previous run.
-    pub fn attach(&mut self, server: &Server) {
+    pub fn attach(&mut self, server: &Server, settings: Arc<dyn RuntimeSettings>) {
         let api = server.api();
-        self.router.get_or_init(|| routes::router(api.clone(), Arc::clone(&self.local)));
+        self.router.get_or_init(|| routes::router(api.clone(), Arc::clone(&self.local), settings));
         self.tasks.spawn(maintenance::end_after_restart(api.clone(), self.local.data.clone()));
     }
 }

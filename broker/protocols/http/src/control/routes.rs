@@ -13,7 +13,7 @@ use warren_broker::descriptors;
 use warren_http_client::model::{NodeStatus, Operated, control_paths};
 use warren_service::globals;
 
-use super::{OperationRequest, lifecycle, maintenance};
+use super::{OperationRequest, RuntimeSettings, lifecycle, maintenance};
 use crate::auth::access::{ADMINISTRATOR, guard};
 use crate::error::ApiResult;
 use crate::state::Api;
@@ -44,7 +44,7 @@ impl Local {
 type Node = Extension<Arc<Local>>;
 
 /// These routes in front of the whole API.
-pub(super) fn router(api: Api, local: Arc<Local>) -> Router {
+pub(super) fn router(api: Api, local: Arc<Local>, settings: Arc<dyn RuntimeSettings>) -> Router {
     let guarded = api.clone();
     // The guard writes the audit log.
     let audited = from_fn(move |request: Request, next: Next| guard(guarded.clone(), "", ADMINISTRATOR, request, next));
@@ -53,6 +53,7 @@ pub(super) fn router(api: Api, local: Arc<Local>) -> Router {
         .route(control_paths::STOP, post(async |Extension(local): Node| lifecycle::stop(&local).await))
         .route(control_paths::LIFECYCLE, post(operate))
         .route(control_paths::MAINTENANCE, put(drain).delete(revive))
+        .route(control_paths::SETTINGS, super::settings::route(settings))
         .route_layer(audited)
         .layer(Extension(local))
         .with_state(api.clone())

@@ -29,20 +29,29 @@ pub(crate) const LOGIN: &[Field] =
     &[required("username", Kind::Text, "who"), required("password", Kind::Text, "its password")];
 
 /// RabbitMQ's feature flags, which its tools look up by name. All of them are always enabled.
-const FEATURES: [(&str, &str); 22] = [
+const FEATURES: [(&str, &str); 31] = [
     ("classic_mirrored_queue_version", "Support setting version for classic mirrored queues"),
     ("classic_queue_type_delivery_support", "Bug fix for classic queue deliveries using mixed versions"),
+    ("delete_ra_cluster_mqtt_node", "MQTT needs no Raft cluster of its own"),
     ("detailed_queues_endpoint", "Add a detailed queues HTTP API endpoint"),
     ("direct_exchange_routing_v2", "Faster routing by direct exchanges"),
     ("drop_unroutable_metric", "Count unroutable publishes to be dropped in stats"),
     ("empty_basic_get_metric", "Count AMQP `basic.get` on empty queues in stats"),
     ("feature_flags_v2", "Feature flags subsystem V2"),
     ("implicit_default_bindings", "Default bindings are now implicit, instead of being stored in the database"),
+    ("khepri_db", "Metadata is replicated with Raft"),
     ("listener_records_in_ets", "Store listener records in ETS instead of Mnesia"),
     ("maintenance_mode_status", "Maintenance mode status"),
     ("message_containers", "Message containers"),
+    ("message_containers_deaths_v2", "Ordered history of dead-lettering"),
+    ("mqtt_v5", "MQTT 5.0"),
     ("quorum_queue", "Support queues of type `quorum`"),
     ("quorum_queue_non_voters", "Support for quorum queue members that do not vote"),
+    ("rabbit_exchange_type_local_random", "Exchanges of type `x-local-random`"),
+    ("rabbit_mqtt_qos0_queue", "MQTT subscriptions with QoS 0 need no stored queue"),
+    ("rabbitmq_4.0.0", "The protocol features of RabbitMQ 4.0"),
+    ("rabbitmq_4.1.0", "The protocol features of RabbitMQ 4.1"),
+    ("rabbitmq_4.2.0", "The protocol features of RabbitMQ 4.2"),
     ("restart_streams", "Support for restarting streams with optional preferred next leader argument"),
     ("stream_filtering", "Support for stream filtering"),
     ("stream_queue", "Support queues of type `stream`"),

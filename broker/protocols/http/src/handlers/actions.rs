@@ -1,16 +1,20 @@
 //! Actions on one queue, at RabbitMQ's path for them: synchronising copies (§5.3), electing a
-//! leader that may lack messages (§6.3), and acknowledging takeovers.
+//! leader that may lack messages (§6.3), acknowledging takeovers, restarting the leader, and adding or
+//! deleting a replica (§6.6).
 
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use warren_broker::ports::ProposalError;
-use warren_catalog::{Command, Queue, Refusal, State};
+use warren_broker::update::update;
+use warren_catalog::topics::SuperStreamCommand;
+use warren_catalog::{Command, Node, Queue, Refusal, State, Subject};
 use warren_http_client::model::QueueAction;
-use warren_replication::types::{Process, QueueId};
+use warren_replication::types::{NodeId, Process, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};
+use crate::handlers::nodes;
 use crate::request::parse_json;
 use crate::state::Api;
 
@@ -21,13 +25,78 @@ pub(crate) async fn act(
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
 ) -> ApiResult<StatusCode> {
-    let QueueAction { action } = parse_json(&bytes)?;
-    let live = api.cluster.live();
-    let commands = commands(&api.cluster.catalog(), &vhost, &name, &action, &live)?;
+    let QueueAction { action, node } = parse_json(&bytes)?;
+    let find = |name: String| {
+        let node = nodes::find(&api.cluster.catalog(), &name).map(Node::id);
+        node.ok_or_else(|| ApiError::bad_request(format!("no node '{name}' in the cluster")))
+    };
+    let (node, live) = (node.map(find).transpose()?, api.cluster.live());
+    if ["add_replica", "delete_replica"].contains(&action.as_str()) {
+        let node = node.ok_or_else(|| ApiError::bad_request(format!("'{action}' requires a `node`")))?;
+        let plan = |catalog: &State| reassignment(catalog, &vhost, &name, node, action == "add_replica", &live);
+        update(&*api.cluster, &user.name, Subject::Replicas(vhost.clone(), name.clone()), plan).await?;
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let commands = match action.as_str() {
+        "restart" => restarts(&api.cluster.catalog(), &vhost, &name, node, &live)?,
+        _ => commands(&api.cluster.catalog(), &vhost, &name, &action, &live)?,
+    };
     for command in commands {
         api.cluster.propose(&user.name, command).await?;
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// The command that adds or deletes a node's replica; `None` if the queue already has the requested nodes.
+fn reassignment(
+    catalog: &State,
+    vhost: &str,
+    name: &str,
+    node: NodeId,
+    is_added: bool,
+    live: &[Process],
+) -> ApiResult<Option<Command>> {
+    let (id, queue) = catalog.queue_named(vhost, name)?;
+    let refuse =
+        |why: &str| Err(ApiError::conflict(format!("cannot change the replicas of {}: {why}", queue.resource())));
+    if queue.is_classic() {
+        return refuse("only policies place classic queues");
+    }
+    if catalog.partitions(id).nth(1).is_some() {
+        return refuse("only policies place partitioned queues");
+    }
+    if queue.target.contains(&node) == is_added {
+        return Ok(None);
+    }
+    if is_added && !live.iter().any(|process| process.node == node) {
+        return refuse("the node is not running");
+    }
+    let others = queue.target.iter().copied().filter(|other| *other != node);
+    let mut replicas: Vec<NodeId> = others.chain(is_added.then_some(node)).collect();
+    if replicas.is_empty() {
+        return refuse("the last replica cannot be removed");
+    }
+    // The first node becomes a stream's preferred leader.
+    replicas.sort_by_key(|node| queue.assignment.leader.is_none_or(|leader| leader.node != *node));
+    catalog.check_reassignment(queue, &replicas)?;
+    Ok(Some(Command::SuperStream(SuperStreamCommand::Reassign { stream: id, replicas })))
+}
+
+/// The commands that start a new epoch in each partition.
+fn restarts(
+    catalog: &State,
+    vhost: &str,
+    name: &str,
+    preferred: Option<NodeId>,
+    live: &[Process],
+) -> ApiResult<Vec<Command>> {
+    let (id, queue) = catalog.queue_named(vhost, name)?;
+    if queue.is_classic() {
+        return Err(ApiError::conflict("only quorum queues and streams can be restarted"));
+    }
+    let live = live.iter().copied().collect();
+    let commands: Option<_> = catalog.partitions(id).map(|(id, _)| catalog.restart(id, preferred, &live)).collect();
+    commands.ok_or_else(|| ApiError::conflict(format!("{} has no leader", queue.resource())))
 }
 
 /// The catalog commands for an action, one for each partition that it concerns.
@@ -53,7 +122,7 @@ fn command(
         "cancel_sync" => return Ok(Some(synchronize(false))),
         "elect" | "acknowledge" => {}
         other => {
-            let expected = "expected sync, cancel_sync, elect or acknowledge";
+            let expected = "expected sync, cancel_sync, elect, acknowledge, restart, add_replica or delete_replica";
             return Err(ApiError::bad_request(format!("unknown action '{other}', {expected}")));
         }
     }

@@ -11,7 +11,7 @@ use chrono::DateTime;
 use serde_json::{Value, json};
 use warren_http_client::model::{HealthView, NodeRow};
 use warren_policy::Placement;
-use warren_replication::types::NodeId;
+use warren_replication::types::{Member, NodeId};
 use warren_tls::FileExpiry;
 
 use crate::auth::User;
@@ -249,8 +249,14 @@ pub(crate) async fn critical(user: User, api: Api) -> Response {
         return ok().into_response();
     };
     let stops = catalog.queues().filter(|(_, queue)| {
-        let mut in_sync = queue.assignment.isr.iter().map(|member| member.node).filter(|node| live.contains(node));
-        queue.plan.placement != Placement::Local && in_sync.next() == Some(here) && in_sync.next().is_none()
+        let assignment = &queue.assignment;
+        let others = |members: &BTreeSet<Member>| {
+            members.iter().filter(|member| member.node != here && live.contains(&member.node)).count()
+        };
+        let (in_sync, trailing) = (others(&assignment.isr), others(&assignment.trailing));
+        queue.plan.placement != Placement::Local
+            && assignment.isr.iter().any(|member| member.node == here)
+            && (in_sync == 0 || in_sync + trailing < assignment.min_in_sync as usize)
     });
     let stops: Vec<_> = stops.map(|(_, queue)| queue).collect();
     let queues: Vec<Value> = stops
@@ -258,7 +264,8 @@ pub(crate) async fn critical(user: User, api: Api) -> Response {
         .filter(|queue| user.sees(&catalog, &queue.vhost))
         .map(|queue| {
             let readable = format!("queue '{}' in vhost '{}'", queue.name, queue.vhost);
-            json!({ "name": queue.name, "readable_name": readable, "virtual_host": queue.vhost, "type": "classic" })
+            let kind = queue.kind().name();
+            json!({ "name": queue.name, "readable_name": readable, "virtual_host": queue.vhost, "type": kind })
         })
         .collect();
     if others <= voters / 2 {
@@ -267,5 +274,5 @@ pub(crate) async fn critical(user: User, api: Api) -> Response {
     if stops.is_empty() {
         return ok().into_response();
     }
-    failed("this node has the only in-sync replica of some queues", json!({ "queues": queues }))
+    failed("stopping this node would leave some queues with too few in-sync replicas", json!({ "queues": queues }))
 }

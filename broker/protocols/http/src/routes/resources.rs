@@ -13,7 +13,10 @@ use crate::routes::operations::Operations;
 
 const FOR_A_QUEUE: &[Field] =
     &[optional("vhost", Kind::Text, "the queue's virtual host"), optional("queue", Kind::Text, "the queue's name")];
-const ACTION: &[Field] = &[optional("action", Kind::Text, "sync, cancel_sync, elect or acknowledge")];
+const ACTION: &[Field] = &[
+    optional("action", Kind::Text, "sync, cancel_sync, elect, acknowledge, restart, add_replica or delete_replica"),
+    optional("node", Kind::Text, "the node of the replica, or the preferred leader after a restart"),
+];
 
 pub(super) fn add(operations: Operations) -> Operations {
     operations

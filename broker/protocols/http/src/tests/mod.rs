@@ -101,7 +101,7 @@ fn services(cluster: &Arc<FakeCluster>) -> Services {
     let clients = Clients::new(cluster.clone(), Arc::clone(&registry), warren_client_layer::Settings::default());
     let mqtt =
         warren_mqtt_state::Settings { exchange: "amq.topic".to_owned(), max_retained_size: 0, max_sessions_size: 0 };
-    let mqtt = warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt, Box::new(|| true));
+    let mqtt = warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt);
     Services {
         cluster: cluster.clone(),
         control: empty.clone(),

@@ -108,7 +108,10 @@ async fn operators_act_on_queues() {
     assert!(error.to_string().contains("queue 'orders' in vhost '/' has a leader"), "{error}");
     served.ask("boss", act("acknowledge")).await.unwrap();
     let error = served.ask("boss", act("dance")).await.unwrap_err();
-    assert_eq!(error.to_string(), "unknown action 'dance', expected sync, cancel_sync, elect or acknowledge");
+    assert_eq!(
+        error.to_string(),
+        "unknown action 'dance', expected sync, cancel_sync, elect, acknowledge, restart, add_replica or delete_replica"
+    );
     assert_eq!(status_of(served.ask("watcher", act("sync")).await), 401);
 }
 

@@ -14,13 +14,9 @@ use warren_coordinator::transaction::Producer;
 
 use crate::PROTOCOL;
 
-/// Reports whether the node holds a lease at this moment.
-pub type HasLease = Box<dyn Fn() -> bool + Send + Sync>;
-
 pub(crate) struct Node {
     clients: Arc<Clients>,
     streams: Streams,
-    has_lease: HasLease,
 }
 
 fn failure(error: StreamError) -> Failure {
@@ -41,9 +37,9 @@ fn transaction(producer: Producer, number: u64) -> TransactionId {
 }
 
 impl Node {
-    pub(crate) fn new(clients: Arc<Clients>, has_lease: HasLease) -> Self {
+    pub(crate) fn new(clients: Arc<Clients>) -> Self {
         // Streams are opened by ID, so one handle serves all virtual hosts.
-        Self { streams: Streams::for_node(Arc::clone(&clients), &PROTOCOL, ""), clients, has_lease }
+        Self { streams: Streams::for_node(Arc::clone(&clients), &PROTOCOL, ""), clients }
     }
 
     fn request<T: 'static, F>(&self, stream: QueueId, send: impl FnOnce(Stream) -> F + Send + 'static) -> Pending<T>
@@ -70,7 +66,7 @@ impl Cluster for Node {
 
     fn term(&self, vhost: &str) -> Option<Term> {
         // The lease is read first: it is renewed only after the catalog is up to date.
-        let (has_lease, process) = ((self.has_lease)(), self.clients.broker().process());
+        let (has_lease, process) = (self.clients.broker().expired_lease().is_none(), self.clients.broker().process());
         let catalog = self.clients.broker().catalog();
         let stream = catalog.coordinator_stream(vhost)?;
         let assignment = &catalog.queue(stream)?.assignment;

@@ -16,7 +16,7 @@ struct Follower(Mutex<Weak<OffsetIndex>>);
 impl PositionIndex for Follower {
     fn follow(&self, clients: &Arc<Clients>, vhost: &str, stream: QueueId, name: Option<&[u8]>) -> Indexed {
         let mut shared = self.0.lock();
-        let create = || OffsetIndex::new(Arc::new(Node::new(Arc::clone(clients), Box::new(|| false))));
+        let create = || OffsetIndex::new(Arc::new(Node::new(Arc::clone(clients))));
         let index = shared.upgrade().unwrap_or_else(create);
         *shared = Arc::downgrade(&index);
         let Some(name) = name else {

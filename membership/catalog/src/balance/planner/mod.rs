@@ -158,13 +158,15 @@ impl Planner {
         let lagging: Box<[usize]> =
             queue.target.iter().filter(|node| !is_in_sync(queue, **node)).filter_map(position).collect();
         let is_settled = active.is_none() && queue.handover.is_none() && queue.local.is_none();
+        // Only streams have a preferred leader among their assigned nodes.
+        let has_fixed_replicas = queue.plan.leaders == Leaders::Assigned && !queue.is_stream();
         let is_free = is_settled
-            && matches!(queue.plan.leaders, Leaders::Balanced | Leaders::ClientLocal)
+            && (has_fixed_replicas || matches!(queue.plan.leaders, Leaders::Balanced | Leaders::ClientLocal))
             && replicas.contains(&old_leader);
         // If there is a preferred leader, that node leads again, or else the next one in the list that can.
         let can_lead =
             |host: &usize| *host == old_leader || (self.hosts[*host].is_available && !lagging.contains(host));
-        let is_ordered = matches!(queue.plan.leaders, Leaders::First | Leaders::Assigned);
+        let is_ordered = matches!(queue.plan.leaders, Leaders::First | Leaders::Assigned) && !has_fixed_replicas;
         let first = replicas.iter().copied().find(can_lead).filter(|_| is_settled && is_ordered);
         Some(Item {
             id,
@@ -174,6 +176,7 @@ impl Planner {
             weight: [0.0; 2],
             group: None,
             moves_replicas: is_free
+                && !has_fixed_replicas
                 && !scope.leaders_only
                 && matches!(queue.plan.placement, Placement::Mirrored(Replicas::Count(_)))
                 && !(scope.automatic && is_manual(queue)),

@@ -204,3 +204,50 @@ fn a_reassignment_ends_with_its_vhost() {
     cluster.ok(Command::DeleteVhost { name: "/".into() });
     assert_eq!(cluster.state.reassignment(id), None);
 }
+
+#[test]
+fn a_resized_stream_can_be_declared_as_before() {
+    let mut cluster = Cluster::of(3, 0);
+    let declare = cluster.stream("s", 1, None);
+    let id = cluster.created(Command::DeclareQueue(declare.clone()));
+    cluster.reassign(id, &[1, 2]).unwrap();
+    assert_eq!(cluster.ok(Command::DeclareQueue(declare)), Outcome::Queue { queue: id, created: false });
+}
+
+#[test]
+fn a_quorum_queue_keeps_its_assigned_nodes_and_its_arguments() {
+    let mut cluster = Cluster::of(4, 0);
+    let arguments = [("x-queue-type".to_owned(), Value::text("quorum"))].into_iter().collect();
+    let declare = DeclareQueue { arguments, live: cluster.live(), ..durable("q") };
+    let id = cluster.created(Command::DeclareQueue(declare.clone()));
+    for (to, minimum) in [(&[1, 2, 3, 4][..], 3), (&[2, 4], 2), (&[1, 2, 4], 2), (&[3], 1)] {
+        cluster.reassign(id, to).unwrap();
+        cluster.set_policies(Vec::new());
+        cluster.grow(1);
+        cluster.start_rebalance();
+        cluster.settle();
+        assert_eq!((&cluster.placed(id)[..], cluster.minimum(id)), (to, minimum));
+        assert_eq!(*cluster.state.queue(id).unwrap().arguments, declare.arguments);
+    }
+}
+
+#[test]
+fn a_restart_begins_a_new_epoch_with_any_number_of_replicas() {
+    let mut cluster = Cluster::of(3, 0);
+    for (name, replicas, preferred, leader) in [
+        ("a", &[2][..], None, 2),
+        ("b", &[1, 2, 3], Some(3), 3),
+        ("c", &[1, 2], Some(3), 2),
+        ("d", &[1, 2], Some(1), 1),
+    ] {
+        let id = cluster.assign(name, replicas);
+        cluster.settle();
+        let before = cluster.state.queue(id).unwrap().assignment.epoch;
+        let live = cluster.live().into_iter().collect();
+        cluster.ok(cluster.state.restart(id, preferred.map(NodeId), &live).unwrap());
+        cluster.settle();
+        let after = &cluster.state.queue(id).unwrap().assignment;
+        assert!(after.epoch > before, "{name}");
+        assert_eq!(after.leader.unwrap().node, NodeId(leader), "{name}");
+    }
+}
