@@ -28,7 +28,7 @@ use crate::StreamServer;
 use crate::fault::End;
 use crate::handshake::{Opened, accepts_deliver_2};
 use crate::wire::Wire;
-use publishers::DeclaredPublisher;
+use publishers::{CHECK_BUDGET, DeclaredPublisher};
 use subscriptions::Subscription;
 
 /// The maximum length of a publisher's or consumer's name, in bytes.
@@ -161,6 +161,7 @@ impl Session {
     }
 
     fn on_commands(&mut self) -> Result<(), End> {
+        let mut check_budget = CHECK_BUDGET;
         while !self.is_answered && !self.is_paused() {
             let command = match self.blocked.take() {
                 Some(publish) => Command::Publish(publish),
@@ -176,7 +177,7 @@ impl Session {
                         self.blocked = Some(publish);
                         break;
                     }
-                    self.publish(publish);
+                    self.publish(publish, &mut check_budget);
                 }
                 Command::Request { key, correlation, request } => {
                     // A request sees the effect of the publishes before it.

@@ -19,6 +19,11 @@ use super::{BoxFuture, MAX_REFERENCE, Reply, Session};
 use crate::fault;
 use crate::staging::Staging;
 
+/// The compressed bytes that one turn checks without yielding. They expand to at most 2 MiB.
+pub(super) const CHECK_BUDGET: usize = 32 << 10;
+/// The bytes that an entry counts for at least, because a decoder takes time to set up.
+const MIN_CHECK_COST: usize = 1 << 10;
+
 type Appended = Result<Option<Offset>, StreamError>;
 
 /// A publisher ID that the client has declared for a stream.
@@ -142,10 +147,17 @@ impl Session {
         });
     }
 
-    /// Stages the valid entries of a frame, and refuses the others. The input pauses while sub-batches are decompressed.
-    pub(super) fn publish(&mut self, publish: Publish) {
+    /// Stages the valid entries of a frame, and refuses the others. Compressed sub-batches are checked in this turn while
+    /// `budget` lasts, so that small frames share an append. The input pauses for the others.
+    pub(super) fn publish(&mut self, publish: Publish, budget: &mut usize) {
         if !publish.has_compressed() || !self.work.publishers.contains_key(&publish.publisher) {
             return self.stage(&publish, |_, entry| check(entry));
+        }
+        if let Some(left) = budget.checked_sub(publish.size().max(publish.count() * MIN_CHECK_COST))
+            && publish.entries().all(|it| check_if_small(&it.entry) == Some(Ok(())))
+        {
+            *budget = left;
+            return self.stage(&publish, |_, _| Ok(()));
         }
         let checked = async move { (find_unreadable(&publish).await, publish) };
         self.wait(checked, |session, (mut unreadable, publish)| {
