@@ -1,6 +1,6 @@
 //! Starts a process's membership. See `leave.rs` for the shutdown.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
 use openraft::error::Fatal;
@@ -31,6 +31,7 @@ const PORT_TRIES: usize = 32;
 /// The resources that [`prepare`] passes to [`run`].
 pub(crate) struct Prepared {
     listener: TcpListener,
+    socket: UdpSocket,
     listen: SocketAddr,
     proposals: mpsc::Receiver<Proposal>,
     writes: mpsc::Receiver<Write>,
@@ -42,7 +43,7 @@ pub(crate) fn prepare(
     database: Arc<Database>,
 ) -> Result<(Runtime, Arc<Core>, Prepared), MembershipError> {
     let failed = |error| MembershipError::Listen { address: config.listen, error };
-    let listener = listen(config.listen).map_err(failed)?;
+    let (listener, socket) = listen(config.listen).map_err(failed)?;
     let listen = listener.local_addr().map_err(failed)?;
     let mut address = config.advertise.unwrap_or(listen);
     if address.port() == 0 {
@@ -60,17 +61,17 @@ pub(crate) fn prepare(
         .enable_all()
         .build()
         .map_err(|error| MembershipError::Listen { address: listen, error })?;
-    Ok((runtime, Arc::new(core), Prepared { listener, listen, proposals: proposed, writes: written }))
+    Ok((runtime, Arc::new(core), Prepared { listener, socket, listen, proposals: proposed, writes: written }))
 }
 
-/// Listens on TCP, at a port that is free for UDP too.
-fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+/// Binds the same port for TCP and UDP.
+fn listen(address: SocketAddr) -> std::io::Result<(TcpListener, UdpSocket)> {
     let mut tries = if address.port() == 0 { PORT_TRIES } else { 1 };
     loop {
         tries -= 1;
         let listener = warren_sockets::bind_tcp(address)?;
         match warren_sockets::bind_udp(listener.local_addr()?) {
-            Ok(_) => return Ok(listener),
+            Ok(socket) => return Ok((listener, socket)),
             Err(error) if tries == 0 => return Err(error),
             Err(_) => {}
         }
@@ -101,13 +102,15 @@ pub(crate) async fn run(
 
 /// Starts gossip and Raft. The process then votes in the catalog, but has not registered.
 pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), MembershipError> {
-    let Prepared { listener, listen, proposals, writes } = prepared;
+    let Prepared { listener, socket, listen, proposals, writes } = prepared;
     let listener = tokio::net::TcpListener::from_std(listener)
         .map_err(|error| MembershipError::Listen { address: listen, error })?;
     let remembered =
         raft::watermarks::load(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
-    let transport = Sealed(core.config.trust.clone());
+    let transport = Sealed { socket, trust: core.config.trust.clone() };
     let gossip = Gossip::start(&core.config, listen, record(core), &remembered, &transport).await;
+    // The port must close when gossip stops.
+    drop(transport);
     let gossip = gossip.map_err(MembershipError::Gossip)?;
     core.roster.get_or_init(|| gossip.roster());
     tokio::select! {

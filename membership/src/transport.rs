@@ -23,15 +23,20 @@ const MAX_DATAGRAM: usize = 1 << 16;
 const DECODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens gossip's socket.
-pub(crate) struct Sealed(pub(crate) Trust);
+pub(crate) struct Sealed {
+    /// Bound when the port was chosen, so that no other socket can take it before gossip starts.
+    pub(crate) socket: std::net::UdpSocket,
+    pub(crate) trust: Trust,
+}
 
 #[tonic::async_trait]
 impl Transport for Sealed {
-    async fn open(&self, listen: SocketAddr) -> Outcome<Box<dyn Socket>> {
+    async fn open(&self, _: SocketAddr) -> Outcome<Box<dyn Socket>> {
+        self.socket.set_nonblocking(true)?;
         Ok(Box::new(SealedSocket {
-            wire: UdpSocket::from_std(warren_sockets::bind_udp(listen)?)?,
+            wire: UdpSocket::from_std(self.socket.try_clone()?)?,
             loopback_codec: LoopbackCodec::new().await?,
-            datagrams: Datagrams::new(self.0.clone()),
+            datagrams: Datagrams::new(self.trust.clone()),
             buffer: vec![0; MAX_DATAGRAM].into(),
             decoding: None,
         }))
@@ -171,8 +176,9 @@ mod tests {
         std::fs::write(secret.path(), warren_trust::draw().unwrap()).unwrap();
         for trust in [Trust::everybody(), Trust::read(secret.path(), false).unwrap()] {
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
-            let mut one = Sealed(trust.clone()).open(any).await.unwrap();
-            let mut other = Sealed(trust.clone()).open(any).await.unwrap();
+            let transport = || Sealed { socket: std::net::UdpSocket::bind(any).unwrap(), trust: trust.clone() };
+            let mut one = transport().open(any).await.unwrap();
+            let mut other = transport().open(any).await.unwrap();
             let (at_one, at_other) = (one.local_addr().unwrap(), other.local_addr().unwrap());
             let answers = tokio::spawn(async move {
                 for _ in 0..2 {

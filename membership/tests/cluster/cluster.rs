@@ -83,6 +83,7 @@ pub(crate) fn config(name: &str) -> MembershipConfig {
 
 pub(crate) struct Node {
     pub(crate) name: String,
+    pub(crate) cluster_name: String,
     pub(crate) seeds: Vec<String>,
     pub(crate) observer: Arc<Gate>,
     dir: TempDir,
@@ -91,14 +92,15 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    fn new(name: &str, seeds: Vec<String>) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        Self { name: name.to_owned(), seeds, observer: Arc::default(), dir, membership: None, database: None }
+    fn new(name: &str, cluster_name: &str, seeds: Vec<String>) -> Self {
+        let (name, cluster_name, dir) = (name.to_owned(), cluster_name.to_owned(), tempfile::tempdir().unwrap());
+        Self { name, cluster_name, seeds, observer: Arc::default(), dir, membership: None, database: None }
     }
 
     fn open(&mut self, expected_size: usize, timing: Timing) {
         let database = warren_store::open(self.dir.path(), &Options::new(self.name.clone())).unwrap();
-        let config = MembershipConfig { seeds: self.seeds.clone(), expected_size, timing, ..config(&self.name) };
+        let (cluster_name, seeds) = (self.cluster_name.clone(), self.seeds.clone());
+        let config = MembershipConfig { cluster_name, seeds, expected_size, timing, ..config(&self.name) };
         self.observer = Arc::default();
         self.membership = Some(Membership::open(config, database.clone()).unwrap());
         self.database = Some(database);
@@ -238,10 +240,13 @@ impl Cluster {
     }
 
     pub(crate) async fn with(size: usize, timing: Timing) -> Self {
+        // A node may get the port of a node that another test has killed, and then receives that test's gossip. Under
+        // the same cluster name, it would join that cluster instead of forming its own.
+        let cluster_name = format!("test-{:x}", rand::random::<u64>());
         let mut nodes: Vec<Node> = Vec::new();
         for name in ["a", "b", "c", "d", "e"].iter().take(size) {
             let seeds = nodes.first().map(|first| first.membership().address().to_string());
-            let mut node = Node::new(name, seeds.into_iter().collect());
+            let mut node = Node::new(name, &cluster_name, seeds.into_iter().collect());
             node.open(size, timing);
             nodes.push(node);
         }
@@ -262,7 +267,11 @@ impl Cluster {
             })
             .collect();
         for joined in joining {
-            tokio::time::timeout(TIMEOUT, joined).await.unwrap().unwrap().unwrap();
+            let Ok(joined) = tokio::time::timeout(TIMEOUT, joined).await else {
+                let reasons: Vec<_> = self.running().map(|node| (&node.name, node.membership().waits_for())).collect();
+                panic!("the nodes have not joined: {reasons:?}");
+            };
+            joined.unwrap().unwrap();
         }
         // Changes do not wait for a node without a lease, so tests begin when all nodes have one.
         let leases: Vec<_> = self.nodes.iter().map(|node| node.membership().lease()).collect();
@@ -279,7 +288,7 @@ impl Cluster {
 
     /// Adds a node.
     pub(crate) async fn add(&mut self, name: &str) -> Result<usize, MembershipError> {
-        let mut node = Node::new(name, self.addresses());
+        let mut node = Node::new(name, &self.nodes[0].cluster_name, self.addresses());
         node.open(self.size, self.timing);
         let joined =
             tokio::time::timeout(TIMEOUT, node.membership().join(node.observer.clone(), Vec::new())).await.unwrap();

@@ -33,6 +33,16 @@ async fn an_address_in_use_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_gossip_port_is_held_before_gossip_starts() {
+    let dir = tempfile::tempdir().unwrap();
+    let database = warren_store::open(dir.path(), &warren_store::Options::new("node-1")).unwrap();
+    let membership = Membership::open(config("node-1"), database).unwrap();
+    let error = std::net::UdpSocket::bind(membership.address()).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
+    membership.halt();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_form_a_cluster_and_each_may_propose() {
     let cluster = Cluster::of(3).await;
     for node in &cluster.nodes {
@@ -54,7 +64,7 @@ async fn a_probe_returns_the_node_name_and_clock() {
     let cluster = Cluster::of(1).await;
     let node = cluster.nodes[0].membership();
     let info = probe(&node.address().to_string(), &Trust::everybody()).await.unwrap().unwrap();
-    assert_eq!((info.name, info.cluster), (cluster.nodes[0].name.clone(), config("node-1").cluster_name));
+    assert_eq!((info.name, info.cluster), (cluster.nodes[0].name.clone(), cluster.nodes[0].cluster_name.clone()));
     assert!(info.ahead.abs() < 1_000, "{}", info.ahead);
     let unreachable = probe("127.0.0.9:1", &Trust::everybody()).await.unwrap_err();
     assert!(unreachable.to_string().contains("refused"), "{unreachable}");
@@ -246,6 +256,7 @@ async fn a_data_directory_of_another_cluster_is_refused() {
     let cluster = Cluster::of(1).await;
     let mut other = Cluster::of(1).await;
     other.nodes[0].kill();
+    other.nodes[0].cluster_name.clone_from(&cluster.nodes[0].cluster_name);
     other.nodes[0].seeds = vec![cluster.nodes[0].membership().address().to_string()];
     let error = other.restart(0).await.unwrap_err();
     assert!(matches!(error, MembershipError::OtherCluster { .. }), "{error}");
