@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::{BasicNode, RaftMetrics};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use warren_catalog::{Addresses, Command, Refusal};
@@ -293,12 +294,12 @@ async fn await_expected_nodes(core: &Core) {
         if catalog.queues().next().is_some() { catalog.nodes().len() } else { core.config.expected_size }
     };
     let mut nodes = core.catalog.nodes();
-    let mut metrics = raft.server_metrics();
+    let mut metrics = raft.metrics();
     let complete = async {
         loop {
             let registered = core.catalog.state().nodes().len();
-            let voters = metrics.borrow_and_update().membership_config.voter_ids().count();
-            if registered >= expected && voters >= voters_wanted(expected) {
+            let voters = settled_voters(&metrics.borrow_and_update());
+            if registered >= expected && voters.is_some_and(|voters| voters >= voters_wanted(expected)) {
                 return;
             }
             let moved = async {
@@ -314,5 +315,33 @@ async fn await_expected_nodes(core: &Core) {
     };
     if timeout(core.config.timing.form, complete).await.is_err() {
         tracing::warn!(expected, "fewer nodes than expected have joined; starting without the others");
+    }
+}
+
+/// The number of voters, unless they are changing. Until the last step of a change is committed, decisions may need a
+/// majority of the former voters too, so a cluster that grows from two voters to three tolerates no failure yet.
+fn settled_voters(metrics: &RaftMetrics<u64, BasicNode>) -> Option<usize> {
+    let config = &metrics.membership_config;
+    let is_settled = config.membership().get_joint_config().len() == 1 && *config.log_id() <= metrics.last_applied;
+    is_settled.then(|| config.voter_ids().count())
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::{CommittedLeaderId, LogId, Membership, StoredMembership};
+
+    use super::*;
+
+    #[test]
+    fn voters_count_only_when_their_change_is_complete() {
+        let voters = |configs: &[&[u64]], applied| {
+            let at = |index| Some(LogId::new(CommittedLeaderId::new(1, 1), index));
+            let configs = configs.iter().map(|voters| voters.iter().copied().collect()).collect();
+            let membership_config = Arc::new(StoredMembership::new(at(7), Membership::new(configs, ())));
+            settled_voters(&RaftMetrics { membership_config, last_applied: at(applied), ..RaftMetrics::new_initial(1) })
+        };
+        assert_eq!(voters(&[&[1, 3], &[1, 2, 3]], 7), None);
+        assert_eq!(voters(&[&[1, 2, 3]], 6), None);
+        assert_eq!(voters(&[&[1, 2, 3]], 7), Some(3));
     }
 }

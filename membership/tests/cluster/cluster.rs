@@ -308,7 +308,8 @@ impl Cluster {
         node.seeds = seeds;
         node.open(size, timing);
         let membership = node.membership().clone();
-        tokio::time::timeout(TIMEOUT, membership.join(node.observer.clone(), Vec::new())).await.unwrap()
+        let joined = tokio::time::timeout(TIMEOUT, membership.join(node.observer.clone(), Vec::new())).await;
+        joined.unwrap_or_else(|_| panic!("the node has not rejoined: {:?}", membership.waits_for()))
     }
 
     /// Restarts all nodes at other addresses.
