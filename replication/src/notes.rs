@@ -75,6 +75,9 @@ pub enum Note {
     Copied(Vec<(u64, MessageState)>),
     /// Replaces the previous exemption. Requires storage format 4.
     Exemption(Exemption),
+    /// No message at or above this offset was delivered, unless its delivery count says so (§6.8). The next
+    /// [`Note::Recipients`] or watermark ends the note. Requires storage format 4.
+    Undelivered(Offset),
 }
 
 /// Copied messages may exceed the length limits under which they arrived, for as long as any of them is live.
@@ -147,6 +150,7 @@ struct QueueNotes {
     max_timestamp: Option<u64>,
     recipients: Option<Recipients>,
     exemption: Option<Exemption>,
+    undelivered: Option<Offset>,
 }
 
 impl QueueNotes {
@@ -167,6 +171,8 @@ impl QueueNotes {
         }));
         notes.extend(self.max_timestamp.map(Note::MaxTimestamp));
         notes.extend(self.exemption.map(Note::Exemption));
+        // It follows the recipients, which would end it.
+        notes.extend(self.undelivered.map(Note::Undelivered));
         notes
     }
 }
@@ -265,6 +271,17 @@ impl Notes {
         self.queue.exemption
     }
 
+    /// The offset of the [`Note::Undelivered`] in effect. It is only as valid as [`Self::recipients`].
+    #[must_use]
+    pub fn undelivered(&self) -> Option<Offset> {
+        self.queue.undelivered
+    }
+
+    /// A watermark announces deliveries, or messages that may have been delivered elsewhere.
+    pub(crate) fn watermark_raised(&mut self) {
+        self.queue.undelivered = None;
+    }
+
     /// Adds the notes on messages to their states.
     pub(crate) fn describe(&self, states: &mut BTreeMap<u64, MessageState>) {
         for (offset, until) in &self.paused {
@@ -348,7 +365,10 @@ impl Notes {
                 self.queue.abort_markers.insert(marker.0, *producer);
             }
             Note::MaxTimestamp(time) => self.queue.max_timestamp = Some(*time),
-            Note::Recipients(recipients) => self.queue.recipients = Some(recipients.clone()),
+            Note::Recipients(recipients) => {
+                (self.queue.recipients, self.queue.undelivered) = (Some(recipients.clone()), None);
+            }
+            Note::Undelivered(offset) => self.queue.undelivered = Some(*offset),
         }
     }
 
@@ -402,7 +422,7 @@ mod tests {
         RangeSet::from_iter([range])
     }
 
-    fn examples() -> [Note; 18] {
+    fn examples() -> [Note; 19] {
         let from = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
         let mut producers = Producers::default();
         let producer = warren_message::Producer { name: "p".into(), epoch: 1, sequence: 7, allows_gaps: true };
@@ -436,6 +456,7 @@ mod tests {
             Note::MovedBack(vec![4, 3, 21]),
             Note::Leaving { reason: 2, offsets: set(8..30) },
             Note::Recipients(Recipients { generation: 2, processes: vec![from], is_unordered: true }),
+            Note::Undelivered(Offset(3)),
             Note::Usage(Usage::default()),
             Note::Usage(USED),
         ]

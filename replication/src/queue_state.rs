@@ -233,7 +233,11 @@ impl QueueState {
                     }
                 }
                 Record::Note(note) => self.note(note),
-                Record::Watermark(offset) => self.watermark = self.watermark.max(*offset),
+                Record::Watermark(Offset(0)) => {}
+                Record::Watermark(offset) => {
+                    self.watermark = self.watermark.max(*offset);
+                    self.notes.iter_mut().for_each(|notes| notes.watermark_raised());
+                }
                 Record::EndSession(session) => self.sessions.end(session),
                 Record::EndOrigin(queue) => self.sessions.end_origin(queue),
                 Record::EpochStart { unclean, .. } => {

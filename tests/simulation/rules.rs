@@ -16,9 +16,9 @@ pub(crate) fn any(rng: &mut Rng) -> Rules {
         return Rules::default();
     }
     if rng.percent(15) {
-        return Rules { kind: Kind::Delayed, format_3: true, ..Rules::default() };
+        return Rules { kind: Kind::Delayed, format_3: true, format_4: true, ..Rules::default() };
     }
-    let mut rules = Rules { format_3: true, ..Rules::default() };
+    let mut rules = Rules { format_3: true, format_4: true, ..Rules::default() };
     if rng.percent(40) {
         rules.max_priority = rng.between(1, 4) as u8;
     }

@@ -28,6 +28,7 @@ const COPIED: u8 = 13;
 const EXEMPTION: u8 = 14;
 /// A position followed by its author.
 const AUTHORED_POSITION: u8 = 15;
+const UNDELIVERED: u8 = 16;
 
 impl Note {
     /// Its approximate encoded size in bytes.
@@ -41,7 +42,7 @@ impl Note {
             Self::Usage(_) | Self::Counters(_) | Self::Aborted { .. } | Self::MaxTimestamp(_) => 1,
             Self::Annotated(_, all) => annotated(all),
             Self::Copied(states) => states.iter().map(|(_, state)| 1 + annotated(&state.annotations)).sum(),
-            Self::Exemption(_) => 1,
+            Self::Exemption(_) | Self::Undelivered(_) => 1,
             Self::Purges(purges) => 3 * purges.len(),
             Self::Recipients(recipients) => 1 + 2 * recipients.processes.len(),
             Self::Producer { name, .. } => 2 + name.len() / 16,
@@ -130,6 +131,10 @@ impl Note {
                 out.put_optional(*max_length);
                 out.put_optional(*max_bytes);
             }
+            Self::Undelivered(offset) => {
+                out.put_u8(UNDELIVERED);
+                out.put_varint(offset.0);
+            }
         }
     }
 
@@ -179,6 +184,7 @@ impl Note {
                 max_length: from.optional()?,
                 max_bytes: from.optional()?,
             }),
+            UNDELIVERED => Self::Undelivered(Offset(from.varint()?)),
             _ => return Err(Malformed("unknown note")),
         })
     }

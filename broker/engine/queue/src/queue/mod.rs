@@ -238,6 +238,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.inherited = self.inherited.max(below);
     }
 
+    /// The offset from which only the delivery counts mark messages as redelivered. `None` while a message is held or
+    /// reserved, because its count does not show that delivery yet.
+    #[must_use]
+    pub fn undelivered(&self) -> Option<u64> {
+        (self.holds.is_empty() && self.reserved.idle() == 0).then_some(self.inherited)
+    }
+
     /// Allows the delivery of messages below this offset.
     pub fn set_watermark(&mut self, watermark: u64) {
         self.watermark = self.watermark.max(watermark);

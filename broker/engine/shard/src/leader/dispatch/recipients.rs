@@ -10,7 +10,7 @@ use warren_replication::notes::{Note, Notes};
 use warren_replication::queue_state::QueueState;
 use warren_replication::recipients::{self, Recorder};
 use warren_replication::step::Proposal;
-use warren_replication::types::{Moment, Process};
+use warren_replication::types::{Moment, Offset, Process};
 
 use super::{Context, Sites};
 use crate::cluster::Cluster;
@@ -93,7 +93,9 @@ impl Recipients {
     pub(super) fn record(&mut self, is_moving: bool, sites: &Sites, cx: &mut Context<'_, '_>) {
         let (shared, now) = (&*cx.shared, cx.cluster.now);
         // If commits are slow, removing a recipient that is still being added could block deliveries indefinitely.
-        if self.may_send(shared, cx.log.queue_state()) && self.review_due.take_if(|due| *due <= now).is_some() {
+        let is_reviewed =
+            self.may_send(shared, cx.log.queue_state()) && self.review_due.take_if(|due| *due <= now).is_some();
+        if is_reviewed {
             self.review(is_moving, sites, shared, cx.cluster);
         }
         if shared.queue.head().is_some() {
@@ -101,6 +103,13 @@ impl Recipients {
             active.into_iter().chain(shared.queries.getters()).for_each(|process| self.add(process, now));
         }
         self.write(&shared.rules, cx.log);
+        if is_reviewed && self.recorder.current().processes.is_empty() && shared.rules.format_4 {
+            // The watermark stays far ahead of the last delivery. Without this note, a successor would mark the backlog
+            // that now builds up as redelivered (§6.8).
+            if let Some(offset) = shared.queue.undelivered() {
+                cx.log.propose(Proposal::Note(Note::Undelivered(Offset(offset))));
+            }
+        }
     }
 
     /// Proposes a note if the recipients have changed.

@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use warren_queue::Queue;
 use warren_queue_messages::ToLeader;
+use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
 use warren_replication::recipients::Recipients;
 use warren_replication::replica::Replica;
@@ -95,7 +96,9 @@ impl Takeover {
     ) {
         self.fence.inherit(state.watermark().0, recipients, cluster);
         let known = shared.intake.inherit(state);
-        shared.queue = Queue::new(cluster.settings.window, known, state.next_offset().0, self.fence.floor);
+        let undelivered = recipients.and(state.notes()).and_then(Notes::undelivered);
+        let delivered = undelivered.map_or(self.fence.floor, |offset| offset.0.min(self.fence.floor));
+        shared.queue = Queue::new(cluster.settings.window, known, state.next_offset().0, delivered);
         shared.queue.adopt(&shared.rules);
         shared.queue.number_consumers_from(shared.common.epoch.0 << 32);
         shared.queue.may_have_delivered(self.restored);

@@ -8,7 +8,7 @@ use warren_replication::message::SettleReason;
 use warren_replication::types::{Assignment, Offset};
 use warren_shard::step::{Input, Local, QueueInfo, ToChannel};
 
-use super::node::{ME, Node, PEER, QUEUE, entry};
+use super::node::{ME, Node, PEER, QUEUE, entry, found, key};
 
 struct Cluster {
     node: Node,
@@ -18,7 +18,11 @@ struct Cluster {
 
 impl Cluster {
     fn new(rules: Rules) -> Self {
-        let mut cluster = Self { node: Node::new(), rules: Arc::new(Rules { format_3: true, ..rules }), generation: 0 };
+        let mut cluster = Self {
+            node: Node::new(),
+            rules: Arc::new(Rules { format_3: true, format_4: true, ..rules }),
+            generation: 0,
+        };
         cluster.assign((1, 2), |_| {});
         cluster.node.turn([Input::Registered(PEER.node, PEER.boot)]);
         cluster
@@ -63,6 +67,25 @@ impl Cluster {
 
     fn is_live(&self, offset: u64) -> bool {
         self.node.shard.replica(QUEUE).unwrap().queue_state().live().contains(offset)
+    }
+
+    /// A queue with three messages, of which the first was delivered and returned. Its client has left.
+    fn with_backlog() -> Self {
+        let mut cluster = Self::new(Rules::default());
+        cluster.publish();
+        cluster.node.get(1);
+        cluster.request(Local::Return(vec![Offset(0)]));
+        cluster.pass(2_000_000);
+        cluster.node.publish(&[b"b", b"c"]);
+        cluster
+    }
+
+    /// The `redelivered` flags of the three messages, after an election in this epoch.
+    fn flags_in(&mut self, epoch: u64) -> Vec<bool> {
+        self.assign((epoch, 10 * epoch), |_| {});
+        self.pass_lease();
+        let get = |number| found(&[self.node.request([Local::Get(key(number))]), self.node.sync()].concat());
+        (10..13).map(get).map(|found| found.unwrap().1).collect()
     }
 
     /// Consumers on both nodes, which hold one message each, and the offsets of this node's.
@@ -154,4 +177,28 @@ fn a_new_recipient_is_served_below_min_in_sync() {
     cluster.pass(2_000_000);
     cluster.assign((1, 3), |assignment| assignment.min_in_sync = 2);
     assert_eq!(cluster.consume(), [1]);
+}
+
+#[test]
+fn a_backlog_without_consumers_is_not_marked_as_redelivered() {
+    let mut cluster = Cluster::with_backlog();
+    cluster.fail_over();
+    assert_eq!(cluster.flags_in(3), [true, false, false]);
+}
+
+#[test]
+fn a_backlog_is_marked_if_the_note_of_its_recipients_is_void() {
+    let mut cluster = Cluster::with_backlog();
+    cluster.generation += 1;
+    assert_eq!(cluster.flags_in(2), [true; 3]);
+}
+
+#[test]
+fn messages_that_a_failed_node_may_have_delivered_stay_marked() {
+    let mut cluster = Cluster::with_backlog();
+    cluster.node.peer_consumes();
+    cluster.fail_over();
+    cluster.pass_lease();
+    cluster.pass(2_000_000);
+    assert_eq!(cluster.flags_in(3), [true; 3]);
 }
