@@ -523,7 +523,7 @@ mod tests {
             ),
             (
                 "[node]\nnmae = \"x\"\n",
-                "FILE:2:1: node.nmae: unknown key, expected one of data, name, pid-file, segment-size, shards, stop-wait, threads, votes-only, zone",
+                "FILE:2:1: node.nmae: unknown key, expected one of data, name, pid-file, segment-size, shards, stop-wait, tags, threads, votes-only, zone",
             ),
             ("\n[amqq]\nx = 1\n", "FILE:2:2: amqq: unknown key, expected one of alarms, amqp,"),
             (

@@ -106,12 +106,7 @@ impl Flattener<'_, '_> {
     }
 
     fn emit(&mut self, path: &[String], key: String, term: &Term) {
-        let entry = Entry { key, value: text(term), term: Some(term.clone()), origin: (self.locate)(path) };
-        if matches!(term, Term::Tuple(parts) if parts.first().and_then(Term::name) == Some("encrypted")) {
-            self.t.refuse(&entry, "encrypted values are not supported; use $(VARIABLE) or $(<FILE) in rabbitmq.conf");
-        } else {
-            self.t.insert(entry);
-        }
+        self.t.insert(Entry { key, value: text(term), term: Some(term.clone()), origin: (self.locate)(path) });
     }
 }
 

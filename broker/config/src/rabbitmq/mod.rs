@@ -2,7 +2,7 @@
 //!
 //! - `environment.rs` reads the `RABBITMQ_*` variables and rabbitmq-env.conf
 //! - `conf.rs` and `erlang.rs` parse the two file formats; `advanced.rs` flattens Erlang terms into the keys
-//!   of rabbitmq.conf; `sources.rs` merges all of them in RabbitMQ's order
+//!   of rabbitmq.conf; `sources.rs` merges all of them in RabbitMQ's order; `encrypted.rs` decrypts values
 //! - `bitnami` adds the variables and directories of Bitnami's image
 //! - each mapper (`listeners.rs`, `users.rs`, `cluster.rs`, …) takes its keys from the `Translation` and sets
 //!   native options
@@ -14,6 +14,7 @@ mod bitnami;
 mod classes;
 mod cluster;
 mod conf;
+mod encrypted;
 mod environment;
 mod erlang;
 mod ipv6;
@@ -81,6 +82,7 @@ pub fn load(
     let layers = Layers::read(file, environment.process(), overrides)?;
     let mut translation = Translation::new(environment, &layers);
     sources::read(&mut translation)?;
+    encrypted::translate(&mut translation);
     bitnami::translate(&mut translation);
     plugins::translate(&mut translation)?;
     // The cluster comes last, because it advertises the listeners' final ports.

@@ -216,9 +216,8 @@ impl<'a> Translation<'a> {
 
     /// A password. Errors never show it.
     pub(super) fn secret(&mut self, entry: &Entry) -> Option<Secret> {
-        let is_tagged = matches!(entry.origin, Origin::File(_)) && entry.term.is_none();
-        if matches!(entry.term, Some(Term::Tuple(_))) || is_tagged && entry.value.starts_with("encrypted:") {
-            self.refuse(entry, "encrypted values are not supported; use $(VARIABLE) or $(<FILE) in rabbitmq.conf");
+        if matches!(entry.term, Some(Term::Tuple(_))) {
+            self.refuse(entry, "expected a binary such as <<\"text\">>");
             return None;
         }
         Some(entry.value.as_str().into())

@@ -239,6 +239,10 @@ impl Acceptor {
         let Some(tls) = &self.tls else { return Some((stream.into(), peer)) };
         match timeout(settings.handshake_timeout, tls.accept(stream, peer)).await {
             Ok(Ok(established)) => return Some(established),
+            // The TCP probes of Kubernetes and of load balancers end like this.
+            Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                debug!(peer = %address, "the client has closed the connection during the TLS handshake");
+            }
             Ok(Err(error)) => warn!(peer = %address, error = %warren_tls::explain(error), "TLS handshake failed"),
             Err(_) => debug!(peer = %address, "the TLS handshake timed out"),
         }

@@ -131,7 +131,9 @@ fn a_term_replaces_all_keys_below_it() {
 #[test]
 fn the_converted_file_yields_the_same_configuration() {
     for (text, variables) in [(CONF, &VARIABLES[..]), ("", &[]), ("listeners.tcp = none\ndefault_pass = 007", &[])] {
-        let config = load(&[("rabbitmq.conf", text)], variables).config;
+        let mut config = load(&[("rabbitmq.conf", text)], variables).config;
+        // This part is derived for `join_cluster`, and has no options.
+        config.cluster.joining = crate::Joining::default();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), config.to_minimal_toml().unwrap()).unwrap();
         assert_eq!(crate::load(Some(file.path()), [], &[]).unwrap(), config);

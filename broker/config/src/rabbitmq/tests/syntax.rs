@@ -53,7 +53,7 @@ fn all_errors_are_reported_with_their_line_and_without_passwords() {
         "rabbitmq.conf:5:1: chanel_max: unknown key, did you mean channel_max?",
         "rabbitmq.conf:6:1: frame_max: invalid value \"1 MB\", expected a size",
         "rabbitmq.conf:7:1: vm_memory_high_watermark: unknown key, did you mean vm_memory_high_watermark.absolute?",
-        "rabbitmq.conf:8:1: default_pass: encrypted values are not supported",
+        "rabbitmq.conf:8:1: default_pass: an encrypted value needs the passphrase",
         "rabbitmq.conf:9:1: channel_max: invalid value \"70000\", expected a smaller number",
     ];
     assert_eq!(found.lines().count(), expected.len(), "{found}");
