@@ -289,8 +289,13 @@ impl Layout {
             if policy_copy.exists() && template::option(&file, "policy", "file").is_none() {
                 set_option(&mut file, "policy.file", value("../policy.toml"));
             }
-            if options.witness && number == *numbers.end() {
+            let is_witness = options.witness && number == *numbers.end();
+            if is_witness {
                 set_option(&mut file, "node.votes-only", value(true));
+            }
+            // A witness must not have a zone.
+            if is_witness || options.settings.iter().any(|(key, text)| key == "node.votes-only" && text == "true") {
+                template::remove(&mut file, "node", "zone");
             }
             for (key, text) in options.settings {
                 set_option(&mut file, key, Item::Value(parse_value(text)));
@@ -397,8 +402,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let settings = [("cluster.lease", "1s"), ("stream.advertised-port", "7"), ("node.zone", "a")];
         let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let first = Options { settings: &settings, witness: true, ..options(Some(2), Some(0)) };
+        let first = Options { settings: &settings, ..options(Some(1), Some(0)) };
         Layout::open_or_create(directory.path(), &first).unwrap().enable_all_protocols(false).unwrap();
+        Layout::open_or_create(directory.path(), &Options { witness: true, ..options(Some(2), None) }).unwrap();
         let grow = Options { http_port: None, ..options(Some(5), None) };
         let grown = Layout::open_or_create(directory.path(), &grow).unwrap();
         let new = &grown.nodes[4].config;

@@ -24,7 +24,8 @@ fn address(file: &DocumentMut, section: &str, key: &str) -> Option<SocketAddr> {
     option(file, section, key)?.as_str()?.parse().ok()
 }
 
-fn remove(file: &mut DocumentMut, section: &str, key: &str) {
+/// Removes an option.
+pub(crate) fn remove(file: &mut DocumentMut, section: &str, key: &str) {
     if let Some(table) = file.get_mut(section).and_then(Item::as_table_like_mut) {
         table.remove(key);
     }
