@@ -4,7 +4,7 @@ set -eu
 export RABBITMQ_PID_FILE=/var/lib/rabbitmq/node.pid
 docker-entrypoint.sh rabbitmq-server &
 node=$!
-trap 'kill $node; wait $node; exit' TERM
+trap 'kill $node; wait $node; exit $?' TERM
 rabbitmqctl wait --timeout 60 "$RABBITMQ_PID_FILE"
 for command in stop_app reset "join_cluster rabbit@rabbit-1" start_app; do
     # shellcheck disable=SC2086
