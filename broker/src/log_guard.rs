@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tracing::callsite::Identifier;
@@ -16,10 +16,18 @@ use crate::text;
 /// A statement's lines are dropped once it has written this many bytes in one [`PERIOD`].
 const MAX_BYTES: usize = 64 << 10;
 const PERIOD: Duration = Duration::from_secs(10);
+/// This module warns in every gossip round about a node of another cluster, such as a former member after its reset.
+const GOSSIP: &str = "chitchat";
+/// The interval at which each of these warnings is repeated.
+const GOSSIP_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The output of each log statement in the current period.
 #[derive(Clone, Default)]
-pub(crate) struct Usage(Arc<Mutex<HashMap<Identifier, Statement>>>);
+pub(crate) struct Usage {
+    statements: Arc<Mutex<HashMap<Identifier, Statement>>>,
+    /// When each statement of [`GOSSIP`] last wrote a line.
+    gossip: Arc<Mutex<HashMap<Identifier, Instant>>>,
+}
 
 struct Statement {
     module: String,
@@ -29,7 +37,13 @@ struct Statement {
 
 impl Usage {
     fn admit(&self, statement: &Identifier, module: &str, bytes: usize) -> bool {
-        let mut all = self.0.lock();
+        if module == GOSSIP {
+            let mut last = self.gossip.lock();
+            let is_due = last.get(statement).is_none_or(|at| at.elapsed() >= GOSSIP_INTERVAL);
+            last.extend(is_due.then(|| (statement.clone(), Instant::now())));
+            return is_due;
+        }
+        let mut all = self.statements.lock();
         let new = || Statement { module: module.to_owned(), bytes: 0, dropped: 0 };
         let used = all.entry(statement.clone()).or_insert_with(new);
         let has_room = used.bytes < MAX_BYTES;
@@ -43,7 +57,7 @@ impl Usage {
 
     /// Ends the period, and returns the statements that have dropped lines in it.
     fn reset(&self) -> impl Iterator<Item = (Identifier, Statement)> + use<> {
-        std::mem::take(&mut *self.0.lock()).into_iter().filter(|(_, used)| used.dropped > 0)
+        std::mem::take(&mut *self.statements.lock()).into_iter().filter(|(_, used)| used.dropped > 0)
     }
 }
 

@@ -5,7 +5,7 @@
 //! - `commands`: the table of commands, one module per topic
 //! - `command`: a row of that table; `arguments`: the command line parser; `help`: usage texts
 //! - `context`: a running command, with its node and its output
-//! - `node`: finds the control socket and sends requests
+//! - `node`: finds the control socket and sends requests; `remote`: waits for nodes on other machines
 //! - `table`: the output formats of lists; `error`: failures and their exit statuses
 
 mod arguments;
@@ -15,6 +15,7 @@ mod context;
 mod error;
 mod help;
 mod node;
+mod remote;
 mod table;
 
 use std::ffi::OsString;
@@ -24,6 +25,7 @@ use std::process::ExitCode;
 use arguments::Arguments;
 use context::{Context, print, warn};
 use error::{Error, Result};
+pub use remote::Greet;
 
 /// The program names. All but [`PLUGINS`] have the same commands.
 const PROGRAMS: [&str; 6] =
@@ -32,16 +34,16 @@ const PLUGINS: &str = "rabbitmq-plugins";
 
 /// Runs the process's command line, if the program was started under one of RabbitMQ's names.
 #[must_use]
-pub fn main() -> Option<ExitCode> {
+pub fn main(greet: Greet) -> Option<ExitCode> {
     let mut words = std::env::args_os();
     let started_as = words.next()?;
     let program = PROGRAMS.into_iter().find(|name| Path::new(&started_as).file_name() == Some(name.as_ref()))?;
-    let Err(error) = run(program, words.collect()) else { return Some(ExitCode::SUCCESS) };
+    let Err(error) = run(program, words.collect(), greet) else { return Some(ExitCode::SUCCESS) };
     warn(&if matches!(error, Error::Document(_)) { error.to_string() } else { format!("Error:\n{error}") });
     Some(ExitCode::from(error.status()))
 }
 
-fn run(program: &'static str, words: Vec<OsString>) -> Result {
+fn run(program: &'static str, words: Vec<OsString>, greet: Greet) -> Result {
     let words: std::result::Result<Vec<String>, _> = words.into_iter().map(OsString::into_string).collect();
     let words = words.map_err(|_| Error::Usage("An argument is not valid UTF-8".to_owned()))?;
     let groups = if program == PLUGINS { commands::PLUGINS } else { commands::NODE };
@@ -69,5 +71,5 @@ fn run(program: &'static str, words: Vec<OsString>) -> Result {
     let mut arguments = Arguments::parse(command, &rest)
         .map_err(|reason| Error::Usage(format!("{reason}\n\nUsage: {}", help::synopsis(program, command))))?;
     arguments.program = program;
-    Context::run(command, arguments)
+    Context::run(command, arguments, greet)
 }

@@ -19,6 +19,8 @@ pub(crate) struct Node {
     pub(crate) environment: Environment,
     /// The name that must answer, if `--node` names another node than the default and did not select the socket.
     expected: Option<String>,
+    /// Whether `--node` names a host other than the default node's.
+    pub(crate) is_on_another_host: bool,
     socket: PathBuf,
     client: Client,
     timeout: Duration,
@@ -49,8 +51,11 @@ impl Node {
         let configured = configured_socket(&variables)?;
         let expected = given.filter(|_| configured.is_some() && environment.node_name() != default_name);
         let socket = configured.unwrap_or_else(|| environment.control_socket(&environment.node_name()));
+        let host = |name: &str| name.split(['@', '.']).nth(1).unwrap_or_default().to_owned();
+        let is_on_another_host =
+            ![host(&default_name), "localhost".to_owned()].contains(&host(&environment.node_name()));
         let client = Client::over_socket(&socket, timeout);
-        Ok(Self { expected: expected.map(str::to_owned), environment, socket, client, timeout })
+        Ok(Self { expected: expected.map(str::to_owned), environment, is_on_another_host, socket, client, timeout })
     }
 
     pub(crate) fn socket(&self) -> &Path {

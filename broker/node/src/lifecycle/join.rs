@@ -30,6 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Found {
     /// Its membership address, with the host as the operator wrote it.
     seed: String,
+    /// The address at which it has answered.
+    at: SocketAddr,
     info: NodeInfo,
 }
 
@@ -48,7 +50,7 @@ pub(super) async fn run(mut config: Config, other: &str, lock: &DirectoryLock) -
     let database = reset::open(&config)?;
     let found = check(&config, other, &database, lock).await;
     reset::close(database, lock).await?;
-    let Some(Found { seed, info }) = found? else { return Ok(Operated::Unchanged) };
+    let Some(Found { seed, info, .. }) = found? else { return Ok(Operated::Unchanged) };
     let name = Some(info.public_name).filter(|name| !name.is_empty()).unwrap_or_else(|| info.cluster.clone());
     let (name, gossip_name, joined) = (Some(name), Some(info.cluster), Some(seed));
     reset::replace(&data, &Record { name, gossip_name, joined, peers: Vec::new(), port: before.port }, lock)?;
@@ -66,7 +68,7 @@ async fn check(
     let peers: Vec<&str> = catalog.nodes().map(|node| &*node.name).filter(|name| *name != config.node.name).collect();
     // Scripts repeat the command at every start, when the other member may be down.
     if resolve_node(peers.iter().copied(), other).is_some() {
-        let answer = look_for(config, other, &trust(config)?).await;
+        let answer = look_for(other, &trust(config)?).await;
         if answer.ok().and_then(|found| found.info.cluster_id).is_none_or(|theirs| Some(theirs) == cluster) {
             return Ok(None);
         }
@@ -120,7 +122,7 @@ fn is_empty(database: &Database, stored: &StoredQueue) -> Result<bool, StoreErro
 
 fn trust(config: &Config) -> Result<Trust, LifecycleError> {
     if let Some(obstacle) = &config.cluster.joining.obstacle {
-        return Err(LifecycleError::Refused(format!("this node cannot join a cluster: {obstacle}")));
+        return Err(LifecycleError::Refused(format!("cannot connect to other nodes: {obstacle}")));
     }
     settings::trust(config).map_err(|error| LifecycleError::Refused(format!("cluster.secret-file: {error}")))
 }
@@ -129,7 +131,11 @@ fn trust(config: &Config) -> Result<Trust, LifecycleError> {
 pub(super) async fn find(config: &Config, other: &str) -> Result<Found, LifecycleError> {
     let (trust, deadline) = (trust(config)?, Instant::now() + FIND_TIMEOUT);
     loop {
-        match look_for(config, other, &trust).await {
+        let verified = async {
+            let found = look_for(other, &trust).await.map_err(Absent::Yet)?;
+            verify(config, found.at, &found.info).await.map(|()| found)
+        };
+        match verified.await {
             Ok(found) => return Ok(found),
             Err(Absent::Yet(_)) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
             Err(Absent::Yet(why) | Absent::Refused(why)) => {
@@ -139,7 +145,16 @@ pub(super) async fn find(config: &Config, other: &str) -> Result<Found, Lifecycl
     }
 }
 
-async fn look_for(config: &Config, other: &str, trust: &Trust) -> Result<Found, Absent> {
+/// Whether the node `other`, a node name or a membership address, reaches a majority of its cluster.
+///
+/// # Errors
+/// The node does not answer, or does not trust this configuration's secret.
+pub async fn has_majority(config: &Config, other: &str) -> Result<bool, LifecycleError> {
+    let found = look_for(other, &trust(config)?).await.map_err(LifecycleError::Refused)?;
+    Ok(found.info.has_lease)
+}
+
+async fn look_for(other: &str, trust: &Trust) -> Result<Found, String> {
     let address = other.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let (host, mut rounds) = match address {
         Some((host, port)) => (host, vec![vec![port]]),
@@ -149,7 +164,7 @@ async fn look_for(config: &Config, other: &str, trust: &Trust) -> Result<Found, 
             (host, vec![ports::range().skip(1).collect(), vec![ports::range().start]])
         }
     };
-    let addresses = lookup_host(format!("{host}:0")).await.map_err(|error| Absent::Yet(format!("{host}: {error}")))?;
+    let addresses = lookup_host(format!("{host}:0")).await.map_err(|error| format!("{host}: {error}"))?;
     let addresses: Vec<SocketAddr> = addresses.collect();
     let (mut names, mut rejection) = (Vec::new(), None);
     while let Some(round) = rounds.pop() {
@@ -158,15 +173,14 @@ async fn look_for(config: &Config, other: &str, trust: &Trust) -> Result<Found, 
         for (at, greeting) in greetings.join_all().await.into_iter().flatten() {
             match greeting {
                 Ok(info) if address.is_some() || is_named(&info.name, other) => {
-                    verify(config, at, &info).await?;
-                    return Ok(Found { seed: format!("{host}:{}", at.port()), info });
+                    return Ok(Found { seed: format!("{host}:{}", at.port()), at, info });
                 }
                 Ok(info) => names.push(info.name),
                 Err(why) => rejection = Some(format!("{at}: {why}")),
             }
         }
     }
-    Err(Absent::Yet(match rejection {
+    Err(match rejection {
         Some(why) => format!("{why}. Both nodes need the same cookie or cluster secret"),
         None if !names.is_empty() => format!("only {} answered on {host}", names.join(" and ")),
         None => format!(
@@ -174,7 +188,7 @@ async fn look_for(config: &Config, other: &str, trust: &Trust) -> Result<Found, 
              (its log says so), and that no firewall blocks the port",
             address.map_or(ports::range().start, |(_, port)| port)
         ),
-    }))
+    })
 }
 
 /// `None` if the port is closed.

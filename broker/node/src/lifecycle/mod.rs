@@ -27,6 +27,7 @@ use warren_membership::{MembershipError, ResignError};
 use warren_store::StoreError;
 
 use crate::{Boxed, LogLines, NodeError};
+pub use join::has_majority;
 use record::Record;
 pub(crate) use record::remember_peers;
 pub use stopped::{Stopped, hold};

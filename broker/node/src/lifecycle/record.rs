@@ -26,7 +26,7 @@ pub(super) struct Record {
     pub(super) name: Option<String>,
     /// The cluster's name in gossip, if it is not the configured one.
     pub(super) gossip_name: Option<String>,
-    /// The membership address of the node that `join_cluster` named.
+    /// The membership address of the node that `join_cluster` named, until the members are known.
     pub(super) joined: Option<String>,
     /// The membership addresses of the other members.
     pub(super) peers: Vec<String>,
@@ -117,7 +117,7 @@ pub(crate) async fn remember_peers(node: Arc<Node>) {
             let others = catalog.nodes().filter(|other| other.name != config.node.name);
             others.map(|other| seed(&other.name, &other.addresses.gossip)).collect()
         };
-        let record = Record { peers, port, ..stored.clone() };
+        let record = Record { joined: None, peers, port, ..stored.clone() };
         if record != stored {
             let (data, written) = (config.node.data.clone(), record.clone());
             match tokio::task::spawn_blocking(move || written.write(&data, FILE)).await {

@@ -66,7 +66,11 @@ fn report(context: &Context) -> Result {
     let run = |names: &str, vhost: &str| {
         names.split(' ').try_for_each(|name| {
             print("")?;
-            Context::run(super::find(context.arguments.program, super::NODE, name)?, context.arguments.for_vhost(vhost))
+            Context::run(
+                super::find(context.arguments.program, super::NODE, name)?,
+                context.arguments.for_vhost(vhost),
+                context.greet,
+            )
         })
     };
     // A report is most useful when some nodes do not answer, so the lists that need them come last.

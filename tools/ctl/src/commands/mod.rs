@@ -5,7 +5,7 @@ mod definitions;
 mod diagnostics;
 mod eval;
 mod health;
-mod lifecycle;
+pub(crate) mod lifecycle;
 mod limits;
 mod links;
 mod lists;

@@ -2,6 +2,7 @@
 # Resets the node and joins again, while the node keeps its process.
 set -eu
 export RABBITMQ_PID_FILE=/var/lib/rabbitmq/node.pid
+rabbitmqctl -n rabbit@rabbit-1 await_startup
 docker-entrypoint.sh rabbitmq-server &
 node=$!
 trap 'kill $node; wait $node; exit $?' TERM
