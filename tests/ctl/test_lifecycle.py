@@ -1,128 +1,18 @@
-"""`stop_app`, `start_app`, `reset` and `join_cluster`, with nodes that share a host."""
+"""`stop_app`, `start_app`, `reset`, `join_cluster` and `wait`. `joining.py` has the long sequences."""
 
-import concurrent.futures
 import json
 import os
 import pathlib
-import random
-import secrets
 import signal
 import subprocess
-import tempfile
-import unittest
 
-import pika
-from tests.ctl.fixtures import NodeTest, link_programs
+from tests.ctl.fixtures import NodeTest
+from tests.ctl.members import Member, Members
 from tests.ctl.script import Target
-from tests.support.cluster import WARREN, confirming, eventually
-
-QUORUM = {"x-queue-type": "quorum"}
-
-
-class Member:
-    """A node in compatible mode. Its ports for peers are the defaults, on the loopback address `host`."""
-
-    def __init__(self, case: unittest.TestCase, name: str, host: str, cookie: str, conf: str = ""):
-        self.case, self.name = case, f"{name}@{host}"
-        work = pathlib.Path(case.enterContext(tempfile.TemporaryDirectory(prefix="warren-lifecycle-")))
-        self.data, self.conf = work / "data" / self.name, work / "rabbitmq.conf"
-        self.conf.write_text(f"distribution.listener.interface = {host}\n{conf}\n")
-        self.target = Target(work, link_programs(work / "bin"), {
-            "HOME": str(work), "SYS_PREFIX": str(work), "RABBITMQ_NODENAME": self.name, "RABBITMQ_LOGS": "-",
-            "RABBITMQ_MNESIA_BASE": f"{work}/data", "RABBITMQ_CONFIG_FILE": str(self.conf), "RABBITMQ_ERLANG_COOKIE": cookie,
-            **{f"WARREN_{name}": "127.0.0.1:0" for name in ("AMQP__LISTEN", "HTTP__LISTEN", "HTTP__METRICS_LISTEN")}})
-
-    def spawn(self) -> "Member":
-        with open(self.target.work / "log", "ab") as log:
-            self.process = subprocess.Popen([self.target.programs / "rabbitmq-server"], stdout=log, stderr=log,
-                                            env=self.target.environment)
-        self.case.addCleanup(self.process.wait)
-        self.case.addCleanup(self.process.kill)
-        return self
-
-    def wait(self) -> "Member":
-        self.ctl("wait", "--timeout", "60", f"{self.data}.pid")
-        return self
-
-    def ctl(self, *words: str, status: int = 0) -> str:
-        """Returns the command's output, or its error if it has to fail."""
-        ended = self.target.run(["rabbitmqctl", "--silent", *words])
-        log = (self.target.work / "log").read_text()[-3000:]
-        self.case.assertEqual(ended.returncode, status, f"{self.name}: {words}: {ended.stderr}\n{log}")
-        return ended.stderr if status else ended.stdout
-
-    def run(self, *commands: str) -> None:
-        for command in commands:
-            self.ctl(*command.split())
-
-    def members(self) -> set[str]:
-        return set(json.loads(self.ctl("cluster_status", "--formatter", "json"))["disk_nodes"])
-
-    def connect(self) -> pika.BlockingConnection:
-        listeners = json.loads(self.ctl("listeners", "--formatter", "json"))["listeners"]
-        port = next(listener["port"] for listener in listeners if listener["protocol"] == "amqp")
-        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port))
-
-    def publish(self, queue: str, body: bytes, arguments: dict | None = None) -> None:
-        with self.connect() as connection:
-            channel = confirming(connection)
-            channel.queue_declare(queue, durable=True, arguments=arguments)
-            channel.basic_publish("", queue, body, pika.BasicProperties(delivery_mode=2))
-
-    def receive(self, queue: str) -> bytes:
-        with self.connect() as connection:
-            channel = connection.channel()
-            return eventually("delivered", lambda: channel.basic_get(queue, auto_ack=True)[2])
-
-    def await_replicas(self, queue: str, count: int) -> None:
-        def voters() -> int:
-            rows = json.loads(self.ctl("quorum_status", queue, "--formatter", "json"))
-            return sum(row["Membership"] == "voter" for row in rows)
-
-        eventually(f"{queue} has {count} replicas", lambda: voters() == count)
-
-
-def together(*jobs) -> None:
-    with concurrent.futures.ThreadPoolExecutor(len(jobs)) as pool:
-        for job in [pool.submit(job) for job in jobs]:
-            job.result()
-
-
-class Members(unittest.TestCase):
-    def setUp(self):
-        self.host, self.cookie = f"127.77.{random.randrange(256)}.{random.randrange(1, 255)}", secrets.token_hex(32)
-
-    def start(self, *names: str) -> list[Member]:
-        return [node.wait() for node in [Member(self, name, self.host, self.cookie).spawn() for name in names]]
+from tests.support.cluster import WARREN
 
 
 class Joining(Members):
-    def test_a_cluster_grows_restarts_and_shrinks_to_one_node(self):
-        nodes = first, second, third = self.start("first", "second", "third")
-        first.publish("early", b"kept", QUORUM)
-        join = f"join_cluster {first.name}"
-        together(lambda: second.run("stop_app", "reset", f"{join} --ram", "start_app"), lambda: third.run(join))
-        self.assertEqual(first.members(), {node.name for node in nodes})
-        first.await_replicas("early", 3)
-        self.assertIn("already a member", third.ctl("join_cluster", second.name))
-
-        for node in nodes:
-            node.ctl("shutdown")
-        # A script that repeats the join at every start, while the first node is still down.
-        second.spawn().run("stop_app", join, "start_app")
-        third.spawn().wait()
-        first.spawn().wait()
-        second.ctl("await_online_nodes", "3")
-
-        first.await_replicas("early", 3)
-        third.run("stop_app", "force_reset", f"join_cluster {second.name}", "start_app")
-        first.await_replicas("early", 3)
-        first.run("stop_app", "reset", "start_app")
-        second.run("stop_app", "reset", "start_app")
-        self.assertEqual([node.members() for node in nodes], [{node.name} for node in nodes])
-        self.assertEqual(first.ctl("list_queues"), "")
-        self.assertEqual(third.receive("early"), b"kept")
-
     def test_no_message_is_deleted_without_a_reset_that_the_cluster_allows(self):
         first, second = self.start("first", "second")
         elsewhere = Target(second.target.work, second.target.programs, second.target.environment | {"RABBITMQ_NODENAME": "cli@elsewhere"})
@@ -144,6 +34,8 @@ class Joining(Members):
         self.assertIn("last in-sync replica", second.ctl("reset", status=69))
         second.ctl("start_app")
         self.assertEqual(first.receive("only"), b"copy")
+        first.run("stop_app", "reset", "start_app")
+        self.assertEqual((first.members(), second.members()), ({first.name}, {second.name}))
 
     def test_a_weak_cookie_is_refused_with_the_fix(self):
         node = Member(self, "weak", self.host, "secret-cookie").spawn().wait()

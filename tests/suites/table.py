@@ -182,6 +182,8 @@ SOAK = [
     cargo("soak-simulations", "The simulations with many seeds",
           f"WARREN_SEEDS=10000 {CARGO_TEST} --lib -- sim::", simulate("20000")),
     cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
+    Suite("soak-joining", "Clusters that scripts build, restart and reset, as processes and in containers", "python packages",
+          [Unittest("ctl.joining"), "tests/drop_in/in_namespaces.sh tests.drop_in.joining"]),
     Suite("soak-chaos", "The chaos drill with 20 seeds, and with upgrades (FROM=release or commit)", "drills",
           ['"$WARREN" drill chaos --seeds 20', f'earlier={EARLIER}; "$WARREN" drill chaos --seeds 3 --upgrade-from "$earlier"']),
     Suite("jms", "Qpid JMS against the recording of Artemis, and under Spring while nodes are killed", "python java",

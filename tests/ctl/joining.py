@@ -1,0 +1,66 @@
+"""Long sequences of `join_cluster` and `reset`, with concurrent commands and crashes."""
+
+import concurrent.futures
+import subprocess
+import time
+
+from tests.ctl.members import QUORUM, Members
+
+
+def together(*jobs) -> None:
+    with concurrent.futures.ThreadPoolExecutor(len(jobs)) as pool:
+        for job in [pool.submit(job) for job in jobs]:
+            job.result()
+
+
+class Joining(Members):
+    def test_a_cluster_grows_restarts_and_shrinks_to_one_node(self):
+        nodes = first, second, third = self.start("first", "second", "third")
+        first.publish("early", b"kept", QUORUM)
+        join = f"join_cluster {first.name}"
+        together(lambda: second.run("stop_app", "reset", f"{join} --ram", "start_app"), lambda: third.run(join))
+        self.assertEqual(first.members(), {node.name for node in nodes})
+        first.await_replicas("early", 3)
+        self.assertIn("already a member", third.ctl("join_cluster", second.name))
+
+        for node in nodes:
+            node.ctl("shutdown")
+        # A script that repeats the join at every start, while the first node is still down.
+        second.spawn().run("stop_app", join, "start_app")
+        third.spawn().wait()
+        first.spawn().wait()
+        second.ctl("await_online_nodes", "3")
+
+        first.await_replicas("early", 3)
+        third.run("stop_app", "force_reset", f"join_cluster {second.name}", "start_app")
+        first.await_replicas("early", 3)
+        first.run("stop_app", "reset", "start_app")
+        second.run("stop_app", "reset", "start_app")
+        self.assertEqual([node.members() for node in nodes], [{node.name} for node in nodes])
+        self.assertEqual(first.ctl("list_queues"), "")
+        self.assertEqual(third.receive("early"), b"kept")
+
+    def test_a_crash_during_a_reset_leaves_a_member_or_an_empty_node(self):
+        first, second = self.start("first", "second")
+        first.publish("orders", b"kept", QUORUM)
+        for share in (None, 0.05, 0.3, 0.5, 0.7, 0.8, 0.9, 0.97):
+            second.ctl("join_cluster", first.name)
+            first.await_replicas("orders", 2)
+            second.ctl("stop_app")
+            started = time.monotonic()
+            if share is None:
+                second.ctl("reset")
+                duration = time.monotonic() - started
+                second.ctl("start_app")
+            else:
+                with subprocess.Popen([second.target.programs / "rabbitmqctl", "reset"], env=second.target.environment,
+                                      stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
+                    time.sleep(duration * share)
+                    second.process.kill()
+                second.process.wait()
+                second.spawn().wait()
+            with self.subTest(share):
+                is_member = first.name in second.members()
+                self.assertEqual(second.name in first.members(), is_member)
+                self.assertEqual("orders" in second.ctl("list_queues"), is_member)
+        self.assertEqual(first.receive("orders"), b"kept")
