@@ -27,7 +27,11 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn mirroring(context: &Context, kind: &str) -> Result<Vec<Value>> {
-    let mut policies = context.node.rows(&api(kind, &[])?)?;
+    let mut policies = Vec::new();
+    // Without a virtual host, the route would return Warren's own form of the policies.
+    for vhost in context.node.rows("/api/vhosts?disable_stats=true")? {
+        policies.extend(context.node.rows(&api(kind, &[text(&vhost["name"])])?)?);
+    }
     policies.retain(|policy| !policy["definition"]["ha-mode"].is_null());
     Ok(policies)
 }
