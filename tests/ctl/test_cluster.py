@@ -99,6 +99,7 @@ class InCluster(unittest.TestCase):
         self.ctl(self.first, "delete_replica", "s", before["leader"], status=69)
         self.ctl(self.first, "add_member", "s", names[0], status=69)
         self.ctl(self.first, "add_member", "q", "rabbit@nowhere", status=64)
+        self.assertEqual(self.ctl(self.first, "shrink", "rabbit@nowhere"), [])
         for name in names:
             self.ctl(self.second, "add_replica", "s", f"rabbit@{name}")
             self.ctl(self.second, "grow", name, "all")

@@ -2,9 +2,9 @@
 
 import json
 import select
-import socket
 import subprocess
 
+import pika
 from tests.ctl.fixtures import NodeTest
 from tests.support.cluster import eventually
 
@@ -35,9 +35,7 @@ class Runtime(NodeTest):
         port = self.port("amqp")
 
         def has_debug_line() -> bool:
-            with socket.create_connection(("127.0.0.1", port)) as client:
-                client.sendall(b"AMQP\0\0\x09\x01")
-                client.recv(1024)
+            pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port)).close()
             return " DEBUG " in file.read_text()
 
         self.assertFalse(has_debug_line())

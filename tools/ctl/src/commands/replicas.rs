@@ -46,6 +46,11 @@ fn member<'a>(context: &'a Context, name: &str) -> Result<&'a str> {
     resolve_node(names, name).ok_or_else(|| Error::Usage(format!("Node {name} is not a member of the cluster")))
 }
 
+/// Whether a node is not in the cluster, and so has no replica to remove. Scripts also shrink after they forget a node.
+fn is_absent(context: &Context, name: &str) -> bool {
+    member(context, name).inspect_err(|error| warn(&format!("Warning: {error}, and has no replicas"))).is_err()
+}
+
 /// A new replica counts as soon as it is in sync, so both `promotable` and `voter` describe it.
 fn check_membership(context: &Context) -> Result {
     match context.arguments.option("membership") {
@@ -87,7 +92,11 @@ fn unfinished(queue: &QueueRow) -> String {
 
 fn change_one(context: &Context, kind: &str, action: &str) -> Result {
     check_membership(context)?;
-    let (node, path) = (member(context, context.arguments.at(1))?, queue_of_type(context, kind)?);
+    let path = queue_of_type(context, kind)?;
+    if action == DELETE && is_absent(context, context.arguments.at(1)) {
+        return Ok(());
+    }
+    let node = member(context, context.arguments.at(1))?;
     act(context, &path, action, Some(node))?;
     match context.wait(|| Ok(is_done(&context.node.get(&path)?, action, node).then_some(())))? {
         Some(()) => Ok(()),
@@ -127,6 +136,9 @@ fn grow(context: &Context) -> Result {
 }
 
 fn shrink(context: &Context) -> Result {
+    if is_absent(context, context.arguments.at(0)) {
+        return Ok(());
+    }
     let node = member(context, context.arguments.at(0))?;
     context.inform(&format!("Shrinking {} on {{0}}...", kind(context).1))?;
     change_all(context, DELETE, node, |queue| members(queue).iter().any(|member| member == node))
