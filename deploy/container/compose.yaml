@@ -35,7 +35,8 @@ x-environment: &environment
   WARREN_WEB_MQTT__LISTEN: "[::]:15675"
   WARREN_WEB_STOMP__LISTEN: "[::]:15674"
   WARREN_WEB_AMQP__LISTEN: "[::]:15678"
-  # Without this, any site that is open in a local browser could log in as guest.
+  # Without this, any site that is open in a local browser could log in as guest. Add the
+  # origin of your page, or the one that your client library sends.
   WARREN_WEB_MQTT__ORIGINS: &origins '["http://localhost:8080"]'
   WARREN_WEB_STOMP__ORIGINS: *origins
   WARREN_WEB_AMQP__ORIGINS: *origins

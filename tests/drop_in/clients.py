@@ -10,6 +10,7 @@ import os
 import queue
 import ssl
 import sys
+import time
 
 import confluent_kafka
 import paho.mqtt.client
@@ -37,6 +38,17 @@ class Target:
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
 
 
+def commit(consumer: confluent_kafka.Consumer) -> bool:
+    """Fails while the first commit of a cluster starts the coordinator."""
+    try:
+        consumer.commit(asynchronous=False)
+    except confluent_kafka.KafkaException as error:
+        if "COORDINATOR" not in error.args[0].name():
+            raise
+        return False
+    return True
+
+
 def kafka(target: Target, port: int) -> list[str]:
     """The partitions are spread over the nodes, so the client must reach several of them."""
     config = {"bootstrap.servers": target.address(port), "security.protocol": "SASL_SSL" if target.authority else "SASL_PLAINTEXT",
@@ -51,7 +63,9 @@ def kafka(target: Target, port: int) -> list[str]:
     consumer.assign([confluent_kafka.TopicPartition(f"{NAME}-topic", partition, 0) for partition in range(6)])
     assert [record.value() for record in consumer.consume(6, TIMEOUT)] == [b"hello"] * 6
     # A commit goes to the coordinator, whose address comes from another request than the leaders'.
-    consumer.commit(asynchronous=False)
+    deadline = time.monotonic() + TIMEOUT
+    while not commit(consumer):
+        assert time.monotonic() < deadline, "the group has no coordinator"
     consumer.close()
     return sorted(f"{broker.host}:{broker.port}" for broker in admin.list_topics(timeout=TIMEOUT).brokers.values())
 
@@ -70,7 +84,8 @@ async def stream(target: Target, port: int) -> None:
 def mqtt(target: Target, port: int, transport: str = "tcp") -> None:
     client, received = paho.mqtt.client.Client(paho.mqtt.client.CallbackAPIVersion.VERSION2, transport=transport), queue.Queue()
     client.username_pw_set(*target.login)
-    client.ws_set_options("/ws")
+    # Paho always sends an origin, and the Compose file allows only this one.
+    client.ws_set_options("/ws", {"Origin": "http://localhost:8080"})
     if target.authority:
         client.tls_set_context(target.tls())
     client.on_connect = lambda *_: client.subscribe(NAME, 1)
