@@ -5,6 +5,7 @@ import subprocess
 import time
 
 from tests.ctl.members import QUORUM, Members
+from tests.support.cluster import eventually
 
 
 def together(*jobs) -> None:
@@ -26,7 +27,9 @@ class Joining(Members):
         for node in nodes:
             node.ctl("shutdown")
         # A script that repeats the join at every start, while the first node is still down.
-        second.spawn().run("stop_app", join, "start_app")
+        second.spawn()
+        eventually("answering", lambda: second.target.run(["rabbitmqctl", "ping"]).returncode == 0)
+        second.run("stop_app", join, "start_app")
         third.spawn().wait()
         first.spawn().wait()
         second.ctl("await_online_nodes", "3")

@@ -13,7 +13,7 @@ use crate::node::api;
 /// How long a node must await its peers before that counts as started. Peers that start with it appear earlier.
 pub(crate) const PEER_GRACE: Duration = Duration::from_secs(5);
 /// How long `stop_app` waits for the socket of a node that a script has just put in the background.
-const SOCKET_GRACE: Duration = Duration::from_secs(3);
+const SOCKET_GRACE: Duration = Duration::from_secs(10);
 /// How long `stop_app` lets a starting node finish, so that a new cluster gets its user and definitions.
 const START_GRACE: Duration = Duration::from_secs(30);
 const ALREADY_MEMBER: &str = "The node is already a member of this cluster";
