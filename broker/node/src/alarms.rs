@@ -114,7 +114,7 @@ pub(super) fn measure(limits: &AlarmConfig, data: &Path) -> Resources {
     }
 }
 
-fn alarms(resources: &Resources) -> Vec<String> {
+pub(super) fn alarms(resources: &Resources) -> Vec<String> {
     let low_on_memory = resources.memory_used > resources.memory_limit;
     let low_on_disk = resources.disk_free < resources.disk_free_limit;
     [(low_on_memory, MEMORY), (low_on_disk, DISK)]

@@ -10,8 +10,9 @@ use tokio::sync::watch;
 use tracing::info;
 use warren_config::rabbitmq::plugins::with_dependencies;
 use warren_config::{AlarmConfig, Config, Console, Level, Share, Size};
-use warren_http_client::model::{Amount, CertificateRow, NodeSettings, SettingChange};
+use warren_http_client::model::{Amount, CertificateRow, NodeSettings, Resources, SettingChange};
 use warren_http_server::RuntimeSettings;
+use warren_membership::{DISK_ALARM, MEMORY_ALARM};
 use warren_service::{BoxFuture, Cluster};
 
 use crate::alarms;
@@ -21,6 +22,8 @@ use crate::log::LogControl;
 
 /// How long a change of a threshold waits for the next measurement.
 const MEASUREMENT: Duration = Duration::from_secs(2);
+/// The interval between its checks.
+const POLL: Duration = Duration::from_millis(10);
 
 /// Variables whose names contain one of these words may hold secrets.
 const SECRET_WORDS: [&str; 6] = ["PASS", "COOKIE", "SECRET", "TOKEN", "KEY", "ARGS"];
@@ -99,10 +102,22 @@ impl Runtime {
         };
         let expected = alarms::measure(&thresholds, &self.node.config.node.data);
         self.thresholds.send_replace(thresholds);
-        let mut resources = self.node.resources.clone();
-        let measured = resources
-            .wait_for(|it| (it.memory_limit, it.disk_free_limit) == (expected.memory_limit, expected.disk_free_limit));
-        let _ = tokio::time::timeout(MEASUREMENT, measured).await;
+        let applied = async {
+            while !self.reports_alarms_for(&expected) {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        let _ = tokio::time::timeout(MEASUREMENT, applied).await;
+    }
+
+    /// Whether the last measurement had these limits, and its alarms have reached gossip, where checks read them.
+    fn reports_alarms_for(&self, limits: &Resources) -> bool {
+        let measured = *self.node.resources.borrow();
+        let (raised, here) = (alarms::alarms(&measured), self.node.membership.process().node);
+        let own = self.node.membership.nodes().into_iter().filter(|node| node.node == here);
+        let reported = own.flat_map(|node| node.alarms).filter(|alarm| [MEMORY_ALARM, DISK_ALARM].contains(&&**alarm));
+        (measured.memory_limit, measured.disk_free_limit) == (limits.memory_limit, limits.disk_free_limit)
+            && reported.eq(raised)
     }
 }
 
