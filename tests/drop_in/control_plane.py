@@ -134,6 +134,15 @@ class ControlPlane(unittest.TestCase):
         del pods["warren-1"]
         self.assert_pods_stay(pods)
 
+    def test_a_rollout_does_not_wait_for_an_earlier_pod_that_is_down(self):
+        """This is the reason for the wait in the preStop hook."""
+        self.shell(f"helm install warren {CHART}")
+        self.start_pods()
+        self.report("warren-0", is_ready=False)
+        last = self.ids()["warren-2"]
+        self.shell("kubectl rollout restart statefulset warren")
+        self.await_pod("warren-2", replaces=last)
+
     def test_external_services_are_accepted(self):
         values = "--values tests/drop_in/chart-values.yaml --set replicas=3,podMonitor.enabled=false"
         self.shell(f"helm install warren {CHART} {values}\nhelm upgrade warren {CHART} {values} --set external.type=NodePort")

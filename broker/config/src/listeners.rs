@@ -151,3 +151,34 @@ impl Config {
         listeners
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use crate::{Config, ConfigError, load};
+
+    fn with(options: &[(&str, &str)]) -> Result<Config, ConfigError> {
+        let options: Vec<_> = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        load(None, [], &options)
+    }
+
+    #[test]
+    fn only_a_default_host_that_other_machines_cannot_use_follows_the_client() {
+        for (option, expected) in [
+            (("node.name", "a"), ("127.0.0.1", true)),
+            (("kafka.listen", "127.0.0.1:1"), ("127.0.0.1", false)),
+            (("kafka.advertised-host", "127.0.0.1"), ("127.0.0.1", false)),
+            (("membership.advertise", "fd00::1:7200"), ("fd00::1", false)),
+        ] {
+            let listener = with(&[("kafka.listen", "[::]:1"), option]).unwrap().protocol_listeners().remove(0);
+            assert_eq!((listener.advertised_host.as_str(), listener.follows_client), expected, "{option:?}");
+        }
+    }
+
+    #[test]
+    fn an_external_listener_needs_its_own_host() {
+        let options = [("stream.external-listen", "[::]:1"), ("stream.advertised-host", "inside")];
+        let error = with(&options).unwrap_err().to_string();
+        assert!(error.contains("stream.external-host: expected the host"), "{error}");
+    }
+}
