@@ -5,7 +5,7 @@
 //! removes some of them, the body becomes *sparse* (storage format 4), which no client receives:
 //!
 //! ```text
-//! sparse    the header of a sub-batch with 0 messages, which no publisher can send; the compressed records
+//! sparse    the header of a sub-batch with 0 messages, which `check` refuses from publishers; the compressed records
 //! record    the distance from the batch's first offset (u32), size (u32), bytes
 //! ```
 
@@ -33,12 +33,15 @@ const BLOCK: usize = 4 << 20;
 const MALFORMED: Malformed = Malformed("the entries of a stream batch do not match its size");
 const UNKNOWN_CODEC: Malformed = Malformed("unknown compression of a sub-batch");
 const CORRUPT: Malformed = Malformed("a sub-batch cannot be decompressed");
+const EMPTY: Malformed = Malformed("a sub-batch has no messages");
+const WRONG_SIZE: Malformed = Malformed("a sub-batch does not have the uncompressed size of its header");
 const TOO_LARGE: Malformed = Malformed("a sub-batch has more than 64 MiB before compression");
 
-/// Checks that clients of other protocols can read a published entry. It decompresses up to 64 MiB.
+/// Checks that all clients can read a published entry. It decompresses up to 64 MiB.
 ///
 /// # Errors
-/// The entry is a sub-batch that has an unknown codec, is corrupt, exceeds 64 MiB, or does not match its count.
+/// The entry is a sub-batch that is empty or corrupt, has an unknown codec, exceeds 64 MiB, or does not match its count
+/// or its uncompressed size. Without a codec that size is not checked, because clients do not decode by it.
 #[inline]
 pub fn check(entry: &Entry<'_>) -> Result<(), Malformed> {
     check_within(entry, MAX_DECOMPRESSED).unwrap_or(Err(TOO_LARGE))
@@ -55,10 +58,12 @@ pub fn check_if_small(entry: &Entry<'_>) -> Option<Result<(), Malformed>> {
 fn check_within(entry: &Entry<'_>, limit: usize) -> Option<Result<(), Malformed>> {
     let Some(header) = entry.sub_batch else { return Some(Ok(())) };
     Some(match Compression::from_code(header.codec) {
+        _ if header.messages == 0 => Err(EMPTY),
         None => Err(UNKNOWN_CODEC),
         Some(Compression::None) => check_count(entry.data, header.messages),
         Some(_) if header.uncompressed_size as usize > MAX_DECOMPRESSED => Err(TOO_LARGE),
         Some(codec) => match codec.decompress(entry.data, limit) {
+            Ok(messages) if messages.len() != header.uncompressed_size as usize => Err(WRONG_SIZE),
             Ok(messages) => check_count(&messages, header.messages),
             Err(DecompressError::Corrupt(..)) => Err(CORRUPT),
             Err(DecompressError::TooLarge(_)) => return None,
@@ -299,7 +304,12 @@ mod tests {
             let mut body = sub_batch(*codec, ENTRIES.len(), ENTRIES);
             body[SUB_BATCH_HEADER] ^= 0x40;
             assert_eq!(checked(&body), Err(CORRUPT), "{codec:?}");
+            for claimed in [0, ENTRIES.len() - 1, ENTRIES.len() + 1] {
+                assert_eq!(checked(&sub_batch(*codec, claimed, ENTRIES)), Err(WRONG_SIZE), "{codec:?}");
+            }
         }
+        assert_eq!(checked(&sub_batch(Compression::None, 0, ENTRIES)), Ok(()));
+        assert_eq!(checked(b"\x80\0\0\0\0\0\0\0\0\0\0"), Err(EMPTY));
         assert_eq!(checked(b"\xf0\0\x01\0\0\0\0\0\0\0\0"), Err(UNKNOWN_CODEC));
     }
 }

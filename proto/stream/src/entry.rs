@@ -7,7 +7,7 @@
 //!
 //! The uncompressed bytes of a sub-batch are a sequence of message entries.
 
-use crate::wire::{DecodeError, Problem, Reader};
+use crate::wire::{DecodeError, Reader};
 
 /// The length of the size field of a message entry.
 pub const MESSAGE_HEADER: usize = 4;
@@ -28,7 +28,7 @@ pub struct Entry<'a> {
 pub struct SubBatch {
     /// The compression: 0 none, 1 gzip, 2 Snappy, 3 LZ4, 4 Zstandard.
     pub codec: u8,
-    /// The number of messages, at least 1.
+    /// The number of messages. A sub-batch with 0 is well-formed, but must not be stored.
     pub messages: u16,
     /// The size of the messages before compression, as the publisher claims it.
     pub uncompressed_size: u32,
@@ -39,12 +39,7 @@ impl<'a> Entry<'a> {
     pub(crate) fn read(from: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let start = from.rest();
         let sub_batch = if start.first().is_some_and(|byte| byte & 0x80 != 0) {
-            let batch =
-                SubBatch { codec: (from.u8()? >> 4) & 7, messages: from.u16()?, uncompressed_size: from.u32()? };
-            if batch.messages == 0 {
-                return Err(from.error(Problem::EmptySubBatch));
-            }
-            Some(batch)
+            Some(SubBatch { codec: (from.u8()? >> 4) & 7, messages: from.u16()?, uncompressed_size: from.u32()? })
         } else {
             None
         };

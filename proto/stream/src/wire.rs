@@ -29,8 +29,6 @@ pub enum Problem {
     TooManyItems(usize),
     #[error("unknown offset type {0}")]
     OffsetType(u16),
-    #[error("sub-batch without messages")]
-    EmptySubBatch,
 }
 
 /// Reads big-endian values from a slice.
