@@ -63,6 +63,13 @@ impl Default for UserConfig {
 }
 
 impl UserConfig {
+    /// Whether the default user's password is the built-in one, which everybody knows.
+    #[must_use]
+    pub fn has_built_in_password(&self) -> bool {
+        self.default_password_file.is_none()
+            && self.default_password.expose() == Self::default().default_password.expose()
+    }
+
     /// The password of the default user.
     ///
     /// # Errors

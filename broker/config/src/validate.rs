@@ -105,17 +105,11 @@ impl Config {
             "http.tls-listen",
             "expected an address, since http.tls-also-listen is set",
         );
-        expect(
-            http.path_prefix.is_empty()
-                || is_path(&http.path_prefix)
-                    && !["/api", "/health", "/metrics", "/page"].contains(&&*http.path_prefix),
-            "http.path-prefix",
-            "expected a path such as /rabbitmq, other than /api, /health, /metrics and /page",
-        );
-        expect(is_path(&http.metrics_path), "http.metrics-path", "expected a path such as /metrics");
+        expect(is_path_prefix(&http.path_prefix), "http.path-prefix", &format!("expected {PATH_PREFIX}"));
+        expect(is_metrics_path(&http.metrics_path), "http.metrics-path", "expected a path such as /metrics");
         for (name, value) in &http.headers {
             let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-            let is_value = value.chars().all(|c| c == ' ' || c.is_ascii_graphic());
+            let is_value = is_header_value(value);
             expect(is_name && is_value, &format!("http.headers.{name}"), "expected a header in printable ASCII");
         }
         expect(
@@ -137,9 +131,9 @@ impl Config {
             "expected an address, since metrics.certificate is set",
         );
         expect(
-            self.topology.min_quorum_replicas.is_none_or(|count| count <= 15),
+            self.topology.min_quorum_replicas.is_none_or(|count| count <= MAX_QUORUM_REPLICAS),
             "topology.min-quorum-replicas",
-            "expected at most 15",
+            &format!("expected at most {MAX_QUORUM_REPLICAS}"),
         );
         expect(
             self.users
@@ -292,6 +286,23 @@ impl Config {
 pub(crate) fn is_version(text: &str) -> bool {
     let numbers: Vec<&str> = text.split('.').collect();
     numbers.len() == 3 && numbers.iter().all(|number| number.parse::<u16>().is_ok())
+}
+
+/// The highest value of `topology.min-quorum-replicas`.
+pub(crate) const MAX_QUORUM_REPLICAS: u32 = 15;
+/// Describes the values that [`is_path_prefix`] accepts.
+pub(crate) const PATH_PREFIX: &str = "a path such as /rabbitmq, other than /api, /health, /metrics and /page";
+
+pub(crate) fn is_path_prefix(text: &str) -> bool {
+    text.is_empty() || is_path(text) && !["/api", "/health", "/metrics", "/page"].contains(&text)
+}
+
+pub(crate) fn is_metrics_path(text: &str) -> bool {
+    text == "/" || is_path(text)
+}
+
+pub(crate) fn is_header_value(text: &str) -> bool {
+    text.chars().all(|c| c == ' ' || c.is_ascii_graphic())
 }
 
 /// Whether this is the path of a URL, without empty segments or characters that need escaping.

@@ -29,9 +29,26 @@ const MAX_RETRIES: u32 = 30;
 
 /// Applies the configured definitions, default user and global parameters.
 pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
+    // Queues and vhosts need their defaults first, but a new limit must not reject the configured content.
+    store_rules(node, with_looser_limits).await?;
+    create_content(node).await?;
+    store_rules(node, |rules, _| rules).await
+}
+
+/// The rules with those limits of `stored` that allow more.
+fn with_looser_limits(rules: TopologyRules, stored: &TopologyRules) -> TopologyRules {
+    let looser = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
+    TopologyRules {
+        max_vhosts: looser(rules.max_vhosts, stored.max_vhosts),
+        max_queues: looser(rules.max_queues, stored.max_queues),
+        max_exchanges: looser(rules.max_exchanges, stored.max_exchanges),
+        ..rules
+    }
+}
+
+async fn create_content(node: &Arc<Node>) -> Result<(), NodeError> {
     let cluster = &node.config.cluster;
     let has_users = || node.catalog().users().len() > 0;
-    store_rules(node).await?;
     // A standby site gets the rest from the active site.
     if has_users() && standby::is_passive(&node.catalog()) {
         return Ok(());
@@ -67,8 +84,9 @@ pub(super) async fn ensure(node: &Arc<Node>) -> Result<(), NodeError> {
     }
 }
 
-/// Stores `[topology]` in the catalog. A witness has no queues, and often a minimal configuration.
-async fn store_rules(node: &Node) -> Result<(), NodeError> {
+/// Stores `[topology]` in the catalog. `adjust` gets the configured and the stored rules. A witness stores nothing: it
+/// has no queues, and often a minimal configuration.
+async fn store_rules(node: &Node, adjust: fn(TopologyRules, &TopologyRules) -> TopologyRules) -> Result<(), NodeError> {
     let config = &node.config.topology;
     let mut vhost_limits = Vec::new();
     for NewVhostLimits { pattern, max_connections, max_queues } in config.vhost_limits.iter().cloned() {
@@ -88,6 +106,7 @@ async fn store_rules(node: &Node) -> Result<(), NodeError> {
             max_exchanges: config.max_exchanges,
             vhost_limits: vhost_limits.clone(),
         };
+        let rules = adjust(rules, &stored);
         (rules != stored && !node.config.node.votes_only).then(|| rules.command())
     };
     propose_once(node, next).await.map_err(|error| NodeError::Parameter("topology", error))
@@ -193,8 +212,15 @@ async fn create_default_user(node: &Node) -> Result<(), Box<dyn std::error::Erro
 
 /// Gives the default user the configured password, if the user exists and has another one.
 async fn update_password(node: &Node) -> Result<(), Box<dyn std::error::Error>> {
+    if node.config.users.has_built_in_password() {
+        tracing::warn!("the stored password stays: users.update-default-password never applies the built-in password");
+        return Ok(());
+    }
     let (name, password) = (&node.config.users.default_user, node.config.users.password()?.expose().to_owned());
-    let Some(current) = node.catalog().user(name).map(|user| user.password_hash.clone()) else { return Ok(()) };
+    let Some(current) = node.catalog().user(name).map(|user| user.password_hash.clone()) else {
+        tracing::warn!(user = %name, "cannot update the password of the default user, which does not exist");
+        return Ok(());
+    };
     if is_hash_of(current, password.clone()).await {
         return Ok(());
     }
@@ -293,6 +319,16 @@ mod tests {
                 propose_all(|| next_command(&State::default(), &UserConfig::default(), "hash"), propose).await.is_err()
             );
             assert_eq!(attempts.get(), expected);
+        }
+    }
+
+    #[test]
+    fn a_new_limit_applies_only_after_the_configured_content() {
+        let limited = |max_vhosts| TopologyRules { max_vhosts, ..TopologyRules::default() };
+        for (configured, stored, expected) in
+            [(Some(0), None, None), (Some(1), Some(2), Some(2)), (None, Some(2), None)]
+        {
+            assert_eq!(with_looser_limits(limited(configured), &limited(stored)), limited(expected));
         }
     }
 

@@ -54,6 +54,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("kernel.inet_dist_use_interface", "distribution.listener.interface"),
     ("ra", "raft"),
 ];
+/// The keys whose property lists have strings as names. Elsewhere, a pair such as `{"::1", 5672}` is one value.
+const NAMED_BY_STRINGS: [&str; 3] = ["cluster_tags", "node_tags", "default_limits"];
 const CLASSIC_NODES: &str = "cluster_formation.classic_config.nodes";
 
 /// Applies the value of one key of one application. As in RabbitMQ, it replaces everything that rabbitmq.conf sets
@@ -89,9 +91,10 @@ impl Flattener<'_, '_> {
             }
             return;
         }
+        let has_strings = NAMED_BY_STRINGS.iter().any(|prefix| is_under(&key, prefix));
         let children: Vec<(String, &Term)> = match term {
             Term::Map(pairs) => pairs.iter().map(|(name, value)| (text(name), value)).collect(),
-            Term::List(items) => (1..).zip(items).map(|(index, item)| property(index, item)).collect(),
+            Term::List(items) => (1..).zip(items).map(|(index, item)| property(index, item, has_strings)).collect(),
             _ => Vec::new(),
         };
         if children.is_empty() {
@@ -111,10 +114,11 @@ impl Flattener<'_, '_> {
 }
 
 /// The name and value of `{name, Value}`. Other list items are named by their position.
-fn property(index: usize, item: &Term) -> (String, &Term) {
+fn property(index: usize, item: &Term, has_strings: bool) -> (String, &Term) {
     match item {
         Term::Tuple(pair) => match &pair[..] {
             [Term::Atom(name), value] => (name.clone(), value),
+            [Term::Text(name), value] if has_strings => (name.clone(), value),
             _ => (index.to_string(), item),
         },
         _ => (index.to_string(), item),

@@ -101,9 +101,14 @@ impl Environment {
         changed
     }
 
+    /// This file in the configuration directory, whatever the variables name.
+    pub(super) fn default_file(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
     /// The path in a variable, or else this file in the configuration directory.
     pub(super) fn file(&self, variable: &str, default: &str) -> PathBuf {
-        self.path(variable).unwrap_or_else(|| self.directory.join(default))
+        self.path(variable).unwrap_or_else(|| self.default_file(default))
     }
 
     pub(super) fn path(&self, variable: &str) -> Option<PathBuf> {

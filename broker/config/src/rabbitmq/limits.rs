@@ -5,9 +5,12 @@ use super::translation::{Entry, Translation};
 use crate::validate::is_version;
 use crate::{Period, Share, Size, read_text};
 
+/// The highest value of `disk_free_limit.relative`.
+pub(super) const MAX_DISK_FACTOR: f64 = 1000.0;
+
 pub(super) fn translate(t: &mut Translation<'_>) {
     connections(t);
-    consumers(t);
+    t.tolerate(consumers);
     product(t);
     if let Some(entry) = t.take("default_queue_type") {
         let kind = entry.value.trim_start_matches("rabbit_").trim_end_matches("_queue");
@@ -55,11 +58,15 @@ fn consumers(t: &mut Translation<'_>) {
     let Some(entry) = t.take("default_consumer_prefetch") else { return };
     let parts = if let Some(Term::Tuple(parts)) = &entry.term { &parts[..] } else { &[] };
     let parsed = match parts {
-        [Term::Atom(is_global), Term::Integer(count)] => is_global.parse::<bool>().ok().zip(u16::try_from(*count).ok()),
+        [Term::Atom(is_global), Term::Integer(count)] => is_global.parse::<bool>().ok().zip(u64::try_from(*count).ok()),
         _ => None,
     };
-    let expected = "a term such as {false, 10} in advanced.config, with a count of at most 65535";
+    let expected = "a term such as {false, 10} in advanced.config";
     if let Some((is_global, count)) = t.expect(&entry, parsed, expected) {
+        let count = u16::try_from(count).unwrap_or_else(|_| {
+            t.warn(&entry, "using the highest prefetch count, 65535");
+            u16::MAX
+        });
         t.set("amqp.default-prefetch", count, &entry);
         t.set("amqp.default-channel-prefetch", if is_global { count } else { 0 }, &entry);
     }
@@ -71,8 +78,10 @@ fn product(t: &mut Translation<'_>) {
     let [name, version, motd] =
         [("product.name", "PRODUCT_NAME"), ("product.version", "PRODUCT_VERSION"), ("motd_file", "MOTD_FILE")]
             .map(|(key, variable)| environment.entry(variable).or(t.take(key)));
-    if let Some(entry) = name {
-        t.set("amqp.product", &entry.value, &entry);
+    match name {
+        Some(entry) if entry.value.is_empty() => t.warn(&entry, "no effect: expected a name"),
+        Some(entry) => t.set("amqp.product", &entry.value, &entry),
+        None => {}
     }
     match version {
         Some(entry) if is_version(&entry.value) => t.set("amqp.version", &entry.value, &entry),
@@ -122,13 +131,13 @@ fn disk(t: &mut Translation<'_>) {
             t.set("alarms.disk-free-limit", Size::bytes(bytes), &entry);
         }
     } else if let Some(entry) = relative
-        && let Some(factor) = fraction(t, &entry, 1000.0)
+        && let Some(factor) = fraction(t, &entry, MAX_DISK_FACTOR)
     {
         t.set("alarms.disk-free-limit-relative", factor, &entry);
     }
 }
 
-fn fraction(t: &mut Translation<'_>, entry: &Entry, max: f64) -> Option<f64> {
+pub(super) fn fraction(t: &mut Translation<'_>, entry: &Entry, max: f64) -> Option<f64> {
     let parsed = entry.value.parse().ok().filter(|number| (0.0..=max).contains(number));
     t.expect(entry, parsed, &format!("a number from 0.0 to {max:.1}"))
 }
@@ -145,7 +154,7 @@ fn byte_size(text: &str) -> Option<u64> {
 }
 
 /// The sizes of memory and disk limits, where GB and G are powers of 1000, and GiB and Gi powers of 1024.
-fn information(t: &mut Translation<'_>, entry: &Entry) -> Option<u64> {
+pub(super) fn information(t: &mut Translation<'_>, entry: &Entry) -> Option<u64> {
     let bytes = split_unit(&entry.value).and_then(|(number, unit)| {
         if unit.is_empty() {
             return Some(number);

@@ -1,12 +1,20 @@
 //! Maps the cluster's defaults and limits for virtual hosts, queues and exchanges.
 
+use warren_catalog::Pattern;
+
 use super::translation::{Entry, Translation};
 use crate::NewVhostLimits;
+use crate::validate::MAX_QUORUM_REPLICAS;
 
 /// The number of replicas that durable queues have without a policy.
 const DEFAULT_REPLICAS: u32 = 3;
 
+/// Invalid values do not prevent the start, and never lower the stored number of replicas.
 pub(super) fn translate(t: &mut Translation<'_>) {
+    t.tolerate(map_keys);
+}
+
+fn map_keys(t: &mut Translation<'_>) {
     replicas(t);
     let locators = [
         ("client-local", true),
@@ -23,7 +31,13 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     {
         t.map(key, "topology.relaxed-redeclaration", Translation::boolean);
     }
-    t.map("vhost_max", "topology.max-vhosts", Translation::limit);
+    t.map("vhost_max", "topology.max-vhosts", |t, entry| {
+        let limit = t.limit(entry)?;
+        if limit == 0 {
+            t.warn(entry, "only the default virtual host and those of the definitions can be created");
+        }
+        Some(limit)
+    });
     t.map("cluster_queue_limit", "topology.max-queues", Translation::limit);
     t.map("cluster_exchange_limit", "topology.max-exchanges", Translation::limit);
     vhost_limits(t);
@@ -31,6 +45,7 @@ pub(super) fn translate(t: &mut Translation<'_>) {
 
 /// Warren keeps a queue's number of replicas at all times, so the initial size and the target size are one option.
 fn replicas(t: &mut Translation<'_>) {
+    let known_problems = t.problems.len();
     let mut take = |name: &str| {
         let written = t.take(&format!("quorum_queue.continuous_membership_reconciliation.{name}"));
         t.take(&format!("quorum_membership_reconciliation_{name}")).or(written)
@@ -49,8 +64,14 @@ fn replicas(t: &mut Translation<'_>) {
     }
     // The default size as a minimum would only override the queues that ask for fewer replicas.
     let initial = initial.map(|(size, entry)| (if size > DEFAULT_REPLICAS { size } else { 0 }, entry));
+    if t.problems.len() > known_problems {
+        return;
+    }
     if let Some((size, entry)) = initial.into_iter().chain(target).max_by_key(|(size, _)| *size) {
-        t.set("topology.min-quorum-replicas", size, &entry);
+        if size > MAX_QUORUM_REPLICAS {
+            t.warn(&entry, format!("using the highest supported number, {MAX_QUORUM_REPLICAS}"));
+        }
+        t.set("topology.min-quorum-replicas", size.min(MAX_QUORUM_REPLICAS), &entry);
     }
 }
 
@@ -58,20 +79,23 @@ fn vhost_limits(t: &mut Translation<'_>) {
     let listed = t.take_all("default_limits.vhosts");
     let mut rules = Vec::new();
     for group in listed.chunk_by(|(a, _), (b, _)| a.split('.').next() == b.split('.').next()) {
-        let mut limits = NewVhostLimits::default();
+        let (mut limits, mut is_valid) = (NewVhostLimits::default(), true);
         for (name, entry) in group {
             let mut limit = || if entry.value == "-1" { None } else { t.limit(entry) };
             match name.split_once('.').map(|(_, field)| field) {
-                Some("max_connections") => limits.max_connections = limit(),
-                Some("max_queues") => limits.max_queues = limit(),
+                Some("max_connections" | "max-connections") => limits.max_connections = limit(),
+                Some("max_queues" | "max-queues") => limits.max_queues = limit(),
                 Some("pattern") => {
                     limits.pattern.clone_from(&entry.value);
-                    t.trace(&format!("topology.vhost-limits.{}.pattern", rules.len()), entry);
+                    if let Err(error) = Pattern::check(&entry.value) {
+                        t.refuse(entry, format!("invalid pattern: {error}"));
+                        is_valid = false;
+                    }
                 }
                 _ => t.insert(entry.clone()),
             }
         }
-        rules.push(limits);
+        rules.extend(is_valid.then_some(limits));
     }
     if let Some((_, first)) = listed.first() {
         t.set("topology.vhost-limits", rules, first);

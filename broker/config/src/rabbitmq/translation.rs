@@ -173,6 +173,16 @@ impl<'a> Translation<'a> {
         self.problems.push(entry.problem(reason));
     }
 
+    /// Runs a mapper of settings that are safe to ignore. Its refusals become warnings.
+    pub(super) fn tolerate<T>(&mut self, map: impl FnOnce(&mut Self) -> T) -> T {
+        let known = self.problems.len();
+        let result = map(self);
+        for (origin, Problem { path, reason }) in self.problems.split_off(known) {
+            self.notes.push(Note::Warning(format!("{origin}: {}: no effect: {reason}", path.join("."))));
+        }
+        result
+    }
+
     /// Passes on a parsed value, or records what was expected instead.
     pub(super) fn expect<T>(&mut self, entry: &Entry, parsed: Option<T>, expected: &str) -> Option<T> {
         if parsed.is_none() {

@@ -8,7 +8,7 @@ use super::super::sources::matching;
 use super::super::storage::{recorded_name, subdirectories};
 use super::super::translation::{Entry, Translation};
 use super::super::{Environment, Note};
-use super::{read, variable};
+use super::{port, read, variable};
 use crate::error::Origin;
 use crate::{Place, Secret, SourceError};
 
@@ -66,12 +66,11 @@ pub(in crate::rabbitmq) fn fallbacks(environment: &Environment) -> BTreeMap<&'st
     let mut found = BTreeMap::new();
     let path_entry = |path: &Path| Entry::new("path", path.to_string_lossy(), Origin::Default);
     for (name, alias) in ALIASES {
-        found.extend(read(environment, alias).ok().flatten().map(|entry| (name, entry)));
+        let entry = read(environment, alias).ok().flatten();
+        found.extend(entry.filter(|it| name != "NODE_PORT" || it.value.parse::<u16>().is_ok()).map(|it| (name, it)));
     }
-    for directory in [MOUNTED, INSTALLED].map(|path| environment.system_path(path)) {
-        for (name, file) in FILES.into_iter().filter(|(_, file)| directory.join(file).is_file()) {
-            found.entry(name).or_insert_with(|| path_entry(&directory.join(file)));
-        }
+    for (name, file) in mounted_files(environment).filter(|(name, _)| own_file(environment, name).is_none()) {
+        found.entry(name).or_insert_with(|| path_entry(&file));
     }
     let file = environment.system_path("opt/bitnami/rabbitmq/.rabbitmq/.erlang.cookie");
     if let Ok(cookie) = Secret::read(&file) {
@@ -86,6 +85,20 @@ pub(in crate::rabbitmq) fn fallbacks(environment: &Environment) -> BTreeMap<&'st
         found.retain(|name, entry| *name != "NODENAME" || earlier.iter().any(|node| is_named(node, &entry.value)));
     }
     found
+}
+
+/// The files in Bitnami's directories, each with RabbitMQ's variable for it.
+fn mounted_files(environment: &Environment) -> impl Iterator<Item = (&'static str, PathBuf)> {
+    let directories = [MOUNTED, INSTALLED].map(|path| environment.system_path(path));
+    let files = directories.into_iter().flat_map(|directory| FILES.map(|(name, file)| (name, directory.join(file))));
+    files.filter(|(_, file)| file.is_file())
+}
+
+/// The file in RabbitMQ's directory for one of its variables. Replacing it could drop restrictions. The list of plugins
+/// does not count, because the image always has one.
+fn own_file(environment: &Environment, variable: &str) -> Option<PathBuf> {
+    let files = FILES.into_iter().filter(|(name, _)| *name == variable && *name != "ENABLED_PLUGINS_FILE");
+    files.map(|(_, file)| environment.default_file(file)).find(|file| file.is_file())
 }
 
 /// Whether a node has a name, which may lack the host.
@@ -111,11 +124,17 @@ pub(in crate::rabbitmq) fn additional_files(environment: &Environment) -> Result
 pub(super) fn translate(t: &mut Translation<'_>) {
     let environment = t.environment;
     for (name, alias) in ALIASES {
-        let Some(entry) = variable(t, &[alias]) else { continue };
+        let entry = if name == "NODE_PORT" { port(t, &[alias]) } else { variable(t, &[alias]) };
+        let Some(entry) = entry else { continue };
         match environment.entry(name) {
             Some(own) if own.value == entry.value => {}
             Some(own) => t.warn(&entry, format!("no effect: {} takes precedence", own.key)),
             None => t.warn(&entry, "no effect: the data directory belongs to a node with another name"),
+        }
+    }
+    for (name, unused) in mounted_files(environment).filter(|(name, _)| environment.get(name).is_none()) {
+        if let Some(own) = own_file(environment, name) {
+            t.notes.push(Note::Warning(format!("{} is not used, because {} exists", unused.display(), own.display())));
         }
     }
     let base = environment.mnesia_base();

@@ -15,13 +15,18 @@ mod users;
 pub(super) use layout::{additional_files, fallbacks};
 
 use super::translation::{Entry, Translation};
-use super::{Environment, Note, plugins as known};
+use super::{Environment, Note, limits, plugins as known};
 use crate::Secret;
 
 /// Variables that only Bitnami's image has. Applications and old versions of RabbitMQ's image use some of the others.
 const DISTINCTIVE: &str = "CLUSTER_NODE_NAME ENABLE_LDAP ERL_COOKIE FORCE_BOOT LOAD_DEFINITIONS \
     MANAGEMENT_ALLOW_WEB_ACCESS MANAGEMENT_BIND_IP MANAGEMENT_PORT_NUMBER MANAGER_BIND_IP MANAGER_PORT_NUMBER \
-    NODE_PORT_NUMBER NODE_SSL_PORT_NUMBER NODE_TYPE SECURE_PASSWORD UPDATE_PASSWORD";
+    NODE_PORT_NUMBER NODE_SSL_PORT_NUMBER SECURE_PASSWORD UPDATE_PASSWORD";
+
+/// Parts of the names of the variables that protect the node, and therefore must not be ignored.
+const PROTECTIVE: [&str; 7] = ["ACCESS", "BIND_IP", "COOKIE", "LDAP", "PASSWORD", "SSL", "USERNAME"];
+const YES_OR_NO: [(&str, bool); 6] =
+    [("yes", true), ("true", true), ("1", true), ("no", false), ("false", false), ("0", false)];
 
 /// `RABBITMQ_{name}`, or the content of the file in `RABBITMQ_{name}_FILE`, which takes precedence.
 ///
@@ -35,17 +40,34 @@ fn read(environment: &Environment, name: &str) -> Result<Option<Entry>, Box<(Ent
     }
 }
 
-/// The first of these variables that is set. An unreadable file prevents the start.
+/// The first of these variables that is set. An unreadable file prevents the start if the variable is protective.
 fn variable(t: &mut Translation<'_>, names: &[&str]) -> Option<Entry> {
-    let environment = t.environment;
-    names.iter().find_map(|name| read(environment, name).map_err(|error| t.refuse(&error.0, error.1)).ok()?)
+    for name in names {
+        match read(t.environment, name) {
+            Ok(None) => {}
+            Ok(entry) => return entry,
+            Err(error) if PROTECTIVE.iter().any(|part| name.contains(part)) => t.refuse(&error.0, error.1),
+            Err(error) => t.warn(&error.0, format!("no effect: {}", error.1)),
+        }
+    }
+    None
 }
 
-/// A variable with `yes` or `no`, and whether it is on.
+/// Like [`variable`], for a port. Any other value causes a warning.
+fn port(t: &mut Translation<'_>, names: &[&str]) -> Option<Entry> {
+    variable(t, names).filter(|entry| t.tolerate(|t| t.number::<u16>(entry)).is_some())
+}
+
+/// A variable with `yes` or `no`, and whether it is on. Any other value causes a warning.
 fn switch(t: &mut Translation<'_>, name: &str) -> Option<(bool, Entry)> {
     let entry = variable(t, &[name])?;
-    let choices = [("yes", true), ("true", true), ("1", true), ("no", false), ("false", false), ("0", false)];
-    Some((t.choice(&entry, &choices)?, entry))
+    Some((t.tolerate(|t| t.choice(&entry, &YES_OR_NO))?, entry))
+}
+
+/// Like [`switch`], for a variable that is unsafe to ignore. Any other value prevents the start.
+fn strict_switch(t: &mut Translation<'_>, name: &str) -> Option<(bool, Entry)> {
+    let entry = variable(t, &[name])?;
+    Some((t.choice(&entry, &YES_OR_NO)?, entry))
 }
 
 /// The variable, if it is on.
@@ -72,6 +94,12 @@ fn forward(t: &mut Translation<'_>, names: &[&str], key: &str) {
     }
 }
 
+/// The queue type that is part of a variable's value. An unknown one causes a warning.
+fn queue_type(t: &mut Translation<'_>, name: &str, from: &Entry) -> Option<&'static str> {
+    let entry = Entry { value: name.to_owned(), ..from.clone() };
+    t.tolerate(|t| t.choice(&entry, &["classic", "quorum", "stream"].map(|kind| (kind, kind))))
+}
+
 fn words(list: &str) -> impl Iterator<Item = &str> {
     list.split([',', ';', ' ', '\t', '\n']).filter(|word| !word.is_empty())
 }
@@ -86,13 +114,19 @@ pub(super) fn plugins(environment: &Environment) -> Vec<Entry> {
 pub(super) fn translate(t: &mut Translation<'_>) {
     let environment = t.environment;
     let is_set = |name: &str| environment.get(name).or(environment.get(&format!("{name}_FILE"))).is_some();
-    let is_certain = layout::is_present(environment) || DISTINCTIVE.split_whitespace().any(is_set);
+    let has_type =
+        environment.get("NODE_TYPE").is_some_and(|kind| network::TYPES.iter().any(|(name, _)| *name == kind));
+    let is_certain = layout::is_present(environment) || has_type || DISTINCTIVE.split_whitespace().any(is_set);
     layout::translate(t);
     let is_likely = users::translate(t, is_certain);
     network::translate(t, is_likely);
     resources(t);
     forward(t, &["CLUSTER_PARTITION_HANDLING"], "cluster_partition_handling");
-    forward(t, &["NODE_DEFAULT_QUEUE_TYPE"], "default_queue_type");
+    if let Some(entry) = variable(t, &["NODE_DEFAULT_QUEUE_TYPE"])
+        && let Some(kind) = queue_type(t, &entry.value, &entry)
+    {
+        offer(t, "default_queue_type", kind, &entry);
+    }
     if let Some(entry) = enabled(t, "CLUSTER_REBALANCE") {
         t.set("balancing.automatic", true, &entry);
     }
@@ -136,7 +170,12 @@ fn resources(t: &mut Translation<'_>) {
     });
     let relative = variable(t, &["DISK_FREE_RELATIVE_LIMIT"]).map(|entry| ("relative", entry));
     let absolute = variable(t, &["DISK_FREE_ABSOLUTE_LIMIT"]).map(|entry| ("absolute", entry));
-    if let Some((kind, entry)) = absolute.or(relative).or(term) {
+    let Some((kind, entry)) = absolute.or(relative).or(term) else { return };
+    let is_valid = t.tolerate(|t| match kind {
+        "relative" => limits::fraction(t, &entry, limits::MAX_DISK_FACTOR).is_some(),
+        _ => limits::information(t, &entry).is_some(),
+    });
+    if is_valid {
         offer_limit(t, "disk_free_limit", kind, &entry.value, &entry);
     }
 }

@@ -1,17 +1,20 @@
 //! Bitnami's listeners, TLS, LDAP and clustering.
 
 use super::super::translation::{Entry, Translation};
-use super::{enabled, forward, offer, switch, variable, words};
+use super::{enabled, forward, offer, port, strict_switch, variable, words};
 
 /// Erlang's TLS options that the management API inherits, each with its older variable.
 const FILES: [(&str, &str); 4] =
     [("cacertfile", "CACERT_FILE"), ("certfile", "CERT_FILE"), ("keyfile", "KEY_FILE"), ("password", "PASSWORD")];
 
+/// The values of `RABBITMQ_NODE_TYPE`, and whether such a node joins another one.
+pub(super) const TYPES: [(&str, bool); 3] = [("stats", false), ("queue-disc", true), ("queue-ram", true)];
+
 /// `is_likely` means that the setup is meant for Bitnami's image.
 pub(super) fn translate(t: &mut Translation<'_>, is_likely: bool) {
     let amqp = files(t, "SSL");
     if let Some(cause) = tls(t, ("SSL", "ssl_options"), &amqp, is_likely.then_some(("verify_none", false))) {
-        let port = variable(t, &["NODE_SSL_PORT_NUMBER"]).unwrap_or(Entry { value: "5671".to_owned(), ..cause });
+        let port = port(t, &["NODE_SSL_PORT_NUMBER"]).unwrap_or(Entry { value: "5671".to_owned(), ..cause });
         if !t.has("listeners.ssl") {
             offer(t, "listeners.ssl.default", &port.value, &port);
         }
@@ -22,14 +25,19 @@ pub(super) fn translate(t: &mut Translation<'_>, is_likely: bool) {
     management.extend(inherited);
     let defaults = is_likely.then_some(("verify_peer", true));
     let ip = ["MANAGEMENT_BIND_IP", "MANAGER_BIND_IP"];
-    let port = ["MANAGEMENT_PORT_NUMBER", "MANAGER_PORT_NUMBER"];
-    if tls(t, ("MANAGEMENT_SSL", "management.ssl"), &management, defaults).is_some() {
+    let plain_port = port(t, &["MANAGEMENT_PORT_NUMBER", "MANAGER_PORT_NUMBER"]);
+    // The variables adjust the listener of a file, and never open a plain one beside it.
+    let written = ["management.tcp", "management.listener", "management.ssl"].into_iter().find(|prefix| t.has(prefix));
+    if tls(t, ("MANAGEMENT_SSL", "management.ssl"), &management, defaults).is_some()
+        || written == Some("management.ssl")
+    {
         forward(t, &ip, "management.ssl.ip");
         forward(t, &["MANAGEMENT_SSL_PORT_NUMBER"], "management.ssl.port");
-        variable(t, &port).inspect(|entry| t.warn(entry, "no effect, as in Bitnami's image: the API uses TLS"));
+        plain_port.inspect(|entry| t.warn(entry, "no effect, as in Bitnami's image: the API uses TLS"));
     } else {
-        forward(t, &ip, "management.tcp.ip");
-        forward(t, &port, "management.tcp.port");
+        let prefix = written.unwrap_or("management.tcp");
+        forward(t, &ip, &format!("{prefix}.ip"));
+        plain_port.inspect(|entry| offer(t, &format!("{prefix}.port"), &entry.value, entry));
     }
     for (name, key) in
         [("NODE_SSL_PORT_NUMBER", "listeners.ssl.default"), ("MANAGEMENT_SSL_PORT_NUMBER", "management.ssl.port")]
@@ -67,7 +75,7 @@ fn tls(
 ) -> Option<Entry> {
     let key = |option: &str| format!("{prefix}.{option}");
     let [verify, depth] = ["VERIFY", "DEPTH"].map(|name| variable(t, &[&format!("{group}_{name}")]));
-    let requirement = switch(t, &format!("{group}_FAIL_IF_NO_PEER_CERT"));
+    let requirement = strict_switch(t, &format!("{group}_FAIL_IF_NO_PEER_CERT"));
     let cause = files.iter().find(|(option, _)| *option != "password").map(|(_, entry)| entry.clone());
     if cause.is_none() && !t.has(prefix) {
         let unused = verify.iter().chain(&depth).chain(requirement.iter().map(|(_, entry)| entry));
@@ -118,7 +126,7 @@ fn ldap(t: &mut Translation<'_>) {
         return;
     };
     let (Some(servers), Some(pattern)) = (servers, pattern) else {
-        return t.refuse(&cause, "expected RABBITMQ_LDAP_SERVERS and RABBITMQ_LDAP_USER_DN_PATTERN as well");
+        return t.warn(&cause, "no effect: expected RABBITMQ_LDAP_SERVERS and RABBITMQ_LDAP_USER_DN_PATTERN as well");
     };
     if t.has("auth_backends") {
         t.inform(&cause, "auth_backends in a file takes precedence");
@@ -131,14 +139,13 @@ fn ldap(t: &mut Translation<'_>) {
     }
     offer(t, "auth_ldap.user_dn_pattern", &pattern.value, &pattern);
     forward(t, &["LDAP_SERVERS_PORT", "LDAP_SERVER_PORT"], "auth_ldap.port");
-    if let Some(entry) = enabled(t, "LDAP_TLS") {
+    if let Some((true, entry)) = strict_switch(t, "LDAP_TLS") {
         offer(t, "auth_ldap.use_ssl", "true", &entry);
     }
 }
 
 fn cluster(t: &mut Translation<'_>) {
-    let types = [("stats", false), ("queue-disc", true), ("queue-ram", true)];
-    let joins = variable(t, &["NODE_TYPE"]).and_then(|entry| t.choice(&entry, &types)) == Some(true);
+    let joins = variable(t, &["NODE_TYPE"]).and_then(|entry| t.tolerate(|t| t.choice(&entry, &TYPES))) == Some(true);
     let Some(entry) = variable(t, &["CLUSTER_NODE_NAME"]) else { return };
     if !joins {
         t.warn(&entry, "no effect, as in Bitnami's image, unless RABBITMQ_NODE_TYPE is queue-disc or queue-ram");

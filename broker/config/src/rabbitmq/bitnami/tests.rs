@@ -37,11 +37,8 @@ fn variables_that_cannot_be_honoured_are_refused_by_name() {
         ("RABBITMQ_PASSWORD_FILE", "ROOT/missing"),
         ("RABBITMQ_ERL_COOKIE_FILE", "ROOT/missing"),
         ("RABBITMQ_HASHED_PASSWORD", "abc"),
-        ("RABBITMQ_NODE_TYPE", "queue"),
-        ("RABBITMQ_ENABLE_LDAP", "yes"),
-        ("RABBITMQ_MANAGEMENT_PORT_NUMBER", "http"),
+        ("RABBITMQ_MANAGEMENT_BIND_IP", "1.2.3"),
         ("RABBITMQ_VM_MEMORY_HIGH_WATERMARK", "half"),
-        ("RABBITMQ_VHOSTS", "a:lazy"),
         ("RABBITMQ_SSL_CACERTFILE", "/ca.pem"),
     ] {
         let found = error(&[], &[(name, value)]);
@@ -65,7 +62,7 @@ fn variables_become_options() {
         ("RABBITMQ_LDAP_SERVERS", "a,b"),
         ("RABBITMQ_LDAP_USER_DN_PATTERN", "cn=${username}"),
     ];
-    let config = load(&[], &variables).config;
+    let config = load(&[("../../app/load_definition.json", "{}")], &variables).config;
     let ports = [Some(config.amqp.listen), config.tls.listen, config.http.tls_listen, config.mqtt.listen];
     assert_eq!((&*config.node.name, ports.map(|address| address.unwrap().port())), ("mq@host", [1, 5671, 2, 1883]));
     let clients = [config.tls.client_certificates, config.http.client_certificates];
@@ -95,4 +92,65 @@ fn mounted_directories_are_used_unless_a_node_has_data_elsewhere() {
 
     storage::prepare(&environment, &earlier).unwrap();
     assert_eq!(load(&named).0.node, earlier.node);
+}
+
+#[test]
+fn other_users_stay_restricted_to_loopback() {
+    let access = |value| ("RABBITMQ_MANAGEMENT_ALLOW_WEB_ACCESS", value);
+    let [name, password] = ADMINISTRATOR;
+    for (conf, variables, expected) in [
+        ("", vec![name], "guest ops"),
+        ("", vec![("RABBITMQ_ERL_COOKIE", "cookie")], "guest user"),
+        ("", vec![name, password, access("true")], "guest"),
+        ("", vec![name, password, access("false")], "guest ops"),
+        ("", vec![name, password, access("maybe")], "guest ops"),
+        ("default_user = guest", vec![access("true")], "guest"),
+        ("default_user = own\nloopback_users.own = true", vec![name, access("true")], "own"),
+        ("loopback_users.guest = false", vec![name], "ops"),
+        ("", vec![("RABBITMQ_USERNAME", "guest"), access("true")], ""),
+    ] {
+        let restricted = load(&[("rabbitmq.conf", conf)], &variables).config.users.loopback_only;
+        assert_eq!(restricted.join(" "), expected, "{conf} {variables:?}");
+    }
+}
+
+#[test]
+fn the_restrictions_of_rabbitmqs_own_files_stay() {
+    let variables = [("RABBITMQ_MANAGEMENT_BIND_IP", "0.0.0.0"), ("RABBITMQ_MANAGEMENT_PORT_NUMBER", "15672")];
+    let mounted = ("../../bitnami/rabbitmq/conf/rabbitmq.conf", "heartbeat = 5");
+    for conf in ["management.ssl.certfile = /c.pem", "management.listener.ip = 127.0.0.1"] {
+        let http = load(&[("rabbitmq.conf", conf), mounted], &variables).config.http;
+        assert_eq!(http.listen.to_string(), "127.0.0.1:15672", "{conf}");
+    }
+}
+
+#[test]
+fn only_a_configured_password_is_reapplied() {
+    let update = ("RABBITMQ_UPDATE_PASSWORD", "yes");
+    for (other, expected) in
+        [(ADMINISTRATOR[0], false), (ADMINISTRATOR[1], true), (("RABBITMQ_DEFAULT_USER", "a"), false)]
+    {
+        assert_eq!(load(&[], &[update, other]).config.users.update_default_password, expected, "{other:?}");
+    }
+}
+
+#[test]
+fn invalid_variables_that_are_safe_to_ignore_cause_a_warning() {
+    for (name, value) in [
+        ("RABBITMQ_NODE_TYPE", "disc"),
+        ("RABBITMQ_ENABLE_LDAP", "yes"),
+        ("RABBITMQ_MANAGEMENT_PORT_NUMBER", "http"),
+        ("RABBITMQ_NODE_PORT_NUMBER", "amqp"),
+        ("RABBITMQ_VHOSTS", "a:lazy :quorum"),
+        ("RABBITMQ_VHOST_FILE", "ROOT/missing"),
+        ("RABBITMQ_FORCE_BOOT", "on"),
+        ("RABBITMQ_LOAD_DEFINITIONS", "yes"),
+        ("RABBITMQ_NODE_DEFAULT_QUEUE_TYPE", "lazy"),
+        ("RABBITMQ_DISK_FREE_ABSOLUTE_LIMIT", "1.5GB"),
+        ("RABBITMQ_DISK_FREE_RELATIVE_LIMIT", "half"),
+    ] {
+        let (notes, start) = (load(&[], &[(name, value)]).notes, format!("environment variable {name}: "));
+        assert!(notes.iter().any(|note| matches!(note, Note::Warning(text) if text.starts_with(&start))), "{notes:?}");
+    }
+    assert_eq!(administrator(&[("RABBITMQ_NODE_TYPE", "disc")]).0, "guest:guest");
 }

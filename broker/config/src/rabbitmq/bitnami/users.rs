@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::super::Note;
 use super::super::translation::{Entry, Translation};
-use super::{enabled, offer, switch, variable};
+use super::{YES_OR_NO, enabled, offer, queue_type, read, switch, variable};
 use crate::error::Origin;
 
 /// The administrator of Bitnami's image.
@@ -20,16 +20,21 @@ pub(super) fn translate(t: &mut Translation<'_>, is_certain: bool) -> bool {
     credential(t, "VHOST", "DEFAULT_VHOST", "default_vhost");
     if let Some(entry) = variable(t, &["VHOSTS"]) {
         let typed = entry.value.split_whitespace().map(|vhost| vhost.split_once(':').unwrap_or((vhost, "")));
-        t.set("users.additional-vhosts", typed.collect::<BTreeMap<_, _>>(), &entry);
+        let mut vhosts = BTreeMap::new();
+        for (name, kind) in typed {
+            match (name, kind) {
+                ("", _) => t.warn(&entry, format!("skipping :{kind}, which has no name")),
+                (_, "") => vhosts.extend([(name, "")]),
+                _ => vhosts.extend([(name, queue_type(t, kind, &entry).unwrap_or_default())]),
+            }
+        }
+        t.set("users.additional-vhosts", vhosts, &entry);
     }
     if let Some(entry) = variable(t, &["HASHED_PASSWORD"]) {
         t.refuse(&entry, "not supported; set RABBITMQ_PASSWORD, or put the hash into definitions");
     }
     // The password is never written to a file, so both values are honoured.
     switch(t, "SECURE_PASSWORD");
-    if let Some(entry) = enabled(t, "UPDATE_PASSWORD") {
-        t.set("users.update-default-password", true, &entry);
-    }
     definitions(t);
     is_likely
 }
@@ -56,8 +61,7 @@ fn administrator(t: &mut Translation<'_>, is_certain: bool) -> bool {
     let password = credential(t, "PASSWORD", "DEFAULT_PASS", "default_pass");
     // Applications often share RABBITMQ_PASSWORD=guest with RabbitMQ's image, whose user is guest.
     let is_likely = is_certain || user.is_some() || password.as_ref().is_some_and(|entry| entry.value != "guest");
-    let has_definitions =
-        ["load_definitions", "management.load_definitions", "definitions.local"].iter().any(|it| t.has(it));
+    let has_definitions = has_definitions(t);
     if !is_likely {
         let hint = AMBIGUOUS.iter().find_map(|name| t.environment.entry(name));
         if let Some(entry) = hint.filter(|_| !has_own_user && !has_definitions) {
@@ -65,11 +69,16 @@ fn administrator(t: &mut Translation<'_>, is_certain: bool) -> bool {
         }
         return false;
     }
-    let mut has_default_password = false;
+    let is_native = ["users.default-password", "users.default-password-file"].iter().any(|it| t.is_overridden(it));
+    let has_password = is_native || is_set(t, "DEFAULT_PASS", "default_pass");
+    match enabled(t, "UPDATE_PASSWORD") {
+        Some(entry) if has_password => t.set("users.update-default-password", true, &entry),
+        Some(entry) => t.warn(&entry, "no effect without RABBITMQ_PASSWORD: the stored password stays"),
+        None => {}
+    }
+    let has_default_password = !has_own_user && !has_password;
     if !has_own_user {
         t.entries.entry("default_user".to_owned()).or_insert(Entry::new("default_user", USER, Origin::Default));
-        let is_native = ["users.default-password", "users.default-password-file"].iter().any(|it| t.is_overridden(it));
-        has_default_password = !is_set(t, "DEFAULT_PASS", "default_pass") && !is_native;
     }
     let name = t.environment.entry("DEFAULT_USER").or_else(|| t.entries.get("default_user").cloned());
     let name = name.map(|entry| entry.value);
@@ -83,14 +92,22 @@ fn administrator(t: &mut Translation<'_>, is_certain: bool) -> bool {
             false => Note::Info(text),
         });
     }
-    remote_access(t, name, has_default_password);
+    let is_named = !has_own_user || read(t.environment, "USERNAME").ok().flatten().map(|entry| entry.value) == name;
+    remote_access(t, name, is_named, has_default_password);
     true
 }
 
 /// Without the variable, old images admit the administrator from anywhere and new ones do not. Warren does, unless the
-/// password is publicly known.
-fn remote_access(t: &mut Translation<'_>, name: Option<String>, has_default_password: bool) {
-    let allowed = switch(t, "MANAGEMENT_ALLOW_WEB_ACCESS");
+/// password is publicly known. `is_named` means that Bitnami's conventions have chosen the name: they never lift the
+/// restriction of any other user.
+fn remote_access(t: &mut Translation<'_>, name: Option<String>, is_named: bool, has_default_password: bool) {
+    let allowed = variable(t, &["MANAGEMENT_ALLOW_WEB_ACCESS"]).map(|entry| {
+        let known = YES_OR_NO.iter().find(|(word, _)| word.eq_ignore_ascii_case(&entry.value));
+        if known.is_none() {
+            t.warn(&entry, format!("invalid value {:?}, expected true or false; assuming false", entry.value));
+        }
+        (known.is_some_and(|(_, is_allowed)| *is_allowed), entry)
+    });
     let Some(name) = name else {
         if let Some((false, entry)) = allowed {
             t.refuse(&entry, "expected RABBITMQ_USERNAME as well, or loopback_users.NAME = true in rabbitmq.conf");
@@ -99,10 +116,13 @@ fn remote_access(t: &mut Translation<'_>, name: Option<String>, has_default_pass
     };
     let key = format!("loopback_users.{}", name.replace('.', "\\."));
     match allowed {
+        Some((true, entry)) if !is_named => {
+            t.inform(&entry, format!("no effect on {name:?}, which is not RABBITMQ_USERNAME; see loopback_users"));
+        }
         // This overrides files, because the image's own defaults have a key for `guest`.
-        Some((is_allowed, entry)) => t.insert(Entry::new(key, (!is_allowed).to_string(), entry.origin)),
+        Some((is_allowed, entry)) => add_loopback_user(t, Entry::new(key, (!is_allowed).to_string(), entry.origin)),
         None if has_default_password && !t.has(&key) && !t.entries.contains_key("loopback_users") => {
-            t.insert(Entry::new(key, "true", Origin::Default));
+            add_loopback_user(t, Entry::new(key, "true", Origin::Default));
             t.notes.push(Note::Warning(format!(
                 "{name:?} can log in only from this machine; set RABBITMQ_PASSWORD or RABBITMQ_MANAGEMENT_ALLOW_WEB_ACCESS"
             )));
@@ -111,11 +131,26 @@ fn remote_access(t: &mut Translation<'_>, name: Option<String>, has_default_pass
     }
 }
 
+/// Any key below `loopback_users` replaces the default list, so `guest` is listed too: the data may contain that user.
+fn add_loopback_user(t: &mut Translation<'_>, entry: Entry) {
+    if !t.has("loopback_users") {
+        t.insert(Entry::new("loopback_users.guest", "true", Origin::Default));
+    }
+    t.insert(entry);
+}
+
+fn has_definitions(t: &Translation<'_>) -> bool {
+    ["load_definitions", "management.load_definitions", "definitions.local"].iter().any(|key| t.has(key))
+}
+
 fn definitions(t: &mut Translation<'_>) {
     match switch(t, "LOAD_DEFINITIONS") {
         Some((true, entry)) => {
             let default = t.environment.system_path("app/load_definition.json");
             let file = t.environment.path("DEFINITIONS_FILE").unwrap_or(default);
+            if !file.exists() && !has_definitions(t) {
+                return t.warn(&entry, format!("no effect: there is no file {}", file.display()));
+            }
             if !t.has("management.load_definitions") && !t.has("definitions.local") {
                 offer(t, "load_definitions", &file.to_string_lossy(), &entry);
             }

@@ -58,6 +58,7 @@ fn the_larger_group_size_becomes_the_minimum_number_of_replicas() {
         (enabled.clone(), Some(5)),
         (format!("{enabled}quorum_queue.initial_cluster_size = 7"), Some(7)),
         ("quorum_queue.initial_cluster_size = 3".to_owned(), Some(0)),
+        (enabled.replace("= 5", "= five") + "quorum_queue.initial_cluster_size = 3", None),
     ] {
         assert_eq!(conf(&text).topology.min_quorum_replicas, expected, "{text}");
     }
@@ -144,4 +145,39 @@ fn the_log_goes_to_a_file_unless_the_console_is_enabled() {
             load(&[("rabbitmq.conf", &text)], &[("RABBITMQ_NODENAME", "a@b"), ("RABBITMQ_LOGS", logs)]).config.log;
         assert_eq!((log.console, log.file), (console, file.map(Into::into)), "{text}");
     }
+}
+
+#[test]
+fn unusable_values_that_are_safe_to_ignore_cause_a_warning() {
+    for line in [
+        "management.path_prefix = /api",
+        "management.login_session_timeout = 0",
+        "management.csp.policy = é",
+        "management.cors.max_age = -1",
+        "prometheus.path = /a%b",
+        "queue_leader_locator = nearest",
+        "vhost_max = 0",
+        "cluster_queue_limit = -1",
+        "default_limits.vhosts.1.pattern = (",
+        "channel_max_per_node = none",
+        "quorum_queue.initial_cluster_size = 16",
+    ] {
+        let loaded = load(&[("rabbitmq.conf", line)], &[]);
+        let start = format!("rabbitmq.conf:1:1: {}: ", line.split_once(' ').unwrap().0);
+        assert!(warnings(&loaded).iter().any(|text| text.starts_with(&start)), "{line}: {:?}", loaded.notes);
+    }
+}
+
+#[test]
+fn unusual_values_with_a_meaning_are_honoured() {
+    let http = conf("prometheus.path = /\nmanagement.path_prefix = \"/mq\"\nnode_tags = none").http;
+    assert_eq!((&*http.metrics_path, &*http.path_prefix), ("/", "/mq"));
+    let terms = r#"[{rabbit, [{default_consumer_prefetch, {false, 100000}},
+        {cluster_tags, [{<<"region">>, <<"eu">>}]}, {node_tags, [{"a.b", "c"}]},
+        {default_limits, [{vhosts, [{<<"1">>, [{<<"pattern">>, "^a"}, {<<"max_queues">>, 7}]}]}]}]}]."#;
+    let config = load(&[("advanced.config", terms)], &[]).config;
+    assert_eq!(config.amqp.default_prefetch, u16::MAX);
+    assert_eq!((&*config.cluster.tags["region"], &*config.node.tags["a.b"]), ("eu", "c"));
+    let limits = &config.topology.vhost_limits[0];
+    assert_eq!((&*limits.pattern, limits.max_queues), ("^a", Some(7)));
 }
