@@ -76,7 +76,7 @@ pub enum Note {
     /// Replaces the previous exemption. Requires storage format 4.
     Exemption(Exemption),
     /// No message at or above this offset was delivered, unless its delivery count says so (§6.8). The next
-    /// [`Note::Recipients`] or watermark ends the note. Requires storage format 4.
+    /// [`Note::Recipients`], watermark or unclean election ends the note. Requires storage format 4.
     Undelivered(Offset),
 }
 
@@ -271,13 +271,13 @@ impl Notes {
         self.queue.exemption
     }
 
-    /// The offset of the [`Note::Undelivered`] in effect. It is only as valid as [`Self::recipients`].
+    /// The offset of the [`Note::Undelivered`] in effect.
     #[must_use]
     pub fn undelivered(&self) -> Option<Offset> {
         self.queue.undelivered
     }
 
-    /// A watermark announces deliveries, or messages that may have been delivered elsewhere.
+    /// Ends the [`Note::Undelivered`].
     pub(crate) fn watermark_raised(&mut self) {
         self.queue.undelivered = None;
     }

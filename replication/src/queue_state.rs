@@ -234,16 +234,13 @@ impl QueueState {
                 }
                 Record::Note(note) => self.note(note),
                 Record::Watermark(Offset(0)) => {}
-                Record::Watermark(offset) => {
-                    self.watermark = self.watermark.max(*offset);
-                    self.notes.iter_mut().for_each(|notes| notes.watermark_raised());
-                }
+                Record::Watermark(offset) => self.raise_watermark(*offset),
                 Record::EndSession(session) => self.sessions.end(session),
                 Record::EndOrigin(queue) => self.sessions.end_origin(queue),
                 Record::EpochStart { unclean, .. } => {
                     if *unclean {
                         // The previous watermark may be among the missing entries.
-                        self.watermark = self.watermark.max(entry.first_offset);
+                        self.raise_watermark(entry.first_offset);
                     }
                 }
             }
@@ -252,6 +249,11 @@ impl QueueState {
         if let Some(effects) = effects {
             effects.watermark = self.watermark;
         }
+    }
+
+    fn raise_watermark(&mut self, offset: Offset) {
+        self.watermark = self.watermark.max(offset);
+        self.notes.iter_mut().for_each(|notes| notes.watermark_raised());
     }
 
     fn note(&mut self, note: &Note) {

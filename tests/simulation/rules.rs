@@ -47,6 +47,7 @@ pub(crate) fn any(rng: &mut Rng) -> Rules {
     if rng.percent(20) {
         rules.retry = Some(Retry { min: rng.between(0, 300), max: Some(1_000), multiplier: rng.pick(&[1, 2, 3]) });
     }
+    rules.keeps_backlog_unmarked = rng.percent(30);
     rules
 }
 

@@ -72,6 +72,7 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         once: once.collect(),
         format_3: common.format_3,
         format_4: common.format_4,
+        keeps_backlog_unmarked: queue.name.starts_with(mqtt::GROUP_PREFIX),
         standby: common.standby,
         compaction: rules.compaction.filter(|_| common.format_3),
         groups: state.message_groups(id),

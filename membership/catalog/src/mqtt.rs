@@ -16,6 +16,9 @@ use super::value::{Arguments, Value};
 /// The name of the stream and of its exchange.
 pub const STATE_STREAM: &str = "amq.mqtt.state";
 
+/// The start of the name of a shared subscription's queue.
+pub const GROUP_PREFIX: &str = "mqtt-shared-";
+
 /// How long the stream keeps the record of a deletion, in milliseconds. Every connection leaves such records.
 pub const TOMBSTONE_RETENTION: u64 = 3_600_000;
 

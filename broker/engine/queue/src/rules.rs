@@ -74,6 +74,9 @@ pub struct Rules {
     pub is_link_buffer: bool,
     /// All nodes can read storage format 4.
     pub format_4: bool,
+    /// Consumers drop messages that may have been delivered, so a backlog must stay unmarked even if the queue has been
+    /// below `min-in-sync`. In return, it gets no first consumer there (§6.8).
+    pub keeps_backlog_unmarked: bool,
     /// The queue belongs to a standby site. It refuses publishes, and no message expires or is transferred or
     /// delivered.
     pub standby: bool,

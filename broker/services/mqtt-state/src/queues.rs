@@ -8,6 +8,7 @@ use std::fmt::Write;
 
 use ring::digest::{SHA256, digest};
 use warren_broker::mqtt::Subscription;
+use warren_catalog::mqtt::GROUP_PREFIX;
 use warren_catalog::{Arguments, Binding, Destination, State, Value};
 use warren_replication::types::QueueId;
 
@@ -17,7 +18,6 @@ pub const SHARE: &str = "x-mqtt-share";
 
 const SESSION_PREFIX: &str = "mqtt-subscription-";
 const SESSION_SUFFIX: &str = "qos1";
-const GROUP_PREFIX: &str = "mqtt-shared-";
 /// The longest name of a queue, in bytes.
 const MAX_NAME: usize = 255;
 

@@ -10,7 +10,7 @@ use warren_replication::notes::{Note, Notes};
 use warren_replication::queue_state::QueueState;
 use warren_replication::recipients::{self, Recorder};
 use warren_replication::step::Proposal;
-use warren_replication::types::{Moment, Offset, Process};
+use warren_replication::types::{Index, Moment, Offset, Process};
 
 use super::{Context, Sites};
 use crate::cluster::Cluster;
@@ -27,6 +27,8 @@ pub(crate) struct Recipients {
     review_delay: u64,
     /// When the recipients are next compared with the queue's clients, to remove the unused ones.
     pub(super) review_due: Option<Moment>,
+    /// The entry with this leader's last [`Note::Undelivered`].
+    undelivered_at: Index,
 }
 
 impl Recipients {
@@ -107,7 +109,7 @@ impl Recipients {
             // The watermark stays far ahead of the last delivery. Without this note, a successor would mark the backlog
             // that now builds up as redelivered (§6.8).
             if let Some(offset) = shared.queue.undelivered() {
-                cx.log.propose(Proposal::Note(Note::Undelivered(Offset(offset))));
+                self.undelivered_at = cx.log.propose(Proposal::Note(Note::Undelivered(Offset(offset))));
             }
         }
     }
@@ -142,7 +144,12 @@ impl Recipients {
     /// Whether messages may go to the current recipients. Below `min-in-sync` no note can be committed, so the catalog
     /// voids the notes instead.
     pub(super) fn may_send(&self, shared: &Shared, state: &QueueState) -> bool {
-        shared.assignment.is_short() || self.recorder.is_in_force(state.applied().index)
+        let committed = state.applied().index;
+        // A successor of such a queue trusts the note in any generation, so its end must be committed first.
+        let contradicts_note = shared.rules.keeps_backlog_unmarked
+            && !self.recorder.current().processes.is_empty()
+            && (committed < self.undelivered_at || state.notes().and_then(Notes::undelivered).is_some());
+        !contradicts_note && (shared.assignment.is_short() || self.recorder.is_in_force(committed))
     }
 
     /// Whether the mover of this process may get messages.

@@ -96,7 +96,8 @@ impl Takeover {
     ) {
         self.fence.inherit(state.watermark().0, recipients, cluster);
         let known = shared.intake.inherit(state);
-        let undelivered = recipients.and(state.notes()).and_then(Notes::undelivered);
+        let is_valid = recipients.is_some() || shared.rules.keeps_backlog_unmarked;
+        let undelivered = state.notes().and_then(Notes::undelivered).filter(|_| is_valid);
         let delivered = undelivered.map_or(self.fence.floor, |offset| offset.0.min(self.fence.floor));
         shared.queue = Queue::new(cluster.settings.window, known, state.next_offset().0, delivered);
         shared.queue.adopt(&shared.rules);

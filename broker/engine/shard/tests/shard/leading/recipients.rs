@@ -70,8 +70,8 @@ impl Cluster {
     }
 
     /// A queue with three messages, of which the first was delivered and returned. Its client has left.
-    fn with_backlog() -> Self {
-        let mut cluster = Self::new(Rules::default());
+    fn with_backlog(keeps_backlog_unmarked: bool) -> Self {
+        let mut cluster = Self::new(Rules { keeps_backlog_unmarked, ..Rules::default() });
         cluster.publish();
         cluster.node.get(1);
         cluster.request(Local::Return(vec![Offset(0)]));
@@ -181,24 +181,41 @@ fn a_new_recipient_is_served_below_min_in_sync() {
 
 #[test]
 fn a_backlog_without_consumers_is_not_marked_as_redelivered() {
-    let mut cluster = Cluster::with_backlog();
+    let mut cluster = Cluster::with_backlog(false);
     cluster.fail_over();
     assert_eq!(cluster.flags_in(3), [true, false, false]);
 }
 
 #[test]
 fn a_backlog_is_marked_if_the_note_of_its_recipients_is_void() {
-    let mut cluster = Cluster::with_backlog();
+    let mut cluster = Cluster::with_backlog(false);
     cluster.generation += 1;
     assert_eq!(cluster.flags_in(2), [true; 3]);
 }
 
 #[test]
 fn messages_that_a_failed_node_may_have_delivered_stay_marked() {
-    let mut cluster = Cluster::with_backlog();
+    let mut cluster = Cluster::with_backlog(false);
     cluster.node.peer_consumes();
     cluster.fail_over();
     cluster.pass_lease();
     cluster.pass(2_000_000);
     assert_eq!(cluster.flags_in(3), [true; 3]);
+}
+
+#[test]
+fn a_backlog_can_stay_unmarked_in_a_later_generation() {
+    let mut cluster = Cluster::with_backlog(true);
+    cluster.generation += 1;
+    assert_eq!(cluster.flags_in(2), [true, false, false]);
+}
+
+#[test]
+fn a_backlog_that_stays_unmarked_is_not_delivered_below_min_in_sync() {
+    let mut cluster = Cluster::with_backlog(true);
+    cluster.assign((1, 3), |assignment| assignment.min_in_sync = 2);
+    assert_eq!(cluster.consume(), []);
+    cluster.generation += 1;
+    let recovered = delivered(cluster.assign((1, 4), |_| {}));
+    assert_eq!([recovered, cluster.pass(100_000)].concat(), [0, 1, 2]);
 }
