@@ -12,7 +12,7 @@ use warren_store::ClusterId;
 use crate::clock;
 use crate::core::Core;
 use crate::propose::{Write, Written};
-use crate::raft::Outcomes;
+use crate::raft::{Outcomes, Raft};
 
 /// Why a request failed, and whether the caller should retry.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -233,6 +233,26 @@ impl Core {
         Ok(())
     }
 
+    /// Refuses to demote a voter unless a majority of the others runs. A change of voters takes effect when it is
+    /// appended and cannot be withdrawn, so the catalog would stall until the missing voters return.
+    fn check_majority_without(&self, raft: &Raft, node: NodeId) -> Result<(), Denied> {
+        let mut present = self.gossip().map(|it| it.others_of(self.peers.cluster(), self.node())).unwrap_or_default();
+        present.insert(self.node());
+        let voters: Vec<NodeId> = raft.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect();
+        let others = voters.into_iter().filter(|voter| *voter != node);
+        let (up, down): (Vec<NodeId>, Vec<NodeId>) = others.partition(|voter| present.contains(voter));
+        if up.len() > down.len() {
+            return Ok(());
+        }
+        let state = self.catalog.state();
+        let name = |id: &NodeId| state.node(*id).map_or_else(|| id.to_string(), |node| node.name.clone());
+        let names: Vec<String> = down.iter().map(name).collect();
+        Err(Denied::Refused(format!(
+            "the remaining nodes would have no majority; start or remove {} first",
+            names.join(" or ")
+        )))
+    }
+
     /// Removes a node from the cluster permanently: from the catalog, then from Raft.
     pub(crate) async fn remove_node(&self, node: NodeId, force: bool) -> Result<Outcomes, Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
@@ -259,6 +279,7 @@ impl Core {
         if resigns || self.catalog.state().balancing().is_dismissed(node) {
             let _guard = self.membership_lock.lock().await;
             if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {
+                self.check_majority_without(raft, node)?;
                 raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true).await?;
             }
         }
