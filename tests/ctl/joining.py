@@ -67,3 +67,24 @@ class Joining(Members):
                 self.assertEqual(second.name in first.members(), is_member)
                 self.assertEqual("orders" in second.ctl("list_queues"), is_member)
         self.assertEqual(first.receive("orders"), b"kept")
+
+    def test_a_reset_is_refused_if_the_remaining_nodes_would_have_no_majority(self):
+        first, second, third = self.start("first", "second", "third")
+        for node in second, third:
+            node.ctl("join_cluster", first.name)
+        third.ctl("shutdown")
+        second.ctl("stop_app")
+        refused = second.target.run(["rabbitmqctl", "reset"])
+        self.assertEqual(refused.returncode, 69)
+        self.assertIn(f"start or remove {third.name}", refused.stdout + refused.stderr)
+        second.ctl("start_app")
+        first.publish("orders", b"kept", QUORUM)
+        self.assertEqual(second.receive("orders"), b"kept")
+
+    def test_a_pending_join_follows_the_named_node_to_another_cluster(self):
+        nodes = first, second, third = self.start("first", "second", "third")
+        second.run(f"join_cluster {first.name}", "stop_app", "reset", "start_app")
+        third.run("stop_app", f"join_cluster {second.name}")
+        second.ctl("join_cluster", first.name)
+        third.ctl("start_app")
+        self.assertEqual(first.members(), {node.name for node in nodes})

@@ -17,7 +17,7 @@ use warren_replication::types::QueueId;
 use warren_store::{Database, DirectoryLock, LogStore, StoreError, StoredQueue};
 use warren_trust::Trust;
 
-use super::record::Record;
+use super::record::{FILE, Record};
 use super::{LifecycleError, configure, ports, reset};
 use crate::settings;
 
@@ -35,6 +35,21 @@ pub(super) struct Found {
     info: NodeInfo,
 }
 
+impl Found {
+    /// The record with which a node that has picked `port` joins this one.
+    fn record(self, port: Option<u16>) -> Record {
+        let NodeInfo { public_name, cluster, cluster_id, .. } = self.info;
+        Record {
+            name: Some(if public_name.is_empty() { cluster.clone() } else { public_name }),
+            gossip_name: Some(cluster),
+            joined: Some(self.seed),
+            found_cluster: cluster_id.is_some(),
+            peers: Vec::new(),
+            port,
+        }
+    }
+}
+
 /// Why a node was not found.
 enum Absent {
     /// It may still be starting.
@@ -50,11 +65,20 @@ pub(super) async fn run(mut config: Config, other: &str, lock: &DirectoryLock) -
     let database = reset::open(&config)?;
     let found = check(&config, other, &database, lock).await;
     reset::close(database, lock).await?;
-    let Some(Found { seed, info, .. }) = found? else { return Ok(Operated::Unchanged) };
-    let name = Some(info.public_name).filter(|name| !name.is_empty()).unwrap_or_else(|| info.cluster.clone());
-    let (name, gossip_name, joined) = (Some(name), Some(info.cluster), Some(seed));
-    reset::replace(&data, &Record { name, gossip_name, joined, peers: Vec::new(), port: before.port }, lock)?;
+    let Some(found) = found? else { return Ok(Operated::Unchanged) };
+    reset::replace(&data, &found.record(before.port), lock)?;
     Ok(Operated::Done)
+}
+
+/// Before the first start after `join_cluster`: follows the named node if it has joined another cluster since.
+pub(super) async fn refresh(config: &Config) -> Result<(), LifecycleError> {
+    let stored = Record::read(&config.node.data)?;
+    let Some((other, trust)) = stored.joined.as_ref().zip(trust(config).ok()) else { return Ok(()) };
+    match look_for(other, &trust).await {
+        Ok(found) if found.info.cluster_id.is_some() => found.record(stored.port).write(&config.node.data, FILE),
+        // The start waits for the node, and reports that.
+        _ => Ok(()),
+    }
 }
 
 /// The node to join, if this node's data may be deleted. `None` if both are in the same cluster already.

@@ -94,6 +94,7 @@ pub(crate) async fn run(
     let _ports = tokio::select! {
         prepared = async {
             reset::resume(&config).await?;
+            join::refresh(&config).await?;
             configure(&mut config).await
         } => prepared?,
         _ = &mut signal => return Ok(Next::Exit),

@@ -28,6 +28,8 @@ pub(super) struct Record {
     pub(super) gossip_name: Option<String>,
     /// The membership address of the node that `join_cluster` named, until the members are known.
     pub(super) joined: Option<String>,
+    /// Whether that node had a cluster. This node then never forms one, even with configured seeds.
+    pub(super) found_cluster: bool,
     /// The membership addresses of the other members.
     pub(super) peers: Vec<String>,
     /// The membership port that this node has picked, unless it is the default.
@@ -79,7 +81,7 @@ impl Record {
         if let Some(name) = &self.name {
             cluster.name.clone_from(name);
         }
-        cluster.joining.joins_only |= cluster.seeds.is_empty();
+        cluster.joining.joins_only |= cluster.seeds.is_empty() || self.found_cluster;
         cluster.expected_size =
             Some(if cluster.seeds.is_empty() { self.peers.len().max(1) + 1 } else { cluster.size() });
         let configured = std::mem::take(&mut cluster.seeds);
@@ -159,6 +161,14 @@ mod tests {
         for (record, size) in [(first, 3), (joining, 2)] {
             let cluster = applied(&record, &[]);
             assert_eq!((cluster.joining.joins_only, cluster.size(), cluster.seeds.len()), (true, size, size - 1));
+        }
+    }
+
+    #[test]
+    fn configured_seeds_form_no_second_cluster_after_a_join() {
+        for found_cluster in [false, true] {
+            let joining = Record { joined: Some("a:7200".into()), found_cluster, ..Record::default() };
+            assert_eq!(applied(&joining, &["a:7200", "b:7200", "c:7200"]).joining.joins_only, found_cluster);
         }
     }
 
