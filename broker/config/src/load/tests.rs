@@ -1,0 +1,212 @@
+//! The order of the sources, and the errors that name them.
+
+use std::io::Write;
+
+use super::*;
+use crate::{Level, Period, Share, Size};
+
+fn file(text: &str) -> tempfile::NamedTempFile {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(text.as_bytes()).unwrap();
+    file
+}
+
+fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+fn complaint(text: &str, environment: &[(&str, &str)], overrides: &[(&str, &str)]) -> String {
+    let file = file(text);
+    let error = load(Some(file.path()), pairs(environment), &pairs(overrides)).unwrap_err().to_string();
+    error.replace(&file.path().display().to_string(), "FILE")
+}
+
+#[test]
+fn later_layers_override_earlier_ones() {
+    let file = file("[amqp]\nheartbeat = \"5s\"\nchannel-max = 7\nmax-connections = 3\n");
+    let config = load(
+        Some(file.path()),
+        pairs(&[("WARREN_AMQP__CHANNEL_MAX", "8"), ("WARREN_AMQP__MAX_CONNECTIONS", "9"), ("HOME", "/")]),
+        &pairs(&[("amqp.max-connections", "10")]),
+    )
+    .unwrap();
+    assert_eq!(config.amqp.heartbeat, Period::secs(5));
+    assert_eq!(config.amqp.channel_max, 8);
+    assert_eq!(config.amqp.max_connections, 10);
+    assert_eq!(config.amqp.frame_max, Config::default().amqp.frame_max);
+}
+
+#[test]
+fn a_files_paths_are_seen_from_its_folder() {
+    let file = file("[node]\ndata = \"d\"\npid-file = \"p\"\n[cluster]\ndefinitions = \"e\"\n");
+    let folder = file.path().parent().unwrap();
+    let config = load(Some(file.path()), pairs(&[("WARREN_POLICY__FILE", "q")]), &pairs(&[("node.pid-file", "x")]));
+    let config = config.unwrap();
+    assert_eq!(config.node.data, folder.join("d"));
+    assert_eq!(config.cluster.definitions.unwrap(), folder.join("e"));
+    assert_eq!(config.node.pid_file.unwrap(), Path::new("x"));
+    assert_eq!(config.policy.file.unwrap(), Path::new("q"));
+}
+
+#[test]
+fn a_texts_digits_stay_a_text_and_lists_are_read() {
+    let environment =
+        pairs(&[("WARREN_USERS__DEFAULT_PASSWORD", "0123"), ("WARREN_CLUSTER__SEEDS", r#"["a:7200", "b:7200"]"#)]);
+    let config = load(None, environment, &[]).unwrap();
+    assert_eq!(config.users.default_password.expose(), "0123");
+    assert_eq!(config.cluster.seeds, ["a:7200", "b:7200"]);
+    assert_eq!(config.cluster.size(), 2);
+}
+
+#[test]
+fn the_default_users_password_may_be_in_a_file_and_is_never_shown() {
+    let password = file("of a file\n");
+    let text = format!("[users]\ndefault-password = 5\ndefault-password-file = {:?}\n", password.path());
+    let config = load(Some(file(&text).path()), pairs(&[]), &[]).unwrap();
+    assert_eq!((config.users.default_password.expose(), config.users.password().unwrap().expose()), ("5", "of a file"));
+    assert!(format!("{config:?}").contains("default_password: (secret)"));
+    assert_eq!(Config::default().users.password().unwrap().expose(), "guest");
+}
+
+#[test]
+fn https_takes_a_certificate_and_its_key() {
+    let found = complaint("[http]\ncertificate = \"a\"\n", &[], &[]);
+    assert_eq!(found, "FILE:1:2: http.key: expected a file: HTTPS requires both a certificate and a key");
+    let found = complaint("[http]\nadmit-without-tls = true\n", &[], &[]);
+    assert_eq!(found, "FILE:1:2: http.certificate: expected a file: HTTPS requires both a certificate and a key");
+    let file = file("http = { certificate = \"a\", key = \"b\" }\n");
+    let config = load(Some(file.path()), pairs(&[]), &[]).unwrap();
+    assert_eq!(config.http.key, Some(file.path().parent().unwrap().join("b")));
+}
+
+#[test]
+fn keys_for_tokens_come_from_one_place_over_https() {
+    for (text, expected) in [
+        ("jwks-url = \"http://a/keys\"", "FILE:2:1: oauth.jwks-url: expected an https:// URL"),
+        ("issuer = \"a\"", "FILE:2:1: oauth.issuer: expected an https:// URL"),
+    ] {
+        let found = complaint(&format!("[oauth]\n{text}\n"), &[], &[]);
+        assert!(found.starts_with(expected), "{found}");
+    }
+    for right in
+        ["jwks-url = \"http://127.0.0.1:80/keys\"", "issuer = \"me\"\njwks-file = \"a\"", "issuer = \"https://a\""]
+    {
+        load(Some(file(&format!("[oauth]\n{right}\n")).path()), pairs(&[]), &[]).unwrap();
+    }
+}
+
+#[test]
+fn module_levels_are_added_to_the_quiet_ones() {
+    let file = file("[log.modules]\n\"warren::peer\" = \"debug\"\n");
+    let config = load(Some(file.path()), pairs(&[]), &[]).unwrap();
+    assert_eq!(config.log.modules["warren::peer"], Level::Debug);
+    assert_eq!(config.log.modules["openraft"], Level::Off);
+}
+
+#[test]
+fn mistakes_name_file_line_column_key_and_what_was_expected() {
+    for (text, expected) in [
+        (
+            "[amqp]\n\nheartbeat = \"6x\"\n",
+            r#"FILE:3:1: amqp.heartbeat: invalid value string "6x", expected a time such as "600ms", "5s", "2m", "1h" or "1d""#,
+        ),
+        (
+            "[node]\nnmae = \"x\"\n",
+            "FILE:2:1: node.nmae: unknown key, expected one of data, name, pid-file, segment-size, shards, stop-wait, tags, threads, votes-only, zone",
+        ),
+        ("\n[amqq]\nx = 1\n", "FILE:2:2: amqq: unknown key, expected one of alarms, amqp,"),
+        (
+            "[amqp]\nlisten = 5672\n",
+            r#"FILE:2:1: amqp.listen: found `5672`, expected an IP address and a port: "0.0.0.0:5672" listens"#,
+        ),
+        ("[http]\nlisten = \":80\"\n", r#"FILE:2:1: http.listen: found `:80`, expected an IP address and a port"#),
+        ("amqp.channel_max = 5\n", "FILE:1:6: amqp.channel_max: unknown key, expected channel-max"),
+        (
+            "amqp.channel-max = \"5\"\n",
+            r#"FILE:1:6: amqp.channel-max: found the string "5", expected a value without quotes: 5"#,
+        ),
+        (
+            "cluster.seeds = \"a:1, b:1\"\n",
+            r#"FILE:1:9: cluster.seeds: found a string, expected a list: ["a:1", "b:1"]"#,
+        ),
+        ("node.name = 5\n", r#"FILE:1:6: node.name: found a number, expected a quoted string: "5""#),
+        ("log.level = \"INFO\"\n", r#"FILE:1:5: log.level: invalid value "INFO", expected "info""#),
+        ("[log]\nlevel = \"loud\"\n", r#"FILE:2:1: log.level: invalid value "loud", expected one of off, error,"#),
+        ("[cluster]\nseeds = [\n  \"a:1\",\n  \"b\",\n]\n", "FILE:4:3: cluster.seeds[1]: expected host:port"),
+        ("[amqp]\nframe-max = 12\n", "FILE:2:1: amqp.frame-max: expected at least 4096 bytes"),
+        ("[amqp\n", "FILE:1:6: not valid TOML"),
+    ] {
+        let found = complaint(text, &[], &[]);
+        assert!(found.starts_with(expected), "{text:?}: {found}");
+    }
+}
+
+#[test]
+fn all_mistakes_are_told_at_once() {
+    let text = "[amqp]\nheartbeat = \"6x\"\nframe-max = 12\nchanel-max = 1\n[cluster]\nseeds = 5\nexpected-size = 3\n";
+    let found = complaint(text, &[("WARREN_AMQP__CHANNEL_MAX", "none")], &[]);
+    let mut keys: Vec<&str> = found.lines().filter_map(|line| line.split(": ").nth(1)).collect();
+    keys.sort_unstable();
+    let expected = ["amqp.chanel-max", "amqp.channel-max", "amqp.frame-max", "amqp.heartbeat", "cluster.seeds"];
+    assert_eq!(keys, expected, "{found}");
+}
+
+#[test]
+fn values_are_read_as_people_write_them() {
+    let text = "amqp = {\n  listen = \"localhost:1\",\n  heartbeat = 0,\n}\n[alarms]\nmemory-high-watermark = 0.4\n\
+                    disk-free-limit = \"2 GiB\"\n[replication]\nconfirm-timeout = \"1m30s\"\n";
+    let file = file(text);
+    let config = load(Some(file.path()), pairs(&[]), &[]).unwrap();
+    assert_eq!(config.amqp.listen.to_string(), "127.0.0.1:1");
+    assert_eq!((config.amqp.heartbeat, config.replication.confirm_timeout), (Period::secs(0), Period::secs(90)));
+    assert_eq!(
+        (config.alarms.memory_high_watermark, config.alarms.disk_free_limit),
+        (Share::Percent(40), Size::mib(2048))
+    );
+}
+
+#[test]
+fn mistakes_outside_the_file_name_their_variable_or_the_command_line() {
+    let found = complaint("", &[("WARREN_AMQP__HEARTBEAT", "soon")], &[]);
+    assert!(found.starts_with("environment variable WARREN_AMQP__HEARTBEAT: amqp.heartbeat: invalid"), "{found}");
+    let found = complaint("[amqp]\nheartbeat = \"5s\"\n", &[], &[("amqp.heartbeat", "soon")]);
+    assert!(found.starts_with("command line: amqp.heartbeat: invalid value"), "{found}");
+    let found = complaint("", &[("WARREN_AMQP_HEARTBEAT", "5s")], &[]);
+    assert!(found.ends_with("expected WARREN_AMQP__HEARTBEAT"), "{found}");
+    let found = complaint("", &[("WARREN_AMQP__LISTN", "x")], &[]);
+    assert!(found.starts_with("environment variable WARREN_AMQP__LISTN: amqp.listn: unknown key"), "{found}");
+}
+
+/// The sample file has every option with its default, so it equals the default configuration
+/// once everything in it is uncommented.
+#[test]
+fn the_sample_file_holds_every_option_with_its_default() {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/warren.toml");
+    load(Some(&sample), pairs(&[]), &[]).unwrap();
+    let text = std::fs::read_to_string(&sample).unwrap();
+    let uncommented: String = text
+        .lines()
+        .map(|line| match line.strip_prefix('#') {
+            Some(option) if option.starts_with(|c: char| c.is_ascii_lowercase() || c == '"') => option,
+            _ => line,
+        })
+        .flat_map(|line| [line, "\n"])
+        .collect();
+    let whole = file(&uncommented);
+    let source = SourceFile::read(whole.path()).unwrap();
+    // The examples of unset options need not be consistent with each other.
+    let config: Config = source.extract().unwrap();
+    let said = Figment::from(Serialized::defaults(&config));
+    for (option, default) in options() {
+        let path: Vec<String> = option.split('.').map(str::to_owned).collect();
+        assert!(source.sets(&path), "{option} is not in the sample");
+        if let Some(default) = default {
+            let value = said.find_value(&option).unwrap();
+            assert_eq!(plain(&value), plain(&default), "{option} in the sample is not the default");
+        }
+    }
+}
+
+fn plain(value: &Value) -> serde_json::Value {
+    serde_json::to_value(value).unwrap()
+}
