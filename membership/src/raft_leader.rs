@@ -270,7 +270,7 @@ impl Core {
         }
         // Operators may stop another node as soon as the catalog shows the removal. A decommissioned catalog leader is
         // still a voter, so demote it first; otherwise the majority could be lost.
-        // The same holds for a node that resigns, which cannot start again once it is forgotten.
+        // The same holds for a node that resigns, which cannot restart once it is forgotten.
         let is_present = self.roster.get().is_some_and(|roster| roster.borrow().keys().any(|it| it.node == node));
         let resigns = is_present && {
             let mut trial = self.catalog.state().clone();

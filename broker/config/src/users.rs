@@ -63,7 +63,7 @@ impl Default for UserConfig {
 }
 
 impl UserConfig {
-    /// Whether the default user's password is the built-in one, which everybody knows.
+    /// Whether the default user's password is the built-in, public one.
     #[must_use]
     pub fn has_built_in_password(&self) -> bool {
         self.default_password_file.is_none()

@@ -60,7 +60,7 @@ fn management(t: &mut Translation<'_>) {
         let mut address = SocketAddr::new(all_interfaces(), port);
         let written = take_address(t, prefix, &mut address);
         if let Some((legacy, _)) = addresses.first() {
-            // A listener that nobody has asked for stays on the interface of the one that was configured.
+            // A default listener stays on the interface of the one that was configured.
             address.set_ip(if written.is_none() { legacy.ip() } else { address.ip() });
         }
         if addresses.iter().all(|(known, _)| *known != address) {

@@ -32,7 +32,7 @@ use record::Record;
 pub(crate) use record::remember_peers;
 pub use stopped::{Stopped, hold};
 
-/// What the process does after the node, or the stopped process, has ended without an error.
+/// The next step of the process after the node, or the stopped process, has ended without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// It exits.

@@ -36,7 +36,7 @@ pub(super) async fn leave(config: &Config, lock: &DirectoryLock) -> Result<Opera
     Record::default().write(data, LEAVING)?;
     match resign(config.clone(), lock).await {
         Ok(()) => force(data, lock),
-        // The operator is told that the data stays, so no later start may delete it.
+        // The error reports that the data stays, so no later start may delete it.
         Err(error) => record::remove(data, LEAVING).and(Err(error)),
     }
 }

@@ -10,7 +10,7 @@ use warren_policy::Policy;
 
 use crate::{advice, describe};
 
-/// What happens to the cluster's policies that a file does not contain.
+/// The treatment of the cluster's policies that a file does not contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Others {
     /// They are removed.
