@@ -81,7 +81,11 @@ fn users_and_vhosts_are_the_whole_clusters() {
     assert_eq!(refused.status.code(), Some(1));
     let promoted = cluster.ask(Node(1), &["user", "tags", "amy", "administrator", "--json"]);
     let told: Value = serde_json::from_slice(&promoted.stdout).unwrap();
-    assert_eq!(told, serde_json::json!({"done": true, "says": ["tags of user amy: administrator"]}));
+    let removed = ["tag 'monitoring' of user 'amy'"];
+    assert_eq!(
+        told,
+        serde_json::json!({"done": true, "says": ["tags of user amy: administrator"], "removed": removed})
+    );
     let allowed = warren(&["vhost", "add", "x", "--node", &url, "--username", "amy", "--password", "secret"]);
     assert!(allowed.status.success(), "{allowed:?}");
     let unknown = cluster.ask(Node(1), &["permissions", "set", "eve"]);
