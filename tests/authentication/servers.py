@@ -11,7 +11,7 @@ import subprocess
 import threading
 import urllib.parse
 
-from tests.support.cluster import eventually, free_port
+from tests.support.cluster import eventually, free_port, freeze
 
 BASE = "dc=example,dc=com"
 PEOPLE = f"ou=people,{BASE}"
@@ -93,7 +93,7 @@ class Directory(contextlib.AbstractContextManager):
     @contextlib.contextmanager
     def frozen(self):
         """The server accepts connections and answers nothing."""
-        self.process.send_signal(signal.SIGSTOP)
+        freeze(self.process.pid)
         try:
             yield
         finally:

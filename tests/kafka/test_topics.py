@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from tests.kafka import flexible, wire
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.test_tools import call
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import PATIENCE, eventually, freeze
 
 # On a busy machine, a node would lose the default lease and refuse commands.
 LONG_LEASE = "cluster.lease=5s"
@@ -186,7 +186,7 @@ class Topics(unittest.TestCase):
         leader = self.quorum()["leader_id"]
         frozen = next(it for it, broker in zip(cluster.nodes[1:], self.brokers[1:], strict=True) if broker != leader)
         creator, grower = (self.enterContext(wire.Client(cluster.address(node))) for _ in range(2))
-        os.kill(frozen.pid, signal.SIGSTOP)
+        freeze(frozen.pid)
         try:
             with ThreadPoolExecutor() as pool:
                 changes = [pool.submit(creator.create, "slow"), pool.submit(grower.grow, "growing", 3),
@@ -211,7 +211,7 @@ class Topics(unittest.TestCase):
     def test_without_its_peers_a_node_still_lists_them(self):
         alone, *others = self.cluster.nodes
         for node in others:
-            os.kill(node.pid, signal.SIGSTOP)
+            freeze(node.pid)
             self.addCleanup(os.kill, node.pid, signal.SIGCONT)
         eventually("cut off", lambda: sum(it["alive"] for it in alone.get("/api/nodes")["nodes"]) == 1)
         admin = AdminClient(self.cluster.config({"bootstrap.servers": self.cluster.address(alone)}))

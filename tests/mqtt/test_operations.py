@@ -10,7 +10,7 @@ import urllib.error
 
 from tests.mqtt.brokers import LONG_LEASE, MqttCluster, Scope
 from tests.mqtt.packets import V5, Kind
-from tests.support.cluster import eventually, in_sync
+from tests.support.cluster import eventually, freeze, in_sync
 
 
 def rows(node, command, *fields):
@@ -112,7 +112,7 @@ class Freeze(unittest.TestCase):
             old = t.connect("device", port=frozen.listener("mqtt"), will=will("status", retain=True))
             port, pid = other.listener("mqtt"), frozen.pid
             with contextlib.ExitStack() as thaw:
-                os.kill(pid, signal.SIGSTOP)
+                freeze(pid)
                 thaw.callback(os.kill, pid, signal.SIGCONT)
                 old.send("status", b"stale", 1, retain=True)
                 new = t.connect("device", port=port)

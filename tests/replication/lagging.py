@@ -19,7 +19,7 @@ import time
 import tomllib
 
 from tests.support import amqp
-from tests.support.cluster import WARREN, Cluster, eventually
+from tests.support.cluster import WARREN, Cluster, eventually, freeze
 
 QUEUE = "lagging"
 POLICY = pathlib.Path(__file__).resolve().parents[2] / "deploy" / "async.toml"
@@ -50,7 +50,7 @@ def run(cluster, messages, max_lag):
     eventually("confirmed", lambda: len(publisher.confirmed) == messages)
     eventually("caught up", lambda: third.queue(QUEUE)["trailing"][backup.name]["messages"] == 0)
 
-    os.kill(backup.pid, signal.SIGSTOP)
+    freeze(backup.pid)
     frozen = time.monotonic()
     publisher.publish(messages)
     # It takes longer to be found dead: the limit holds confirms up.
@@ -99,7 +99,7 @@ def drained(cluster, messages, max_lag):
     primary, backup = cluster.named(row["leader"]), cluster.named(*row["trailing"])
     publisher = amqp.PipelinedPublisher(third, QUEUE)
     process = backup.pid
-    os.kill(process, signal.SIGSTOP)
+    freeze(process)
     behind = max_lag // 2
     publisher.publish(behind)
     eventually("confirmed without the backup", lambda: len(publisher.confirmed) == behind)

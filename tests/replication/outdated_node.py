@@ -8,7 +8,7 @@ import unittest
 
 import pika
 from tests.conversions.client import Mqtt
-from tests.support.cluster import Cluster, confirming, eventually
+from tests.support.cluster import Cluster, confirming, eventually, freeze
 
 # The time for a client's request to reach the socket of the frozen node, in seconds.
 SENDING = 0.3
@@ -28,7 +28,7 @@ class OutdatedNode(unittest.TestCase):
     @contextlib.contextmanager
     def missed(self):
         """Freezes the node during a block, and until the next request has reached it."""
-        os.kill(self.outdated.pid, signal.SIGSTOP)
+        freeze(self.outdated.pid)
         try:
             yield
         finally:
@@ -96,7 +96,7 @@ class OutdatedNode(unittest.TestCase):
         others = [node.pid for node in self.cluster.others(self.outdated)]
         try:
             for pid in others:
-                os.kill(pid, signal.SIGSTOP)
+                freeze(pid)
             eventually("out of touch", lambda: self.outdated.status("GET", "/health") == 503)
             with self.assertRaises(pika.exceptions.NackError):
                 self.channel.basic_publish("amq.topic", self.queue, b"message")

@@ -274,6 +274,16 @@ def eventually(what: str, look, patience: float = PATIENCE):
         time.sleep(0.05)
 
 
+def freeze(pid: int) -> None:
+    """Stops a process, and waits for all its threads: they keep running until one of them has handled the signal."""
+    os.kill(pid, signal.SIGSTOP)
+
+    def is_frozen() -> bool:
+        return all(stat.read_text().rpartition(") ")[2][0] in "TtZ" for stat in pathlib.Path(f"/proc/{pid}/task").glob("*/stat"))
+
+    eventually("frozen", is_frozen)
+
+
 def in_sync(node: Node, queue: str, replicas: int):
     """For `eventually`: the queue runs and all replicas are in sync."""
 
