@@ -18,8 +18,8 @@ pub mod control_paths {
     pub const LIFECYCLE: &str = "/control/lifecycle";
     /// `PUT` drains the node and rejects its clients until `DELETE` or a restart.
     pub const MAINTENANCE: &str = "/control/maintenance";
-    /// `GET` returns the [`NodeSettings`](super::NodeSettings), and `POST` applies a
-    /// [`SettingChange`](super::SettingChange).
+    /// `GET` returns the [`NodeSettings`](crate::model::NodeSettings), and `POST` applies a
+    /// [`SettingChange`](crate::model::SettingChange).
     pub const SETTINGS: &str = "/control/settings";
 }
 
