@@ -17,6 +17,9 @@ pub struct MembershipConfig {
     pub public_name: String,
     /// Whether the node waits for an existing cluster instead of forming one.
     pub joins_only: bool,
+    /// The names of the nodes that may still hold the cluster from which this node was reset. While this node has no
+    /// cluster, none forms until all of them run without one.
+    pub former_peers: Vec<String>,
     /// Membership addresses (`host:port`) of the nodes to contact first. The node listed first forms the
     /// cluster. A node without seeds forms one alone.
     pub seeds: Vec<String>,

@@ -13,6 +13,7 @@ use warren_replication::types::NodeId;
 use warren_sockets::{family, source_towards, supports};
 
 use crate::core::Core;
+use crate::form::surviving_cluster;
 use crate::gossip::Gossip;
 
 /// The timeout for one DNS lookup or connection attempt.
@@ -66,6 +67,7 @@ fn has_enough(core: &Core) -> bool {
     }
     let (roster, expected) = (gossip.roster().borrow().clone(), core.config.expected_size);
     match roster.values().filter(|seen| seen.record.cluster().is_some()).count() {
+        0 if surviving_cluster(&roster).is_some() => false,
         // A minority of the seeds also needs the first seed.
         0 => roster.len() >= expected && expected * 2 > core.config.seeds.len(),
         members => members >= expected,

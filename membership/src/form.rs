@@ -3,6 +3,9 @@
 //! Names and addresses suggest a candidate, but they may resolve differently on different machines, so they are not
 //! decisive. The candidate requests a promise from every node without a cluster that it sees, and each node promises to
 //! only one process. Two clusters can therefore form only from two disjoint sets of `expected-size` nodes.
+//!
+//! A reset breaks that argument, because the node leaves a cluster that lives on in the others. So a reset node announces
+//! its former peers, and no cluster forms until all of them have lost theirs too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
@@ -73,7 +76,7 @@ pub(crate) enum WaitReason {
     Other(String),
     /// The first seed is not reachable.
     FirstSeed,
-    /// A node has refused its promise, for the given reason.
+    /// A node has refused its promise, or would do so, for the given reason.
     Refused(String),
 }
 
@@ -103,6 +106,10 @@ pub(crate) async fn step(
     roster: &Roster,
     complete: &mut Option<Instant>,
 ) -> Result<Step, MembershipError> {
+    if let Some(why) = surviving_cluster(roster) {
+        *complete = None;
+        return Ok(Step::Wait(WaitReason::Refused(why)));
+    }
     let present = nodes(roster);
     let expected = core.config.expected_size;
     let first = if present.len() < expected { FirstSeed::default() } else { first_seed(core, &present).await };
@@ -116,6 +123,7 @@ pub(crate) async fn step(
     // then be a majority of the seeds, so that no second cluster can form.
     let overdue = complete.elapsed() >= FIRST_SEED_TIMEOUT && expected > 1 && expected * 2 > core.config.seeds.len();
     let candidates = present.values().filter(|seen| overdue || first.nodes.contains(&seen.record.process().node));
+    let candidates = candidates.filter(|seen| !seen.record.joins_only);
     let Some(chosen) = candidates.min_by_key(|seen| &seen.record.name) else {
         return Ok(Step::Wait(WaitReason::FirstSeed));
     };
@@ -130,6 +138,23 @@ fn nodes(roster: &Roster) -> BTreeMap<NodeId, &Announcement> {
     let mut seen: Vec<&Announcement> = roster.values().filter(|seen| seen.record.cluster().is_none()).collect();
     seen.sort_by_key(|seen| seen.started);
     seen.into_iter().map(|seen| (seen.record.process().node, seen)).collect()
+}
+
+/// Describes a cluster that may still exist, because a former peer of a present node has not been seen without one.
+pub(crate) fn surviving_cluster(roster: &Roster) -> Option<String> {
+    let present = nodes(roster);
+    let names: BTreeSet<&str> = present.values().map(|seen| seen.record.name.as_str()).collect();
+    present.values().find_map(|Announcement { record, .. }| {
+        let peers = record.former_peers.iter().map(String::as_str);
+        let missing: Vec<&str> = peers.filter(|peer| !names.contains(peer)).collect();
+        (!missing.is_empty()).then(|| {
+            let (name, missing) = (&record.name, missing.join(" and "));
+            format!(
+                "the former cluster of {name} may still exist on {missing}: start {missing}. If that is impossible, \
+                 delete cluster.json in the data directory of {name}, and restart that node"
+            )
+        })
+    })
 }
 
 /// What the first seed resolves to.
@@ -264,6 +289,10 @@ impl Core {
     pub(crate) fn may_form(&self, process: Process) -> Result<(), Denied> {
         if let Some(cluster) = self.peers.cluster() {
             return Err(Denied::Unavailable(format!("it belongs to cluster {cluster}")));
+        }
+        // The candidate may run an earlier release, or lack this node's announcement.
+        if let Some(why) = self.roster.get().and_then(|roster| surviving_cluster(&roster.borrow())) {
+            return Err(Denied::Unavailable(why));
         }
         self.promise.lock().give(process, self.process).map_err(|holder| {
             Denied::Unavailable(if holder == self.process {

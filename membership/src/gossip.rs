@@ -77,6 +77,12 @@ pub(crate) struct Record {
     /// The last sequence number in the store when the process started. Version 0.1.0 does not send it.
     #[serde(default)]
     pub(crate) found: Option<u64>,
+    /// See [`MembershipConfig::joins_only`].
+    #[serde(default)]
+    pub(crate) joins_only: bool,
+    /// See [`MembershipConfig::former_peers`]. Empty once the node has a cluster.
+    #[serde(default)]
+    pub(crate) former_peers: Vec<String>,
 }
 
 impl Record {

@@ -169,6 +169,8 @@ fn record(core: &Core) -> Record {
         leaving: false,
         in_doubt: core.peers.cluster().is_some(),
         found: Some(core.database.found()),
+        joins_only: core.config.joins_only,
+        former_peers: if core.peers.cluster().is_some() { Vec::new() } else { core.config.former_peers.clone() },
     }
 }
 

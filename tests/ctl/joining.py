@@ -1,17 +1,10 @@
 """Long sequences of `join_cluster` and `reset`, with concurrent commands and crashes."""
 
-import concurrent.futures
 import subprocess
 import time
 
-from tests.ctl.members import QUORUM, Members
+from tests.ctl.members import QUORUM, Members, together
 from tests.support.cluster import eventually
-
-
-def together(*jobs) -> None:
-    with concurrent.futures.ThreadPoolExecutor(len(jobs)) as pool:
-        for job in [pool.submit(job) for job in jobs]:
-            job.result()
 
 
 class Joining(Members):
@@ -88,3 +81,37 @@ class Joining(Members):
         second.ctl("join_cluster", first.name)
         third.ctl("start_app")
         self.assertEqual(first.members(), {node.name for node in nodes})
+
+
+class Discovery(Members):
+    def test_resetting_all_nodes_gives_a_new_cluster(self):
+        nodes = first, second, third = self.start_listed("a", "b", "c")
+        for command in ("reset", "force_reset"):
+            first.publish("orders", b"deleted", QUORUM)
+            first.await_replicas("orders", 3)
+            first.run("stop_app", command)
+            # The first seed may then only join, so another node must form the cluster.
+            if command == "reset":
+                first.ctl("join_cluster", second.name)
+            for node in second, third:
+                node.run("stop_app", command)
+            for node in nodes:
+                node.ctl("start_app")
+            for node in nodes:
+                node.await_cluster(nodes)
+            self.assertEqual(first.ctl("list_queues"), "")
+
+    def test_reset_nodes_can_give_up_on_a_lost_member(self):
+        *nodes, lost = self.start_listed("a", "b", "c")
+        nodes[0].await_cluster([*nodes, lost])
+        lost.process.kill()
+        for node in nodes:
+            node.run("stop_app", "force_reset")
+        together(*(lambda node=node: node.ctl("start_app") for node in nodes))
+        for node in nodes:
+            node.await_log(f"may still exist on {lost.name}")
+            node.ctl("stop_app")
+            (node.data / "cluster.json").unlink()
+        for node in nodes:
+            node.ctl("start_app")
+        nodes[0].await_cluster(nodes)

@@ -1,5 +1,6 @@
-"""Nodes without peer discovery that share a host, for the tests of `join_cluster` and `reset`."""
+"""Nodes that share a host, for the tests of `join_cluster` and `reset`."""
 
+import concurrent.futures
 import json
 import pathlib
 import random
@@ -7,6 +8,7 @@ import secrets
 import subprocess
 import tempfile
 import unittest
+from collections.abc import Callable, Collection
 
 import pika
 from tests.ctl.fixtures import link_programs
@@ -14,6 +16,12 @@ from tests.ctl.script import Target
 from tests.support.cluster import confirming, eventually
 
 QUORUM = {"x-queue-type": "quorum"}
+
+
+def together(*jobs: Callable[[], object]) -> None:
+    with concurrent.futures.ThreadPoolExecutor(len(jobs)) as pool:
+        for job in [pool.submit(job) for job in jobs]:
+            job.result()
 
 
 class Member:
@@ -55,6 +63,14 @@ class Member:
     def members(self) -> set[str]:
         return set(json.loads(self.ctl("cluster_status", "--formatter", "json"))["disk_nodes"])
 
+    def await_cluster(self, nodes: Collection["Member"]) -> None:
+        self.ctl("await_online_nodes", str(len(nodes)))
+        eventually("serving", lambda: self.target.run(["rabbitmqctl", "check_running"]).returncode == 0)
+        self.case.assertEqual(self.members(), {node.name for node in nodes})
+
+    def await_log(self, text: str) -> None:
+        eventually(f"{self.name} logs {text}", lambda: text in (self.target.work / "log").read_text())
+
     def connect(self) -> pika.BlockingConnection:
         listeners = json.loads(self.ctl("listeners", "--formatter", "json"))["listeners"]
         port = next(listener["port"] for listener in listeners if listener["protocol"] == "amqp")
@@ -85,3 +101,8 @@ class Members(unittest.TestCase):
 
     def start(self, *names: str) -> list[Member]:
         return [node.wait() for node in [Member(self, name, self.host, self.cookie).spawn() for name in names]]
+
+    def start_listed(self, *names: str) -> list[Member]:
+        """Starts nodes with peer discovery, one at a time."""
+        conf = "\n".join(f"cluster_formation.classic_config.nodes.{name} = {name}@{self.host}" for name in names)
+        return [Member(self, name, self.host, self.cookie, conf).spawn().wait() for name in names]

@@ -7,7 +7,7 @@ import signal
 import subprocess
 
 from tests.ctl.fixtures import NodeTest
-from tests.ctl.members import Member, Members
+from tests.ctl.members import Member, Members, together
 from tests.ctl.script import Target
 from tests.support.cluster import WARREN
 
@@ -45,11 +45,25 @@ class Joining(Members):
 
 class Discovery(Members):
     def test_listed_nodes_start_one_at_a_time(self):
-        names = ("a", "b", "c")
-        conf = "\n".join(f"cluster_formation.classic_config.nodes.{name} = {name}@{self.host}" for name in names)
-        nodes = [Member(self, name, self.host, self.cookie, conf).spawn().wait() for name in names]
+        nodes = self.start_listed("a", "b", "c")
         nodes[2].ctl("enable_feature_flag", "all")
         self.assertEqual(nodes[0].members(), {node.name for node in nodes})
+
+    def test_a_reset_majority_waits_for_the_remaining_member(self):
+        nodes = first, second, third = self.start_listed("a", "b", "c")
+        third.publish("orders", b"kept", QUORUM)
+        third.await_replicas("orders", 3)
+        for node in first, second:
+            node.run("stop_app", "reset")
+        third.ctl("stop_app")
+        together(lambda: first.ctl("start_app"), lambda: second.ctl("start_app"))
+        for node in first, second:
+            node.ctl("check_running", status=69)
+            node.await_log(f"may still exist on {third.name}")
+        third.ctl("start_app")
+        for node in first, second:
+            node.await_cluster(nodes)
+        self.assertEqual(first.receive("orders"), b"kept")
 
 
 class Stopped(NodeTest):

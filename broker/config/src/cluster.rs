@@ -61,6 +61,8 @@ pub struct Joining {
     pub picks_ports: bool,
     /// Whether the node must wait for an existing cluster instead of forming one.
     pub joins_only: bool,
+    /// The names of the nodes that may still hold this node's former cluster. No cluster forms without them.
+    pub former_peers: Vec<String>,
 }
 
 /// A version of the Internet Protocol.

@@ -226,6 +226,7 @@ pub(super) async fn membership(
         cluster_name: config.cluster.joining.gossip_name.as_ref().unwrap_or(&config.cluster.name).clone(),
         public_name: config.cluster.name.clone(),
         joins_only: config.cluster.joining.joins_only,
+        former_peers: config.cluster.joining.former_peers.clone(),
         seeds: config.cluster.seeds.clone(),
         expected_size: config.cluster.size(),
         listen,

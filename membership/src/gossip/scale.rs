@@ -24,6 +24,7 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
         cluster_name: "scale".to_owned(),
         public_name: String::new(),
         joins_only: false,
+        former_peers: Vec::new(),
         seeds: (0..3).map(|seed| address(seed).to_string()).collect(),
         expected_size: 3,
         listen: at,
@@ -56,6 +57,8 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
         leaving: false,
         in_doubt: false,
         found: Some(1 << 30),
+        joins_only: false,
+        former_peers: Vec::new(),
     };
     Gossip::start(&config, at, record, &Watermarks::default(), transport).await.unwrap()
 }

@@ -34,6 +34,7 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
             cluster_name: "suite".to_owned(),
             public_name: String::new(),
             joins_only: false,
+            former_peers: Vec::new(),
             seeds: Vec::new(),
             expected_size: 1,
             listen: address,

@@ -65,6 +65,7 @@ pub(crate) fn config(name: &str) -> MembershipConfig {
         cluster_name: "test".to_owned(),
         public_name: String::new(),
         joins_only: false,
+        former_peers: Vec::new(),
         seeds: Vec::new(),
         expected_size: 1,
         listen: any,

@@ -36,15 +36,18 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// The record with which a node that has picked `port` joins this one.
-    fn record(self, port: Option<u16>) -> Record {
-        let NodeInfo { public_name, cluster, cluster_id, .. } = self.info;
+    /// The record with which a node joins this one, given that node's record so far.
+    fn record(self, before: Record) -> Record {
+        let NodeInfo { name, public_name, cluster, cluster_id, .. } = self.info;
+        let Record { mut members, port, .. } = before;
+        members.extend(cluster_id.map(|_| name));
         Record {
             name: Some(if public_name.is_empty() { cluster.clone() } else { public_name }),
             gossip_name: Some(cluster),
             joined: Some(self.seed),
             found_cluster: cluster_id.is_some(),
             peers: Vec::new(),
+            members,
             port,
         }
     }
@@ -66,7 +69,7 @@ pub(super) async fn run(mut config: Config, other: &str, lock: &DirectoryLock) -
     let found = check(&config, other, &database, lock).await;
     reset::close(database, lock).await?;
     let Some(found) = found? else { return Ok(Operated::Unchanged) };
-    reset::replace(&data, &found.record(before.port), lock)?;
+    reset::replace(&data, &found.record(before), lock)?;
     Ok(Operated::Done)
 }
 
@@ -75,7 +78,7 @@ pub(super) async fn refresh(config: &Config) -> Result<(), LifecycleError> {
     let stored = Record::read(&config.node.data)?;
     let Some((other, trust)) = stored.joined.as_ref().zip(trust(config).ok()) else { return Ok(()) };
     match look_for(other, &trust).await {
-        Ok(found) if found.info.cluster_id.is_some() => found.record(stored.port).write(&config.node.data, FILE),
+        Ok(found) if found.info.cluster_id.is_some() => found.record(stored).write(&config.node.data, FILE),
         // The start waits for the node, and reports that.
         _ => Ok(()),
     }

@@ -1,6 +1,7 @@
 //! The file `cluster.json` in the data directory. It replaces the configured seeds in a cluster that `join_cluster`
-//! has built.
+//! has built, and names the other members, which a reset leaves behind.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
@@ -32,6 +33,8 @@ pub(super) struct Record {
     pub(super) found_cluster: bool,
     /// The membership addresses of the other members.
     pub(super) peers: Vec<String>,
+    /// The names of the other members. They outlast a reset, until the node has a cluster again.
+    pub(super) members: BTreeSet<String>,
     /// The membership port that this node has picked, unless it is the default.
     pub(super) port: Option<u16>,
 }
@@ -72,6 +75,10 @@ impl Record {
         if self.gossip_name.is_some() && (self.has_peers() || cluster.seeds.is_empty()) {
             cluster.joining.gossip_name.clone_from(&self.gossip_name);
         }
+        // Without configured seeds, a reset node starts alone, and no client mistakes it for its former cluster.
+        if !cluster.seeds.is_empty() {
+            cluster.joining.former_peers = self.members.iter().cloned().collect();
+        }
         if !self.has_peers() {
             return Ok(());
         }
@@ -104,22 +111,27 @@ pub(super) fn remove(data: &Path, name: &str) -> Result<(), LifecycleError> {
 }
 
 /// Keeps the record equal to the catalog's members, so that the node finds them after a restart. Nodes that rely on
-/// configured seeds, and nodes that `rabbitmqctl` cannot reach, need no record.
+/// configured seeds need no addresses, and nodes that `rabbitmqctl` cannot reach need no record.
 pub(crate) async fn remember_peers(node: Arc<Node>) {
     let config = &node.config;
     let Ok(mut stored) = Record::read(&config.node.data) else { return };
-    if !stored.has_peers() && (config.control.socket.is_none() || !config.cluster.seeds.is_empty()) {
+    if !stored.has_peers() && config.control.socket.is_none() {
         return;
     }
+    let needs_addresses = stored.has_peers() || config.cluster.seeds.is_empty();
     let port = super::ports::picked(config);
     let mut changes = node.membership.peers();
     loop {
-        let peers = {
+        let mut record = Record { joined: None, ..stored.clone() };
+        {
             let catalog = node.membership.state();
-            let others = catalog.nodes().filter(|other| other.name != config.node.name);
-            others.map(|other| seed(&other.name, &other.addresses.gossip)).collect()
-        };
-        let record = Record { joined: None, peers, port, ..stored.clone() };
+            let others = || catalog.nodes().filter(|other| other.name != config.node.name);
+            record.members = others().map(|other| other.name.clone()).collect();
+            if needs_addresses {
+                record.peers = others().map(|other| seed(&other.name, &other.addresses.gossip)).collect();
+                record.port = port;
+            }
+        }
         if record != stored {
             let (data, written) = (config.node.data.clone(), record.clone());
             match tokio::task::spawn_blocking(move || written.write(&data, FILE)).await {
@@ -170,6 +182,13 @@ mod tests {
             let joining = Record { joined: Some("a:7200".into()), found_cluster, ..Record::default() };
             assert_eq!(applied(&joining, &["a:7200", "b:7200", "c:7200"]).joining.joins_only, found_cluster);
         }
+    }
+
+    #[test]
+    fn a_reset_node_awaits_its_former_peers_only_if_it_has_configured_seeds() {
+        let reset = Record { members: ["b".to_owned()].into(), ..Record::default() };
+        assert!(applied(&reset, &[]).joining.former_peers.is_empty());
+        assert_eq!(applied(&reset, &["a:7200", "b:7200"]).joining.former_peers, ["b"]);
     }
 
     #[test]

@@ -73,7 +73,8 @@ pub(super) fn force(data: &Path, lock: &DirectoryLock) -> Result<Operated, Lifec
         true => Some(format!("reset-{:016x}", rand::random::<u64>())),
         false => before.gossip_name,
     };
-    replace(data, &Record { gossip_name, port: before.port, ..Record::default() }, lock).map(|()| Operated::Done)
+    let record = Record { gossip_name, members: before.members, port: before.port, ..Record::default() };
+    replace(data, &record, lock).map(|()| Operated::Done)
 }
 
 /// Replaces all of the node's data with a record. The caller has established that the data may be deleted.
