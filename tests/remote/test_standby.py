@@ -300,6 +300,46 @@ class Standby(unittest.TestCase):
         has(paris, due=0, moved=1, later=0)
         self.assertTrue(7.9 < time.monotonic() - sent < 12, "neither early, nor counted from the copy")
 
+    def test_a_changed_number_of_replicas_is_replicated_and_restored(self):
+        berlin, paris = self.sites(2)
+        node, arguments = berlin.nodes[0], {"orders": {"x-quorum-initial-group-size": 1}, "audit": {}}
+
+        def declare(name):
+            node.declare(name, {"x-queue-type": "quorum", **arguments[name]})
+
+        def has_replicas(site, **counts):
+            def look():
+                found = {row["name"]: len({row["leader"], *row["mirrors"]}) for row in site.nodes[0].get("/api/queues")}
+                if found != counts:
+                    raise NotYet(found)
+                return True
+
+            eventually(f"with the replicas {counts}", look)
+
+        for name in arguments:
+            declare(name)
+            node.publish("", name, [b"1"], confirm=True)
+        follow(paris, berlin)
+        has_replicas(paris, orders=1, audit=2)
+        for other in berlin.nodes:
+            node.put("/api/queues/%2F/orders/actions", {"action": "add_replica", "node": other.name}, "POST")
+        node.put("/api/queues/%2F/audit/actions", {"action": "delete_replica", "node": node.name}, "POST")
+        has_replicas(paris, orders=2, audit=1)
+        has(paris, orders=1, audit=1)
+
+        node.warren("backup", str(berlin.data / "backup"))
+        with node.channel() as channel:
+            channel.queue_delete("orders")
+            channel.queue_delete("audit")
+        declare("audit")
+        has_replicas(paris, audit=2)
+        node.warren("restore", str(berlin.data / "backup"))
+        # The queue that exists keeps its replicas.
+        for site in berlin, paris:
+            has_replicas(site, orders=2, audit=2)
+        declare("orders")
+        standby(paris, "take-over")
+
     def test_a_site_that_stays_stepped_down_is_not_healthy(self):
         berlin, paris, _ = self.behind_by(3)
         with subprocess.Popen([WARREN, "standby", "take-over", "--node", paris.nodes[0].http], stderr=subprocess.DEVNULL):

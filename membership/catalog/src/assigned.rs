@@ -8,6 +8,7 @@
 //! *reassignment* replaces the target, and proceeds like a change of policy (§6.6).
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -41,10 +42,23 @@ impl Reassignment {
     }
 }
 
+impl Queue {
+    /// The number of replicas that an operator has given a quorum queue.
+    #[must_use]
+    pub fn assigned_size(&self) -> Option<NonZeroU32> {
+        let Placement::Mirrored(Replicas::Count(size)) = self.plan.placement else { return None };
+        NonZeroU32::new(size).filter(|_| self.plan.leaders == Leaders::Assigned && !self.is_stream())
+    }
+}
+
 /// Whether a plan leaves the choice of nodes to the broker, and thereby to a client.
 pub(super) const fn is_assignable(plan: &Plan) -> bool {
     matches!(plan.placement, Placement::Mirrored(Replicas::Count(_) | Replicas::All))
         && !matches!(plan.leaders, Leaders::First | Leaders::Primary)
+}
+
+fn below_minimum(queue: &Resource, minimum: u32) -> Refusal {
+    Refusal::Policy(format!("{queue} needs {minimum} replicas (topology.min-quorum-replicas)"))
 }
 
 fn with_size(arguments: &Arguments, size: Option<Value>) -> Arguments {
@@ -221,8 +235,7 @@ impl State {
     ) -> Result<(Arc<Arguments>, Arc<Plan>), Refusal> {
         let minimum = self.topology_rules().min_quorum_replicas;
         if !queue.is_stream() && replicas.len() < self.hosts().count().min(minimum as usize) {
-            let queue = queue.resource();
-            return Err(Refusal::Policy(format!("{queue} needs {minimum} replicas (topology.min-quorum-replicas)")));
+            return Err(below_minimum(&queue.resource(), minimum));
         }
         let (arguments, plan) = if self.replica_count(&queue.plan) == replicas.len() {
             (Arc::clone(&queue.arguments), Plan::clone(&queue.plan))
@@ -262,6 +275,38 @@ impl State {
             stream.called.extend(called);
             stream.set_target(assignment, replicas.to_vec());
         });
+        Ok(())
+    }
+
+    /// A cluster with too few nodes keeps the number, and adds the missing replicas when nodes join.
+    pub(super) fn resize(
+        &mut self,
+        vhost: &str,
+        name: &str,
+        replicas: Option<NonZeroU32>,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Refusal> {
+        let (id, queue) = self.queue_named(vhost, name)?;
+        let (resource, kind) = (queue.resource(), queue.kind());
+        if kind != QueueType::Quorum {
+            return Err(Refusal::Argument(format!("{resource} is not a quorum queue")));
+        }
+        if !self.assigns_replicas() {
+            return Err(Refusal::Node("some nodes have not been upgraded".to_owned()));
+        }
+        let replicas = replicas.map(u32::from);
+        let mut plan = self.unassigned_plan(queue, replicas.or(group_size(&queue.arguments)));
+        if let Some(count) = replicas {
+            let minimum = self.topology_rules().min_quorum_replicas;
+            if count < minimum {
+                return Err(below_minimum(&resource, minimum));
+            }
+            if !is_assignable(&plan) || plan.placement != Placement::Mirrored(Replicas::Count(count)) {
+                return Err(self.refused_by_policy(&resource, kind, format_args!("sets the replicas of {resource}")));
+            }
+            plan.leaders = Leaders::Assigned;
+        }
+        self.set_plan(id, plan, changes);
         Ok(())
     }
 

@@ -195,6 +195,13 @@ impl State {
         Arc::new(self.with_rules(plan, &self.policies, (vhost, name), arguments))
     }
 
+    /// The plan that a queue would have with this group size in effect, and without assigned nodes.
+    pub(super) fn unassigned_plan(&self, queue: &Queue, size: Option<u32>) -> Plan {
+        let (name, is_exclusive) = ((queue.vhost.as_str(), queue.name.as_str()), queue.exclusive.is_some());
+        let plan = plan(&self.policies, self.version, name, queue.durable, is_exclusive, &queue.arguments, size);
+        self.with_rules(plan, &self.policies, name, &queue.arguments)
+    }
+
     /// Applies the topology rules to the plan that `policies` give a queue.
     fn with_rules(
         &self,
@@ -223,7 +230,7 @@ impl State {
     pub(super) fn plan_with(&self, queue: &Queue, arguments: &Arguments) -> Plan {
         let size = arguments::group_size(arguments);
         let is_changed = self.assigns_replicas() && size != arguments::group_size(&queue.arguments);
-        let size = assigned_size(queue).or(size.filter(|size| is_changed || has_size(queue, *size)));
+        let size = queue.assigned_size().map(u32::from).or(size.filter(|size| is_changed || has_size(queue, *size)));
         self.plan_of_size(queue, arguments, size)
     }
 
@@ -416,13 +423,7 @@ impl State {
 /// The initial group size of an existing queue, if it is in effect. A queue never switches to it: queues from before
 /// version 8 must not lose replicas because of an argument that had no effect then.
 fn size_in_effect(queue: &Queue) -> Option<u32> {
-    assigned_size(queue).or(arguments::group_size(&queue.arguments).filter(|size| has_size(queue, *size)))
-}
-
-/// The number of replicas that an operator has given a quorum queue.
-fn assigned_size(queue: &Queue) -> Option<u32> {
-    let Placement::Mirrored(Replicas::Count(size)) = queue.plan.placement else { return None };
-    (queue.plan.leaders == Leaders::Assigned && !queue.is_stream()).then_some(size)
+    queue.assigned_size().map(u32::from).or(arguments::group_size(&queue.arguments).filter(|size| has_size(queue, *size)))
 }
 
 fn has_size(queue: &Queue, size: u32) -> bool {

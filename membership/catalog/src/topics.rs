@@ -6,6 +6,7 @@
 //! carry all of it.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -98,6 +99,16 @@ pub enum SuperStreamCommand {
         name: String,
         /// The argument's value.
         missing: Option<Value>,
+    },
+    /// Sets or clears the [assigned number of replicas](Queue::assigned_size) of a quorum queue, for an import or a
+    /// standby site. Their nodes differ from the source's, so the catalog chooses them.
+    Resize {
+        /// The virtual host.
+        vhost: String,
+        /// The queue's name.
+        name: String,
+        /// The number of replicas; `None` for that of a new queue with the same arguments.
+        replicas: Option<NonZeroU32>,
     },
 }
 
@@ -259,6 +270,7 @@ impl State {
             SuperStreamCommand::Reassign { stream, replicas } => self.reassign(*stream, replicas, changes)?,
             SuperStreamCommand::CancelReassignment(stream) => self.cancel_reassignment(*stream, changes)?,
             SuperStreamCommand::SetMissing { vhost, name, missing } => self.set_missing(vhost, name, missing.clone()),
+            SuperStreamCommand::Resize { vhost, name, replicas } => self.resize(vhost, name, *replicas, changes)?,
             SuperStreamCommand::Delete { vhost, name, partitions } => {
                 let current: Vec<_> = self.super_stream(vhost, name).into_iter().map(|(id, _)| id).collect();
                 // Before version 9, a proposal is applied again if its first answer is late.

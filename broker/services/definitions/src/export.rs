@@ -11,6 +11,9 @@ use crate::{limits, parameters, permissions, policies};
 
 /// The start of the field `explanation` in all of Warren's exports.
 pub(crate) const EXPORTED_BY: &str = "Exported by Warren";
+/// The field of a quorum queue whose number of replicas an operator has changed. It is no argument, because clients
+/// declare the queue with their original arguments. RabbitMQ and earlier releases ignore it.
+pub(crate) const REPLICAS: &str = "warren_replicas";
 
 /// The definitions of the cluster. With a vhost, only those in that vhost, without users.
 #[must_use]
@@ -71,10 +74,14 @@ pub fn export(catalog: &State, configured_name: &str, version: &str, only: Optio
             if has_default_type && queue.durable && !queue.auto_delete {
                 arguments["x-queue-type"] = queue.kind().name().into();
             }
-            queues.push(json!({
+            let mut row = json!({
                 "name": queue.name, "vhost": vhost, "durable": queue.durable, "auto_delete": queue.auto_delete,
                 "arguments": arguments, "type": queue.kind().name(),
-            }));
+            });
+            if let Some(replicas) = queue.assigned_size() {
+                row[REPLICAS] = replicas.get().into();
+            }
+            queues.push(row);
         }
         for (name, exchange) in known.exchanges.iter().filter(|(name, _)| !name.is_empty() && !name.starts_with("amq."))
         {

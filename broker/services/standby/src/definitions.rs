@@ -69,6 +69,10 @@ fn key(command: &Command, own_policies: bool) -> Option<Key> {
         Command::LimitUser { name, .. } | Command::LimitUserWithQuota { name, .. } => (10, encode(name)),
         Command::Partitions(PartitionCommand::Add { vhost, name, .. }) => (11, encode(&(vhost, name))),
         Command::DeclareMqttStateStream { vhost, .. } => (12, encode(vhost)),
+        // A site with its own policies also decides its own replication.
+        Command::SuperStream(SuperStreamCommand::Resize { vhost, name, .. }) if !own_policies => {
+            (13, encode(&(vhost, name)))
+        }
         _ => return None,
     };
     Some((rank, name.ok()?))
@@ -141,6 +145,11 @@ fn describe(catalog: &State) -> Vec<Command> {
                 live: Vec::new(),
             })
         }));
+        all.extend(known.queues.values().copied().filter_map(lasting).filter_map(|queue| {
+            let replicas = Some(queue.assigned_size()?);
+            let resize = SuperStreamCommand::Resize { vhost: vhost.to_owned(), name: queue.name.clone(), replicas };
+            Some(Command::SuperStream(resize))
+        }));
         all.extend(known.queues.iter().filter_map(|(name, id)| {
             let (vhost, name, count) = (vhost.to_owned(), name.clone(), catalog.partitioning(*id).count());
             (count > 1).then(|| Command::Partitions(PartitionCommand::Add { vhost, name, count, live: Vec::new() }))
@@ -181,6 +190,9 @@ fn removal(catalog: &State, definition: Command) -> Option<Command> {
         }
         Command::DeclareMqttStateStream { vhost, .. } => {
             Command::DeleteQueue { queue: catalog.mqtt_state_stream(&vhost)?, compared: None }
+        }
+        Command::SuperStream(SuperStreamCommand::Resize { vhost, name, .. }) => {
+            Command::SuperStream(SuperStreamCommand::Resize { vhost, name, replicas: None })
         }
         Command::Bind(bind) => Command::Unbind(bind),
         Command::SetParameter { key, .. } => Command::ClearParameter { key },

@@ -18,6 +18,7 @@ use std::error::Error;
 
 use serde_json::{Map, Value, json};
 use warren_broker::events;
+use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Command, Owner, ParameterKey, Pattern, Refusal, State, Subject};
 use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
 use warren_policy::Policy;
@@ -105,6 +106,8 @@ pub struct Import {
     limits: Vec<(Location, String, Map<String, Value>)>,
     /// These wait for the file's exchanges.
     unbound_topics: Vec<UnboundTopics>,
+    /// The numbers of replicas of new quorum queues. These wait for the queues.
+    sizes: Vec<(Location, SuperStreamCommand)>,
 }
 
 impl Import {
@@ -132,6 +135,7 @@ impl Import {
             for_scram: warren_broker::scram::is_enabled(cluster),
             limits: Vec::new(),
             unbound_topics: Vec::new(),
+            sizes: Vec::new(),
         };
         // RabbitMQ exports operator policies among the parameters.
         let operators: Vec<(usize, Map<String, Value>)> = match all.get("parameters") {
@@ -181,6 +185,7 @@ impl Import {
         }
         plan.note_unknown_lists(&all);
         plan.next_phase();
+        plan.resize_queues();
         plan.bind_topic_permissions();
         for (location, vhost, wanted) in std::mem::take(&mut plan.limits) {
             if let Err(error) = plan.limit(vhost, wanted, location) {

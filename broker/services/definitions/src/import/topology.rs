@@ -1,12 +1,16 @@
 //! Imports exchanges, queues and bindings.
 
+use std::num::NonZeroU32;
+
 use serde_json::{Map, Value};
 use warren_broker::vhosts::with_default_type;
 use warren_catalog::kinds::check_headers_binding;
+use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Refusal};
 
-use super::{EntryError, Import, NAMED};
+use super::{EntryError, Import, NAMED, Step};
 use crate::error::InputError;
+use crate::export::REPLICAS;
 use crate::fields::{Body, Field, Kind, optional, required};
 use crate::location::Location;
 use crate::{arguments, notes};
@@ -70,6 +74,7 @@ impl Import {
     pub(super) fn queue(&mut self, row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
         let (vhost, body) = (self.vhost(&row)?, Body::of(row, QUEUE)?);
         let (name, given) = (name_of(&body)?, body.object("arguments"));
+        let replicas = replicas_of(&body)?;
         // RabbitMQ skips these as well, but a backup needs its durable server-named queues.
         let server_named = name.starts_with("amq.gen");
         if name.starts_with("amq.") && !server_named {
@@ -102,8 +107,28 @@ impl Import {
                 format!("`type` is ignored, as in RabbitMQ: set the argument {QUEUE_TYPE} to {listed}"),
             );
         }
+        if replicas.is_some() {
+            let (vhost, name) = (declare.vhost.clone(), declare.name.clone());
+            match self.trial.queue_named(&vhost, &name).map(|(_, queue)| queue.assigned_size()) {
+                Ok(current) if current == replicas => {}
+                // An old file that is loaded at every start must not take replicas from a queue with messages.
+                Ok(_) => self.note(location, format!("`{REPLICAS}` is ignored: the queue already exists")),
+                Err(_) => self.sizes.push((location, SuperStreamCommand::Resize { vhost, name, replicas })),
+            }
+        }
         self.stage(location, Command::DeclareQueue(declare));
         Ok(())
+    }
+
+    /// Gives the new quorum queues their numbers of replicas, unless this cluster's policies or rules demand others.
+    pub(super) fn resize_queues(&mut self) {
+        for (location, resize) in std::mem::take(&mut self.sizes) {
+            let command = Command::SuperStream(resize);
+            match self.trial.apply(&command).0 {
+                Ok(_) => self.push(Step::Command(location, Box::new(command))),
+                Err(refusal) => self.warn(location, format!("`{REPLICAS}` is ignored: {refusal}")),
+            }
+        }
     }
 
     /// Gives a queue without a type the default of its vhost, as a client's declaration would.
@@ -169,6 +194,15 @@ impl Import {
 
 fn name_of(body: &Body) -> Result<String, InputError> {
     body.text("name").map(str::to_owned).ok_or_else(|| InputError::MissingFields(vec!["name"]))
+}
+
+fn replicas_of(body: &Body) -> Result<Option<NonZeroU32>, InputError> {
+    let count = body.number(REPLICAS).and_then(|count| NonZeroU32::new(u32::try_from(count).ok()?));
+    if count.is_none() && body.has(REPLICAS) {
+        let (field, expected) = (REPLICAS, "a positive integer");
+        return Err(InputError::WrongType { field, value: body.any(field), expected, code: "bad_type" });
+    }
+    Ok(count)
 }
 
 fn type_of(declare: &DeclareQueue) -> &'static str {

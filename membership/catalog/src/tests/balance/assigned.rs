@@ -232,6 +232,26 @@ fn a_quorum_queue_keeps_its_assigned_nodes_and_its_arguments() {
 }
 
 #[test]
+fn a_resized_quorum_queue_gets_its_replicas_when_nodes_join() {
+    let mut cluster = Cluster::of(3, 0);
+    let arguments = [("x-queue-type".to_owned(), Value::text("quorum"))].into_iter().collect();
+    let id = cluster.created(Command::DeclareQueue(DeclareQueue { arguments, live: cluster.live(), ..durable("q") }));
+    cluster.assign("s", &[1]);
+    let resize = |name: &str, count| {
+        let replicas = std::num::NonZeroU32::new(count);
+        Command::SuperStream(SuperStreamCommand::Resize { vhost: "/".into(), name: name.into(), replicas })
+    };
+    assert!(cluster.apply(resize("s", 2)).is_err());
+    for (count, added, expected) in [(1, 0, 1), (4, 0, 3), (4, 2, 4), (0, 0, 3)] {
+        cluster.ok(resize("q", count));
+        cluster.grow(added);
+        cluster.settle();
+        assert_eq!(cluster.placed(id).len(), expected);
+        assert_eq!(cluster.state.queue(id).unwrap().assigned_size().map_or(0, u32::from), count);
+    }
+}
+
+#[test]
 fn a_restart_begins_a_new_epoch_with_any_number_of_replicas() {
     let mut cluster = Cluster::of(3, 0);
     for (name, replicas, preferred, leader) in [
