@@ -5,6 +5,7 @@
 # Clients log in as guest. Other containers use the names node-1 to node-3 and the standard
 # ports. Clients on this machine use the published ports: 5672 to 5674 for AMQP, 9092 to 9094
 # for Kafka, and so on. The management page is at http://localhost:15672 (to 15674).
+# compose.tls.yaml adds TLS.
 #
 # To run nodes on separate machines, give each node its own file with its own addresses, and
 # set a password.

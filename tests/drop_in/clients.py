@@ -4,7 +4,9 @@ Its argument is a JSON object with the fields of `Target`. It runs as a process,
 """
 
 import asyncio
+import base64
 import dataclasses
+import http.client
 import json
 import os
 import queue
@@ -14,6 +16,7 @@ import time
 
 import confluent_kafka
 import paho.mqtt.client
+import pika
 import rstream
 import stomp
 import websocket
@@ -36,6 +39,24 @@ class Target:
 
     def address(self, port: int) -> str:
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
+
+
+def amqp(target: Target, port: int) -> None:
+    options = target.authority and pika.SSLOptions(target.tls(), target.host)
+    parameters = pika.ConnectionParameters(target.host, port, credentials=pika.PlainCredentials(*target.login), ssl_options=options)
+    with pika.BlockingConnection(parameters) as connection:
+        channel = connection.channel()
+        channel.queue_declare(f"{NAME}-amqp", durable=True)
+        channel.basic_publish("", f"{NAME}-amqp", b"hello")
+        assert next(channel.consume(f"{NAME}-amqp", auto_ack=True, inactivity_timeout=TIMEOUT))[2] == b"hello"
+
+
+def https(target: Target, port: int) -> None:
+    """The node asks the other nodes for their statistics."""
+    connection = http.client.HTTPSConnection(target.host, port, timeout=TIMEOUT, context=target.tls())
+    connection.request("GET", "/api/nodes", headers={"Authorization": f"Basic {base64.b64encode(':'.join(target.login).encode()).decode()}",
+                                                     "User-Agent": "drop-in"})
+    assert all(node["mem_used"] for node in json.load(connection.getresponse()))
 
 
 def commit(consumer: confluent_kafka.Consumer) -> bool:
@@ -132,7 +153,8 @@ def web_amqp(target: Target, port: int) -> None:
     socket.close()
 
 
-CLIENTS = {"kafka": kafka, "stream": lambda *arguments: asyncio.run(stream(*arguments)), "mqtt": mqtt, "stomp": plain_stomp,
+CLIENTS = {"amqp": amqp, "https": https,
+           "kafka": kafka, "stream": lambda *arguments: asyncio.run(stream(*arguments)), "mqtt": mqtt, "stomp": plain_stomp,
            "web-mqtt": lambda *arguments: mqtt(*arguments, "websockets"), "web-stomp": web_stomp, "web-amqp": web_amqp}
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ trap 'rm -rf "$work"' EXIT
 for file in deploy/container/compose.yaml tests/drop_in/setups/*/compose.yaml; do
     docker-compose --file "$file" config --quiet
 done
+docker-compose --file deploy/container/compose.yaml --file deploy/container/compose.tls.yaml config --quiet
 
 chart=deploy/helm/warren
 values=tests/drop_in/chart-values.yaml

@@ -68,9 +68,9 @@ class Case(unittest.TestCase):
             finally:
                 self.network.close()
 
-    def compose(self, setup: str | pathlib.Path) -> Project:
-        """A directory in `setups`, or a path."""
-        return Project(HERE / "setups" / setup / "compose.yaml", builder(), self.network)
+    def compose(self, setup: str | pathlib.Path, *overrides: str) -> Project:
+        """A directory in `setups`, or a path. `overrides` names further Compose files in it."""
+        return Project(HERE / "setups" / setup / "compose.yaml", builder(), self.network, overrides)
 
     def apply(self, manifest: str) -> StatefulSet:
         return StatefulSet(manifest, builder().images, self.network)

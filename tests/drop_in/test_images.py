@@ -3,7 +3,7 @@
 import pika
 from tests.drop_in.engine.containers import eventually
 from tests.drop_in.engine.kubernetes import NAMESPACE
-from tests.drop_in.support import PORTS, RABBITMQ, REPOSITORY, Case, connect, publish, receive, warren_only
+from tests.drop_in.support import PORTS, RABBITMQ, REPOSITORY, TLS_PORTS, Case, connect, publish, receive, warren_only
 
 SECRET = """
 ---
@@ -41,6 +41,21 @@ class Images(Case):
         self.assertEqual(self.run_clients("node-2", PORTS), ["node-1:9092", "node-2:9092", "node-3:9092"])
         published = self.run_clients("127.0.0.1", PORTS | {"web-stomp": 15681}, outside=self.outside(project))
         self.assertEqual(published, ["127.0.0.1:9092", "127.0.0.1:9093", "127.0.0.1:9094"])
+
+    def test_compose_serves_all_protocols_with_tls(self):
+        project = self.compose(REPOSITORY / "deploy/container", "compose.tls.yaml").up()
+        self.wait_for_cluster([project[f"node-{number}"] for number in (1, 2, 3)])
+        authority = self.network.directory / "ca.pem"
+        authority.write_text(project["node-1"].exec("cat", "/etc/warren-tls/ca.pem"))
+        inside = self.run_clients("node-2", TLS_PORTS | {"amqp": 5671, "https": 15672}, authority=authority)
+        self.assertEqual(inside, ["node-1:9093", "node-2:9093", "node-3:9093"])
+        ports = {protocol: port + 10 for protocol, port in (PORTS | {"amqp": 5672, "web-stomp": 15681}).items()} | {"https": 15672}
+        published = self.run_clients("localhost", ports, outside=self.outside(project), authority=authority)
+        self.assertEqual(published, ["127.0.0.1:9102", "127.0.0.1:9103", "127.0.0.1:9104"])
+        # A later start keeps the CA that clients trust.
+        self.network.remove_host(project.containers.pop("certificate").host)
+        self.assertEqual(project.start("certificate").wait(), 0)
+        self.assertEqual(project["node-3"].exec("cat", "/etc/warren-tls/ca.pem"), authority.read_text())
 
     def test_a_single_container_directs_clients_to_the_address_that_they_used(self):
         self.network.families = (4, 6)

@@ -1,7 +1,10 @@
 """Runs a Compose file."""
 
+import functools
 import shlex
 import shutil
+from collections.abc import Sequence
+from typing import Any
 
 import yaml
 
@@ -31,11 +34,22 @@ def health_check(test: str | list[str] | None) -> list[str] | None:
     raise NotImplementedError(f"health check {test}")
 
 
-class Project:
-    """The services of a Compose file. Bind mounts use a copy of the file's directory, `self.directory`."""
+def merged(base: Any, override: Any) -> Any:
+    """Compose's rules for several files, as far as the setups need them: mappings are merged, and lists are appended."""
+    match base, override:
+        case dict(), dict():
+            return base | {key: merged(base.get(key), value) for key, value in override.items()}
+        case list(), list():
+            return base + override
+    return override
 
-    def __init__(self, file: Path, builder: Builder, network: Network):
-        self.network, self.services = network, yaml.safe_load(file.read_text().replace("$$", "$"))["services"]
+
+class Project:
+    """The services of a Compose file and its overrides. Bind mounts use a copy of the file's directory, `self.directory`."""
+
+    def __init__(self, file: Path, builder: Builder, network: Network, overrides: Sequence[str] = ()):
+        texts = (path.read_text().replace("$$", "$") for path in (file, *map(file.with_name, overrides)))
+        self.network, self.services = network, functools.reduce(merged, map(yaml.safe_load, texts))["services"]
         self.directory = network.directory / "project"
         # The copies get default permissions, whatever the umask of the checkout was.
         shutil.copytree(file.parent, self.directory, copy_function=shutil.copyfile)
