@@ -12,12 +12,13 @@ use warren_catalog::balance::{Balance, Conditions, Planner, Round, Scope, Weight
 use warren_replication::types::{NodeId, Process};
 
 use crate::clock;
+use crate::config::TICK;
 use crate::core::Core;
 use crate::raft_leader::Denied;
+use crate::runtime::scan;
 
-/// The interval between two passes, with and without active moves.
+/// The interval between two passes while moves are active.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
-const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout for a change of the catalog or of the Raft membership. The next pass retries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -80,21 +81,20 @@ pub(crate) async fn run(core: Arc<Core>) {
         let conditions = seen.update(&core);
         // A node that has just started may not have received gossip from the others yet.
         let is_informed = core.leading().is_some() && core.since.elapsed() >= core.config.timing.detector();
-        let mut pause = IDLE_INTERVAL;
+        let mut is_busy = false;
         if is_informed && !core.is_stopping() && core.catalog.state().moves_replicas() {
             if let Err(error) = act(&core, &conditions, seen.stable_since.elapsed()).await {
                 tracing::debug!(%error, "cannot advance the moves of replicas yet");
             }
-            if core.catalog.state().balancing().active().len() > 0 {
-                pause = BUSY_INTERVAL;
-            }
+            is_busy = core.catalog.state().balancing().active().len() > 0;
         }
-        tokio::time::sleep(pause).await;
+        let pause = if is_busy { tokio::time::sleep(BUSY_INTERVAL) } else { clock::tick(TICK) };
+        pause.await;
     }
 }
 
 async fn act(core: &Core, conditions: &Conditions, stable_for: Duration) -> Result<(), Denied> {
-    let mut commands = next_steps(&core.catalog.state(), conditions);
+    let mut commands = scan(&core.catalog.state(), |state| next_steps(state, conditions));
     commands.extend(next_round(core, conditions).await.map(Command::Balance));
     commands.extend(automatic_start(core, conditions, stable_for).await.map(Command::Balance));
     commands.extend(next_dismissal(core).map(Command::Balance));
@@ -127,7 +127,7 @@ fn log(core: &Core, commands: &[Command]) {
 }
 
 async fn plan(core: &Core, conditions: &Conditions, weights: &Weights, scope: Scope<'_>) -> Option<Round> {
-    let planner = Planner::new(&core.catalog.state(), conditions, weights, scope);
+    let planner = scan(&core.catalog.state(), |state| Planner::new(state, conditions, weights, scope));
     tokio::task::spawn_blocking(move || planner.plan().into()).await.ok()
 }
 
@@ -159,10 +159,7 @@ async fn automatic_start(core: &Core, conditions: &Conditions, stable_for: Durat
         }
     }
     let weights = weights(core).await;
-    let imbalance = {
-        let state = core.catalog.state();
-        state.imbalance(&state.loads(&weights), &conditions.live)
-    };
+    let imbalance = scan(&core.catalog.state(), |state| state.imbalance(&state.loads(&weights), &conditions.live));
     if imbalance.max() <= automatic.threshold {
         return Some(Balance::AcceptBalance);
     }

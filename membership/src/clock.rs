@@ -1,9 +1,10 @@
 //! Clocks. The protocol uses `CLOCK_BOOTTIME`, which keeps running while the machine is suspended, so that no lease
 //! outlives a suspension (§6.7). Message ages use the wall clock (§3).
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
+use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
 use warren_replication::types::Moment;
 
 /// The current time on the protocol's clock.
@@ -31,6 +32,32 @@ pub fn micros(duration: Duration) -> u64 {
 #[must_use]
 pub fn until(moment: Moment) -> Duration {
     Duration::from_micros(moment.micros_since(now()))
+}
+
+/// The time since the wall clock last passed a multiple of `period`.
+#[must_use]
+pub fn since_tick(period: Duration) -> Duration {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let nanos = now.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
+}
+
+/// Sleeps until the wall clock passes the next multiple of `period`, and never for longer than `period`. Periodic
+/// tasks that wait this way share one wake-up, which costs an idle node more than their work does.
+pub fn tick(period: Duration) -> Sleep {
+    sleep(period - since_tick(period))
+}
+
+/// Repeats [`tick`], starting immediately.
+///
+/// # Panics
+/// If `period` is zero.
+#[must_use]
+pub fn ticks(period: Duration) -> Interval {
+    let next = tick(period).deadline();
+    let mut ticks = interval_at(next.checked_sub(period).unwrap_or(next), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ pub struct AutomaticRebalance {
 /// Intervals and timeouts. The defaults suit three nodes in one data centre.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// The duration of a node lease (§6.7). It is renewed after a third of this time.
+    /// The duration of a node lease (§6.7).
     pub lease: Duration,
     /// How often the Raft leader sends a heartbeat when it has nothing else to send.
     pub heartbeat: Duration,
@@ -119,6 +119,11 @@ impl Timing {
         self.gossip.mul_f64(self.phi / 2.0) + self.gossip
     }
 
+    /// The longest interval between two requests for a lease.
+    pub(crate) fn renewal(&self) -> Duration {
+        self.lease / 3
+    }
+
     /// An upper bound on a lease's duration as measured by any other clock in the cluster, from a time at or after its
     /// request was sent: L·(1+ρ)/(1−ρ) (§6.7).
     #[must_use]
@@ -126,6 +131,9 @@ impl Timing {
         self.lease.mul_f64((1.0 + CLOCK_DRIFT) / (1.0 - CLOCK_DRIFT))
     }
 }
+
+/// The [tick](crate::clock::tick) of membership's periodic tasks. It coincides with the renewal of a default lease.
+pub(crate) const TICK: Duration = Duration::from_millis(200);
 
 /// ρ of §6.7: the largest relative error in the rate of a node's clock.
 pub const CLOCK_DRIFT: f64 = 0.01;

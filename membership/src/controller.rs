@@ -12,12 +12,15 @@ use warren_catalog::Command;
 use warren_catalog::controller::{View, decide};
 use warren_replication::types::{NodeId, Process, QueueId};
 
+use crate::clock;
+use crate::config::TICK;
 use crate::core::Core;
 use crate::gossip::Gossip;
 use crate::raft_leader::Denied;
+use crate::runtime::scan;
 
-/// The interval between two passes when nothing changes. A proposal times out after four intervals.
-const IDLE_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a pass waits for its proposal.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval after a pass that proposed commands, or while replicas are about to offer their logs.
 const BUSY_INTERVAL: Duration = Duration::from_millis(30);
 /// Two live nodes count as disconnected after they have had no link for this long.
@@ -68,19 +71,18 @@ pub(crate) async fn run(core: Arc<Core>) {
                 });
             }
         }
-        let mut round = IDLE_INTERVAL;
+        let mut is_busy = false;
         if let Some(leadership) = &mut leadership {
-            let busy = act(&core, leadership, &seen_alive).await;
             // Replicas are about to offer their logs (§6.3).
-            if busy || leadership.down.keys().any(|id| core.catalog.state().asks_for_offers(*id)) {
-                round = BUSY_INTERVAL;
-            }
+            is_busy = act(&core, leadership, &seen_alive).await
+                || leadership.down.keys().any(|id| core.catalog.state().asks_for_offers(*id));
         }
+        let pause = if is_busy { tokio::time::sleep(BUSY_INTERVAL) } else { clock::tick(TICK) };
         tokio::select! {
             changed = metrics.changed() => if changed.is_err() { return },
             changed = changes.changed() => if changed.is_err() { return },
             changed = nodes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(round) => {}
+            () = pause => {}
         }
     }
 }
@@ -88,7 +90,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Proposes the necessary commands. Returns whether there were any.
 async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Process>) -> bool {
     let view = build_view(core, leadership, seen_alive);
-    let commands = decide(&core.catalog.state(), &view);
+    let commands = scan(&core.catalog.state(), |state| decide(state, &view));
     let busy = !commands.is_empty();
     if !commands.is_empty() {
         let elected = commands.iter().find_map(|command| match command {
@@ -97,7 +99,7 @@ async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Pr
         });
         // Does not wait for all lease holders to apply the commands, because a dead holder would delay the next pass.
         // That pass also repeats any decision that failed.
-        match tokio::time::timeout(IDLE_INTERVAL * 4, core.commit(commands)).await {
+        match tokio::time::timeout(PROPOSAL_TIMEOUT, core.commit(commands)).await {
             Ok(Ok(_)) => {
                 leadership.dropped.extend(view.departed);
                 if let Some(nodes) = elected {

@@ -15,6 +15,7 @@ use crate::clock;
 use crate::config::MembershipConfig;
 use crate::form::Promise;
 use crate::gossip::{Gossip, Roster};
+use crate::lease::rounds::Rounds;
 use crate::lease::table::LeaseTable;
 use crate::liveness::Liveness;
 use crate::peers::Peers;
@@ -39,6 +40,7 @@ pub(crate) struct Core {
     pub(crate) liveness: Liveness,
     /// The leases that this process tracks as the Raft leader.
     pub(crate) leases: Leases,
+    pub(crate) rounds: Rounds,
     /// When this node's lease ends; `Moment(0)` if it has none.
     pub(crate) lease: watch::Sender<Moment>,
     /// Becomes true when the lease is released permanently.
@@ -90,6 +92,7 @@ impl Core {
             peers,
             liveness: Liveness::new(process),
             leases: Leases::new(clock::micros(config.timing.lease_elsewhere())),
+            rounds: Rounds::default(),
             lease: watch::channel(Moment(0)).0,
             lease_released: watch::channel(false).0,
             stopping: watch::channel(false).0,

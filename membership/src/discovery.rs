@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use warren_replication::types::NodeId;
 use warren_sockets::{family, source_towards, supports};
 
+use crate::clock;
 use crate::core::Core;
 use crate::form::surviving_cluster;
 use crate::gossip::Gossip;
@@ -80,7 +81,7 @@ fn has_enough(core: &Core) -> bool {
 /// usually do so before their names resolve.
 pub(crate) async fn contact_seeds(core: &Core, gossip: &Gossip) -> Infallible {
     loop {
-        tokio::time::sleep(CONTACT_INTERVAL).await;
+        clock::tick(CONTACT_INTERVAL).await;
         if core.waits_for().is_none() {
             core.waiting.set_obstacle(None);
             continue;

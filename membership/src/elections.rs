@@ -17,7 +17,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use warren_replication::types::NodeId;
 
-use crate::config::Timing;
+use crate::clock;
+use crate::config::{TICK, Timing};
 use crate::core::Core;
 
 /// The delay between the campaigns of consecutive voters, which avoids split votes.
@@ -30,7 +31,7 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_TIMEOUT: Duration = Duration::from_secs(3);
 /// The additional delay after a voter has rejected this node because of its shorter log.
 const SHORT_LOG_DELAY: Duration = Duration::from_secs(6);
-/// The longest interval between two polls.
+/// The longest interval between two polls while an election may be needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// This node's view of the catalog's leader and voters at one instant.
@@ -135,7 +136,7 @@ impl ElectionTimer {
                     self.since = None;
                     self.elections = 0;
                     self.log_is_behind = false;
-                    return Next::PollAt(if leader == observed.me { now + POLL_INTERVAL } else { silent_at });
+                    return Next::PollAt(if leader == observed.me { now + TICK } else { silent_at });
                 }
                 observed.last_contact + self.lease + MARGIN
             }
@@ -216,6 +217,11 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
                 // This fails only when Raft has stopped, and then no election is needed.
                 let _ = raft.trigger().elect().await;
                 continue;
+            }
+            // With a healthy leader, every reason for an election is an event or the deadline. The tick only shows
+            // that this process has not been suspended.
+            Next::PollAt(until) if observed.leader.is_some() && timer.since.is_none() => {
+                until.min(clock::tick(TICK).deadline())
             }
             Next::PollAt(until) => until.min(observed.now + POLL_INTERVAL),
         };

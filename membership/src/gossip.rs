@@ -145,6 +145,7 @@ impl Gossip {
         record: Record,
         remembered: &Watermarks,
         transport: &dyn Transport,
+        protocol_version: ProtocolVersion,
     ) -> anyhow::Result<Self> {
         let started = unix_millis();
         let chitchat = ChitchatConfig {
@@ -159,7 +160,7 @@ impl Gossip {
             marked_for_deletion_grace_period: DEAD_NODE_RETENTION,
             catchup_callback: None,
             extra_liveness_predicate: None,
-            protocol_version: ProtocolVersion::V1,
+            protocol_version,
         };
         let keys = vec![
             (RECORD.to_owned(), to_json(&record)),

@@ -14,7 +14,7 @@
 //! * `recover.rs`: recovery of a cluster that has lost its majority permanently.
 //! * `propose.rs`: batching of commands and their forwarding to the leader. `read_index.rs`: current reads.
 //!
-//! Membership has its own small runtime and its own address (UDP for gossip, TCP for the catalog), so that a busy
+//! Membership has its own runtime (`runtime.rs`) and its own address (UDP for gossip, TCP for the catalog), so that a busy
 //! broker delays neither heartbeats nor leases.
 
 pub mod clock;
@@ -42,6 +42,7 @@ mod recover;
 mod removal;
 mod resign;
 mod rollback;
+mod runtime;
 mod service;
 mod start;
 mod transport;

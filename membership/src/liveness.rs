@@ -18,6 +18,8 @@ use tokio::time::Instant;
 use warren_peer::catalog::SuspectReport;
 use warren_replication::types::{NodeId, Process};
 
+use crate::clock;
+use crate::config::TICK;
 use crate::core::Core;
 use crate::gossip::Roster;
 use crate::service::to_wire;
@@ -27,8 +29,7 @@ use crate::service::to_wire;
 const PROBE_DELAYS: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(30), Duration::from_millis(80)];
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
-/// The interval at which expired suspicions are removed.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+
 /// This node's view of the other processes.
 pub(crate) struct Liveness {
     me: Process,
@@ -253,7 +254,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             changed = nodes.changed() => if changed.is_err() { return },
             changed = raft.changed() => if changed.is_err() { return },
             () = core.liveness.wake.notified() => {}
-            () = tokio::time::sleep(SWEEP_INTERVAL) => {}
+            () = clock::tick(TICK) => {}
         }
     }
 }

@@ -11,8 +11,10 @@ use warren_store::ClusterId;
 
 use crate::clock;
 use crate::core::Core;
+use crate::lease::rounds;
 use crate::propose::{Write, Written};
 use crate::raft::{Outcomes, Raft};
+use crate::runtime::unblocked;
 
 /// Why a request failed, and whether the caller should retry.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -118,7 +120,8 @@ impl Core {
                 table.request(process, clock::now())
             })
         };
-        let confirmed = self.read_index().await;
+        let period = self.config.timing.renewal();
+        let confirmed = self.rounds.join(rounds::delay(period, clock::since_tick(period)), self.read_index()).await;
         self.leases.change(|table| match confirmed {
             Ok(read) => table.confirm(grant, read),
             Err(_) => table.refuse(grant),
@@ -272,10 +275,7 @@ impl Core {
         // still a voter, so demote it first; otherwise the majority could be lost.
         // The same holds for a node that resigns, which cannot restart once it is forgotten.
         let is_present = self.roster.get().is_some_and(|roster| roster.borrow().keys().any(|it| it.node == node));
-        let resigns = is_present && {
-            let mut trial = self.catalog.state().clone();
-            trial.apply(&forget).0.is_ok()
-        };
+        let resigns = is_present && unblocked(|| self.catalog.state().clone().apply(&forget).0.is_ok());
         if resigns || self.catalog.state().balancing().is_dismissed(node) {
             let _guard = self.membership_lock.lock().await;
             if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use warren_replication::types::Process;
 
 use crate::clock;
@@ -30,7 +30,7 @@ impl Core {
     /// Returns the reason once another node of this cluster reports that this node's disk is retired.
     pub(crate) async fn removed(&self) -> String {
         loop {
-            sleep(INTERVAL).await;
+            clock::tick(INTERVAL).await;
             if *self.lease.borrow() <= clock::now()
                 && let Some(why) = self.ask_about_removal().await
             {

@@ -17,20 +17,19 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::MembershipError;
+use crate::config::TICK;
 use crate::core::Core;
 use crate::gossip::Gossip;
 use crate::raft::watermarks;
 use crate::watermarks::Watermarks;
+use crate::{MembershipError, clock};
 
 /// The number of gossip rounds within which nodes discover each other and receive the watermarks of dead nodes.
 const DISCOVERY_ROUNDS: u32 = 8;
 /// The polling interval of a waiting node.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval at which the other nodes' watermarks are stored.
-const STORE_INTERVAL: Duration = Duration::from_millis(400);
-/// The interval at which this node publishes its own watermark.
-const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
+/// The other nodes' watermarks are stored once in this many ticks. This node publishes its own at every tick.
+const STORE_TICKS: u64 = 2;
 
 /// Checks the disk for a rollback, before this node serves any request. `remembered` holds the other nodes' watermarks
 /// as stored on this disk.
@@ -142,11 +141,11 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
 /// Publishes this node's watermark and stores those of the other nodes, until membership stops.
 pub(crate) async fn exchange_watermarks(core: Arc<Core>) {
     let mut published = 0;
-    let mut stored = (Instant::now(), Watermarks::default());
-    loop {
+    let mut stored = Watermarks::default();
+    for tick in 1_u64.. {
         if let Some(gossip) = core.gossip() {
-            if stored.0.elapsed() >= STORE_INTERVAL {
-                stored = (Instant::now(), store_watermarks(&core, gossip, &stored.1).await);
+            if tick.is_multiple_of(STORE_TICKS) {
+                stored = store_watermarks(&core, gossip, &stored).await;
                 if core.catalog.is_current() {
                     let nodes = core.catalog.state().nodes().len();
                     gossip.set_size(nodes).await;
@@ -158,7 +157,7 @@ pub(crate) async fn exchange_watermarks(core: Arc<Core>) {
                 published = durable;
             }
         }
-        tokio::time::sleep(PUBLISH_INTERVAL).await;
+        clock::tick(TICK).await;
     }
 }
 

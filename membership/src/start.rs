@@ -20,11 +20,9 @@ use crate::raft::machine::Machine;
 use crate::raft::network::Network;
 use crate::raft::{Raft, TypeConfig};
 use crate::service::Service;
-use crate::transport::Sealed;
+use crate::transport::{PLAIN, Sealed};
 use crate::{MembershipError, Observer, balancer, controller, discovery, elections, join, liveness, raft, rollback};
 
-/// Threads of the membership runtime.
-const THREADS: usize = 2;
 /// How many ports to try until one is free for both TCP and UDP.
 const PORT_TRIES: usize = 32;
 
@@ -55,12 +53,7 @@ pub(crate) fn prepare(
     let (writes, written) = mpsc::channel(QUEUE_CAPACITY);
     let core = Core::new(Parts { config, process, address, database, peers, proposals, writes });
     // Created last: an error above would drop it inside the caller's runtime, which panics.
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(THREADS)
-        .thread_name("membership")
-        .enable_all()
-        .build()
-        .map_err(|error| MembershipError::Listen { address: listen, error })?;
+    let runtime = crate::runtime::build().map_err(|error| MembershipError::Listen { address: listen, error })?;
     Ok((runtime, Arc::new(core), Prepared { listener, socket, listen, proposals: proposed, writes: written }))
 }
 
@@ -108,7 +101,7 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     let remembered =
         raft::watermarks::load(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
     let transport = Sealed { socket, trust: core.config.trust.clone() };
-    let gossip = Gossip::start(&core.config, listen, record(core), &remembered, &transport).await;
+    let gossip = Gossip::start(&core.config, listen, record(core), &remembered, &transport, PLAIN).await;
     // The port must close when gossip stops.
     drop(transport);
     let gossip = gossip.map_err(MembershipError::Gossip)?;
@@ -145,7 +138,7 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
 async fn start_raft(core: &Arc<Core>) -> Result<(Raft, bool), Box<dyn std::error::Error + Send + Sync>> {
     let config = raft::config(&core.config.cluster_name, &core.config.timing)?;
     let network = Network { peers: core.peers.clone(), log_is_behind: core.log_is_behind.clone() };
-    let machine = Machine::load(core.clone())?;
+    let machine = crate::runtime::unblocked(|| Machine::load(core.clone()).map_err(Box::new))?;
     let mut log = Log::new(core.database.clone()).with_purge_limit(machine.covered());
     let led = log.end_term_of(core.node()).await?;
     Ok((openraft::Raft::<TypeConfig>::new(core.node().0, config, network, log, machine).await?, led))
@@ -184,9 +177,10 @@ pub(crate) async fn failed(core: &Core) -> String {
 
 async fn raft_failed(core: &Core) -> String {
     if let Some(raft) = core.raft() {
-        let mut metrics = raft.metrics();
-        let fatal = metrics.wait_for(|metrics| metrics.running_state.is_err()).await;
-        let fatal = fatal.ok().and_then(|metrics| metrics.running_state.clone().err());
+        // The full metrics change with every heartbeat, and would wake the caller's thread. These end when Raft does.
+        let mut server = raft.server_metrics();
+        while server.changed().await.is_ok() {}
+        let fatal = raft.metrics().borrow().running_state.clone().err();
         // A node stops Raft itself if its disk was rolled back.
         if let Some(fatal) = fatal.filter(|fatal| !matches!(fatal, Fatal::Stopped) && !core.is_stopping()) {
             return fatal.to_string();

@@ -3,13 +3,16 @@
 //! Chitchat exposes its message encoding only through its own UDP socket, so one such socket serves as the codec. It is
 //! bound to the loopback address, and exchanges datagrams with a second socket in this process, `tap`. Datagrams read
 //! from `tap` are sealed and sent; received datagrams are unsealed and written to `tap`.
+//!
+//! The transport also makes a round cheaper, in ways that every release understands: it drops the last message of a
+//! handshake if that is empty, and compresses the list of processes only if the list is long.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use chitchat::ChitchatEnvelope;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Codec};
+use chitchat::{ChitchatEnvelope, ChitchatMessage, ProtocolVersion};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 use warren_trust::{Datagrams, Trust};
@@ -21,6 +24,12 @@ type Outcome<T> = Result<T, anyhow::Error>;
 const MAX_DATAGRAM: usize = 1 << 16;
 /// The timeout for decoding. Decoding is immediate, but chitchat's socket silently drops a malformed message.
 const DECODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The encoding without compression, which gossip must use with this transport.
+pub(crate) const PLAIN: ProtocolVersion = ProtocolVersion::V0;
+/// The largest uncompressed request that still fits into one packet of a typical network, with its seal and headers.
+const MAX_PLAIN: usize = 1_200;
+/// After a longer request, this many are compressed without trying.
+const COMPRESSED_REQUESTS: u32 = 100;
 
 /// Opens gossip's socket.
 pub(crate) struct Sealed {
@@ -39,6 +48,7 @@ impl Transport for Sealed {
             datagrams: Datagrams::new(self.trust.clone()),
             buffer: vec![0; MAX_DATAGRAM].into(),
             decoding: None,
+            to_compress: 0,
         }))
     }
 }
@@ -77,6 +87,8 @@ struct SealedSocket {
     /// The sender of the message that is being decoded, and the deadline for decoding. They are stored because chitchat
     /// may cancel `recv` and call it again.
     decoding: Option<(SocketAddr, Instant)>,
+    /// The number of further requests to compress. A response has the encoding of its request.
+    to_compress: u32,
 }
 
 impl SealedSocket {
@@ -122,11 +134,23 @@ impl Socket for SealedSocket {
         Ok(self.wire.local_addr()?)
     }
 
-    async fn send(&mut self, to: SocketAddr, message: ChitchatEnvelope) -> Outcome<SendOutcome> {
-        self.loopback_codec.codec.send(self.loopback_codec.at, message).await?;
-        let mut encoded = vec![0; MAX_DATAGRAM];
-        let length = self.loopback_codec.tap.recv(&mut encoded).await?;
-        encoded.truncate(length);
+    async fn send(&mut self, to: SocketAddr, mut envelope: ChitchatEnvelope) -> Outcome<SendOutcome> {
+        // It carries no heartbeat, and no node waits for it.
+        if envelope.message == (ChitchatMessage::Ack { delta: Default::default() }) {
+            return Ok(SendOutcome { num_bytes_sent: 0 });
+        }
+        let is_request = matches!(envelope.message, ChitchatMessage::Syn { .. });
+        if is_request && self.to_compress > 0 {
+            self.to_compress -= 1;
+            envelope.version = ProtocolVersion::V1;
+        }
+        let is_plain = envelope.version == PLAIN;
+        self.loopback_codec.codec.send(self.loopback_codec.at, envelope).await?;
+        let length = self.loopback_codec.tap.recv(&mut self.buffer).await?;
+        if is_request && is_plain && length > MAX_PLAIN {
+            self.to_compress = COMPRESSED_REQUESTS;
+        }
+        let encoded = self.buffer.get(..length).unwrap_or_default().to_vec();
         let sealed = self.datagrams.seal(to, encoded);
         let num_bytes_sent = self.send_all(sealed.into_iter().map(|datagram| (to, datagram)).collect()).await;
         Ok(SendOutcome { num_bytes_sent })
@@ -162,12 +186,24 @@ impl Socket for SealedSocket {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use chitchat::{ChitchatMessage, ProtocolVersion};
-
     use super::*;
 
     fn bad_cluster() -> ChitchatEnvelope {
         ChitchatEnvelope { version: ProtocolVersion::V1, message: ChitchatMessage::BadCluster }
+    }
+
+    #[tokio::test]
+    async fn empty_acknowledgements_are_dropped_and_only_long_requests_are_compressed() {
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let transport = || Sealed { socket: std::net::UdpSocket::bind(any).unwrap(), trust: Trust::everybody() };
+        let (mut one, mut other) = (transport().open(any).await.unwrap(), transport().open(any).await.unwrap());
+        let (to, plain) = (other.local_addr().unwrap(), |message| ChitchatEnvelope { version: PLAIN, message });
+        one.send(to, plain(ChitchatMessage::Ack { delta: Default::default() })).await.unwrap();
+        for (length, version) in [(1, PLAIN), (MAX_PLAIN, PLAIN), (MAX_PLAIN, ProtocolVersion::V1)] {
+            let request = || ChitchatMessage::Syn { cluster_id: "x".repeat(length), digest: Default::default() };
+            one.send(to, plain(request())).await.unwrap();
+            assert_eq!(other.recv().await.unwrap().envelope, ChitchatEnvelope { version, message: request() });
+        }
     }
 
     #[tokio::test]

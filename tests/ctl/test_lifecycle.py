@@ -7,7 +7,7 @@ import signal
 import subprocess
 
 from tests.ctl.fixtures import NodeTest
-from tests.ctl.members import Member, Members, together
+from tests.ctl.members import QUORUM, Member, Members, together
 from tests.ctl.script import Target
 from tests.support.cluster import WARREN
 

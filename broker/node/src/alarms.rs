@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use warren_config::{AlarmConfig, Config};
 use warren_http_client::model::Resources;
-use warren_membership::Membership;
+use warren_membership::{Membership, clock};
 use warren_store::DiskSpace;
 use warren_trust::Trust;
 
@@ -82,7 +82,7 @@ pub(super) async fn watch(
             changed
         });
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = clock::tick(LOOK) => {}
             Ok(()) = limits.changed() => {}
         }
     }

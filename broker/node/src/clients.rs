@@ -49,7 +49,7 @@ impl OwnBroker for LocalBroker {
 
 /// Gossips this node's load, for placement and display.
 pub(super) async fn report_load(node: Arc<Node>) {
-    let mut ticks = tokio::time::interval(LOAD_INTERVAL);
+    let mut ticks = clock::ticks(LOAD_INTERVAL);
     loop {
         ticks.tick().await;
         let queues_led = node.membership.state().led_by(node.membership.process().node) as u64;
@@ -71,7 +71,7 @@ pub(super) async fn evict(node: Arc<Node>, mut changed: watch::Receiver<()>) {
 /// Logs when the node cannot serve clients because other nodes are missing, and why, and when it
 /// serves them again.
 pub(super) async fn log_outages(node: Arc<Node>) {
-    let mut ticks = tokio::time::interval(CONTACT_INTERVAL);
+    let mut ticks = clock::ticks(CONTACT_INTERVAL);
     let (mut seen, mut reported): (Option<String>, Option<String>) = (None, None);
     loop {
         ticks.tick().await;
@@ -93,7 +93,7 @@ pub(super) async fn log_outages(node: Arc<Node>) {
 /// know only this node.
 pub(super) async fn redirect_links(node: Arc<Node>) {
     let lease = node.membership.lease();
-    let mut ticks = tokio::time::interval(CONTACT_INTERVAL);
+    let mut ticks = clock::ticks(CONTACT_INTERVAL);
     let mut last_contact = Instant::now();
     loop {
         ticks.tick().await;

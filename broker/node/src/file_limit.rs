@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use warren_broker::descriptors;
 use warren_client_layer::Clients;
 use warren_config::Config;
+use warren_membership::clock;
 use warren_replication::plural;
 
 /// How often open files are checked.
@@ -27,7 +28,7 @@ pub(super) async fn watch(config: Config, clients: Arc<Clients>, told: watch::Se
     }
     let mut is_short = false;
     loop {
-        tokio::time::sleep(LOOK).await;
+        clock::tick(LOOK).await;
         let connections = clients.registry().connections();
         let open = descriptors::open().unwrap_or(0);
         // A raised alarm has lower limits, so that one client that leaves and returns does not

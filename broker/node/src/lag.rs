@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use warren_broker::shard::Shards;
 use warren_catalog::State;
-use warren_membership::Membership;
+use warren_membership::{Membership, clock};
 use warren_replication::plural;
 use warren_replication::types::Assignment;
 use warren_shard::step::QueueStatus;
@@ -28,7 +28,7 @@ const NAME: &str = "max-lag";
 pub(super) async fn watch(membership: Membership, shards: Shards, told: watch::Sender<Option<String>>) {
     let mut alarm = Alarm::default();
     loop {
-        tokio::time::sleep(LOOK).await;
+        clock::tick(LOOK).await;
         let me = Some(membership.process());
         let led_with_lag = |assignment: &Assignment| assignment.leader == me && assignment.max_lag.is_some();
         let may_lag = membership.state().queues().any(|(_, queue)| led_with_lag(&queue.assignment));

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval};
 use warren_broker::events::Events;
 use warren_config::Level;
+use warren_membership::clock;
 
 /// The maximum number of buffered lines. Further ones are dropped.
 const WAITING: usize = 4096;
@@ -62,8 +62,7 @@ impl LogTap {
 
 /// Publishes the lines to the queues that are bound to the exchange.
 pub(super) async fn publish(mut log: LogLines, events: Arc<Events>, node: String) {
-    let mut looks = interval(LOOK);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut looks = clock::ticks(LOOK);
     loop {
         tokio::select! {
             _ = looks.tick() => log.is_open.store(events.has_log_subscribers(), Relaxed),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use warren_membership::Discovery;
+use warren_membership::{Discovery, clock};
 use warren_service::Cluster;
 
 use super::handle::{Node, Stage};
@@ -54,7 +54,7 @@ pub(super) async fn watch(node: Arc<Node>) {
     loop {
         let awaits_peers = outage(&node, in_kubernetes).await.is_some_and(Outage::awaits_peers);
         node.awaits_peers.store(awaits_peers, Relaxed);
-        tokio::time::sleep(INTERVAL).await;
+        clock::tick(INTERVAL).await;
     }
 }
 

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
 use warren_catalog::Tenant;
 use warren_client_layer::quota::UPDATE_INTERVAL;
-use warren_membership::Usage;
+use warren_membership::{Usage, clock};
 
 use super::handle::Node;
 
@@ -21,8 +20,7 @@ pub(super) async fn report(node: Arc<Node>) {
 }
 
 async fn gossip(node: &Node, stored: watch::Receiver<BTreeMap<Tenant, u64>>) {
-    let mut ticks = interval(UPDATE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = clock::ticks(UPDATE_INTERVAL);
     let mut reported = Usage::default();
     loop {
         ticks.tick().await;
@@ -59,6 +57,6 @@ async fn measure_stored(node: &Node, measured: watch::Sender<BTreeMap<Tenant, u6
             }
         }
         measured.send_replace(stored);
-        sleep(UPDATE_INTERVAL * (1 + total / QUEUES_PER_UPDATE) as u32).await;
+        clock::tick(UPDATE_INTERVAL * (1 + total / QUEUES_PER_UPDATE) as u32).await;
     }
 }

@@ -423,7 +423,10 @@ impl State {
 /// The initial group size of an existing queue, if it is in effect. A queue never switches to it: queues from before
 /// version 8 must not lose replicas because of an argument that had no effect then.
 fn size_in_effect(queue: &Queue) -> Option<u32> {
-    queue.assigned_size().map(u32::from).or(arguments::group_size(&queue.arguments).filter(|size| has_size(queue, *size)))
+    queue
+        .assigned_size()
+        .map(u32::from)
+        .or(arguments::group_size(&queue.arguments).filter(|size| has_size(queue, *size)))
 }
 
 fn has_size(queue: &Queue, size: u32) -> bool {

@@ -60,7 +60,8 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
         joins_only: false,
         former_peers: Vec::new(),
     };
-    Gossip::start(&config, at, record, &Watermarks::default(), transport).await.unwrap()
+    // The real transport compresses the messages of a large cluster too.
+    Gossip::start(&config, at, record, &Watermarks::default(), transport, ProtocolVersion::V1).await.unwrap()
 }
 
 struct Simulation {

@@ -19,9 +19,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Renews the lease until it is released.
 pub(crate) async fn keep(core: Arc<Core>) {
-    let lease = core.config.timing.lease;
+    let (lease, period) = (core.config.timing.lease, core.config.timing.renewal());
     let mut lease_released = core.lease_released.subscribe();
     loop {
+        // All nodes renew at the same tick, so that their requests share a round.
+        let until_tick = period - clock::since_tick(period);
         let requested_at = clock::now();
         let granted = timeout(lease / 2, obtain(&core)).await;
         let pause = match granted {
@@ -35,7 +37,7 @@ pub(crate) async fn keep(core: Arc<Core>) {
                     }
                     longer
                 });
-                clock::until(requested_at.plus_micros(clock::micros(lease / 3)))
+                clock::until(requested_at.plus_micros(clock::micros(until_tick)))
             }
             Ok(Err(error)) => {
                 tracing::debug!(%error, "no lease yet");

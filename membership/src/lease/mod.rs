@@ -1,5 +1,6 @@
 //! Node leases (§6.7): with [`table`] the Raft leader tracks which nodes may hold one, and
-//! [`keeper`] renews this node's.
+//! [`keeper`] renews this node's. With [`rounds`], the renewals of all nodes share one confirmation by a majority.
 
 pub(crate) mod keeper;
+pub(crate) mod rounds;
 pub(crate) mod table;

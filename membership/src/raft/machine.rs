@@ -18,6 +18,7 @@ use super::watched::Watched;
 use super::{Entry, LogId, Outcomes, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::Observer;
 use crate::core::Core;
+use crate::runtime::unblocked;
 
 /// How long a reader yields to a writer that is waiting for earlier readers.
 const WRITER_PRIORITY: Duration = Duration::from_millis(50);
@@ -182,21 +183,20 @@ impl RaftStateMachine<TypeConfig> for Machine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut all = Vec::new();
-        for entry in entries {
+        let applied = entries.into_iter().map(|entry| {
             self.last_applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = &entry.payload {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
-            all.push(self.core.catalog.apply(entry));
-        }
-        Ok(all)
+            self.core.catalog.apply(entry)
+        });
+        Ok(unblocked(|| applied.collect()))
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let last_log_id = self.last_applied;
         Builder {
-            state: self.core.catalog.state().clone(),
+            state: unblocked(|| self.core.catalog.state().clone()),
             meta: SnapshotMeta {
                 last_log_id,
                 last_membership: self.membership.clone(),
@@ -218,14 +218,15 @@ impl RaftStateMachine<TypeConfig> for Machine {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
         let data = snapshot.into_inner();
-        let state = unpack(&data)?;
+        let state = unblocked(|| unpack(&data))?;
         self.snapshots.save(meta.clone(), data).await?;
-        self.adopt(meta.clone(), state);
+        unblocked(|| self.adopt(meta.clone(), state));
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
-        Ok(self.snapshots.last()?.map(|(meta, data)| Snapshot { meta, snapshot: Box::new(Cursor::new(data)) }))
+        Ok(unblocked(|| self.snapshots.last())?
+            .map(|(meta, data)| Snapshot { meta, snapshot: Box::new(Cursor::new(data)) }))
     }
 }
 
@@ -238,7 +239,9 @@ pub(crate) struct Builder {
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
-        let data = pack(&self.state)?;
+        // Dropping a large state takes long too.
+        let state = std::mem::take(&mut self.state);
+        let data = unblocked(move || pack(&state))?;
         self.snapshots.save(self.meta.clone(), data.clone()).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(Cursor::new(data)) })
     }

@@ -162,15 +162,15 @@ pub async fn supervise(
         } else {
             retiring.iter_mut().for_each(|link| link.task = None);
         }
-        tokio::select! {
-            () = stop.cancelled() => break,
-            () = tokio::time::sleep(PAUSE) => {}
-        }
+        let pause = tokio::time::sleep(PAUSE);
         tokio::select! {
             () = stop.cancelled() => break,
             _ = applied.changed() => {}
             _ = live.changed() => {}
-            () = tokio::time::sleep(MAX_INTERVAL) => {}
+            () = clock::tick(MAX_INTERVAL) => {}
+        }
+        if stop.run_until_cancelled(pause).await.is_none() {
+            break;
         }
     }
     links.stop().await;

@@ -49,8 +49,7 @@ pub struct Timeline(Mutex<VecDeque<Event>>);
 impl Timeline {
     /// Records events until the task is dropped.
     pub(crate) async fn run(&self, cluster: &dyn Cluster) {
-        let mut ticks = tokio::time::interval(PERIOD);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = warren_membership::clock::ticks(PERIOD);
         let mut before: Option<Snapshot> = None;
         loop {
             ticks.tick().await;

@@ -13,6 +13,7 @@ use warren_broker::events;
 use warren_broker::ports::Broker;
 use warren_catalog::{Command, State, standby};
 use warren_client_layer::Clients;
+use warren_membership::clock;
 use warren_replication::types::QueueId;
 
 use crate::error::StateError;
@@ -112,7 +113,7 @@ impl MqttState {
                     warn!(connections = closed, "closing MQTT connections: this node is cut off from the cluster");
                 }
             }
-            tokio::time::sleep(TICK).await;
+            clock::tick(TICK).await;
             has_changed = changes.has_changed().unwrap_or(true);
         }
     }

@@ -52,14 +52,14 @@ pub async fn supervise(membership: Membership, connector: Connector, is_blocked:
                 coordinator::run(plan.clone(), membership.clone(), connector.clone(), is_blocked.clone(), stop.clone());
             Running { plan, stop, task: tokio::spawn(task) }
         }));
-        tokio::select! {
-            () = stop.cancelled() => break,
-            () = tokio::time::sleep(PAUSE) => {}
-        }
+        let pause = tokio::time::sleep(PAUSE);
         tokio::select! {
             () = stop.cancelled() => break,
             _ = applied.changed() => {}
-            () = tokio::time::sleep(MAX_INTERVAL) => {}
+            () = clock::tick(MAX_INTERVAL) => {}
+        }
+        if stop.run_until_cancelled(pause).await.is_none() {
+            break;
         }
     }
     running.iter().for_each(|one| one.stop.cancel());

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use warren_http_client::model::{Role, SiteName, StandbyLag, StandbyView};
+use warren_membership::clock;
 use warren_service::globals;
 
 use crate::Standby;
@@ -92,7 +93,7 @@ impl Standby {
             };
             let stalled = why.map(|why| format!("standby-stalled: {why} (see `warren standby status`)"));
             alarm.send_replace(stalled.or_else(|| (role == Role::SteppedDown).then(|| STEPPED_DOWN.to_owned())));
-            tokio::time::sleep(STALL_CHECK).await;
+            clock::tick(STALL_CHECK).await;
         }
     }
 

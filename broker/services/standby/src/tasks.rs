@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use warren_http_client::model::Role;
+use warren_membership::clock;
 
 use crate::progress::Task;
 use crate::remote::Remote;
@@ -27,7 +28,7 @@ async fn repeat(service: &Standby, task: Task) {
         let site = Site::of(&service.cluster.catalog());
         let Some(other) = site.other.as_ref().filter(|_| service.cluster.health().is_ok()) else {
             service.progress.record(task, None);
-            tokio::time::sleep(SLOW_INTERVAL).await;
+            clock::tick(SLOW_INTERVAL).await;
             continue;
         };
         cached.take_if(|remote| !remote.is_for(&other.access));
