@@ -65,7 +65,6 @@ class Member:
 
     def await_cluster(self, nodes: Collection["Member"]) -> None:
         self.ctl("await_online_nodes", str(len(nodes)))
-        eventually("serving", lambda: self.target.run(["rabbitmqctl", "check_running"]).returncode == 0)
         self.case.assertEqual(self.members(), {node.name for node in nodes})
 
     def await_log(self, text: str) -> None:

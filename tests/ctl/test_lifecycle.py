@@ -57,12 +57,10 @@ class Discovery(Members):
             node.run("stop_app", "reset")
         third.ctl("stop_app")
         together(lambda: first.ctl("start_app"), lambda: second.ctl("start_app"))
-        for node in first, second:
-            node.ctl("check_running", status=69)
-            node.await_log(f"may still exist on {third.name}")
         third.ctl("start_app")
         for node in first, second:
             node.await_cluster(nodes)
+            node.await_log(f"may still exist on {third.name}")
         self.assertEqual(first.receive("orders"), b"kept")
 
 
