@@ -261,7 +261,7 @@ BENCHMARKS = [
           "python", [python("kafka/neighbours.py ${CASES:-}")]),
     cargo("bench-mqtt-matching", "MQTT topic matching at 1,000, 100,000 and a million subscriptions",
           f"{RELEASE_TEST} --package warren-mqtt --lib -- topic::scale --ignored --nocapture"),
-    Suite("versus", "Speed and failover beside RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)", "python",
+    Suite("versus", "Speed and failover beside RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)", "python java",
           ['tests/versus/table.sh ${BESIDE:+--beside "$BESIDE"} "$@"', "tests/versus/failover.sh kill"]),
     Suite("drills-versus", "Failovers beside RabbitMQ (installs it; OPTIONS=kill or freeze)", "python", ['tests/versus/failover.sh "$@"']),
     Suite("versus-shovel", "The shovels of Warren and RabbitMQ against a plain client (installs RabbitMQ)", "python",

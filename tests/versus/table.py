@@ -1,9 +1,9 @@
-"""Measures brokers in turn with the same loads, and prints medians with ratios. Each has the machine to
-itself: the others are down, or stand still. table.sh starts RabbitMQ for it.
+"""Measures brokers in turn with the same loads, and prints medians with ratios. The other brokers are stopped or frozen
+meanwhile. table.sh starts RabbitMQ, and then runs this script.
 
-    table.py WARREN --beside OTHER_BUILD --only awaited small
+    table.py WARREN --beside OTHER_BUILD --only many awaited --rounds 5
 
-A disk that is shared has bad moments, so figures are only comparable within a run.
+The speed of a shared disk varies, so figures are only comparable within a run.
 """
 
 import argparse
@@ -24,29 +24,45 @@ from typing import NamedTuple
 import pika
 from tests.support.cluster import Cluster
 from tests.support.processes import cpu_seconds
-from tests.versus import limits
+from tests.versus import limits, perf_test
 
-RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", "processors")
-WRITTEN = "bytes written per byte and node"
-# What it is called, what it is, its figures, and the options of `warren bench` or the number of declaring connections.
-# Latency comes first: what full throughput leaves for the disk to do would be in it.
-LOADS: dict[str, tuple[str, tuple[str, ...], str | int]] = {
-    "steady": ("2,000/s, 1 KiB", LATENCY, "--rate 2000"),
-    "slow": ("the same over 200 queues", LATENCY, "--rate 2000 --queues 200 --publishers 200 --consumers 200"),
-    "awaited": ("100 B, each confirm awaited", RATE, "--size 100 --window 1"),
-    "awaited-100": ("the same, 100 publishers, 100 queues", RATE,
-                    "--size 100 --window 1 --queues 100 --publishers 100 --consumers 100"),
-    "declare": ("`queue.declare`, one after another", ("declared/s",), 1),
-    "declares": ("the same from 10 connections", ("declared/s",), 10),
-    "small": ("100 B, 1,000 unconfirmed", RATE, "--size 100"),
-    "large": ("1 KiB, 1,000 unconfirmed", RATE, ""),
-    "ten": ("the same, 10 publishers, 10 queues", (*RATE, "p99 ms"), "--queues 10 --publishers 10 --consumers 10"),
-    "huge": ("64 KiB, 50 unconfirmed", (*RATE, WRITTEN), "--size 65536 --window 50"),
-    "stream": ("a stream, 1 KiB", (*RATE, WRITTEN), "--queue-type stream"),
-    "replay": ("a stream of 100 B, read from its start", ("delivered/s",), "--queue-type stream --size 100 --fill 500000"),
-    "backlog": ("a backlog of 10 GB, 64 KiB", (*RATE, "delivered/s", WRITTEN), "--size 65536 --window 50 --fill 152600"),
-    "giants": ("2,000/s, 1 KiB, beside one 100 MB message per second", ("p50 ms", "p99 ms"), "--rate 2000"),
+CPU, WRITTEN = "CPU µs per message", "bytes written per byte and node"
+RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", "CPU cores")
+
+
+class Load(NamedTuple):
+    """A workload, and the figures that the table shows for it."""
+
+    title: str
+    figures: tuple[str, ...]
+    # The options of `warren bench`.
+    options: str = ""
+    # Whether its clients connect to all nodes, instead of only the first.
+    is_spread: bool = False
+
+
+MANY = "--queues 60 --publishers 60 --consumers 60 --window 1 --prefetch 10 --single-acks --argument x-queue-leader-locator=balanced"
+# Latency comes first, because the disk is still busy for a while after a run at full speed.
+LOADS = {
+    "steady": Load("2,000/s, 1 KiB", LATENCY, "--rate 2000"),
+    "slow": Load("2,000/s, 1 KiB, 200 queues", LATENCY, "--rate 2000 --queues 200 --publishers 200 --consumers 200"),
+    "many": Load("60 queues, each confirm awaited, 1 KiB", (*RATE, CPU), MANY, is_spread=True),
+    "perftest": Load("60 queues, driven by PerfTest", RATE, MANY, is_spread=True),
+    "work": Load("Work queue: 3 publishers, 20 workers, 1 KiB", (*RATE, "delivered/s"),
+                 "--publishers 3 --window 5 --consumers 20 --prefetch 1 --single-acks", is_spread=True),
+    "awaited": Load("One publisher, each confirm awaited, 100 B", RATE, "--size 100 --window 1"),
+    "declare": Load("`queue.declare`, 1 connection", ("declared/s",)),
+    "declares": Load("`queue.declare`, 10 connections", ("declared/s",)),
+    "small": Load("100 B, 1,000 unconfirmed", RATE, "--size 100"),
+    "large": Load("1 KiB, 1,000 unconfirmed", RATE),
+    "ten": Load("1 KiB, 1,000 unconfirmed, 10 queues", (*RATE, "p99 ms"), "--queues 10 --publishers 10 --consumers 10"),
+    "huge": Load("64 KiB, 50 unconfirmed", (*RATE, WRITTEN), "--size 65536 --window 50"),
+    "stream": Load("Stream, 1 KiB", (*RATE, WRITTEN), "--queue-type stream"),
+    "replay": Load("Stream of 500,000 × 100 B, read from the start", ("delivered/s",), "--queue-type stream --size 100 --fill 500000"),
+    "backlog": Load("Backlog of 10 GB, 64 KiB", (*RATE, "delivered/s", WRITTEN), "--size 65536 --window 50 --fill 152600"),
+    "giants": Load("2,000/s, 1 KiB, beside one 100 MB message per second", ("p50 ms", "p99 ms"), "--rate 2000"),
 }
+DECLARING_CONNECTIONS = {"declare": 1, "declares": 10}
 # These run only on request, and only on Warren. The backlog needs 30 GB of disk, and RabbitMQ 4 refuses such messages.
 ON_REQUEST = ("backlog", "giants")
 GIANTS = ["--size", "100000000", "--rate", "1", "--window", "1", "--queue-prefix", "giants"]
@@ -56,7 +72,7 @@ class Broker(NamedTuple):
     """Three nodes, and a kind of queue."""
 
     name: str
-    uri: str
+    uris: list[str]
     pids: list[int]
     queue_type: str | None = None
 
@@ -72,25 +88,26 @@ def option(options: list[str], name: str, default: int) -> int:
     return int(options[options.index(name) + 1]) if name in options else default
 
 
-def bench(warren: str, broker: Broker, options: list[str]) -> dict[str, float]:
+def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = False) -> dict[str, float]:
     """One run of the load generator. It fails if a message is lost."""
     if broker.queue_type and "--queue-type" not in options:
         options = [*options, "--queue-type", broker.queue_type]
     begun, before, written = time.monotonic(), cpu_seconds(broker.pids), written_bytes(broker.pids)
     prefix = ["--queue-prefix", broker.queue_type or "mirrored"]
-    command = [warren, "bench", "--json", "--uri", broker.uri, *([] if "--queue-prefix" in options else prefix)]
+    uris = [f"--uri={uri}" for uri in (broker.uris if is_spread else broker.uris[:1])]
+    command = [warren, "bench", "--json", *uris, *([] if "--queue-prefix" in options else prefix)]
     report = json.loads(subprocess.check_output([*command, *options]))
-    report = report.get("report", report)
+    report, cpu = report.get("report", report), cpu_seconds(broker.pids) - before
     latency = report["end_to_end_latency"]
     stored = report["confirmed"] * option(options, "--size", 1024) * len(broker.pids)
     return {"confirmed/s": report["confirm_rate"], "delivered/s": report["deliver_rate"],
             "p50 ms": latency["p50"], "p99 ms": latency["p99"], WRITTEN: (written_bytes(broker.pids) - written) / stored,
-            "processors": (cpu_seconds(broker.pids) - before) / (time.monotonic() - begun)}
+            "CPU cores": cpu / (time.monotonic() - begun), CPU: cpu * 1e6 / report["confirmed"]}
 
 
 def declare(broker: Broker, connections: int) -> dict[str, float]:
     """Declares durable queues for a second, and deletes them."""
-    channels = [pika.BlockingConnection(pika.URLParameters(broker.uri)).channel() for _ in range(connections)]
+    channels = [pika.BlockingConnection(pika.URLParameters(broker.uris[0])).channel() for _ in range(connections)]
     arguments = {"x-queue-type": broker.queue_type} if broker.queue_type else {}
     begun = time.monotonic()
 
@@ -117,12 +134,12 @@ def declare(broker: Broker, connections: int) -> dict[str, float]:
 def cluster(name: str, program: str) -> Iterator[Broker]:
     """Three new nodes of Warren."""
     with Cluster(program=program) as started:
-        yield Broker(name, started.nodes[0].uri, [node.pid for node in started.nodes])
+        yield Broker(name, [node.uri for node in started.nodes], [node.pid for node in started.nodes])
 
 
 @contextlib.contextmanager
 def frozen(pids: list[int]) -> Iterator[None]:
-    """RabbitMQ's nodes bear this for half a minute."""
+    """Suspends these processes. RabbitMQ's nodes tolerate this for half a minute."""
     try:
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
@@ -134,19 +151,21 @@ def frozen(pids: list[int]) -> Iterator[None]:
 
 def share_of_limit(title: str, rate: float, machine: limits.Limits) -> str:
     """A rate of confirms as a share of what disk and loopback allow."""
-    options = next(str(how).split() for known, _, how in LOADS.values() if known == title)
+    options = next(load.options.split() for load in LOADS.values() if load.title == title)
     unconfirmed = option(options, "--window", 1000) * option(options, "--publishers", 1)
     return f"{rate / machine.rate(option(options, '--size', 1024), unconfirmed):.0%}"
 
 
 def show(figures: dict[tuple[str, str], dict[str, list[float]]], names: list[str], machine: limits.Limits) -> None:
-    """The medians, and in brackets the first broker's figure divided by each of the others."""
+    """Prints the medians. In brackets is the first broker's figure divided by each of the others, with its range over the rounds."""
     print("| load | figure |", " | ".join(names), "| share of the limit |\n| --- | --- |" + " --: |" * (len(names) + 1))
     for (load, figure), rounds in figures.items():
         medians = {name: statistics.median(values) for name, values in rounds.items()}
         cells = {name: f"{value:,.0f}" if value >= 100 else f"{value:.2f}" for name, value in medians.items()}
         for name in medians.keys() - {names[0]}:
-            cells[name] += f" ({medians[names[0]] / medians[name]:.3g}×)" if medians[name] else ""
+            if all(rounds[name]):
+                ratios = [ours / theirs for ours, theirs in zip(rounds[names[0]], rounds[name], strict=True)]
+                cells[name] += f" ({medians[names[0]] / medians[name]:.3g}×, {min(ratios):.3g}–{max(ratios):.3g})"
         share = share_of_limit(load, medians[names[0]], machine) if figure in RATE else ""
         print(f"| {load} | {figure} |", " | ".join(cells.get(name, "") for name in names), f"| {share} |")
     print(f"\n{machine}")
@@ -157,7 +176,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("warren")
     parser.add_argument("--beside", nargs="+", default=[], metavar="PROGRAM", help="other builds of Warren")
-    parser.add_argument("--rabbitmq", metavar="URI")
+    parser.add_argument("--rabbitmq", nargs="+", metavar="URI", help="of RabbitMQ's nodes")
     parser.add_argument("--rabbitmq-version", choices=["3.10", "4.2"], default="3.10")
     parser.add_argument("--pids", nargs="+", type=int, default=[], help="of RabbitMQ's nodes")
     parser.add_argument("--only", nargs="+", choices=LOADS, default=[load for load in LOADS if load not in ON_REQUEST])
@@ -174,23 +193,25 @@ def main() -> None:
     figures: dict[tuple[str, str], dict[str, list[float]]] = collections.defaultdict(dict)
 
     def measure(broker: Broker, load: str) -> None:
-        title, wanted, how = LOADS[load]
-        if isinstance(how, int):
-            found = declare(broker, how)
+        title, wanted, how, is_spread = LOADS[load]
+        if load in DECLARING_CONNECTIONS:
+            found = declare(broker, DECLARING_CONNECTIONS[load])
+        elif load == "perftest":
+            found = {"confirmed/s": perf_test.confirm_rate(broker.uris, broker.queue_type, seconds=4)}
         elif broker in rivals and (load in ON_REQUEST or "stream" in how and not broker.queue_type):
             return
         else:
             length = [] if "--fill" in how else ["--duration", given.time, "--warm-up", "1s"]
             with ThreadPoolExecutor(1) as beside:
                 giants = beside.submit(bench, given.warren, broker, [*GIANTS, *length]) if load == "giants" else None
-                found = bench(given.warren, broker, [*how.split(), *length])
+                found = bench(given.warren, broker, [*how.split(), *length], is_spread)
                 if giants:
                     giants.result()
         print(f"{broker.name}, {load}:", *(f"{found[figure]:.2f} {figure}" for figure in wanted), file=sys.stderr)
         for figure in wanted:
             figures[title, figure].setdefault(broker.name, []).append(found[figure])
 
-    # What a broker writes to first is new and grows; later it writes over what is there.
+    # A new broker writes to growing files, which is slower than the overwrites of its steady state.
     warm = ["--messages", "150000"]
     for rival in rivals:
         bench(given.warren, rival, warm)
@@ -201,7 +222,7 @@ def main() -> None:
                 for load in given.only:
                     with frozen(given.pids):
                         measure(ours, load)
-                    # RabbitMQ's nodes have to hear from each other in between.
+                    # RabbitMQ's nodes have to exchange heartbeats in between.
                     time.sleep(0.2 * bool(rivals))
         for load in given.only:
             for rival in rivals:

@@ -167,6 +167,7 @@ impl Clients {
                 queue,
                 prefetch: load_plan.prefetch,
                 no_ack: false,
+                single_acks: false,
                 timeout,
             };
             let consumers = if load_plan.groups.is_some() { 2 } else { 1 };

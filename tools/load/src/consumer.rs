@@ -1,4 +1,4 @@
-//! A consumer: acknowledges in batches, records which messages it sees and measures their latency.
+//! A consumer: acknowledges its messages, records which messages it sees and measures their latency.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,6 +28,8 @@ pub struct ConsumerPlan {
     pub prefetch: u16,
     /// Whether it consumes without acknowledgements.
     pub no_ack: bool,
+    /// Whether each message gets its own acknowledgement. Only AMQP 0-9-1 supports this.
+    pub single_acks: bool,
     /// How long it keeps trying to reconnect.
     pub timeout: Duration,
 }
@@ -187,6 +189,7 @@ mod tests {
             queue: ShortStr::default(),
             prefetch: 0,
             no_ack: false,
+            single_acks: false,
             timeout: Duration::ZERO,
         };
         let mut consumer = Consumer {

@@ -42,6 +42,8 @@ pub struct Workload {
     pub prefetch: u16,
     /// Whether to consume without acknowledgements.
     pub no_ack: bool,
+    /// Whether each message gets its own acknowledgement.
+    pub single_acks: bool,
     /// Whether messages are persistent.
     pub persistent: bool,
     /// Messages per second, of all publishers together.
@@ -206,6 +208,7 @@ impl Run<'_> {
                 queue: self.workload.source_of(number),
                 prefetch: self.workload.prefetch,
                 no_ack: self.workload.no_ack,
+                single_acks: self.workload.single_acks,
                 timeout: self.workload.timeout,
             };
             self.consumers.spawn(Consumer::run(plan, Arc::clone(&self.shared), Vec::new()));

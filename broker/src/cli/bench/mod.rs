@@ -75,6 +75,9 @@ pub(super) struct Args {
     /// Consume without acknowledgements.
     #[arg(long)]
     no_ack: bool,
+    /// Acknowledge each message separately, instead of all messages of one read together.
+    #[arg(long, conflicts_with_all = ["no_ack", "moves"])]
+    single_acks: bool,
     /// Total publish rate, in messages per second.
     #[arg(long, value_name = "N", value_parser = rate)]
     rate: Option<f64>,
@@ -135,9 +138,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     }
     let workload = workload(args);
     if args.protocol != Protocol::Amqp091
-        && (args.moves.is_some() || args.groups.is_some() || workload.topology.has_streams())
+        && (args.moves.is_some() || args.groups.is_some() || args.single_acks || workload.topology.has_streams())
     {
-        return Err(CliError::Usage("--move, --groups and streams need --protocol amqp091".to_owned()));
+        return Err(CliError::Usage("--move, --groups, --single-acks and streams need --protocol amqp091".to_owned()));
     }
     if args.protocol == Protocol::Stomp && args.declare_uri.is_none() && !args.predeclared {
         return Err(CliError::Usage("--protocol stomp needs --declare-uri or --predeclared".to_owned()));
@@ -225,6 +228,7 @@ fn workload(args: &Args) -> Workload {
         window: args.window,
         prefetch: args.prefetch,
         no_ack: args.no_ack,
+        single_acks: args.single_acks,
         persistent: !args.transient,
         rate: args.rate,
         extent: match (args.messages, args.fill) {

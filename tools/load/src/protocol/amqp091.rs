@@ -74,6 +74,7 @@ impl Sender for Publishing {
 pub(super) struct Consuming {
     client: Client,
     no_ack: bool,
+    single_acks: bool,
     assembly: Assembly,
     acknowledged: u64,
 }
@@ -125,7 +126,7 @@ impl Consuming {
         let Method::BasicConsumeOk(_) = client.call(CHANNEL, &consume).await? else {
             return Err(client.unexpected("reply to basic.consume"));
         };
-        Ok(Self { client, no_ack, assembly: Assembly::default(), acknowledged: 0 })
+        Ok(Self { client, no_ack, single_acks: plan.single_acks, assembly: Assembly::default(), acknowledged: 0 })
     }
 }
 
@@ -145,11 +146,12 @@ impl Receiver for Consuming {
 
     fn acknowledge(&mut self) -> bool {
         let last = self.assembly.last_tag;
-        let is_new = std::mem::replace(&mut self.acknowledged, last) < last;
-        if is_new && !self.no_ack {
-            self.client.out.ack(CHANNEL, last, true);
+        let before = std::mem::replace(&mut self.acknowledged, last);
+        if before < last && !self.no_ack {
+            let first = if self.single_acks { before + 1 } else { last };
+            (first..=last).for_each(|tag| self.client.out.ack(CHANNEL, tag, !self.single_acks));
         }
-        is_new
+        before < last
     }
 
     fn close(self: Box<Self>) -> Closing {

@@ -73,6 +73,7 @@ async fn consume(client: Client, protocol: Protocol) -> Result<(), ClientError> 
         queue: ShortStr::truncated(client.name()),
         prefetch: 32,
         no_ack: false,
+        single_acks: false,
         timeout: OPTIONS.timeout,
     };
     let mut receiver = plan.connect().await.map_err(|error| failed(&client, error))?;

@@ -1,0 +1,14 @@
+<!-- The jars of RabbitMQ's PerfTest. Nothing is built with Maven. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>warren</groupId>
+  <artifactId>perftest</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>com.rabbitmq</groupId>
+      <artifactId>perf-test</artifactId>
+      <version>2.22.1</version>
+    </dependency>
+  </dependencies>
+</project>
