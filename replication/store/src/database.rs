@@ -128,7 +128,8 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
     manifest::verify(&path)?;
 
     let cache = Cache::new_lru_cache(options.cache_bytes);
-    let family = |name: &str| if name == LOG { log_family(options, &cache) } else { small_family(&cache) };
+    let log = log_family(options, &cache)?;
+    let family = |name: &str| if name == LOG { log.clone() } else { small_family(&cache) };
     let open = |tuning: &rocksdb::Options| {
         let families = ["default", LOG, META, RAFT_LOG, RAFT_STATE].map(|name| {
             let mut family = family(name);
@@ -395,8 +396,10 @@ fn database_options(options: &Options) -> rocksdb::Options {
 
 /// Options for the log: large values that are written once, read sequentially if at all, and deleted by range. The
 /// upper levels are not compressed, because most entries are deleted before they reach the last one.
-fn log_family(options: &Options, cache: &Cache) -> rocksdb::Options {
-    let mut family = rocksdb::Options::default();
+fn log_family(options: &Options, cache: &Cache) -> Result<rocksdb::Options, StoreError> {
+    // A queue's next key follows its last one. The memtable remembers that position per queue ID, which saves a search.
+    let mut family = rocksdb::Options::default()
+        .get_options_from_string("memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.8")?;
     let mut tables = tables(cache);
     // Lookups get past a damaged block only with a filter; see `view.rs`.
     tables.set_bloom_filter(10.0, false);
@@ -411,7 +414,7 @@ fn log_family(options: &Options, cache: &Cache) -> rocksdb::Options {
     family.set_compression_type(DBCompressionType::None);
     family.set_bottommost_compression_type(DBCompressionType::Lz4);
     family.set_target_file_size_base(TABLE_BYTES);
-    family
+    Ok(family)
 }
 
 /// Options for small records that are read by key.
