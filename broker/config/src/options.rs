@@ -88,7 +88,7 @@ pub struct NodeConfig {
     pub votes_only: bool,
     /// The directory for all of the node's data.
     pub data: PathBuf,
-    /// Queue shards, 0 = one for each core.
+    /// Queue shards, 0 = one for each thread.
     pub shards: usize,
     /// Threads for connections and shards, 0 = one for each core.
     pub threads: usize,

@@ -24,6 +24,8 @@ use super::handle::{HTTP, HTTPS, METRICS, SECURED, SECURED_METRICS};
 pub(super) fn shards(config: &Config) -> usize {
     match config.node.shards {
         _ if config.node.votes_only => 1,
+        // Shards that share a thread would only make each other's batches smaller.
+        0 if config.node.threads > 0 => config.node.threads,
         0 => std::thread::available_parallelism().map_or(1, usize::from),
         count => count,
     }
