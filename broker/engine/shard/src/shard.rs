@@ -245,11 +245,6 @@ impl Shard {
         self.greeting.keys().copied()
     }
 
-    #[cfg(test)]
-    pub(crate) fn ticking(&self) -> usize {
-        self.ticking.len()
-    }
-
     /// When a turn is needed even if no input comes.
     #[must_use]
     pub fn due(&self) -> Option<Moment> {

@@ -25,6 +25,11 @@ impl Timers {
         }
     }
 
+    /// The time of the earliest timer.
+    pub(crate) fn next(&self) -> Option<Moment> {
+        self.0.first().map(|(at, _)| *at)
+    }
+
     /// Removes and returns up to `limit` queues whose timer is due.
     pub(crate) fn due(&mut self, now: Moment, limit: usize) -> Vec<QueueId> {
         let due = |timers: &mut BTreeSet<(Moment, QueueId)>| {
@@ -87,10 +92,12 @@ mod tests {
         };
         let cluster = [Input::Lease(Moment(u64::MAX)), Input::Live([ME].into()), Input::Registered(ME.node, ME.boot)];
         turn(&mut shard, 0, cluster.into_iter().chain((1..=100).map(queue)));
+        assert!(!shard.needs_no_ticks_within(0), "the queues are awake");
         for tick in 1..100 {
             assert_eq!(turn(&mut shard, tick * 50_000, [Input::Tick]), []);
         }
-        assert_eq!(shard.ticking(), 0);
+        assert_eq!(shard.busy_queues(), 0);
+        assert!(shard.needs_no_ticks_within(EXPIRES * 900) && !shard.needs_no_ticks_within(EXPIRES * 1_100));
         turn(&mut shard, 5_000_000, [Input::Deleted(QueueId(100))]);
         let requests = turn(&mut shard, 5_000_000 + EXPIRES * 1_000, [Input::Tick]);
         assert_eq!(requests.len(), 99, "{requests:?}");

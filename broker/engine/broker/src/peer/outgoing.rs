@@ -200,7 +200,7 @@ impl Stream for Turns {
                 Poll::Pending => return Poll::Pending,
             }
         }
-        let mut turn = Outbound::default();
+        let mut turn = Outbound { messages: Vec::with_capacity(this.pending.len()), ..Outbound::default() };
         let mut weight = 0;
         loop {
             if let Some(message) = this.pending_direct.front() {
@@ -233,6 +233,7 @@ impl Turns {
     fn take(&mut self, (messages, weight): Batch) {
         self.progress.bytes.fetch_sub(weight, Relaxed);
         match messages {
+            Payload::Queues(messages) if self.pending.is_empty() => self.pending = messages.into(),
             Payload::Queues(messages) => self.pending.extend(messages),
             Payload::Direct(messages) => self.pending_direct.extend(messages),
         }

@@ -1,9 +1,11 @@
 //! The task of one shard: drains the mailbox, runs a turn, and performs its effects.
 
 use std::cmp::Reverse;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
@@ -35,8 +37,14 @@ const MAX_QUEUED_FOR_GREETING: usize = 8 << 20;
 /// The tick interval. The replication core needs the time at least every 100 ms.
 const TICK: Duration = Duration::from_millis(50);
 
+/// The tick interval while no queue needs ticks, in microseconds.
+const IDLE_TICK: u64 = 1_000_000;
+
 /// The maximum number of queues whose status is read in one turn, because a shard may have very many.
 const MAX_STATUSES_PER_TURN: usize = 500;
+
+/// A list of effects with a larger capacity is not kept for the next turn.
+const MAX_REUSED_EFFECTS: usize = 1_024;
 
 /// A request for the status of queues.
 struct Query {
@@ -115,8 +123,11 @@ impl Driver {
 
     /// Runs until [`Mail::Stop`].
     pub(super) async fn run(mut self, mut mails: mpsc::UnboundedReceiver<Mail>) {
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let [mut ticks, mut idle_ticks] = [TICK, Duration::from_micros(IDLE_TICK)].map(|period| {
+            let mut ticks = interval(period);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            ticks
+        });
         let mut taken = Vec::with_capacity(MAX_MAIL_PER_TURN);
         let mut timer = pin!(sleep(Duration::ZERO));
         // The time that `timer` is set to.
@@ -127,6 +138,8 @@ impl Driver {
                 armed_at = Some(due);
             }
             let has_more_work = self.greet() | self.advance_queries() | self.shard.has_partition_requests();
+            let is_idle = self.shard.needs_no_ticks_within(IDLE_TICK + TICK.as_micros() as u64);
+            let ticks = if is_idle { &mut idle_ticks } else { &mut ticks };
             tokio::select! {
                 biased;
                 _ = ticks.tick() => self.inputs.push(Input::Tick),
@@ -138,6 +151,13 @@ impl Driver {
                 }
                 // This lets other tasks on this thread run in between.
                 () = tokio::task::yield_now(), if has_more_work => {}
+            }
+            // Tokio runs a woken task next, so every read of a socket would get its own turn, commit and write to each
+            // peer. A single busy queue batches its own entries (§4.1).
+            if !taken.is_empty() && self.shard.busy_queues() > 1 {
+                after_ready_tasks().await;
+                let room = MAX_MAIL_PER_TURN - taken.len();
+                taken.extend(std::iter::from_fn(|| mails.try_recv().ok()).take(room));
             }
             for mail in taken.drain(..) {
                 if matches!(mail, Mail::Stop) {
@@ -246,8 +266,8 @@ impl Driver {
             to_store,
             to_disk,
             expects_reads,
-            messages,
-            replies,
+            mut messages,
+            mut replies,
             requests,
             transfers,
             reads,
@@ -263,8 +283,9 @@ impl Driver {
         if !writes.is_empty() {
             self.commit.submit(Submission { shard: self.number, ticket, writes, to_store, to_disk });
         }
-        self.send(messages);
-        self.reply(replies);
+        self.send(&mut messages);
+        self.reply(&mut replies);
+        (self.effects.messages, self.effects.replies) = (reusable(messages), reusable(replies));
         for request in reads {
             self.readers.read(self.number, request);
         }
@@ -308,12 +329,17 @@ impl Driver {
 
     /// Sends the messages of a turn, in one batch per peer. Messages for a peer whose link is down are dropped; the
     /// queues retransmit them when it is up.
-    fn send(&mut self, messages: Vec<(NodeId, QueueId, QueueMessage)>) {
+    fn send(&mut self, messages: &mut Vec<(NodeId, QueueId, QueueMessage)>) {
         let mut peers: Vec<(NodeId, Vec<(QueueId, QueueMessage)>)> = Vec::new();
-        for (node, queue, message) in messages {
+        let mut rest = messages.drain(..);
+        while let Some((node, queue, message)) = rest.next() {
             match peers.iter_mut().find(|(peer, _)| *peer == node) {
-                Some((_, messages)) => messages.push((queue, message)),
-                None => peers.push((node, vec![(queue, message)])),
+                Some((_, batch)) => batch.push((queue, message)),
+                None => {
+                    let mut batch = Vec::with_capacity(1 + rest.as_slice().iter().filter(|it| it.0 == node).count());
+                    batch.push((queue, message));
+                    peers.push((node, batch));
+                }
             }
         }
         for (node, messages) in peers {
@@ -324,8 +350,8 @@ impl Driver {
     }
 
     /// Sends the events of a turn, in one batch per connection.
-    fn reply(&mut self, replies: Vec<(u64, u16, ToChannel)>) {
-        let mut rest = replies.into_iter();
+    fn reply(&mut self, replies: &mut Vec<(u64, u16, ToChannel)>) {
+        let mut rest = replies.drain(..);
         while let Some(&(connection, ..)) = rest.as_slice().first() {
             let run = rest.as_slice().iter().take_while(|(to, ..)| *to == connection).count();
             let events = rest.by_ref().take(run).map(|(_, channel, event)| (channel, event));
@@ -344,4 +370,23 @@ impl Driver {
             }
         }
     }
+}
+
+/// An empty list for the next turn, which has the memory of this drained one unless that is too much.
+fn reusable<T>(drained: Vec<T>) -> Vec<T> {
+    if drained.capacity() <= MAX_REUSED_EFFECTS { drained } else { Vec::new() }
+}
+
+/// Lets the tasks that are ready on this thread run first. Unlike `yield_now`, this does not wait until the thread has
+/// run out of work and polled its sockets.
+async fn after_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

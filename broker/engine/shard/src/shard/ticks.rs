@@ -57,6 +57,22 @@ impl Shard {
         }
     }
 
+    /// The number of queues that have had unfinished work since the last tick.
+    #[must_use]
+    pub fn busy_queues(&self) -> usize {
+        self.ticking.len()
+    }
+
+    /// Whether ticks would have no effect for this many microseconds after the last turn, unless there is other input.
+    #[must_use]
+    pub fn needs_no_ticks_within(&self, micros: u64) -> bool {
+        self.ticking.is_empty()
+            && self.awake.is_empty()
+            && self.touched.is_empty()
+            && self.greeting.is_empty()
+            && self.timers.next().is_none_or(|at| at > self.cluster.now.plus_micros(micros))
+    }
+
     /// How many queues sleep, for inspection.
     #[must_use]
     pub fn asleep(&self) -> usize {
