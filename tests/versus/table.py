@@ -2,6 +2,7 @@
 meanwhile. table.sh starts RabbitMQ, and then runs this script.
 
     table.py WARREN --beside OTHER_BUILD --only many awaited --rounds 5
+    table.py WARREN --nodes 1 --threads 2 1 --only many
 
 The speed of a shared disk varies, so figures are only comparable within a run.
 """
@@ -27,6 +28,7 @@ from tests.support.processes import cpu_seconds
 from tests.versus import limits, perf_test
 
 CPU, WRITTEN = "CPU µs per message", "bytes written per byte and node"
+SWITCHES, IDLE = "context switches per message", "% of a core per node"
 RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", "CPU cores")
 
 
@@ -44,9 +46,10 @@ class Load(NamedTuple):
 MANY = "--queues 60 --publishers 60 --consumers 60 --window 1 --prefetch 10 --single-acks --argument x-queue-leader-locator=balanced"
 # Latency comes first, because the disk is still busy for a while after a run at full speed.
 LOADS = {
+    "idle": Load("Idle, 10 queues", (IDLE,)),
     "steady": Load("2,000/s, 1 KiB", LATENCY, "--rate 2000"),
     "slow": Load("2,000/s, 1 KiB, 200 queues", LATENCY, "--rate 2000 --queues 200 --publishers 200 --consumers 200"),
-    "many": Load("60 queues, each confirm awaited, 1 KiB", (*RATE, CPU), MANY, is_spread=True),
+    "many": Load("60 queues, each confirm awaited, 1 KiB", (*RATE, CPU, SWITCHES), MANY, is_spread=True),
     "perftest": Load("60 queues, driven by PerfTest", RATE, MANY, is_spread=True),
     "work": Load("Work queue: 3 publishers, 20 workers, 1 KiB", (*RATE, "delivered/s"),
                  "--publishers 3 --window 5 --consumers 20 --prefetch 1 --single-acks", is_spread=True),
@@ -69,7 +72,7 @@ GIANTS = ["--size", "100000000", "--rate", "1", "--window", "1", "--queue-prefix
 
 
 class Broker(NamedTuple):
-    """Three nodes, and a kind of queue."""
+    """A cluster, and a kind of queue."""
 
     name: str
     uris: list[str]
@@ -83,6 +86,15 @@ def written_bytes(pids: list[int]) -> int:
     return sum(int(text.split("\nwrite_bytes:")[1].split()[0]) for text in counters)
 
 
+def context_switches(pids: list[int]) -> int:
+    """How often the current threads of these processes were given a core."""
+    switches = 0
+    for thread in (thread for pid in pids for thread in pathlib.Path(f"/proc/{pid}/task").iterdir()):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            switches += int((thread / "schedstat").read_text().split()[2])
+    return switches
+
+
 def option(options: list[str], name: str, default: int) -> int:
     """The value of a numeric option of the load generator."""
     return int(options[options.index(name) + 1]) if name in options else default
@@ -93,6 +105,7 @@ def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = Fal
     if broker.queue_type and "--queue-type" not in options:
         options = [*options, "--queue-type", broker.queue_type]
     begun, before, written = time.monotonic(), cpu_seconds(broker.pids), written_bytes(broker.pids)
+    switches = context_switches(broker.pids)
     prefix = ["--queue-prefix", broker.queue_type or "mirrored"]
     uris = [f"--uri={uri}" for uri in (broker.uris if is_spread else broker.uris[:1])]
     command = [warren, "bench", "--json", *uris, *([] if "--queue-prefix" in options else prefix)]
@@ -102,7 +115,8 @@ def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = Fal
     stored = report["confirmed"] * option(options, "--size", 1024) * len(broker.pids)
     return {"confirmed/s": report["confirm_rate"], "delivered/s": report["deliver_rate"],
             "p50 ms": latency["p50"], "p99 ms": latency["p99"], WRITTEN: (written_bytes(broker.pids) - written) / stored,
-            "CPU cores": cpu / (time.monotonic() - begun), CPU: cpu * 1e6 / report["confirmed"]}
+            "CPU cores": cpu / (time.monotonic() - begun), CPU: cpu * 1e6 / report["confirmed"],
+            SWITCHES: (context_switches(broker.pids) - switches) / report["confirmed"]}
 
 
 def declare(broker: Broker, connections: int) -> dict[str, float]:
@@ -130,10 +144,29 @@ def declare(broker: Broker, connections: int) -> dict[str, float]:
     return {"declared/s": rate}
 
 
+def idle(broker: Broker) -> dict[str, float]:
+    """Measures the CPU use of nodes with ten empty queues and no clients."""
+    names = [f"{broker.queue_type or 'mirrored'}-idle-{number}" for number in range(10)]
+    with pika.BlockingConnection(pika.URLParameters(broker.uris[0])) as connection:
+        channel = connection.channel()
+        for name in names:
+            channel.queue_declare(name, durable=True, arguments={"x-queue-type": broker.queue_type} if broker.queue_type else {})
+    # Warren's queues fall asleep within two seconds.
+    time.sleep(3)
+    begun, before = time.monotonic(), cpu_seconds(broker.pids)
+    time.sleep(5)
+    share = (cpu_seconds(broker.pids) - before) / (time.monotonic() - begun) / len(broker.pids)
+    with pika.BlockingConnection(pika.URLParameters(broker.uris[0])) as connection:
+        channel = connection.channel()
+        for name in names:
+            channel.queue_delete(name)
+    return {IDLE: 100 * share}
+
+
 @contextlib.contextmanager
-def cluster(name: str, program: str) -> Iterator[Broker]:
-    """Three new nodes of Warren."""
-    with Cluster(program=program) as started:
+def cluster(name: str, program: str, nodes: int, settings: list[str]) -> Iterator[Broker]:
+    """New nodes of Warren."""
+    with Cluster(*settings, nodes=nodes, program=program) as started:
         yield Broker(name, [node.uri for node in started.nodes], [node.pid for node in started.nodes])
 
 
@@ -182,8 +215,11 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", choices=LOADS, default=[load for load in LOADS if load not in ON_REQUEST])
     parser.add_argument("--time", default="4s", help="how long each figure is measured")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--nodes", type=int, default=3, help="of Warren")
+    parser.add_argument("--threads", nargs="+", type=int, default=[], help="measure Warren with each of these numbers of worker threads")
     given = parser.parse_args()
-    programs = {"Warren": given.warren} | {pathlib.Path(program).name: program for program in given.beside}
+    programs = {f"Warren, node.threads={count}": (given.warren, [f"node.threads={count}"]) for count in given.threads}
+    programs = (programs or {"Warren": (given.warren, [])}) | {pathlib.Path(program).name: (program, []) for program in given.beside}
     kinds: dict[str, str | None] = {}
     if given.rabbitmq and given.rabbitmq_version == "3.10":
         kinds["3.10 mirrored classic"] = None
@@ -196,6 +232,8 @@ def main() -> None:
         title, wanted, how, is_spread = LOADS[load]
         if load in DECLARING_CONNECTIONS:
             found = declare(broker, DECLARING_CONNECTIONS[load])
+        elif load == "idle":
+            found = idle(broker)
         elif load == "perftest":
             found = {"confirmed/s": perf_test.confirm_rate(broker.uris, broker.queue_type, seconds=4)}
         elif broker in rivals and (load in ON_REQUEST or "stream" in how and not broker.queue_type):
@@ -216,8 +254,8 @@ def main() -> None:
     for rival in rivals:
         bench(given.warren, rival, warm)
     for _ in range(given.rounds):
-        for name, program in programs.items():
-            with cluster(name, program) as ours:
+        for name, (program, settings) in programs.items():
+            with cluster(name, program, given.nodes, settings) as ours:
                 bench(given.warren, ours, warm)
                 for load in given.only:
                     with frozen(given.pids):
