@@ -4,6 +4,7 @@
 //! deploy/warren.toml is the commented sample of every option.
 
 mod address;
+mod advertised;
 pub mod auth;
 mod balancing;
 mod cluster;

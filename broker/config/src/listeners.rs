@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use crate::address::without_brackets;
+use crate::advertised::Endpoints;
 use crate::{Config, TlsConfig, WebSocketConfig};
 
 /// A protocol that is off unless it has a listener.
@@ -49,16 +50,13 @@ pub struct ProtocolListener {
     pub is_external: bool,
 }
 
-/// The options of one protocol's listeners. Each pair is without TLS and with TLS.
+/// The options of one protocol's listeners.
 struct Section<'a> {
     protocol: Protocol,
     name: &'static str,
-    addresses: [Option<SocketAddr>; 2],
+    endpoints: Endpoints<'a>,
     proxy_protocol: bool,
-    hosts: [Option<&'a String>; 2],
-    ports: [Option<u16>; 2],
     websocket: Option<&'a WebSocketConfig>,
-    is_external: bool,
 }
 
 impl<'a> Section<'a> {
@@ -66,12 +64,9 @@ impl<'a> Section<'a> {
         Self {
             protocol,
             name,
-            addresses,
+            endpoints: Endpoints { addresses, ..Endpoints::default() },
             proxy_protocol,
-            hosts: [None; 2],
-            ports: [None; 2],
             websocket: None,
-            is_external: false,
         }
     }
 
@@ -86,39 +81,20 @@ impl Config {
     #[must_use]
     pub fn protocol_listeners(&self) -> Vec<ProtocolListener> {
         let Self { amqp, kafka, stream, mqtt, stomp, .. } = self;
+        let advertised = |protocol, name, endpoints| Section {
+            protocol,
+            name,
+            endpoints,
+            proxy_protocol: amqp.proxy_protocol,
+            websocket: None,
+        };
+        let [kafka, external_kafka] = kafka.endpoints().map(|it| advertised(Protocol::Kafka, "kafka", it));
+        let [stream, external_stream] = stream.endpoints().map(|it| advertised(Protocol::Stream, "stream", it));
         let sections = [
-            Section {
-                hosts: [kafka.advertised_host.as_ref(), kafka.advertised_tls_host.as_ref()],
-                ports: [kafka.advertised_port, kafka.advertised_tls_port],
-                ..Section::new(Protocol::Kafka, "kafka", [kafka.listen, kafka.tls_listen], amqp.proxy_protocol)
-            },
-            Section {
-                hosts: [stream.advertised_host.as_ref(), stream.advertised_tls_host.as_ref()],
-                ports: [stream.advertised_port, stream.advertised_tls_port],
-                ..Section::new(Protocol::Stream, "stream", [stream.listen, stream.tls_listen], amqp.proxy_protocol)
-            },
-            Section {
-                hosts: [kafka.external_host.as_ref(), None],
-                ports: [kafka.external_port, kafka.external_tls_port],
-                is_external: true,
-                ..Section::new(
-                    Protocol::Kafka,
-                    "kafka",
-                    [kafka.external_listen, kafka.external_tls_listen],
-                    amqp.proxy_protocol,
-                )
-            },
-            Section {
-                hosts: [stream.external_host.as_ref(), None],
-                ports: [stream.external_port, stream.external_tls_port],
-                is_external: true,
-                ..Section::new(
-                    Protocol::Stream,
-                    "stream",
-                    [stream.external_listen, stream.external_tls_listen],
-                    amqp.proxy_protocol,
-                )
-            },
+            kafka,
+            stream,
+            external_kafka,
+            external_stream,
             Section::new(Protocol::Mqtt, "mqtt", [mqtt.listen, mqtt.tls_listen], mqtt.proxy_protocol),
             Section::websocket(Protocol::WebMqtt, "web-mqtt", &self.web_mqtt),
             Section::new(Protocol::Stomp, "stomp", [stomp.listen, stomp.tls_listen], stomp.proxy_protocol),
@@ -127,12 +103,13 @@ impl Config {
         ];
         let mut listeners = Vec::new();
         for section in sections {
+            let Endpoints { addresses, hosts, ports, is_external } = section.endpoints;
             for (index, key) in ["listen", "tls-listen"].into_iter().enumerate() {
-                let Some(address) = section.addresses[index].filter(|_| !self.node.votes_only) else { continue };
-                let host = section.hosts[index].or(section.hosts[0]).map(|host| without_brackets(host).to_owned());
+                let Some(address) = addresses[index].filter(|_| !self.node.votes_only) else { continue };
+                let host = hosts[index].or(hosts[0]).map(|host| without_brackets(host).to_owned());
                 let default = self.default_advertised_host(address);
                 let is_local = default.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
-                let prefix = if section.is_external { "external-" } else { "" };
+                let prefix = if is_external { "external-" } else { "" };
                 let tls = || section.websocket.map_or_else(|| self.tls.clone(), |own| own.tls(&self.tls));
                 listeners.push(ProtocolListener {
                     protocol: section.protocol,
@@ -142,9 +119,9 @@ impl Config {
                     websocket: section.websocket.cloned(),
                     proxy_protocol: section.proxy_protocol,
                     follows_client: host.is_none() && is_local && address.ip().is_unspecified(),
-                    is_external: section.is_external,
+                    is_external,
                     advertised_host: host.unwrap_or(default),
-                    advertised_port: section.ports[index],
+                    advertised_port: ports[index],
                 });
             }
         }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::oauth::OauthConfig;
-use crate::tls::{ClientCertificates, TlsConfig, TlsVersion, with_tls_options};
+use crate::tls::{TlsConfig, with_tls_options};
 use crate::{ClusterConfig, LogConfig, Mechanism, Network, Period, Share, Size, UserConfig, address};
 
 /// All options of a node. In files, an option has the name of its field, with hyphens.
@@ -227,6 +227,25 @@ with_tls_options! {
         /// Absent = that of release 0.1.0 if it has made the data directory, otherwise RabbitMQ's.
         pub dialect: Option<Dialect>,
     }
+    defaults {
+        listen: SocketAddr::from(([127, 0, 0, 1], 15672)),
+        advertise: None,
+        metrics_listen: None,
+        public_metrics: true,
+        per_object_metrics: false,
+        drills: None,
+        tls_listen: None,
+        tls_also_listen: Vec::new(),
+        path_prefix: String::new(),
+        metrics_path: "/metrics".to_owned(),
+        cors_origins: Vec::new(),
+        cors_max_age: Period::secs(30 * 60),
+        headers: BTreeMap::new(),
+        session_timeout: Self::MAX_SESSION_TIMEOUT,
+        admit_without_tls: false,
+        trusted_proxies: Vec::new(),
+        dialect: None,
+    }
 }
 
 /// How the routes answer that both RabbitMQ and release 0.1.0 have.
@@ -338,40 +357,6 @@ impl Default for PeerConfig {
 impl Default for MembershipConfig {
     fn default() -> Self {
         Self { listen: SocketAddr::from(([127, 0, 0, 1], 7200)), advertise: None }
-    }
-}
-
-impl Default for HttpConfig {
-    fn default() -> Self {
-        Self {
-            listen: SocketAddr::from(([127, 0, 0, 1], 15672)),
-            advertise: None,
-            metrics_listen: None,
-            public_metrics: true,
-            per_object_metrics: false,
-            drills: None,
-            certificate: None,
-            key: None,
-            key_password: None,
-            key_password_file: None,
-            tls_listen: None,
-            tls_also_listen: Vec::new(),
-            path_prefix: String::new(),
-            metrics_path: "/metrics".to_owned(),
-            cors_origins: Vec::new(),
-            cors_max_age: Period::secs(30 * 60),
-            headers: BTreeMap::new(),
-            session_timeout: Self::MAX_SESSION_TIMEOUT,
-            versions: TlsVersion::ALL.to_vec(),
-            ciphers: Vec::new(),
-            honor_cipher_order: false,
-            authorities: None,
-            client_certificates: ClientCertificates::Ignored,
-            depth: None,
-            admit_without_tls: false,
-            trusted_proxies: Vec::new(),
-            dialect: None,
-        }
     }
 }
 

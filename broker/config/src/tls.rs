@@ -19,10 +19,10 @@ pub const CIPHER_SUITES: [(&str, &str); 9] = [
     ("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256", "ECDHE-RSA-CHACHA20-POLY1305"),
 ];
 
-/// Defines a section with the options of a TLS listener after its own. `#[serde(flatten)]` cannot do this: it would
-/// accept unknown keys and lose the locations of errors.
+/// Defines a section with the options of a TLS listener after its own, whose values `defaults` lists. `#[serde(flatten)]`
+/// cannot do this: it would accept unknown keys and lose the locations of errors.
 macro_rules! with_tls_options {
-    ($(#[$attribute:meta])* pub struct $name:ident { $($own:tt)* }) => {
+    ($(#[$attribute:meta])* pub struct $name:ident { $($own:tt)* } defaults { $($field:ident: $value:expr,)* }) => {
         $(#[$attribute])*
         pub struct $name {
             $($own)*
@@ -47,6 +47,24 @@ macro_rules! with_tls_options {
             /// The maximum number of intermediate certificates in a client's chain; absent = the library's limit.
             pub depth: Option<u8>,
         }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self {
+                    $($field: $value,)*
+                    certificate: None,
+                    key: None,
+                    key_password: None,
+                    key_password_file: None,
+                    versions: $crate::TlsVersion::ALL.to_vec(),
+                    ciphers: Vec::new(),
+                    honor_cipher_order: false,
+                    authorities: None,
+                    client_certificates: $crate::ClientCertificates::Ignored,
+                    depth: None,
+                }
+            }
+        }
     };
 }
 pub(crate) use with_tls_options;
@@ -67,26 +85,11 @@ with_tls_options! {
         /// Which of the subject alternative names of that type is the user name, from 0.
         pub login_index: usize,
     }
-}
-
-impl Default for TlsConfig {
-    fn default() -> Self {
-        Self {
-            listen: None,
-            also_listen: Vec::new(),
-            certificate: None,
-            key: None,
-            key_password: None,
-            key_password_file: None,
-            versions: TlsVersion::ALL.to_vec(),
-            ciphers: Vec::new(),
-            honor_cipher_order: false,
-            authorities: None,
-            client_certificates: ClientCertificates::default(),
-            depth: None,
-            login_from: LoginFrom::default(),
-            login_index: 0,
-        }
+    defaults {
+        listen: None,
+        also_listen: Vec::new(),
+        login_from: LoginFrom::default(),
+        login_index: 0,
     }
 }
 
@@ -99,23 +102,8 @@ with_tls_options! {
         #[serde(deserialize_with = "address::read_if_any")]
         pub tls_listen: Option<SocketAddr>,
     }
-}
-
-impl Default for MetricsConfig {
-    fn default() -> Self {
-        Self {
-            tls_listen: None,
-            certificate: None,
-            key: None,
-            key_password: None,
-            key_password_file: None,
-            versions: TlsVersion::ALL.to_vec(),
-            ciphers: Vec::new(),
-            honor_cipher_order: false,
-            authorities: None,
-            client_certificates: ClientCertificates::default(),
-            depth: None,
-        }
+    defaults {
+        tls_listen: None,
     }
 }
 

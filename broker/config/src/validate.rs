@@ -218,15 +218,11 @@ impl Config {
             let has_files = listener.tls.is_none_or(|tls| tls.certificate.is_some() && tls.key.is_some());
             expect(has_files || !known(&["tls"]), &listener.option, "expected tls.certificate and tls.key as well");
         }
-        let stream = &self.stream;
-        for (section, listen, host) in [
-            ("kafka", kafka.external_listen.or(kafka.external_tls_listen), &kafka.external_host),
-            ("stream", stream.external_listen.or(stream.external_tls_listen), &stream.external_host),
-        ] {
+        for (section, [_, external]) in [("kafka", kafka.endpoints()), ("stream", self.stream.endpoints())] {
             let option = format!("{section}.external-host");
-            let has_host = host.as_ref().is_some_and(|host| !host.is_empty());
+            let has_host = external.hosts[0].is_some_and(|host| !host.is_empty());
             let reason = "expected the host at which clients of the external listener reach this node";
-            expect(listen.is_none() || has_host || !known(&[&option]), &option, reason);
+            expect(!external.listens() || has_host || !known(&[&option]), &option, reason);
         }
         let stomp = &self.stomp;
         expect(
