@@ -49,7 +49,7 @@ pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, Cl
     if let Some(stopped) = server::stopped() {
         return server::hold(&stopped, &|| load(settings).map(|loaded| loaded.config));
     }
-    let Loaded { mut config, mut notes, plugins } = load(settings)?;
+    let Loaded { mut config, mut notes, plugins, .. } = load(settings)?;
     if is_detached {
         return detach(&config).map(|()| ExitCode::SUCCESS);
     }
@@ -88,10 +88,9 @@ pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, Cl
 
 /// Reads the configuration, and creates the data directory.
 fn load(settings: &Settings) -> Result<Loaded, CliError> {
-    let environment = Environment::read(variables())?;
-    let mut loaded = settings.load_rabbitmq(&environment)?;
-    storage::prepare(&environment, &loaded.config).map_err(|error| CliError::Node(error.to_string()))?;
-    loaded.config.control.plugins = Some(Plugins::resolve(&environment, |it| settings.load_rabbitmq(it))?);
+    let mut loaded = settings.load_rabbitmq(&Environment::read(variables())?)?;
+    storage::prepare(&loaded.environment, &loaded.config).map_err(|error| CliError::Node(error.to_string()))?;
+    loaded.config.control.plugins = Some(Plugins::resolve(&loaded.environment, |it| settings.load_rabbitmq(it))?);
     // Without a secret, any local user could administer a single node through its ports for peers.
     let cluster = &mut loaded.config.cluster;
     if cluster.seeds.is_empty() && cluster.secret_file.is_none() && cluster.secret.is_none() {

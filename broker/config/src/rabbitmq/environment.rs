@@ -19,6 +19,10 @@ pub struct Environment {
     assigned: BTreeMap<String, (String, Place)>,
     /// The values that Bitnami's conventions give to unset variables, by the name without the prefix.
     fallbacks: BTreeMap<&'static str, Entry>,
+    /// Whether Bitnami's variables and directories apply.
+    pub(super) reads_bitnami: bool,
+    /// Why they do not, if [`Self::read_from`] has decided that.
+    pub(super) bitnami_obstacle: Option<String>,
     directory: PathBuf,
     hostname: String,
 }
@@ -48,12 +52,36 @@ impl Environment {
         directory: Option<&Path>,
     ) -> Result<Self, ConfigError> {
         let process: BTreeMap<String, String> = variables.into_iter().collect();
+        let read = |reads_bitnami| Self::new(process.clone(), directory, reads_bitnami);
+        bitnami::upgrade::environment(read(true), || read(false))
+    }
+
+    /// This environment as release 0.3.0 read it.
+    pub(super) fn without_bitnami(&self) -> Result<Self, ConfigError> {
+        Self::new(self.process.clone(), Some(&self.directory), false)
+    }
+
+    fn new(
+        process: BTreeMap<String, String>,
+        directory: Option<&Path>,
+        reads_bitnami: bool,
+    ) -> Result<Self, ConfigError> {
         let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
         let hostname = hostname.as_ref().or(process.get("HOSTNAME")).map_or("localhost", |name| name.trim()).to_owned();
         let (assigned, fallbacks) = (BTreeMap::new(), BTreeMap::new());
-        let mut this = Self { process, assigned, fallbacks, directory: PathBuf::new(), hostname };
+        let mut this = Self {
+            process,
+            assigned,
+            fallbacks,
+            reads_bitnami,
+            bitnami_obstacle: None,
+            directory: PathBuf::new(),
+            hostname,
+        };
         this.directory = directory.map_or_else(|| this.system_path("etc/rabbitmq"), Path::to_owned);
-        this.fallbacks = bitnami::fallbacks(&this);
+        if reads_bitnami {
+            this.fallbacks = bitnami::fallbacks(&this);
+        }
         let file = this.file("CONF_ENV_FILE", "rabbitmq-env.conf");
         if file.is_file() {
             this.assign(&file, &read_lossy(&file)?)?;

@@ -57,6 +57,8 @@ pub struct Loaded {
     pub notes: Vec<Note>,
     /// The enabled plugins whose features Warren provides.
     pub plugins: Vec<String>,
+    /// The environment in effect. On an upgraded node, it may lack Bitnami's conventions.
+    pub environment: Environment,
 }
 
 /// A message about the configuration that does not prevent the start.
@@ -80,7 +82,11 @@ pub fn load(
     overrides: &[(String, String)],
 ) -> Result<Loaded, ConfigError> {
     let layers = Layers::read(file, environment.process(), overrides)?;
-    let mut translation = Translation::new(environment, &layers);
+    bitnami::upgrade::load(environment, |environment| translate(environment, &layers))
+}
+
+fn translate(environment: &Environment, layers: &Layers) -> Result<Loaded, ConfigError> {
+    let mut translation = Translation::new(environment, layers);
     sources::read(&mut translation)?;
     encrypted::translate(&mut translation);
     bitnami::translate(&mut translation);

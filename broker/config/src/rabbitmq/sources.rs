@@ -32,7 +32,9 @@ pub(super) fn read(t: &mut Translation<'_>) -> Result<(), ConfigError> {
     }
     let additional = environment.file("CONFIG_FILES", "conf.d");
     files.extend(matching(&if additional.is_dir() { additional.join("*.conf") } else { additional })?);
-    files.extend(bitnami::additional_files(environment)?);
+    if environment.reads_bitnami {
+        files.extend(bitnami::additional_files(environment)?);
+    }
     for file in &files {
         read_conf(t, file, 0)?;
     }

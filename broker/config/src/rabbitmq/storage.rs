@@ -9,6 +9,8 @@ use crate::Config;
 
 /// The file in a data directory that holds the name of its node.
 const NAME_FILE: &str = "node-name";
+/// The file in a data directory whose node has been started with Bitnami's conventions in effect.
+const BITNAMI_FILE: &str = "reads-bitnami";
 /// Entries that only a data directory of RabbitMQ has.
 const RABBITMQ_FILES: [&str; 5] = ["msg_stores", "schema.DAT", "quorum", "coordination", "cluster_nodes.config"];
 
@@ -43,24 +45,36 @@ pub fn check(directory: &Path) -> Result<(), StorageError> {
 }
 
 /// Creates the data directory and records the node's name in it, for a later start under another hostname.
+/// `environment` must be the [one in effect](super::Loaded::environment).
 ///
 /// # Errors
 /// The directory is not writable, or the node would start empty on a volume with RabbitMQ's data.
 pub fn prepare(environment: &Environment, config: &Config) -> Result<(), StorageError> {
     let (data, base) = (&config.node.data, environment.mnesia_base());
     check(data)?;
-    if recorded_name(data).is_some() {
-        return Ok(());
+    let is_new = recorded_name(data).is_none();
+    if is_new {
+        // RabbitMQ's directory has the name of the previous container.
+        if data.parent() == Some(&base) {
+            subdirectories(&base).iter().try_for_each(|directory| check(directory))?;
+        }
+        std::fs::create_dir_all(data).map_err(|error| StorageError::Unwritable { path: data.clone(), error })?;
     }
-    // RabbitMQ's directory has the name of the previous container.
-    if data.parent() == Some(&base) {
-        subdirectories(&base).iter().try_for_each(|directory| check(directory))?;
+    // The name comes last, because a directory with only a name counts as one of an earlier release.
+    if environment.reads_bitnami && !has_read_bitnami(data) {
+        write(data.join(BITNAMI_FILE), "")?;
     }
-    let file = data.join(NAME_FILE);
-    std::fs::create_dir_all(data).map_err(|error| StorageError::Unwritable { path: data.clone(), error })?;
-    let write =
-        |mut out: std::fs::File| io::Write::write_all(&mut out, config.node.name.as_bytes()).and(out.sync_all());
-    std::fs::File::create(&file).and_then(write).map_err(|error| StorageError::Unwritable { path: file, error })
+    if is_new { write(data.join(NAME_FILE), &config.node.name) } else { Ok(()) }
+}
+
+fn write(path: PathBuf, text: &str) -> Result<(), StorageError> {
+    let fill = |mut out: std::fs::File| io::Write::write_all(&mut out, text.as_bytes()).and(out.sync_all());
+    std::fs::File::create(&path).and_then(fill).map_err(|error| StorageError::Unwritable { path, error })
+}
+
+/// Whether the node of a data directory has ever been started with Bitnami's conventions in effect.
+pub(super) fn has_read_bitnami(directory: &Path) -> bool {
+    directory.join(BITNAMI_FILE).exists()
 }
 
 pub(super) fn subdirectories(directory: &Path) -> Vec<PathBuf> {

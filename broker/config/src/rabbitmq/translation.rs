@@ -250,6 +250,6 @@ impl<'a> Translation<'a> {
             self.notes.push(Note::Info(format!("ignoring settings that tune Erlang or RabbitMQ's internals: {keys}")));
         }
         self.plugins.retain(|name| plugins::support(name) == Some(plugins::Support::BuiltIn));
-        Ok(Loaded { config, notes: self.notes, plugins: self.plugins })
+        Ok(Loaded { config, notes: self.notes, plugins: self.plugins, environment: self.environment.clone() })
     }
 }

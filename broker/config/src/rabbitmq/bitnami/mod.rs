@@ -4,12 +4,14 @@
 //! - `layout.rs`: the directories, and the variables that RabbitMQ's commands need too
 //! - `users.rs`: the administrator, virtual hosts and definitions
 //! - `network.rs`: listeners, TLS, LDAP and the node to join
+//! - `upgrade.rs`: nodes from release 0.3.0, which ignored all of this
 
 mod layout;
 mod network;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+pub(super) mod upgrade;
 mod users;
 
 pub(super) use layout::{additional_files, fallbacks};
@@ -106,13 +108,16 @@ fn words(list: &str) -> impl Iterator<Item = &str> {
 
 /// The plugins of `RABBITMQ_PLUGINS`, as settings whose keys are the names.
 pub(super) fn plugins(environment: &Environment) -> Vec<Entry> {
-    let Some(list) = environment.entry("PLUGINS") else { return Vec::new() };
+    let Some(list) = environment.entry("PLUGINS").filter(|_| environment.reads_bitnami) else { return Vec::new() };
     words(&list.value).map(|name| Entry::new(name, "", list.origin.clone())).collect()
 }
 
 /// Adds the settings of Bitnami's variables. Runs after RabbitMQ's files are read, and before the mappers.
 pub(super) fn translate(t: &mut Translation<'_>) {
     let environment = t.environment;
+    if !environment.reads_bitnami {
+        return t.notes.extend(environment.bitnami_obstacle.as_deref().map(upgrade::warning));
+    }
     let is_set = |name: &str| environment.get(name).or(environment.get(&format!("{name}_FILE"))).is_some();
     let has_type =
         environment.get("NODE_TYPE").is_some_and(|kind| network::TYPES.iter().any(|(name, _)| *name == kind));

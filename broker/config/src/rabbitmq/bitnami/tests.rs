@@ -154,3 +154,67 @@ fn invalid_variables_that_are_safe_to_ignore_cause_a_warning() {
     }
     assert_eq!(administrator(&[("RABBITMQ_NODE_TYPE", "disc")]).0, "guest:guest");
 }
+
+/// Whether a node ignores the conventions, or its error. Its data directory is that of a node from release 0.3.0, of a
+/// node that has started with this release, and of a new node.
+fn after_an_upgrade(files: &[(&str, &str)], variables: &[(&str, &str)]) -> [Result<bool, String>; 3] {
+    [&["node-name"][..], &["node-name", "reads-bitnami"], &[]].map(|existing| {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("var/lib/rabbitmq/mnesia/a@b");
+        std::fs::create_dir_all(&data).unwrap();
+        existing.iter().for_each(|name| std::fs::write(data.join(name), "a@b").unwrap());
+        let variables = [&[("RABBITMQ_NODENAME", "a@b")], variables].concat();
+        let loaded = environment(root.path(), files, &variables).and_then(|it| super::super::load(&it, None, &[]));
+        let loaded = loaded.map_err(|error| error.to_string())?;
+        let ignores =
+            loaded.notes.iter().any(|it| matches!(it, Note::Warning(text) if text.starts_with("IGNORING ALL")));
+        storage::prepare(&loaded.environment, &loaded.config).unwrap();
+        assert_eq!(storage::has_read_bitnami(&loaded.config.node.data), !ignores);
+        assert!(!ignores || loaded.config.node.data == data && loaded.config.users.loopback_only == ["guest"]);
+        Ok(ignores)
+    })
+}
+
+#[test]
+fn errors_stop_only_nodes_that_are_new_or_have_applied_the_conventions() {
+    let joining =
+        [("RABBITMQ_NODE_TYPE", "queue-disc"), ("RABBITMQ_CLUSTER_NODE_NAME", "a@c"), ("RABBITMQ_ERL_COOKIE", "x")];
+    let mounted = |name, text| after_an_upgrade(&[(&format!("../../bitnami/rabbitmq/conf/{name}"), text)], &[]);
+    for results in [
+        after_an_upgrade(&[], &[("RABBITMQ_HASHED_PASSWORD", "abc")]),
+        after_an_upgrade(&[], &[("RABBITMQ_PASSWORD_FILE", "ROOT/missing")]),
+        after_an_upgrade(&[], &[("RABBITMQ_MANAGEMENT_BIND_IP", "1.2.3")]),
+        after_an_upgrade(&[], &[("RABBITMQ_SSL_CACERT_FILE", "/ca.pem")]),
+        after_an_upgrade(&[], &[("RABBITMQ_PLUGINS", "rabbitmq_trust_store")]),
+        after_an_upgrade(&[], &joining),
+        mounted("custom.conf", "chanel_max = 1"),
+        mounted("rabbitmq-env.conf", "source other"),
+    ] {
+        assert!(matches!(results, [Ok(true), Err(_), Err(_)]), "{results:?}");
+    }
+    // Release 0.3.0 refused this variable, and the error in the node's own file has nothing to do with Bitnami.
+    for results in [
+        after_an_upgrade(&[], &[("RABBITMQ_SSL_VERIFY", "verify_peer")]),
+        after_an_upgrade(&[("rabbitmq.conf", "chanel_max = 1")], &ADMINISTRATOR),
+    ] {
+        assert!(results.iter().all(Result::is_err), "{results:?}");
+    }
+    assert_eq!(after_an_upgrade(&[], &ADMINISTRATOR), [Ok(false), Ok(false), Ok(false)]);
+}
+
+#[test]
+fn an_upgraded_node_keeps_its_data_and_its_cluster() {
+    let cookie = ("RABBITMQ_ERL_COOKIE", "0123456789abcdefghijklmnopqrstuvwxyz");
+    let clustered = [
+        ("rabbitmq.conf", "cluster_formation.classic_config.nodes.1 = a@c"),
+        ("../../var/lib/rabbitmq/.erlang.cookie", "abcdefghijklmnopqrstuvwxyz0123456789"),
+    ];
+    for results in [
+        after_an_upgrade(&[], &[("RABBITMQ_NODE_TYPE", "queue-disc"), ("RABBITMQ_CLUSTER_NODE_NAME", "a@c"), cookie]),
+        after_an_upgrade(&clustered, &[cookie]),
+        after_an_upgrade(&[("../../bitnami/rabbitmq/conf/rabbitmq-env.conf", "MNESIA_BASE=ROOT/other")], &[]),
+        after_an_upgrade(&[], &[("RABBITMQ_SSL_CERT_FILE", "ROOT/missing")]),
+    ] {
+        assert_eq!(results, [Ok(true), Ok(false), Ok(false)]);
+    }
+}
