@@ -7,5 +7,6 @@ pub mod cli;
 pub mod doctor;
 mod log_file;
 mod log_guard;
+mod log_rotation;
 pub mod telemetry;
 mod text;

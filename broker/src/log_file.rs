@@ -1,4 +1,4 @@
-//! The log file: rotated by size, and reopened after another program has moved it.
+//! The log file: rotated by size or date, and reopened after another program has moved it.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -6,6 +6,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+
+use crate::log_rotation::Rotation;
 
 /// The minimum time between two checks whether the file was moved.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,30 +20,15 @@ pub(crate) struct LogFile {
     path: PathBuf,
     file: File,
     size: u64,
-    /// In bytes; 0 disables rotation.
-    max_size: u64,
-    archives: u16,
+    rotation: Rotation,
     next_check: Instant,
 }
 
 impl LogFile {
     /// Opens the file for appending, and creates its directory. The error names the file.
-    pub(crate) fn open(path: &Path, max_size: u64, archives: u16) -> io::Result<Self> {
-        let created = path.parent().map_or(Ok(()), fs::create_dir_all);
-        let opened = created.and_then(|()| File::options().append(true).create(true).mode(0o640).open(path));
-        let file = opened.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
-        let (size, next_check) = (file.metadata()?.len(), Instant::now() + CHECK_INTERVAL);
-        Ok(Self { path: path.to_owned(), file, size, max_size, archives, next_check })
-    }
-
-    /// Renames the file to `FILE.0`, after renaming each older archive to the next number.
-    fn rotate(&self) -> io::Result<()> {
-        let Some(oldest) = self.archives.checked_sub(1) else { return fs::remove_file(&self.path) };
-        let archive = |number: u16| self.path.with_added_extension(number.to_string());
-        for number in (0..oldest).rev().filter(|number| archive(*number).exists()) {
-            fs::rename(archive(number), archive(number + 1))?;
-        }
-        fs::rename(&self.path, archive(0))
+    pub(crate) fn open(path: &Path, mut rotation: Rotation) -> io::Result<Self> {
+        let (file, size) = append_to(path, &mut rotation)?;
+        Ok(Self { path: path.to_owned(), file, size, rotation, next_check: Instant::now() + CHECK_INTERVAL })
     }
 
     /// Makes the next line check whether the file was moved.
@@ -59,14 +46,24 @@ impl LogFile {
     }
 }
 
+/// Opens a file, and schedules its rotation. Also returns its size.
+fn append_to(path: &Path, rotation: &mut Rotation) -> io::Result<(File, u64)> {
+    let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+    let opened = created.and_then(|()| File::options().append(true).create(true).mode(0o640).open(path));
+    let file = opened.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+    let metadata = file.metadata()?;
+    rotation.schedule(&metadata);
+    Ok((file, metadata.len()))
+}
+
 impl Write for LogFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         // A device such as /dev/stdout must not be renamed.
-        let is_full = self.max_size > 0 && self.size >= self.max_size && self.file.metadata()?.is_file();
-        if self.was_moved() || is_full && self.rotate().is_ok() {
+        let is_due = self.rotation.is_due(self.size) && self.file.metadata()?.is_file();
+        if self.was_moved() || is_due && self.rotation.rotate(&self.path).is_ok() {
             // If that fails, the line goes to the previous file instead of being lost.
-            if let Ok(reopened) = Self::open(&self.path, self.max_size, self.archives) {
-                *self = reopened;
+            if let Ok(reopened) = append_to(&self.path, &mut self.rotation) {
+                (self.file, self.size) = reopened;
             }
         }
         self.file.write_all(line)?;
@@ -82,6 +79,8 @@ impl Write for LogFile {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use warren_config::{LogConfig, Size};
+
     use super::*;
 
     #[test]
@@ -89,7 +88,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join("log").join(name);
         let read = |name| fs::read_to_string(path(name)).ok();
-        let mut log = LogFile::open(&path("a.log"), 4, 2).unwrap();
+        let config = LogConfig { rotate_size: Size::bytes(4), rotate_count: 2, ..LogConfig::default() };
+        let mut log = LogFile::open(&path("a.log"), Rotation::of(&config)).unwrap();
         for line in 1..=7 {
             log.write_all(format!("{line}\n").as_bytes()).unwrap();
         }

@@ -23,6 +23,7 @@ use warren_node::{LogControl, LogLines, LogTap};
 
 use crate::log_file::LogFile;
 use crate::log_guard::{Guarded, Usage, report_dropped};
+use crate::log_rotation::Rotation;
 use crate::text;
 
 /// Starts logging for the whole process, which is possible only once. Returns the lines that the
@@ -40,7 +41,7 @@ pub fn init(config: &LogConfig) -> io::Result<LogLines> {
     let mut outputs =
         Vec::from_iter(console.map(|console| output(console, config.format, control.add(filter(config)))));
     if let Some(path) = &config.file {
-        let file = LogFile::open(path, config.rotate_size.get(), config.rotate_count)?;
+        let file = LogFile::open(path, Rotation::of(config))?;
         let filter = control.add(filter(config).with_default(level_filter(config.file_level.unwrap_or(config.level))));
         outputs.push(output(BoxMakeWriter::new(Mutex::new(file)), config.file_format.unwrap_or(config.format), filter));
     }

@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import unittest
 
+import pika
 from tests.ctl.script import Target
 from tests.support.cluster import WARREN
 
@@ -35,6 +36,12 @@ class NodeTest(unittest.TestCase):
             "RABBITMQ_NODENAME": "versus1@localhost", "RABBITMQ_MNESIA_BASE": f"{work}/data", "RABBITMQ_LOGS": "-",
             "RABBITMQ_PID_FILE": f"{work}/pid1", "RABBITMQ_ENABLED_PLUGINS_FILE": f"{work}/plugins",
             **{f"WARREN_{name}": "127.0.0.1:0" for name in listeners}})
+
+    def configure(self, conf: str, advanced: str = "[]."):
+        directory = self.target.work / "etc/rabbitmq"
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "rabbitmq.conf").write_text(conf)
+        (directory / "advanced.config").write_text(advanced)
 
     def spawn(self, **environment: str) -> subprocess.Popen:
         """Starts the node's process, which ends with the test."""
@@ -65,3 +72,6 @@ class NodeTest(unittest.TestCase):
     def port(self, protocol: str) -> int:
         listeners = json.loads(self.ctl("listeners", "--formatter", "json"))["listeners"]
         return next(listener["port"] for listener in listeners if listener["protocol"] == protocol)
+
+    def connect(self, vhost: str = "/") -> pika.BlockingConnection:
+        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", self.port("amqp"), vhost))

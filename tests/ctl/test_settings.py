@@ -1,10 +1,14 @@
 """Keys of RabbitMQ's configuration that clients and operators can observe, on a real node."""
 
 import base64
+import gzip
 import http.client
 import json
+import os
 import socket
 import ssl
+import time
+import urllib.request
 
 import pika
 from tests.ctl.fixtures import NodeTest
@@ -15,12 +19,6 @@ GUEST = {"Authorization": f"Basic {base64.b64encode(b'guest:guest').decode()}", 
 
 
 class Settings(NodeTest):
-    def configure(self, conf: str, advanced: str = "[]."):
-        directory = self.target.work / "etc/rabbitmq"
-        directory.mkdir(parents=True, exist_ok=True)
-        (directory / "rabbitmq.conf").write_text(conf)
-        (directory / "advanced.config").write_text(advanced)
-
     def request(self, port: int, path: str, method: str = "GET", context: ssl.SSLContext | None = None, **headers: str):
         """The response and its body."""
         secured = context and http.client.HTTPSConnection("127.0.0.1", port, context=context)
@@ -108,6 +106,81 @@ class Settings(NodeTest):
         response, body = self.request(port, "/api/health/checks/reached-target-cluster-size")
         self.assertEqual((response.status, json.loads(body)["reason"]), (503, "1 of 2 nodes have joined"))
 
+    def test_default_prefetch_of_channels_and_stomp_and_the_exchange_limit(self):
+        # The virtual host / has nine predeclared exchanges.
+        self.configure("cluster_exchange_limit = 10", "[{rabbit, [{default_consumer_prefetch, {true, 2}}]}].")
+        self.start(WARREN_STOMP__LISTEN="127.0.0.1:0")
+        connection, received = self.connect(), []
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for queue in ("first", "second", "stomp"):
+            channel.queue_declare(queue, durable=True)
+            for _ in range(5):
+                channel.basic_publish("", queue, b"job")
+
+        def ready(queue: str) -> int:
+            return channel.queue_declare(queue, passive=True).method.message_count
+
+        for queue in ("first", "second"):
+            channel.basic_consume(queue, lambda *delivery: received.append(delivery))
+        eventually("two deliveries", lambda: connection.process_data_events(0.05) or len(received) >= 2)
+        self.assertEqual(ready("first") + ready("second"), 8)
+
+        stomp = self.enterContext(socket.create_connection(("127.0.0.1", self.port("stomp"))))
+        stomp.sendall(b"CONNECT\naccept-version:1.2\nlogin:guest\npasscode:guest\n\n\0"
+                      b"SUBSCRIBE\nid:1\ndestination:/amq/queue/stomp\nack:client\n\n\0")
+        eventually("deliveries with STOMP", lambda: ready("stomp") <= 3)
+        self.assertEqual(ready("stomp"), 3)
+
+        channel.exchange_declare("tenth")
+        with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, r"limit \(10\)"):
+            channel.exchange_declare("eleventh")
+
+    def test_a_session_of_the_page_ends_at_its_timeout(self):
+        self.start(WARREN_HTTP__SESSION_TIMEOUT="2s")
+        port, page = self.port("http"), {"x-warren-page": "1"}
+
+        def status() -> int:
+            return self.request(port, "/api/whoami", **page)[0].status
+
+        def log_in() -> bool:
+            request = urllib.request.Request(f"http://127.0.0.1:{port}/api/login", b"username=guest&password=guest", page)
+            with urllib.request.urlopen(request) as response:
+                page["cookie"] = response.headers["set-cookie"].split(";")[0]
+            return status() == 200
+
+        eventually("a session", log_in)
+        eventually("the end of the session", lambda: status() == 401)
+
+    def test_the_log_is_rotated_by_date_and_compressed(self):
+        log = self.target.work / "node.log"
+        log.write_text("yesterday\n")
+        os.utime(log, (time.time() - 25 * 3600,) * 2)
+        for name in ("node.log.0.gz", "node.log.1"):
+            log.with_name(name).write_text(name)
+        self.configure("log.file.rotation.date = $D0\nlog.file.rotation.count = 2\nlog.file.rotation.compress = true")
+        self.start(RABBITMQ_LOGS=str(log))
+        expected = ["node.log", "node.log.0.gz", "node.log.1.gz"]
+        eventually("two archives", lambda: sorted(it.name for it in log.parent.glob("node.log*")) == expected)
+        self.assertEqual(gzip.decompress(log.with_name("node.log.0.gz").read_bytes()), b"yesterday\n")
+        self.assertEqual(log.with_name("node.log.1.gz").read_text(), "node.log.0.gz")
+
+    def test_events_are_published_in_their_virtual_host(self):
+        process = self.start()
+        process.terminate()
+        process.wait()
+        self.configure("event_exchange.vhost = audit")
+        self.start()
+        self.ctl("set_permissions", "--vhost", "audit", "guest", ".*", ".*", ".*")
+        default, audit = self.connect().channel(), self.connect("audit").channel()
+        for channel in (default, audit):
+            channel.queue_declare("events", durable=True)
+            channel.queue_bind("events", "amq.rabbitmq.event", "user.created")
+        self.ctl("add_user", "alice", "secret")
+        event = eventually("the event", lambda: audit.basic_get("events")[1])
+        self.assertEqual(event.headers["name"], "alice")
+        self.assertIsNone(default.basic_get("events")[0])
+
     def test_errors_at_the_start_name_their_setting(self):
         taken = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         del self.target.environment["WARREN_AMQP__LISTEN"]
@@ -129,3 +202,13 @@ class Settings(NodeTest):
             self.assertIn("orders\tquorum", self.ctl("list_vhosts", "name", "default_queue_type"))
             process.terminate()
             process.wait()
+
+    def test_a_refused_variable_of_bitnami_stops_only_a_node_that_has_applied_them(self):
+        process = self.start()
+        process.terminate()
+        process.wait()
+        self.assertNotEqual(self.spawn(RABBITMQ_HASHED_PASSWORD="abc").wait(120), 0)
+        # Release 0.3.0 did not write this file.
+        (self.target.work / "data/versus1@localhost/reads-bitnami").unlink()
+        self.start(RABBITMQ_HASHED_PASSWORD="abc", RABBITMQ_PLUGINS="rabbitmq_trust_store")
+        self.assertRegex(self.log(), "WARN.*IGNORING ALL.*RABBITMQ_HASHED_PASSWORD")

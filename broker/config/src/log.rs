@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Size;
+use crate::{RotationSchedule, Size};
 
 /// `[log]`
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,6 +25,10 @@ pub struct LogConfig {
     pub file_format: Option<LogFormat>,
     /// The size at which the file is rotated, 0 = never.
     pub rotate_size: Size,
+    /// The local times at which the file is rotated; absent = never.
+    pub rotate_date: Option<RotationSchedule>,
+    /// Whether rotated files are compressed with gzip.
+    pub rotate_compress: bool,
     /// How many rotated files are kept.
     pub rotate_count: u16,
     /// The levels of single modules, named as in the log's lines.
@@ -87,6 +91,8 @@ impl Default for LogConfig {
             file_level: None,
             file_format: None,
             rotate_size: Size::bytes(0),
+            rotate_date: None,
+            rotate_compress: false,
             rotate_count: 5,
             modules,
         }

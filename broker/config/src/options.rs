@@ -48,6 +48,8 @@ pub struct Config {
     pub cluster: ClusterConfig,
     /// The cluster's rules for virtual hosts, queues and exchanges.
     pub topology: crate::TopologyConfig,
+    /// The headers that the node adds to messages.
+    pub interceptors: crate::InterceptorConfig,
     /// Moving replicas between nodes.
     pub balancing: crate::BalancingConfig,
     /// Time-outs and windows of the replication protocol.

@@ -1,6 +1,7 @@
 //! The rules for virtual hosts, queues and exchanges that apply to the whole cluster.
 
 use serde::{Deserialize, Serialize};
+use warren_catalog::DeprecatedFeature;
 
 /// `[topology]`. A node stores these options in the cluster at every start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +21,10 @@ pub struct TopologyConfig {
     pub max_exchanges: Option<u64>,
     /// The limits of new virtual hosts. The first entry that matches applies.
     pub vhost_limits: Vec<NewVhostLimits>,
+    /// The virtual host in which events are published; absent = `/`.
+    pub event_vhost: Option<String>,
+    /// The features that clients may not use.
+    pub denied_features: Vec<DeprecatedFeature>,
 }
 
 /// The limits that some virtual hosts get when they are created.

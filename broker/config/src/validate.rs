@@ -143,6 +143,11 @@ impl Config {
             "users.additional-vhosts",
             "expected names, each with no queue type or one of classic, quorum and stream",
         );
+        expect(
+            self.topology.event_vhost.as_deref() != Some(""),
+            "topology.event-vhost",
+            "expected a name, found an empty string",
+        );
         let oauth = &self.oauth;
         let fetches_from_issuer = oauth.jwks_file.is_none() && oauth.jwks_url.is_none();
         let issuer = oauth.issuer.as_ref().filter(|_| fetches_from_issuer && oauth.discovery_url.is_none());

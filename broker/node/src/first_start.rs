@@ -75,6 +75,12 @@ async fn create_content(node: &Arc<Node>) -> Result<(), NodeError> {
             }
         }
     }
+    if let Some(name) = &node.config.topology.event_vhost {
+        let next = || node.catalog().vhost(name).is_err().then(|| Command::PutVhost { name: name.clone() });
+        if let Err(error) = propose_once(node, next).await {
+            tracing::warn!(vhost = %name, %error, "cannot create the virtual host for events; they are not published");
+        }
+    }
     if node.config.users.update_default_password {
         update_password(node).await.map_err(|error| NodeError::FirstUser(error.to_string()))?;
     }
@@ -105,6 +111,8 @@ async fn store_rules(node: &Node, adjust: fn(TopologyRules, &TopologyRules) -> T
             max_queues: config.max_queues,
             max_exchanges: config.max_exchanges,
             vhost_limits: vhost_limits.clone(),
+            event_vhost: config.event_vhost.clone(),
+            denied_features: config.denied_features.iter().map(|feature| feature.name().to_owned()).collect(),
         };
         let rules = adjust(rules, &stored);
         (rules != stored && !node.config.node.votes_only).then(|| rules.command())

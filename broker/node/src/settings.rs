@@ -10,7 +10,8 @@ use warren_catalog::VOTES_ONLY;
 use warren_client_layer::listener::Listener;
 use warren_client_layer::report::Tuning;
 use warren_client_layer::tls;
-use warren_config::{BalancingConfig, Config};
+use warren_config::{BalancingConfig, Config, Stamping};
+use warren_convert::intercept::{Existing, Interceptors};
 use warren_http_server::{Additional, Encryption};
 use warren_membership::{Advertised, AutomaticRebalance, BalancingSettings, Timing};
 use warren_oauth::{Source, Tokens};
@@ -71,6 +72,7 @@ pub(super) fn clients(config: &Config, sockets: usize) -> warren_client_layer::S
         default_channel_prefetch: amqp.default_channel_prefetch.into(),
         max_message_size: amqp.max_message_size.get(),
         max_properties_size: amqp.frame_max.as_usize().saturating_sub(FRAME_OVERHEAD),
+        interceptors: interceptors(config),
         publish_budget: amqp.publish_budget.as_usize(),
         transaction_budget: amqp.transaction_budget.as_usize(),
         handshake_timeout: amqp.handshake_timeout.get(),
@@ -78,6 +80,21 @@ pub(super) fn clients(config: &Config, sockets: usize) -> warren_client_layer::S
         queue_timeout: amqp.queue_timeout.get(),
         confirm_timeout: config.replication.confirm_timeout.get(),
         ..defaults
+    }
+}
+
+fn interceptors(config: &Config) -> Interceptors {
+    let enabled = &config.interceptors;
+    let existing = |stamping| match stamping {
+        Stamping::Off => None,
+        Stamping::IfMissing => Some(Existing::Keep),
+        Stamping::Overwrite => Some(Existing::Overwrite),
+    };
+    Interceptors {
+        timestamp: existing(enabled.timestamp),
+        routing_node: existing(enabled.routing_node).map(|existing| (existing, config.node.name.clone().into())),
+        mqtt_client_id: enabled.mqtt_client_id,
+        sent_time: enabled.sent_time,
     }
 }
 

@@ -77,7 +77,8 @@ impl State {
         if self.parameters.get(key) != Some(value) {
             self.parameters.values.insert(key.clone(), value.to_owned());
             self.parameters.changed(changes);
-            if self.affects_plans(key) {
+            if self.affects_rules(key) {
+                self.create_event_exchanges(changes);
                 self.replan_all(changes);
             }
         }
@@ -93,7 +94,7 @@ impl State {
             return Err(Refusal::UnknownParameter(Box::new(key.clone())));
         }
         self.parameters.changed(changes);
-        if self.affects_plans(key) {
+        if self.affects_rules(key) {
             self.replan_all(changes);
         }
         Ok(Outcome::Done)

@@ -46,6 +46,10 @@ pub struct TopologyRules {
     pub max_exchanges: Option<u64>,
     /// Patterns of names, and the limits that a new vhost gets from the first one that matches.
     pub vhost_limits: Vec<(String, VhostLimits)>,
+    /// The vhost in which events are published, if it is not the default one.
+    pub event_vhost: Option<String>,
+    /// The names of the [features](super::DeprecatedFeature) that clients may not use.
+    pub denied_features: Vec<String>,
 }
 
 impl TopologyRules {
@@ -85,8 +89,8 @@ impl State {
         if self.version >= 9 { TopologyRules::stored(self) } else { TopologyRules::default() }
     }
 
-    /// Whether a change of this parameter can change the plans of queues.
-    pub(super) fn affects_plans(&self, changed: &ParameterKey) -> bool {
+    /// Whether a change of this parameter changes the rules in effect.
+    pub(super) fn affects_rules(&self, changed: &ParameterKey) -> bool {
         self.version >= 9 && changed.name == NAME && *changed == key()
     }
 

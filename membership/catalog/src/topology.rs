@@ -107,10 +107,12 @@ const PREDECLARED: [(&str, ExchangeKind); 6] = [
     ("amq.topic", ExchangeKind::Topic),
 ];
 
-/// The exchanges to which the broker publishes its events and log. The default vhost has them since
-/// version 3.
-const EVENT_EXCHANGES: [&str; 2] = ["amq.rabbitmq.event", "amq.rabbitmq.log"];
-const DEFAULT_VHOST: &str = "/";
+/// The exchange to which the broker publishes its events, in [`State::event_vhost`]. It exists since version 3.
+pub const EVENT_EXCHANGE: &str = "amq.rabbitmq.event";
+/// The exchange to which the broker publishes its log, in [`DEFAULT_VHOST`]. It exists since version 3.
+pub const LOG_EXCHANGE: &str = "amq.rabbitmq.log";
+/// The vhost of the broker's log, and by default of its events.
+pub const DEFAULT_VHOST: &str = "/";
 
 /// Whether the name is reserved for the broker.
 pub(super) fn is_reserved(name: &str) -> bool {
@@ -149,12 +151,18 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    /// The vhost in which the broker publishes its events.
+    #[must_use]
+    pub fn event_vhost(&self) -> String {
+        self.topology_rules().event_vhost.unwrap_or_else(|| DEFAULT_VHOST.to_owned())
+    }
+
     /// Creates the exchanges for the broker's events and log if they are missing.
     pub(super) fn create_event_exchanges(&mut self, changes: &mut Vec<Change>) {
-        let Some(vhost) = self.vhosts.get_mut(DEFAULT_VHOST).filter(|_| self.version >= 3) else { return };
-        for name in EVENT_EXCHANGES {
-            vhost.exchanges.entry(name.to_owned()).or_insert_with(|| {
-                changes.push(Change::Exchange { vhost: DEFAULT_VHOST.to_owned(), name: name.to_owned() });
+        for (vhost, name) in [(self.event_vhost(), EVENT_EXCHANGE), (DEFAULT_VHOST.to_owned(), LOG_EXCHANGE)] {
+            let Some(found) = self.vhosts.get_mut(&vhost).filter(|_| self.version >= 3) else { continue };
+            found.exchanges.entry(name.to_owned()).or_insert_with(|| {
+                changes.push(Change::Exchange { vhost, name: name.to_owned() });
                 Exchange { internal: true, ..Exchange::new(ExchangeKind::Topic) }
             });
         }

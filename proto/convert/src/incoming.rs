@@ -6,6 +6,7 @@ use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr};
 use warren_message::{Message, ScheduleCommand};
 
 use crate::amqp091::schedule;
+use crate::intercept::TooLarge;
 
 /// A published message of any format. The broker authorizes and routes it through this trait, and then stores it.
 pub trait Incoming {
@@ -41,6 +42,23 @@ pub trait Incoming {
 
     /// Replaces the [properties](Self::properties) after the broker has changed them.
     fn set_properties(&mut self, properties: Bytes);
+
+    /// The message's AMQP 0-9-1 properties, even if it is not stored with them yet.
+    fn view(&self) -> Bytes {
+        self.properties().cloned().unwrap_or_default()
+    }
+
+    /// Adds or replaces message annotations, if the format has them.
+    ///
+    /// # Errors
+    /// The [size](Self::size) would exceed `max_size` bytes. The message is then unchanged.
+    fn annotate(
+        &mut self,
+        _annotations: &[(&[u8], warren_amqp10::Value<'_>)],
+        _max_size: usize,
+    ) -> Result<(), TooLarge> {
+        Ok(())
+    }
 
     /// The metadata for routing. It may allocate, so call it only if an exchange reads more than the routing key.
     fn metadata(&self) -> Metadata;

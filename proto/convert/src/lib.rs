@@ -10,6 +10,7 @@ pub mod batch;
 mod codec;
 mod headers;
 mod incoming;
+pub mod intercept;
 pub mod kafka;
 mod keys;
 pub mod mqtt;

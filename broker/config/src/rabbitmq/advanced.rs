@@ -25,6 +25,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("rabbit.log.file.size", "log.file.rotation.size"),
     ("rabbit.log.file.count", "log.file.rotation.count"),
     ("rabbit.log.file.date", "log.file.rotation.date"),
+    ("rabbit.log.file.compress", "log.file.rotation.compress"),
+    ("rabbit.permit_deprecated_features", "deprecated_features.permit"),
     ("rabbit.log.categories", "log"),
     ("rabbit.log_root", "log.dir"),
     ("rabbit.product_name", "product.name"),

@@ -58,7 +58,8 @@ const CLASSES: &[(Class, &str)] = &[
         Unless(&["false"], "nodes are never removed automatically; see `warren node delete`"),
         "quorum_queue.continuous_membership_reconciliation.auto_remove quorum_membership_reconciliation_auto_remove",
     ),
-    (Unless(&["true"], "deprecated features cannot be disabled"), "deprecated_features permit_deprecated_features"),
+    (Unless(&["true", ""], "Warren cannot disable this feature"), "deprecated_features"),
+    (Unless(&["false"], "all nodes store their data on disk"), "deprecated_features.permit.ram_node_type"),
     (Unless(&["false"], "connections are listed with addresses, not host names"), "reverse_dns_lookups"),
     (Unless(&[""], "clients do not receive additional server properties"), "server_properties"),
     (
@@ -75,8 +76,7 @@ const CLASSES: &[(Class, &str)] = &[
         Unless(&["false"], "log lines have Warren's text or JSON format"),
         "log.console.formatter log.console.use_colors log.exchange.formatter log.file.formatter",
     ),
-    (Unless(&["false"], "rotated log files are not compressed"), "log.file.rotation.compress"),
-    (Warned("the log is rotated by log.file.rotation.size and .count"), "log.default.rotation"),
+    (Warned("the log is rotated by log.file.rotation.*"), "log.default.rotation"),
     (
         Ignored,
         "mqtt.num_acceptors mqtt.retained_message_store_dets_sync_interval mqtt.tcp_listen_options web_mqtt.cowboy_opts \
@@ -128,8 +128,10 @@ const CLASSES: &[(Class, &str)] = &[
     (Warned("a client with a certificate logs in by choosing the mechanism EXTERNAL"), "stream.ssl_cert_login"),
     (Warned("this limit is not enforced"), "default_limits runtime_parameters management.http.max_body_size"),
     (Unless(&["true"], "all queue and exchange types are always available"), "queue_types exchange_types"),
-    (Warned("messages are not intercepted"), "message_interceptors mqtt.message_interceptors"),
-    (Unless(&["/"], "events are published in the virtual host /"), "event_exchange.vhost"),
+    (
+        Unless(&[""], "Warren has only RabbitMQ's built-in interceptors, with their keys in rabbitmq.conf"),
+        "incoming_message_interceptors message_interceptors mqtt.message_interceptors",
+    ),
     (Warned("trace files are not written; the firehose works"), "tracing"),
     (Warned("new passwords are hashed with Argon2; imported hashes keep their algorithm"), "password_hashing_module"),
     (Warned("shovels declare their queues unless their own definition forbids it"), "shovel.topology"),
@@ -137,7 +139,6 @@ const CLASSES: &[(Class, &str)] = &[
         Unless(&["true"], "nodes are never removed automatically; see `warren node delete`"),
         "cluster_formation.node_cleanup.only_log_warning",
     ),
-    (Warned("the log is rotated by size only; set log.file.rotation.size"), "log.file.rotation.date"),
     (
         Warned("all categories are logged to the same outputs"),
         "log.channel.file log.connection.file log.federation.file log.mirroring.file log.queue.file log.ra.file \

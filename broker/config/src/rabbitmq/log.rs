@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::translation::{Entry, Translation};
-use crate::{Console, Level, LogFormat, Size};
+use crate::{Console, Level, LogFormat, RotationSchedule, Size};
 
 const LEVELS: &[(&str, Level)] = &[
     ("debug", Level::Debug),
@@ -65,6 +65,15 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     if let Some(count) = t.take("log.file.rotation.count").and_then(|entry| t.number::<u16>(&entry)) {
         t.set_default("log.rotate-count", count);
     }
+    t.tolerate(|t| {
+        t.map("log.file.rotation.compress", "log.rotate-compress", Translation::boolean);
+        t.map("log.file.rotation.date", "log.rotate-date", schedule);
+    });
+}
+
+fn schedule(t: &mut Translation<'_>, entry: &Entry) -> Option<RotationSchedule> {
+    let text = Some(entry.value.trim_matches('"')).filter(|text| !["", "false"].contains(text))?;
+    text.parse::<RotationSchedule>().inspect_err(|error| t.refuse(entry, error.to_string())).ok()
 }
 
 fn level(t: &mut Translation<'_>, key: &str) -> Option<Level> {

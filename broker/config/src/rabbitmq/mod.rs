@@ -17,6 +17,7 @@ mod conf;
 mod encrypted;
 mod environment;
 mod erlang;
+mod interceptors;
 mod ipv6;
 mod limits;
 mod listeners;
@@ -100,6 +101,7 @@ fn translate(environment: &Environment, layers: &Layers) -> Result<Loaded, Confi
         stomp::translate,
         limits::translate,
         topology::translate,
+        interceptors::translate,
         management::translate,
         users::translate,
         log::translate,

@@ -1,6 +1,6 @@
 //! Maps the cluster's defaults and limits for virtual hosts, queues and exchanges.
 
-use warren_catalog::Pattern;
+use warren_catalog::{DeprecatedFeature, Pattern};
 
 use super::translation::{Entry, Translation};
 use crate::NewVhostLimits;
@@ -41,6 +41,21 @@ fn map_keys(t: &mut Translation<'_>) {
     t.map("cluster_queue_limit", "topology.max-queues", Translation::limit);
     t.map("cluster_exchange_limit", "topology.max-exchanges", Translation::limit);
     vhost_limits(t);
+    t.map("event_exchange.vhost", "topology.event-vhost", |t, entry| {
+        t.expect(entry, Some(entry.value.clone()).filter(|name| !name.is_empty()), "the name of a virtual host")
+    });
+    denied_features(t);
+}
+
+fn denied_features(t: &mut Translation<'_>) {
+    let mut denied = Vec::new();
+    for feature in DeprecatedFeature::ALL {
+        let entry = t.take(&format!("deprecated_features.permit.{}", feature.name()));
+        if let Some(entry) = entry.filter(|entry| t.boolean(entry) == Some(false)) {
+            denied.push(feature);
+            t.set("topology.denied-features", &denied, &entry);
+        }
+    }
 }
 
 /// Warren keeps a queue's number of replicas at all times, so the initial size and the target size are one option.

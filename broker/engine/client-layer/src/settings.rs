@@ -1,6 +1,8 @@
 //! The limits and timeouts that apply to the clients of every protocol.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+
+use warren_convert::intercept::{Interceptors, Reception};
 
 /// The client settings of a node.
 #[derive(Clone, Debug)]
@@ -28,6 +30,8 @@ pub struct Settings {
     pub max_message_size: u64,
     /// The maximum size of a message's encoded properties, in bytes. AMQP 0-9-1 delivers them in a single frame.
     pub max_properties_size: usize,
+    /// The headers that are added to messages.
+    pub interceptors: Interceptors,
     /// A connection is not read while this many bytes of its publishes are unconfirmed.
     pub publish_budget: usize,
     /// The same limit in messages.
@@ -62,6 +66,7 @@ impl Default for Settings {
             default_channel_prefetch: 0,
             max_message_size: 128 << 20,
             max_properties_size: 131_052,
+            interceptors: Interceptors::default(),
             publish_budget: 16 << 20,
             publish_budget_messages: 100_000,
             output_budget: 4 << 20,
@@ -80,5 +85,23 @@ impl Settings {
     #[must_use]
     pub fn max_sockets(&self) -> usize {
         self.max_connections.saturating_add(self.max_handshakes)
+    }
+
+    /// The input of the interceptors for a message that is published now. `client_id` is that of an MQTT client.
+    #[must_use]
+    pub fn reception<'a>(&self, client_id: Option<&'a str>) -> Reception<'a> {
+        let max_message_size = usize::try_from(self.max_message_size).unwrap_or(usize::MAX);
+        Reception {
+            time: Self::interceptor_time(),
+            client_id,
+            max_message_size,
+            max_properties_size: self.max_properties_size,
+        }
+    }
+
+    /// The time that interceptors add to messages, in milliseconds since 1970.
+    #[must_use]
+    pub fn interceptor_time() -> i64 {
+        SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX))
     }
 }

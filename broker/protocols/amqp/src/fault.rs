@@ -117,6 +117,7 @@ impl From<OperationError> for Fault {
             OperationError::AccessRefused(text) => Self::access_refused(text),
             OperationError::PreconditionFailed(text) => Self::precondition_failed(text),
             OperationError::NotSupported(text) => Self::not_implemented(text),
+            OperationError::Denied(feature) => Self::internal_error(feature.denial()),
             OperationError::Unreadable => Self::crash(),
         }
     }

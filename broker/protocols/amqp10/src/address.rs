@@ -33,6 +33,11 @@ impl Address {
             .ok_or_else(|| Fault::link(condition::INVALID_FIELD, format_args!("invalid address '{address}'")))
     }
 
+    /// Whether this is a valid address of version 2.
+    pub(crate) fn is_v2(address: &str) -> bool {
+        Self::parse_v2(address).is_some()
+    }
+
     /// A routing key of the topic exchange.
     pub(crate) fn topic(key: ShortStr) -> Self {
         Self::Exchange { name: TOPIC_EXCHANGE, key: Some(key), is_source: true }

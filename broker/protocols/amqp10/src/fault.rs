@@ -72,6 +72,7 @@ impl From<OperationError> for Fault {
             | OperationError::AccessRefused(_) => condition::UNAUTHORIZED_ACCESS,
             OperationError::Refused(_) | OperationError::PreconditionFailed(_) => condition::PRECONDITION_FAILED,
             OperationError::NotSupported(_) => condition::NOT_IMPLEMENTED,
+            OperationError::Denied(_) => condition::INTERNAL_ERROR,
             OperationError::Unreadable => condition::DECODE_ERROR,
         };
         Self::link(condition, error)

@@ -60,6 +60,9 @@ pub enum InputError {
         /// The permitted keys.
         allowed: &'static [&'static str],
     },
+    /// A policy has a key whose feature is denied.
+    #[error("Validation failed\n\nuse of deprecated {0} argument is not permitted\n")]
+    DeniedKey(&'static str),
     /// The native form of a policy is damaged, or the other fields were edited.
     #[error("`{NATIVE_POLICY}` does not match this policy: remove the field to import the other settings")]
     NativePolicy,

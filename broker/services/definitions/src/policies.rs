@@ -9,7 +9,7 @@ use warren_broker::update::change_policies;
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 pub(crate) use warren_catalog::policy_change::key;
 use warren_catalog::policy_change::key_of;
-use warren_catalog::{PolicyChange, Queue, Removal, State};
+use warren_catalog::{DeprecatedFeature, PolicyChange, Queue, Removal, State};
 use warren_policy::Policy;
 use warren_policy_file::InvalidPolicy;
 
@@ -27,6 +27,12 @@ pub const FIELDS: &[Field] = &[
     required("definition", Kind::Object, "its keys, such as max-length"),
     optional("priority", Kind::Number, "the matching policy with the highest priority applies"),
     optional("apply-to", Kind::Text, "all, queues, exchanges, classic_queues, quorum_queues or streams"),
+];
+
+/// The policy keys of the features that can be denied.
+const DEPRECATED_KEYS: [(&str, DeprecatedFeature); 2] = [
+    ("ha-mode", DeprecatedFeature::ClassicQueueMirroring),
+    ("queue-master-locator", DeprecatedFeature::QueueMasterLocator),
 ];
 
 /// The keys that an operator policy may have. RabbitMQ 4.2 accepts only [`PORTABLE_OPERATOR_KEYS`].
@@ -216,6 +222,13 @@ pub async fn set(
         let current = catalog.policies().iter().find(|other| key_of(other) == key);
         if current.is_some_and(|current| exports_as(&catalog, current, &written)) {
             return Ok(false);
+        }
+        let definition = body.object("definition");
+        let denied = DEPRECATED_KEYS
+            .into_iter()
+            .find(|(key, feature)| definition.contains_key(*key) && catalog.denies(*feature));
+        if let Some((key, _)) = denied {
+            return Err(InputError::DeniedKey(key).into());
         }
         if policy.clone().for_version(catalog.version()).version() > catalog.version() {
             return Err(ChangeError::Unsupported(name));

@@ -71,10 +71,21 @@ pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec
     }
     follower.append_messages(retained).await?;
     let publications = publishing.iter().map(|(_, will, encoded, _)| (encoded.clone(), sender(follower, will)));
-    let started = Instant::now();
-    let outcomes =
-        warren_broker::mqtt::publish(&node.broker, &follower.vhost, &node.settings.exchange, publications.collect())
-            .await;
+    let (started, settings) = (Instant::now(), node.clients.settings());
+    let intercept = |index: usize, will: &mut warren_convert::mqtt::MqttPublish<'_>| {
+        if settings.interceptors.has_incoming() {
+            // A refusal would reach no client, so a will without room for the headers is published without them.
+            let _ = settings.interceptors.apply(will, settings.reception(Some(&publishing[index].0)));
+        }
+    };
+    let outcomes = warren_broker::mqtt::publish(
+        &node.broker,
+        &follower.vhost,
+        &node.settings.exchange,
+        publications.collect(),
+        intercept,
+    )
+    .await;
     for ((client_id, will, _, own), outcome) in publishing.into_iter().zip(outcomes) {
         let is_recent = will.since.is_some_and(|since| clock::wall() < since.saturating_add(RETRY_PERIOD));
         match outcome {

@@ -60,7 +60,7 @@ fn in_headers(properties: &Bytes, annotations: &[(&[u8], Value<'_>)]) -> Option<
     (changed.len() <= MAX_HEADERS).then(|| mark::carry_over(properties, changed))
 }
 
-fn in_sections(message: &[u8], annotations: &[(&[u8], Value<'_>)]) -> Option<Bytes> {
+pub(super) fn in_sections(message: &[u8], annotations: &[(&[u8], Value<'_>)]) -> Option<Bytes> {
     let (sections, mut out) = (Sections::parse_head(message).ok()?, BytesMut::new());
     encode::descriptor(&mut out, section::HEADER);
     Value::List(sections.header).encode(&mut out);

@@ -9,6 +9,7 @@ use warren_message::{Format, Message};
 use super::from_091::{annotation, encode_head};
 use super::values::{distinct, text};
 use super::{EXCHANGE, ROUTING_KEY, deaths};
+use crate::intercept::{RECEIVED_TIME, SENT_TIME};
 
 const STREAM_OFFSET: &str = "x-stream-offset";
 const DELIVERY_COUNT: &str = "x-delivery-count";
@@ -24,6 +25,10 @@ pub struct Delivered {
     pub returns: u32,
     /// The message's offset, if it is in a stream.
     pub offset: Option<u64>,
+    /// When a node has received a converted message, in milliseconds since 1970, if an interceptor reports it.
+    pub received_time: Option<i64>,
+    /// The time of the delivery, likewise.
+    pub sent_time: Option<i64>,
 }
 
 impl Delivered {
@@ -47,6 +52,8 @@ impl Delivered {
             + add(ROUTING_KEY, text(&message.routing_key))
             + if self.returns > 0 { add(DELIVERY_COUNT, Value::I64(self.returns.into())) } else { 0 }
             + self.offset.map_or(0, |offset| add(STREAM_OFFSET, Value::I64(offset.try_into().unwrap_or(i64::MAX))))
+            + self.received_time.map_or(0, |time| add(RECEIVED_TIME, Value::Timestamp(time)))
+            + self.sent_time.map_or(0, |time| add(SENT_TIME, Value::I64(time)))
     }
 
     /// Whether [`Self::encode_annotations`] writes this annotation.
@@ -55,6 +62,8 @@ impl Delivered {
             || name == ROUTING_KEY.as_bytes()
             || self.returns > 0 && name == DELIVERY_COUNT.as_bytes()
             || self.offset.is_some() && name == STREAM_OFFSET.as_bytes()
+            || self.received_time.is_some() && name == RECEIVED_TIME.as_bytes()
+            || self.sent_time.is_some() && name == SENT_TIME.as_bytes()
     }
 }
 

@@ -8,8 +8,10 @@ use warren_amqp10::section::{header, property};
 use warren_amqp10::{Sections, Value};
 use warren_message::{Envelope, Format, Message};
 
+use super::annotate::in_sections;
 use super::to_091;
 use super::values::seconds;
+use crate::intercept::TooLarge;
 use crate::{Incoming, Metadata, amqp091};
 
 /// The annotation with the time before which a message is not delivered, in milliseconds since 1970.
@@ -26,6 +28,8 @@ pub struct Amqp10Publish<'a> {
     topic_client: Option<Bytes>,
     /// Empty unless the message [needs a view](needs_view).
     view: Bytes,
+    /// Replaces `source` if annotations were added.
+    annotated: Option<Bytes>,
 }
 
 impl<'a> Amqp10Publish<'a> {
@@ -42,7 +46,7 @@ impl<'a> Amqp10Publish<'a> {
         topic_client: Option<Bytes>,
     ) -> Self {
         let view = if needs_view(sections) { to_091::view(source, sections) } else { Bytes::new() };
-        Self { address, source, sections, topic_client, view }
+        Self { address, source, sections, topic_client, view, annotated: None }
     }
 }
 
@@ -80,6 +84,19 @@ impl Incoming for Amqp10Publish<'_> {
         self.view = properties;
     }
 
+    fn view(&self) -> Bytes {
+        self.properties().cloned().unwrap_or_else(|| to_091::view(self.source, self.sections))
+    }
+
+    fn annotate(&mut self, annotations: &[(&[u8], Value<'_>)], max_size: usize) -> Result<(), TooLarge> {
+        let annotated = if annotations.is_empty() { None } else { in_sections(self.source, annotations) };
+        if let Some(size) = annotated.as_ref().map(Bytes::len).filter(|size| *size > max_size) {
+            return Err(TooLarge { part: "message", size, max_size });
+        }
+        self.annotated = annotated;
+        Ok(())
+    }
+
     fn metadata(&self) -> Metadata {
         match self.properties() {
             Some(view) => Metadata::parse(view).unwrap_or_default(),
@@ -89,7 +106,7 @@ impl Incoming for Amqp10Publish<'_> {
 
     #[inline]
     fn into_message(self, scratch: &mut BytesMut) -> Message {
-        let Self { address: (exchange, routing_key), source, sections, topic_client, view } = self;
+        let Self { address: (exchange, routing_key), source, sections, topic_client, view, annotated } = self;
         if scratch.capacity() < SCRATCH / 8 {
             scratch.reserve(SCRATCH);
         }
@@ -101,7 +118,7 @@ impl Incoming for Amqp10Publish<'_> {
             routing_key: routing_key.into_bytes(),
             envelope: envelope.encode_into(scratch),
             properties: view,
-            body: source.clone(),
+            body: annotated.unwrap_or_else(|| source.clone()),
         }
     }
 }

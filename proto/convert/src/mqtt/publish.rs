@@ -63,6 +63,10 @@ impl Incoming for MqttPublish<'_> {
         self.view = properties;
     }
 
+    fn view(&self) -> Bytes {
+        self.properties().cloned().unwrap_or_else(|| to_091::view(&self.publication))
+    }
+
     fn metadata(&self) -> Metadata {
         match self.properties() {
             Some(view) => Metadata::parse(view).unwrap_or_default(),

@@ -49,7 +49,11 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .needs(Needs::Nothing)
     .banner("Resolving hostname {0} ..."),
-    command("list_deprecated_features [<column>...] [--used]", "Lists the features that Warren deprecates", deprecated),
+    command(
+        "list_deprecated_features [<column>...] [--used]",
+        "Lists the deprecated features that are denied",
+        deprecated,
+    ),
 ];
 
 fn os_env(context: &Context) -> Result {

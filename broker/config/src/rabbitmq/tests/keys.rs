@@ -157,6 +157,10 @@ fn unusable_values_that_are_safe_to_ignore_cause_a_warning() {
         "prometheus.path = /a%b",
         "queue_leader_locator = nearest",
         "vhost_max = 0",
+        "log.file.rotation.date = daily",
+        "deprecated_features.permit.global_qos = never",
+        "message_interceptors.incoming.set_header_timestamp.overwrite = 1",
+        "message_interceptors.incoming.other.overwrite = true",
         "cluster_queue_limit = -1",
         "default_limits.vhosts.1.pattern = (",
         "channel_max_per_node = none",
@@ -180,4 +184,15 @@ fn unusual_values_with_a_meaning_are_honoured() {
     assert_eq!((&*config.cluster.tags["region"], &*config.node.tags["a.b"]), ("eu", "c"));
     let limits = &config.topology.vhost_limits[0];
     assert_eq!((&*limits.pattern, limits.max_queues), ("^a", Some(7)));
+}
+
+#[test]
+fn features_are_denied_by_keys_and_by_terms() {
+    let all = warren_catalog::DeprecatedFeature::ALL;
+    let keys = all.map(|feature| format!("deprecated_features.permit.{} = false\n", feature.name())).concat();
+    assert_eq!(conf(&keys).topology.denied_features, all);
+    assert_eq!(conf(&keys.replace("false", "true")).topology.denied_features, []);
+    let terms = "[{rabbit, [{permit_deprecated_features, #{amqp_address_v1 => false, ram_node_type => false}}]}].";
+    let loaded = load(&[("advanced.config", terms)], &[]);
+    assert_eq!((&loaded.config.topology.denied_features[..], warnings(&loaded).len()), (&all[..1], 0));
 }

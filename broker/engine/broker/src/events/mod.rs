@@ -1,4 +1,4 @@
-//! Publishes a node's events as messages in the default virtual host. The exchange `amq.rabbitmq.event` receives events
+//! Publishes a node's events as messages in their virtual host. The exchange `amq.rabbitmq.event` receives events
 //! such as `queue.created`, with RabbitMQ's keys and headers, and `amq.rabbitmq.log` receives log lines.
 //!
 //! Each node reports the actions of its own clients. Events are built only while a queue is bound. The buffer of
@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use tracing::warn;
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
 use warren_catalog::State;
+use warren_catalog::topology::{DEFAULT_VHOST, EVENT_EXCHANGE, LOG_EXCHANGE};
 use warren_message::Message;
 
 use crate::local_channel::LocalChannel;
@@ -31,10 +32,6 @@ pub use terms::terms;
 
 /// The user to which events attribute the broker's own actions.
 pub const BROKER: &str = "rmq-internal";
-
-const VHOST: &str = "/";
-const EVENTS: &str = "amq.rabbitmq.event";
-const LOG: &str = "amq.rabbitmq.log";
 
 /// The maximum number of messages that may wait to be published.
 const CAPACITY: usize = 16_384;
@@ -102,9 +99,10 @@ impl Events {
 
     /// Checks whether queues are bound. Call it whenever the applied catalog has changed.
     pub fn update_subscriptions(&self, state: &State) {
-        let is_bound = |name| state.exchange(VHOST, name).is_ok_and(|exchange| !exchange.bindings.is_empty());
-        self.has_subscribers.store(is_bound(EVENTS), Relaxed);
-        self.has_log_subscribers.store(is_bound(LOG), Relaxed);
+        let is_bound =
+            |vhost: &str, name| state.exchange(vhost, name).is_ok_and(|exchange| !exchange.bindings.is_empty());
+        self.has_subscribers.store(is_bound(&state.event_vhost(), EVENT_EXCHANGE), Relaxed);
+        self.has_log_subscribers.store(is_bound(DEFAULT_VHOST, LOG_EXCHANGE), Relaxed);
     }
 
     /// Whether a queue is bound to `amq.rabbitmq.event`.
@@ -135,7 +133,7 @@ impl Events {
             timestamp: Some(now.as_secs()),
             ..PropertiesBuilder::default()
         };
-        self.publish(EVENTS, key, &properties, Bytes::new());
+        self.publish(EVENT_EXCHANGE, key, &properties, Bytes::new());
     }
 
     /// Publishes a line of the log. `level` is `info`, `warning` or `error`.
@@ -146,7 +144,7 @@ impl Events {
             timestamp: Some(since_1970().as_secs()),
             ..PropertiesBuilder::default()
         };
-        self.publish(LOG, level, &properties, line.into());
+        self.publish(LOG_EXCHANGE, level, &properties, line.into());
     }
 
     fn publish(&self, exchange: &'static str, key: &'static str, properties: &PropertiesBuilder, body: Bytes) {
@@ -164,22 +162,24 @@ pub async fn publish(mut queue: EventQueue, broker: Arc<dyn Broker>) {
     let mut messages = Vec::new();
     while queue.waiting.recv_many(&mut messages, MAX_BATCH).await > 0 {
         let mut outbox = Outbox::default();
+        let event_vhost = broker.catalog().event_vhost();
         let routed = messages.drain(..).filter_map(|message: Message| {
             let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
             let (exchange, key) = (text(&message.exchange), text(&message.routing_key));
-            let route = routing.route_message(VHOST, &exchange, Addressed { keys: &[&key], ..Addressed::default() })?;
+            let vhost = if exchange == EVENT_EXCHANGE { event_vhost.as_str() } else { DEFAULT_VHOST };
+            let route = routing.route_message(vhost, &exchange, Addressed { keys: &[&key], ..Addressed::default() })?;
             outbox.push(route.audience, &message);
             Some((route.queues, message))
         });
         let routed = routed.collect();
         routing.subscribers().publish_now(outbox);
         if timeout(CONFIRM_TIMEOUT, channel.publish_all(routed)).await.is_err() {
-            warn!("a queue bound to {EVENTS} or {LOG} is not responding: it may miss recent events");
+            warn!("a queue bound to {EVENT_EXCHANGE} or {LOG_EXCHANGE} is not responding: it may miss recent events");
             channel = LocalChannel::open(Arc::clone(&broker));
         }
         let lost = queue.lost.swap(0, Relaxed);
         if lost > 0 {
-            warn!(lost, "dropped events: the queues bound to {EVENTS} and {LOG} cannot keep up");
+            warn!(lost, "dropped events: the queues bound to {EVENT_EXCHANGE} and {LOG_EXCHANGE} cannot keep up");
         }
     }
 }

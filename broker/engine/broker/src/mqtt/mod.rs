@@ -58,16 +58,19 @@ pub fn publication_of(message: &Message) -> Option<Bytes> {
 
 /// Publishes encoded [`Publication`]s on the broker's own behalf, such as wills, and returns the outcome of each. It checks
 /// no permissions. Queues drop a repeated message by its [`Sender`], but direct subscribers receive it again.
+/// `intercept` may change each message before it is routed, and gets its index.
 pub async fn publish(
     broker: &Arc<dyn Broker>,
     vhost: &str,
     exchange: &str,
     publications: Vec<(Bytes, Sender)>,
+    intercept: impl Fn(usize, &mut MqttPublish<'_>),
 ) -> Vec<Outcome> {
     let (routing, mut outbox, name) = (broker.routing(), Outbox::default(), ShortStr::truncated(exchange));
-    let route = |(body, sender): (Bytes, Sender)| {
+    let route = |(index, (body, sender)): (usize, (Bytes, Sender))| {
         let Some(publication) = Publication::parse(&body) else { return Default::default() };
         let mut publish = MqttPublish::new(&name, publication, sender, false);
+        intercept(index, &mut publish);
         let (key, metadata) = (publish.address().1.as_str(), publish.metadata());
         let addressed = Addressed { keys: &[key], topic: publish.topic(), metadata: Some(&metadata) };
         let route = routing.route_message(vhost, exchange, addressed).unwrap_or_default();
@@ -78,7 +81,7 @@ pub async fn publish(
         outbox.push(route.audience, &message);
         (route.queues, message)
     };
-    let messages = publications.into_iter().map(route).collect();
+    let messages = publications.into_iter().enumerate().map(route).collect();
     if let Some(pause) = routing.subscribers().publish(outbox) {
         pause.await;
     }

@@ -81,6 +81,12 @@ impl Access {
         self.client = Some(Arc::new(ClientId::new(client_id)));
     }
 
+    /// The ID of an MQTT client.
+    #[must_use]
+    pub fn client_id(&self) -> Option<&str> {
+        self.client.as_deref().map(ClientId::as_str)
+    }
+
     /// Replaces the client's access token.
     pub fn renew(&mut self, grants: Grants) {
         if let Principal::User(identity) = &mut self.principal {

@@ -18,7 +18,7 @@ mod selectors;
 mod topics;
 mod topology;
 
-use warren_catalog::Refusal;
+use warren_catalog::{DeprecatedFeature, Refusal};
 
 pub use access::{Access, Visitor};
 pub use consume::{Consuming, Granted, not_for_streams};
@@ -44,6 +44,9 @@ pub enum OperationError {
     /// Queues of this kind do not support it.
     #[error("{0}")]
     NotSupported(String),
+    /// The configuration denies the feature.
+    #[error("{}", .0.denial())]
+    Denied(DeprecatedFeature),
     /// A message's properties cannot be decoded.
     #[error("the properties cannot be read")]
     Unreadable,

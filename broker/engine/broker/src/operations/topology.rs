@@ -2,8 +2,8 @@
 
 use warren_catalog::links::{self, LinkConflict};
 use warren_catalog::{
-    Bind, Binding, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, ExchangeKind, Owner, Refusal,
-    State, Verb,
+    Bind, Binding, Command, DeclareExchange, DeclareQueue, DeprecatedFeature, Destination, DestinationName,
+    ExchangeKind, Owner, Refusal, State, Verb,
 };
 use warren_replication::types::QueueId;
 
@@ -118,6 +118,7 @@ impl Operations<'_> {
         let resource = self.access.queue(&declare.name);
         self.access.check(self.catalog, Verb::Configure, &resource)?;
         let Ok((id, queue)) = self.catalog.queue_named(&declare.vhost, &declare.name) else {
+            self.check_features(&declare)?;
             self.catalog.check_room(&declare.vhost, &declare.name)?;
             refuse(self.catalog.policies().declaration_conflict(&declare))?;
             warren_catalog::streams::check_compaction(&resource, &declare.arguments)?;
@@ -133,6 +134,20 @@ impl Operations<'_> {
             && queue.exclusive == declare.exclusive.then_some(declare.owner)
             && *queue.arguments == declare.arguments;
         Ok(if same { Present::Queue(id, declare.name) } else { Present::No(Box::new(declare)) })
+    }
+
+    /// Refuses a new queue that needs a denied feature. As in RabbitMQ, only classic queues have a master locator.
+    fn check_features(&self, declare: &DeclareQueue) -> Result<(), OperationError> {
+        let is_classic = warren_catalog::queue_type(&declare.arguments) == warren_policy::QueueType::Classic;
+        let features = [
+            (DeprecatedFeature::TransientNonexclQueues, !declare.durable && !declare.exclusive),
+            (
+                DeprecatedFeature::QueueMasterLocator,
+                is_classic && declare.arguments.contains_key("x-queue-master-locator"),
+            ),
+        ];
+        let denied = features.into_iter().find(|(feature, is_used)| *is_used && self.catalog.denies(*feature));
+        denied.map_or(Ok(()), |(feature, _)| Err(OperationError::Denied(feature)))
     }
 
     /// Finds a queue. The user needs the given permission, and no other connection may own the

@@ -58,6 +58,7 @@ impl Channel {
             return sink.reply(Reply::Fetched(None));
         };
         sink.prepare(&mut message, delivery_count, &mut self.scratch);
+        self.add_sent_time(sink, &mut message);
         let tag = if no_ack {
             ctx.batch.settle(queue, offset, SettleReason::Acked);
             self.unacked.next_tag()
@@ -113,7 +114,8 @@ impl Channel {
     }
 
     pub(super) fn deliver(&mut self, ctx: &mut Context, sink: &mut impl Sink, arrival: Arrival) {
-        let Arrival { consumer: number, queue, offset, floor, redelivered, count, is_in_window, message } = arrival;
+        let Arrival { consumer: number, queue, offset, floor, redelivered, count, is_in_window, mut message } = arrival;
+        self.add_sent_time(sink, &mut message);
         let Some(consumer) = self.consumers.get(&number) else { return };
         let no_ack = consumer.no_ack;
         let tag = if no_ack {

@@ -52,6 +52,7 @@ impl Channel {
     pub fn on_direct_reply(&mut self, sink: &mut impl Sink, reply: direct::Reply) {
         let mut message = Message { exchange: Bytes::new(), ..reply.message };
         sink.prepare(&mut message, None, &mut self.scratch);
+        self.add_sent_time(sink, &mut message);
         let Some(requester) = self.requester.as_ref().filter(|requester| requester.number == reply.consumer) else {
             return;
         };

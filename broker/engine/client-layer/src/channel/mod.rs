@@ -15,6 +15,7 @@ mod consume;
 mod credit;
 mod deliver;
 mod direct_reply;
+mod intercept;
 mod links;
 mod positions;
 mod prefetch;
@@ -102,6 +103,8 @@ pub struct Channel {
     cancelled: Vec<u64>,
     /// Whether any consumer has asked for the origins of its messages.
     marks_origins: bool,
+    /// Set if deliveries get the time at which they are sent: the size in bytes that their properties may then have.
+    sent_time_limit: Option<usize>,
     requester: Option<Requester>,
     streams: StreamConsumers,
     unacked: Unacked,
@@ -218,6 +221,7 @@ impl Channel {
             consumer_tags: FxHashMap::default(),
             cancelled: Vec::new(),
             marks_origins: false,
+            sent_time_limit: intercept::sent_time_limit(ctx),
             requester: None,
             streams: StreamConsumers::default(),
             unacked: Unacked::default(),

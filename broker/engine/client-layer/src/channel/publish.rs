@@ -148,6 +148,9 @@ impl Channel {
             ctx.operate(|operations| operations.access.check_user_id(operations.catalog, user))?;
         }
         OperationError::check_size("message", message.size() as u64, ctx.settings().max_message_size)?;
+        if ctx.settings().interceptors.has_incoming() {
+            self.intercept(ctx, &mut message)?;
+        }
         let is_uncertain = !ctx.has_lease() && !self.needs_no_lease(ctx, &message);
         if is_uncertain && ctx.repeat_with_lease() {
             return Err(no_lease());

@@ -28,6 +28,11 @@ pub trait Sink {
         delivery::add_stream_offset(message, offset, scratch);
     }
 
+    /// Whether a prepared message has AMQP 0-9-1 properties that the client receives.
+    fn delivers_properties(&self) -> bool {
+        true
+    }
+
     /// Delivers a message to a consumer.
     fn deliver(&mut self, delivery: Delivery<'_>);
 

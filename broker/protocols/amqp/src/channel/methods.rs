@@ -1,6 +1,7 @@
 //! Maps the methods of a channel to operations of the client layer.
 
 use warren_amqp::{Method, access, basic, channel, confirm, tx};
+use warren_catalog::DeprecatedFeature;
 use warren_client_layer::channel::{Consume, Disposition};
 
 use super::Call;
@@ -75,11 +76,13 @@ impl Call<'_> {
         }
         self.sink.send(&basic::QosOk);
         let limit = u32::from(qos.prefetch_count);
-        if !qos.global {
+        // As in RabbitMQ, a denied limit for the channel applies to each consumer instead.
+        let is_global = qos.global && !self.ctx.broker().catalog().denies(DeprecatedFeature::GlobalQos);
+        if !is_global {
             self.inner.set_consumer_prefetch(limit);
         }
         // As in RabbitMQ, setting the limit for consumers removes the channel's limit.
-        self.inner.set_channel_prefetch(self.ctx, &mut self.sink, if qos.global { limit } else { 0 });
+        self.inner.set_channel_prefetch(self.ctx, &mut self.sink, if is_global { limit } else { 0 });
         Ok(())
     }
 

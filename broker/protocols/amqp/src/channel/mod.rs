@@ -14,6 +14,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use warren_amqp::{Arguments as _, MethodId, Payload, basic};
 use warren_broker::direct::Reply as DirectReply;
+use warren_catalog::DeprecatedFeature;
 use warren_client_layer::channel::{self as shared, Publish};
 use warren_client_layer::context::{Context, ProposalResult, QueueEvent, Retained};
 use warren_client_layer::{ChannelError, LimitError};
@@ -49,7 +50,8 @@ impl Channel {
     pub(crate) fn open(ctx: &mut Context, out: &mut Output, number: u16) -> Result<Self, LimitError> {
         let (mut inner, mut replies) = (shared::Channel::open(ctx, number)?, Replies::new(number));
         inner.set_consumer_prefetch(ctx.settings().default_prefetch);
-        if let limit @ 1.. = ctx.settings().default_channel_prefetch {
+        let limit = ctx.settings().default_channel_prefetch;
+        if limit > 0 && !ctx.broker().catalog().denies(DeprecatedFeature::GlobalQos) {
             inner.set_channel_prefetch(ctx, &mut Encoder { out, replies: &mut replies }, limit);
         }
         Ok(Self {

@@ -6,10 +6,12 @@ use std::fmt::Display;
 use bytes::Bytes;
 use warren_amqp10::transport::{Attach, Flow, sender_settle_mode};
 use warren_amqp10::{FrameWriter, condition};
+use warren_client_layer::Settings;
 use warren_client_layer::channel::Delivery;
 use warren_client_layer::report::LinkReport;
 use warren_convert::amqp10::{Delivered, encode_for_delivery};
 use warren_convert::amqp091::counts::Counts;
+use warren_convert::intercept::{self, Interceptors};
 use warren_message::Format;
 
 use super::Turn;
@@ -43,6 +45,9 @@ pub(crate) struct Consumer {
     pub(super) is_browser: bool,
     /// Whether the client uses JMS, which has only the delivery count to recognize a redelivery.
     pub(super) is_jms: bool,
+    /// Whether converted messages get the time of their publish as an annotation. The others are stored with it.
+    adds_received_time: bool,
+    adds_sent_time: bool,
     /// The largest message that the client accepts, in bytes.
     max_size: u64,
     delivery_count: u32,
@@ -71,6 +76,8 @@ impl Consumer {
             max_size: attach.max_message_size.filter(|size| *size > 0).unwrap_or(u64::MAX),
             is_browser: false,
             is_jms: false,
+            adds_received_time: false,
+            adds_sent_time: false,
             delivery_count: 0,
             credit: 0,
             last_delivery: 0,
@@ -112,6 +119,11 @@ impl Consumer {
         transport.flow_in_order(out, flow);
     }
 
+    /// Enables the annotations of the node's interceptors.
+    pub(super) fn intercept(&mut self, interceptors: &Interceptors) {
+        (self.adds_received_time, self.adds_sent_time) = (interceptors.timestamp.is_some(), interceptors.sent_time);
+    }
+
     #[inline]
     pub(super) fn deliver(&mut self, transport: &mut Transport, shared: &mut Shared, delivery: Delivery<'_>) {
         if self.kind == Kind::Replies && !self.has_room(transport) {
@@ -122,14 +134,19 @@ impl Consumer {
         if counts != Counts::default() && !self.is_settled {
             self.counts.insert(tag, counts);
         }
+        let mut received_time = None;
         if message.envelope.format() != Format::AMQP_10 {
             warren_broker::delivery::prepare(&mut message, None, &mut shared.head);
+            if self.adds_received_time {
+                received_time = intercept::received_time(&message.properties);
+            }
         }
         let returns = count.unwrap_or(0).saturating_add(counts.releases);
         let count = count.unwrap_or(0).max((redelivered && (self.is_jms || count.is_none())).into());
         // A JMS client would apply its redelivery limit to the failures in other queues, and so reject a dead letter.
         let count = count.saturating_add(if self.is_jms { 0 } else { counts.failures });
-        let delivered = Delivered { redelivered, count, returns, offset: stream_offset };
+        let sent_time = self.adds_sent_time.then(Settings::interceptor_time);
+        let delivered = Delivered { redelivered, count, returns, offset: stream_offset, received_time, sent_time };
         shared.head.clear();
         let rest = encode_for_delivery(message, delivered, &mut shared.head);
         let size = shared.head.len() + rest.len();

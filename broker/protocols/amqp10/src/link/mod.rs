@@ -22,12 +22,14 @@ use tokio::time::Instant;
 use warren_amqp10::transport::{self, Attach, Flow, Transfer};
 use warren_amqp10::{condition, messaging};
 use warren_broker::direct;
+use warren_catalog::DeprecatedFeature;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, ClosingChannel, Disposition};
 use warren_client_layer::context::{Context, ProposalResult, QueueEvent};
 use warren_client_layer::report::LinkReport;
 
 use crate::activemq::{Destination, Resolver};
+use crate::address::Address;
 use crate::connection::{Delays, Shared};
 use crate::fault::Fault;
 use crate::jms;
@@ -51,7 +53,15 @@ pub(crate) struct Turn<'a> {
 impl Turn<'_> {
     /// See [`Resolver::resolve`].
     fn resolve(&self, address: &str, marked: Option<jms::Kind>) -> Result<Destination, Fault> {
-        Resolver { catalog: &self.ctx.broker().catalog(), vhost: &self.ctx.info().vhost }.resolve(address, marked)
+        let catalog = self.ctx.broker().catalog();
+        let destination = Resolver { catalog: &catalog, vhost: &self.ctx.info().vhost }.resolve(address, marked)?;
+        // The name of a JMS destination is not an address.
+        let is_address = destination.kind.is_none() || address.starts_with('/');
+        if is_address && !Address::is_v2(address) && catalog.denies(DeprecatedFeature::AmqpAddressV1) {
+            let text = format_args!("Attach refused: {{amqp_address_v1_not_permitted,{{utf8,<<\"{address}\">>}}}}");
+            return Err(Fault::link(condition::INVALID_FIELD, text));
+        }
+        Ok(destination)
     }
 }
 

@@ -4,6 +4,7 @@ use warren_amqp10::messaging::{DeliveryState, Source, Target, TargetOrCoordinato
 use warren_amqp10::transport::{self, Attach, sender_settle_mode};
 use warren_amqp10::{Symbols, Value, condition};
 use warren_broker::direct;
+use warren_catalog::DeprecatedFeature;
 use warren_client_layer::channel::{Declare, unique_name};
 use warren_fields::{FieldTable, ShortStr, Value as Field};
 
@@ -69,6 +70,9 @@ impl Link {
             }
             (transport::Role::Sender, _, None) => return Err(missing("target")),
         };
+        if let Role::Consumer(consumer) = &mut self.role {
+            consumer.intercept(&turn.ctx.settings().interceptors);
+        }
         match &self.role {
             Role::Publisher(publisher) => answer.max_message_size = Some(publisher.inbound.max_size),
             Role::Management(management) => answer.max_message_size = Some(management.inbound.max_size),
@@ -137,6 +141,9 @@ impl Link {
         }
         let (marked, mut consumer) = (jms::Kind::of_terminus(&source.capabilities), Consumer::new(attach, Kind::Queue));
         let no_local = subscriptions::take_no_local(&mut source.filter);
+        if !source.filter.0.is_empty() && turn.ctx.broker().catalog().denies(DeprecatedFeature::AmqpFilterSetBug) {
+            source.filter.0.retain(|(_, filter)| matches!(filter.value(), Value::Described(_)));
+        }
         let (mut arguments, mut exclusive) = (filters::apply(&mut source.filter)?, false);
         let address = source.address.as_deref().unwrap_or_default();
         let destination = (!source.dynamic).then(|| turn.resolve(address, marked)).transpose()?;

@@ -62,6 +62,10 @@ impl Sink for Encoder<'_> {
     #[inline]
     fn prepare(&self, _: &mut Message, _: Option<u32>, _: &mut BytesMut) {}
 
+    fn delivers_properties(&self) -> bool {
+        false
+    }
+
     /// The consumer encodes the offset from the [`Delivery`].
     #[inline]
     fn add_stream_offset(&self, _: &mut Message, _: u64, _: &mut BytesMut) {}

@@ -9,6 +9,7 @@ use axum::response::IntoResponse;
 use serde_json::{Value, json};
 use warren_amqp::ShortStr;
 use warren_broker::hashes;
+use warren_catalog::DeprecatedFeature;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Disposition, Publish};
 use warren_client_layer::request::Published;
@@ -85,6 +86,18 @@ pub(crate) async fn nothing() -> Json<Vec<Value>> {
     Json(Vec::new())
 }
 
+/// Warren deprecates no feature itself, so only the denied ones are listed.
+pub(crate) async fn denied_features(api: Api) -> Json<Vec<Value>> {
+    let catalog = api.cluster.catalog();
+    let row = |feature: DeprecatedFeature| {
+        json!({
+            "name": feature.name(), "deprecation_phase": "permitted_by_default", "state": "denied", "desc": "", "doc_url": "",
+            "provided_by": "rabbit",
+        })
+    };
+    Json(DeprecatedFeature::ALL.into_iter().filter(|feature| catalog.denies(*feature)).map(row).collect())
+}
+
 /// Tells the management page to log in with a password, not with OAuth.
 pub(crate) async fn auth() -> Json<Value> {
     Json(json!({"enable_uaa": false, "oauth_enabled": false, "uaa_client_id": "", "uaa_location": ""}))
@@ -143,7 +156,13 @@ const ALIVE: &str = "aliveness-test";
 
 /// Publishes a message to a queue and fetches it again.
 pub(crate) async fn aliveness(user: User, api: Api, Path(vhost): Path<String>) -> ApiResult {
-    change::make(&api, &user, &vhost, ALIVE, &Body::default()).await?;
+    let durable = {
+        let catalog = api.cluster.catalog();
+        let existing = catalog.queue_named(&vhost, ALIVE).map(|(_, queue)| queue.durable);
+        existing.unwrap_or_else(|_| catalog.denies(DeprecatedFeature::TransientNonexclQueues))
+    };
+    let body = Body::of([("durable".to_owned(), Value::Bool(durable))].into_iter().collect(), &[])?;
+    change::make(&api, &user, &vhost, ALIVE, &body).await?;
     user.resolve(|| messages::queue(&api, &user, &vhost, ALIVE)).await?;
     let message = Publish {
         routing_key: ShortStr::from_static(ALIVE),

@@ -152,7 +152,7 @@ pub(super) fn add(operations: Operations) -> Operations {
             "No effect: all feature flags are enabled",
             about::enable_feature,
         )
-        .get("/api/deprecated-features", ANY_USER, "Deprecated features", about::nothing)
+        .get("/api/deprecated-features", ANY_USER, "The deprecated features that are denied", about::denied_features)
         .get("/api/deprecated-features/used", ANY_USER, "Deprecated features in use", about::nothing)
         .get("/api/auth/hash_password/{password}", ADMINISTRATOR, "Hashes a password", about::hash_password)
         .get("/api/auth/attempts/{node}", MONITORING, "Login attempts at a node", about::attempts)

@@ -185,6 +185,10 @@ impl Sink for Encoder<'_> {
     #[inline]
     fn prepare(&self, _: &mut Message, _: Option<u32>, _: &mut BytesMut) {}
 
+    fn delivers_properties(&self) -> bool {
+        false
+    }
+
     #[inline]
     fn deliver(&mut self, delivery: Delivery<'_>) {
         self.state.has_deliveries = true;
