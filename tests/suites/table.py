@@ -156,7 +156,7 @@ TEST = [
     Suite("kafka", "Kafka's protocol with confluent-kafka, and a comparison with Kafka 4.1's recording", "python", [Unittest("kafka.test_*")]),
     KAFKA_MIGRATION,
     Suite("stream", "The stream protocol with rstream, and a comparison with RabbitMQ 4.2's recording", "python",
-          [python("stream/conformance.py"), Unittest("stream.test_server stream.test_failover")], TWO_THREADS),
+          [python("stream/conformance.py"), Unittest("stream.test_*")], TWO_THREADS),
     Suite("mqtt", "The normative statements of MQTT 3.1.1 and 5, and Paho while a node is killed", "python",
           [python("mqtt/conformance.py"), Unittest("mqtt.test_*")], TWO_THREADS),
     Suite("stomp", "STOMP with stomp.py, and a comparison with RabbitMQ 4.2's recording", "python",

@@ -62,6 +62,10 @@ impl Codec for AllFormats {
         }
     }
 
+    fn split(&self, batch: &Message) -> Result<Vec<Message>, Malformed> {
+        batch::messages(batch).map(|single| Ok(single?.1)).collect()
+    }
+
     fn last_record(&self, message: &Message) -> u32 {
         batch::last_record(message)
     }

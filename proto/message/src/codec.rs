@@ -56,6 +56,14 @@ pub trait Codec: Debug + Sync + 'static {
         message.envelope.span() - 1
     }
 
+    /// The single messages of a batch, in order.
+    ///
+    /// # Errors
+    /// The batch cannot be decoded.
+    fn split(&self, _batch: &Message) -> Result<Vec<Message>, Malformed> {
+        Err(Malformed("unknown format of a batch"))
+    }
+
     /// The body of a batch with only the records that `keep` selects by their distance from the first offset. The
     /// records keep their offsets.
     ///

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 
 use crate::block::Row;
@@ -103,6 +103,21 @@ impl Message {
         if from > offset && self.envelope.is_batch() {
             self.envelope.skip((from - offset).min(self.span()) as u32);
         }
+    }
+
+    /// Whether it is a batch on the way to its leader whose messages each have a sequence number of their
+    /// [producer](crate::Producer). The numbers ascend, and are its properties, as big-endian `u64`. The envelope has the
+    /// last one. Requires storage format 4.
+    #[inline]
+    #[must_use]
+    pub fn has_sequences(&self) -> bool {
+        !self.properties.is_empty() && self.envelope.format() == Format::STREAM_BATCH
+    }
+
+    /// Removes and returns the [sequence numbers](Self::has_sequences) of its messages, if it has any.
+    pub fn take_sequences(&mut self) -> impl Iterator<Item = u64> + Clone + use<> {
+        let mut encoded = if self.has_sequences() { std::mem::take(&mut self.properties) } else { Bytes::new() };
+        std::iter::from_fn(move || encoded.try_get_u64().ok())
     }
 
     /// Whether both have the same exchange and routing key.

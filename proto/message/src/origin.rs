@@ -64,8 +64,9 @@ pub struct Producer {
     pub epoch: u64,
     /// The sequence number of the message, or of a batch's first message.
     pub sequence: u64,
-    /// Whether sequence numbers may be skipped. If so, a batch has one number. If not, each of its messages has one,
-    /// a new epoch starts at 0, and the numbers wrap around at 2³¹.
+    /// Whether sequence numbers may be skipped. If so, a batch has one number, or
+    /// [lists them](crate::Message::has_sequences). If not, each of its messages has one, a new epoch starts at 0, and the
+    /// numbers wrap around at 2³¹.
     pub allows_gaps: bool,
 }
 

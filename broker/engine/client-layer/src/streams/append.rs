@@ -119,7 +119,8 @@ impl Stream {
         let name = producer.as_ref().map_or(0, |producer| producer.name.len());
         OperationError::check_size("producer name", name as u64, MAX_NAME as u64).map_err(too_large)?;
         let part = first.envelope.transaction().map(|transaction| transaction.part);
-        let producer = producer.filter(|_| messages.len() == 1);
+        // The verdict on the last of several sequence numbers does not cover the others.
+        let producer = producer.filter(|_| messages.len() == 1 && !first.has_sequences());
         let judge = producer.map(|producer| NamedRequest::Judge { producer, span: span as u32, part });
         self.0.streams.count(Counters { published: span, to_confirm: span, routed: span, ..Counters::default() });
         self.0.streams.account().charge(span, messages.iter().map(Message::weight).sum());

@@ -146,7 +146,9 @@ impl Stream {
         self.has_format_4().then(|| self.look_up(NamedRequest::PositionTotals, totals))
     }
 
-    fn has_format_4(&self) -> bool {
+    /// Whether all nodes support storage format 4.
+    #[must_use]
+    pub fn has_format_4(&self) -> bool {
         self.0.streams.0.clients.broker.catalog().reads_format_4()
     }
 

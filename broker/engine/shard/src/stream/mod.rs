@@ -9,12 +9,14 @@
 //! - `filter` selects the messages that a reader gets
 //! - `last` finds the newest message that readers see
 //! - `retention` removes the messages that exceed the limits
+//! - `overlaps` splits the batches that repeat some of their producer's messages
 //! - `late` keeps the records of a former active site from superseding newer ones
 
 mod fetches;
 mod filter;
 mod last;
 mod late;
+mod overlaps;
 mod retention;
 mod searches;
 mod serving;
@@ -186,10 +188,11 @@ impl Stream {
                 }
             }
             ToLeader::Publish { session, floor, prev, mut messages } => {
+                let mut senders = self.common.senders.take(&mut messages, log);
+                overlaps::split(&mut messages, &mut senders, log.replica.newest_producers(), settings.codec);
                 if let Some(late) = &mut self.late {
                     messages.iter().for_each(|(_, message)| late.add(message, settings));
                 }
-                let senders = self.common.senders.take(&mut messages, log);
                 let terms = with_senders(self.terms(&messages), senders);
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms });
             }
