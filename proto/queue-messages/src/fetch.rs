@@ -46,6 +46,9 @@ pub enum Start {
     Appended(u64),
     /// The first message whose [`Stored::timestamp`] is at least this.
     Timestamp(u64),
+    /// No position. The fetch returns no message, and waits until [`Bounds::version`] differs from this. Requires storage
+    /// format 4.
+    Change(u64),
 }
 
 /// How a fetch treats transactions (§4.12).
@@ -70,6 +73,20 @@ pub struct Bounds {
     pub end: Offset,
     /// No message has a higher [`Stored::timestamp`].
     pub max_timestamp: u64,
+}
+
+impl Bounds {
+    /// The offset up to which a fetch with this isolation reads.
+    #[must_use]
+    pub fn limit(&self, isolation: Isolation) -> Offset {
+        if isolation == Isolation::Uncommitted { self.end } else { self.stable }
+    }
+
+    /// A number that changes with any of the offsets, because they only grow.
+    #[must_use]
+    pub const fn version(&self) -> u64 {
+        self.first.0.wrapping_add(self.stable.0).wrapping_add(self.end.0)
+    }
 }
 
 /// A message or batch in a stream.

@@ -2,7 +2,8 @@
 //!
 //! - `connection/` logs a client in, and runs its requests in order
 //! - `dispatch.rs` lists the APIs; `session.rs` is the state that their handlers share
-//! - `metadata.rs`, `topic_partitions.rs`, `produce.rs`, `fetch.rs` and `offsets.rs` serve producers and consumers
+//! - `metadata.rs`, `topic_partitions.rs`, `produce.rs`, `fetch/` and `offsets.rs` serve producers and consumers
+//! - `topic_cache.rs` spares their requests the lookups in the catalog
 //! - `import.rs` appends the records of a migration
 //! - `admission.rs` applies a topic's configuration to produced batches
 //! - `exchange.rs` routes records through exchanges
@@ -29,10 +30,12 @@ mod session;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::panic)]
 mod tests;
+mod topic_cache;
 mod topic_partitions;
 
 use std::sync::Arc;
 
+use tokio::sync::Semaphore;
 use warren_client_layer::driver::{self, Driver};
 use warren_client_layer::handshake::Handshake;
 use warren_client_layer::listener::{ConnectionFuture, Handler};
@@ -56,6 +59,8 @@ pub struct Server {
     config: KafkaConfig,
     users: UserConfig,
     coordinator: Coordinator,
+    /// One permit for each partition that connections may keep between their fetch requests.
+    kept_partitions: Arc<Semaphore>,
 }
 
 impl Server {
@@ -64,7 +69,14 @@ impl Server {
     pub fn new(clients: Arc<Clients>, config: &Config) -> Arc<Self> {
         clients.registry().add_protocol(&PROTOCOL);
         let coordinator = Coordinator::new(Arc::new(coordinator::cluster::Node::new(Arc::clone(&clients))));
-        Arc::new(Self { clients, config: config.kafka.clone(), users: config.users.clone(), coordinator })
+        let kept_partitions = Arc::new(Semaphore::new(fetch::MAX_NODE_PARTITIONS));
+        Arc::new(Self {
+            clients,
+            config: config.kafka.clone(),
+            users: config.users.clone(),
+            coordinator,
+            kept_partitions,
+        })
     }
 
     /// The handler of a listener.

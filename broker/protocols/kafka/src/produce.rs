@@ -44,7 +44,7 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
     let mut reportable = MAX_REJECTED_RECORDS;
     for data in request.topic_data {
         let exchange = exchange::find(session, &data.name, data.topic_id);
-        let topic = session.topic_by_name_or_id(&data.name, data.topic_id).await;
+        let topic = session.cached_topic(&data.name, data.topic_id).await;
         let mut partitions = Vec::with_capacity(data.partition_data.len());
         for PartitionData { index, records } in data.partition_data {
             session.streams.ready().await;

@@ -18,6 +18,8 @@ use warren_replication::types::NodeId;
 use crate::Server;
 use crate::coordinator::transactions::Enlisted;
 use crate::error::Failure;
+use crate::fetch::FetchSessions;
+use crate::topic_cache::{Lookup, TopicCache};
 
 /// A logged-in connection.
 pub(crate) struct Session {
@@ -27,6 +29,8 @@ pub(crate) struct Session {
     pub(crate) access: Access,
     pub(crate) streams: Streams,
     pub(crate) enlisted: Mutex<Enlisted>,
+    pub(crate) fetches: FetchSessions,
+    pub(crate) topics: Mutex<TopicCache>,
     owner: Owner,
 }
 
@@ -46,12 +50,14 @@ impl Session {
     pub(crate) fn new(server: Arc<Server>, advertised: Arc<Advertisement>, context: &mut Context) -> Self {
         let (info, access) = (context.info().clone(), context.access().clone());
         Self {
+            topics: Mutex::new(TopicCache::new(server.clients.broker())),
             server,
             advertised,
             info,
             access,
             streams: context.streams(),
             enlisted: Mutex::default(),
+            fetches: FetchSessions::default(),
             owner: context.owner(),
         }
     }
@@ -121,6 +127,19 @@ impl Session {
     /// Finds a topic in a request whose later versions have a UUID instead of the name.
     pub(crate) async fn topic_by_name_or_id(&self, name: &str, uuid: Uuid) -> Result<Topic, Failure> {
         if uuid == Uuid::default() { self.topic(name).await } else { self.topic_by_id(uuid).await }
+    }
+
+    /// Like [`Self::topic_by_name_or_id`], for the requests that a client repeats constantly.
+    pub(crate) async fn cached_topic(&self, name: &str, uuid: Uuid) -> Lookup {
+        consume_budget().await;
+        let key = (name.to_owned(), uuid);
+        let cached = self.topics.lock().get(&key);
+        if let Some(lookup) = cached {
+            return lookup;
+        }
+        let lookup = Arc::new(self.topic_by_name_or_id(name, uuid).await);
+        self.topics.lock().insert(key, &lookup);
+        lookup
     }
 
     /// Opens one partition of the result of a lookup, if the user has this permission for it.

@@ -1,6 +1,7 @@
 //! Tests connections against the in-memory broker.
 
 use bytes::BytesMut;
+use warren_catalog::Value;
 use warren_client_layer::Advertisement;
 use warren_config::Config;
 use warren_fake_broker::{Node, Pipe};
@@ -123,6 +124,60 @@ async fn a_waiting_fetch_receives_the_record_of_a_producer_that_disconnects_with
     let partition = &response.responses[0].partitions[0];
     assert_eq!((partition.error_code, partition.high_watermark), (ErrorCode::NONE, 1));
     assert!(format!("{:?}", partition.records).contains("hello"), "{partition:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_partitions_cause_no_requests_to_their_streams() {
+    for (has_session, max_wait_ms) in [(true, 0), (true, 10), (false, 10)] {
+        let node = node();
+        let names: Vec<_> = (0..20).map(|number| format!("t{number}")).collect();
+        for name in &names {
+            node.broker.declare(name, [("x-queue-type".to_owned(), Value::text("stream"))].into());
+        }
+        let (mut consumer, mut producer) = (Client::open(&node).await, Client::open(&node).await);
+        let partitions = vec![fetch::Partition { partition_max_bytes: 1024, ..Default::default() }];
+        let topic = |topic| fetch::Topic { topic, partitions: partitions.clone(), ..Default::default() };
+        let (topics, session_epoch) = (names.into_iter().map(topic).collect(), if has_session { 0 } else { -1 });
+        let mut request = fetch::Request { max_wait_ms, min_bytes: 1, session_epoch, topics, ..Default::default() };
+        let mut fetch_once = async || {
+            let header = consumer.send(12, &request).await;
+            let response = consumer.response::<fetch::Request>(&header).await;
+            if has_session {
+                (request.session_id, request.session_epoch) = (response.session_id, request.session_epoch + 1);
+                request.topics.clear();
+            }
+            let has_records = |topic: &&fetch::TopicResponse| topic.partitions[0].records.as_ref().unwrap().size() > 0;
+            (response.responses.len(), response.responses.iter().filter(has_records).count())
+        };
+        assert_eq!(fetch_once().await, (20, 0));
+        let (before, unchanged) = (node.broker.requests().len(), if has_session { 0 } else { 19 });
+        for _ in 0..10 {
+            assert_eq!(fetch_once().await, (if has_session { 0 } else { 20 }, 0));
+        }
+        assert_eq!(node.broker.requests().len(), before);
+        let header = producer.produce("t7", -1).await;
+        producer.produced(&header).await;
+        assert_eq!(fetch_once().await, (unchanged + 1, 1));
+        assert_eq!(node.broker.requests().len(), before + 3, "a publish, a read and a watch");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unused_fetch_session_is_evicted() {
+    let node = node();
+    let mut client = Client::open(&node).await;
+    let topics =
+        vec![fetch::Topic { topic: "s".to_owned(), partitions: vec![Default::default()], ..Default::default() }];
+    let mut request = fetch::Request { session_epoch: 0, topics, ..Default::default() };
+    for (pause, expected) in
+        [(0, ErrorCode::NONE), (100, ErrorCode::NONE), (160, ErrorCode::FETCH_SESSION_ID_NOT_FOUND)]
+    {
+        tokio::time::sleep(std::time::Duration::from_secs(pause)).await;
+        let header = client.send(12, &request).await;
+        let response = client.response::<fetch::Request>(&header).await;
+        assert_eq!(response.error_code, expected);
+        (request.session_id, request.session_epoch) = (response.session_id, request.session_epoch + 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]

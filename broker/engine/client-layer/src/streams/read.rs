@@ -6,7 +6,7 @@ use std::time::Duration;
 use warren_broker::counters::Counters;
 use warren_shard::step::{Local, ToChannel};
 
-use super::{Fetch, Fetched, Start, Stream, StreamError, Verb};
+use super::{Bounds, Fetch, Fetched, Isolation, Start, Stream, StreamError, Verb};
 
 /// How long each fetch of a [`Reader`] waits, in milliseconds. A revoked permission is noticed within this time.
 const READER_WAIT: u32 = 10_000;
@@ -63,6 +63,33 @@ impl Stream {
             let delivered = fetched.messages.iter().map(|stored| stored.message.span()).sum();
             stream.0.streams.count(Counters { delivered, delivered_no_ack: delivered, ..Counters::default() });
             Ok(fetched)
+        }
+    }
+
+    /// Waits until the stream's bounds differ from the `known` ones, or at most for `wait`. No messages are transferred,
+    /// so a client can watch many streams with little memory. Dropping the future cancels the wait.
+    ///
+    /// Until all nodes are upgraded, it notices only new messages for a reader with this isolation.
+    ///
+    /// # Errors
+    /// The stream was deleted or is unavailable, or the user may not read it.
+    pub fn changed(
+        &self,
+        known: Bounds,
+        isolation: Isolation,
+        wait: Duration,
+    ) -> impl Future<Output = Result<(), StreamError>> + use<> {
+        let from =
+            if self.has_format_4() { Start::Change(known.version()) } else { Start::Offset(known.limit(isolation)) };
+        let fetch = Fetch { max_bytes: 1, wait_ms: wait.as_millis() as u32, isolation, ..Fetch::new(from) };
+        let make = |connection, channel, request| Local::Fetch { connection, channel, request, fetch };
+        let (stream, request) = (self.clone(), self.check(Verb::Read).map(|()| self.port().ask(self.0.id, wait, make)));
+        async move {
+            match request?.answer().await {
+                Some(ToChannel::Fetched { .. }) => Ok(()),
+                Some(_) => Err(stream.not_found()),
+                None => Err(StreamError::Unavailable),
+            }
         }
     }
 

@@ -156,7 +156,7 @@ impl Source<'_> {
 
 impl Open {
     fn step(&mut self, now: Moment, bounds: Bounds, source: &mut Source<'_>) -> Step {
-        let limit = if self.fetch.isolation == Isolation::Uncommitted { bounds.end.0 } else { bounds.stable.0 };
+        let limit = bounds.limit(self.fetch.isolation).0;
         let next = match (self.next, self.fetch.from) {
             (Some(next), _) => next,
             (None, Start::First) => 0,
@@ -170,6 +170,10 @@ impl Open {
             (None, Start::Timestamp(time)) if time > bounds.max_timestamp => bounds.end.0,
             (None, Start::Timestamp(time)) => return Step::Search(Target::Timestamp(time)),
             (None, Start::Appended(time)) => return Step::Search(Target::Appended(time)),
+            (None, Start::Change(known)) if known == bounds.version() && now < self.deadline => return Step::Wait,
+            (None, Start::Change(_)) => {
+                return Step::Answer(Fetched { next: Offset(limit), bounds, ..Fetched::default() });
+            }
         };
         let mut fetched = Fetched { next: Offset(next).max(bounds.first), bounds, ..Fetched::default() };
         if self.fetch.max_bytes == 0 {

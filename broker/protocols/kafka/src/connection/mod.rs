@@ -181,10 +181,14 @@ impl StateMachine for Open {
             Input::Lost(lost) => return Err(lost.into()),
             Input::Event(Event::Close(reason)) => return Err(reason.into()),
             Input::Event(Event::Report(request)) => self.connection.send_report(request, std::iter::empty()),
-            Input::Event(Event::Idle) => self.wire.shrink(),
+            Input::Event(Event::Idle) => {
+                self.wire.shrink();
+                self.session.topics.lock().clear();
+            }
+            Input::Event(Event::Tick) => self.session.fetches.evict_if_idle(),
             Input::Event(Event::TokenRenewed(result)) => {
                 self.reauthentication.on_verified(result, &self.connection, &mut self.wire)?;
-                // A session has a copy of the token's permissions.
+                // A session has a copy of the token's permissions. Its fetch session ends with it.
                 let (server, advertised) = (Arc::clone(&self.session.server), Arc::clone(&self.session.advertised));
                 self.session = Arc::new(Session::new(server, advertised, &mut self.connection.context));
             }

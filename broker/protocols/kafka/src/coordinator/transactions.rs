@@ -134,7 +134,7 @@ impl Producing {
         let (session, mut streams) = (&call.session, Vec::new());
         if request.transactional_id.is_some() && call.version >= IMPLICIT_PRODUCE {
             for data in &request.topic_data {
-                let topic = session.topic_by_name_or_id(&data.name, data.topic_id).await;
+                let topic = session.cached_topic(&data.name, data.topic_id).await;
                 for partition in &data.partition_data {
                     streams.extend(session.open(&topic, partition.index, Verb::Write).await.map(|stream| stream.id()));
                 }
