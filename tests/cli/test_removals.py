@@ -1,6 +1,7 @@
 """Commands that remove something ask on a terminal, and name what they removed."""
 
 import contextlib
+import json
 import os
 import pty
 import select
@@ -199,6 +200,43 @@ class Removals(unittest.TestCase):
         terminal, question = self.ask("definitions", "import", file)
         self.assertIn("user 'bob'", question)
         self.assertIn("overwrote user 'bob'", self.finish(terminal))
+
+    def test_a_backup_asks_only_if_it_replaces_something(self):
+        for path in (self.cluster.data / "backup", self.cluster.data / "backup.tar"):
+            self.assertNotIn("overwrote", self.finish(self.terminal("backup", path), ""))
+            manifest = path / "backup.json" if path.is_dir() else path
+            before = manifest.read_bytes()
+            self.finish(self.ask("backup", path)[0], "n\n", status=1)
+            self.assertEqual(manifest.read_bytes(), before)
+            terminal, question = self.ask("backup", path)
+            self.assertIn(f"the backup in {path}", question)
+            self.assertIn(f"overwrote the backup in {path}", self.finish(terminal))
+        path.write_text("no backup")
+        self.assertEqual(self.node.report("backup", path)["removed"], [f"the file {path}"])
+
+    def test_a_migration_asks_only_if_it_overwrites(self):
+        file, policies = self.cluster.data / "rabbitmq.json", self.cluster.data / "migrated.toml"
+        command = ["migrate", file, "--policy-file", policies]
+
+        def export(number: int) -> None:
+            file.write_text(json.dumps({
+                "users": [{"name": "carl", "password_hash": "", "tags": "", "limits": {"max-channels": number}}],
+                "permissions": [{"user": "carl", "vhost": "/", **EVERYTHING, "read": f"^{number}"}],
+                "global_parameters": [{"name": "region", "value": number}],
+                "policies": [{"vhost": "/", "name": "short", "pattern": "^short", "definition": {"max-length": number}}]}))
+
+        export(1)
+        for _ in range(2):
+            self.assertNotIn("overwrote", self.finish(self.terminal(*command), ""))
+        export(2)
+        self.finish(self.ask(*command)[0], "n\n", status=1)
+        terminal, question = self.ask(*command)
+        output = self.finish(terminal)
+        for name in ("permissions of user 'carl' in vhost '/'", "limits of user 'carl'", "global parameter 'region'", f"the file {policies}"):
+            self.assertIn(name, question)
+            self.assertIn(f"overwrote {name}", output)
+        export(3)
+        self.assertEqual(len(self.node.report(*command)["removed"]), 4)
 
     def test_retained_messages_and_the_list_of_connections(self):
         client = self.mqtt("sensor")

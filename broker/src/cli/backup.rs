@@ -10,6 +10,7 @@ use warren_backup_files::{self as backup, Scope, Summary, Unread};
 use warren_replication::plural;
 
 use super::client::{Client, Target};
+use super::removal::{Consent, Item};
 use super::{CliError, output};
 
 /// How often a backup is repeated while queues fail over or are repaired, and the delay before each attempt.
@@ -30,11 +31,22 @@ pub(super) struct Args {
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
     #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
     target: Target,
 }
 
+impl Args {
+    fn scope(&self) -> Scope {
+        Scope::new(self.vhost.as_ref(), self.queue.as_ref())
+    }
+}
+
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
+    args.consent.confirm_overwrite(|| Ok(Vec::from_iter(replaced(args))))?;
+    let replaced = replaced(args);
     let mut summary = save(args)?;
+    output::overwrote(replaced.iter().map(Item::line).collect())?;
     for _ in 0..RETRIES {
         if !summary.should_retry() {
             break;
@@ -61,8 +73,20 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     Ok(code)
 }
 
+/// The earlier backup or other file that this backup replaces. A directory with any other content is refused instead.
+fn replaced(args: &Args) -> Option<Item> {
+    let path = args.to.display();
+    match backup::Source::open(&args.to).and_then(|source| source.manifest()) {
+        Ok(before) if args.to.is_file() || before.scope == args.scope() => {
+            let item = Item::new(format!("the backup in {path}")).version(before.time.to_string());
+            Some(item.detail(format!("cluster '{}', {}, {}", before.cluster, before.scope, moment(before.time))))
+        }
+        _ => (args.to.is_file() && backup::is_archive(&args.to)).then(|| Item::new(format!("the file {path}"))),
+    }
+}
+
 fn save(args: &Args) -> Result<Summary, CliError> {
-    let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
+    let scope = args.scope();
     let target = backup::Target::open(&args.to, &scope)?;
     let bar = bar();
     let saved = backup::save(&Client::new(&args.target), scope, target, |messages| bar.set_position(messages));

@@ -12,7 +12,7 @@ use warren_http_client::model::{EXPORT_WARNINGS, ExportWarning, Imported, Remark
 use warren_replication::plural;
 
 use super::client::{Ask, ClientError, encode};
-use super::removal::{Consent, Item, Question};
+use super::removal::{Consent, Item};
 use super::{CliError, output};
 use crate::text;
 
@@ -87,14 +87,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
         Action::Import { from, skip_mistakes, consent } => {
             let text = read(&from.file)?;
-            if consent.is_needed() {
-                Question::new("overwrite").settle(|| {
-                    let path = format!("{}?check=true", path(from.vhost.as_ref()));
-                    let trial: Imported = client.post_text(&path, text.clone())?;
-                    let is_accepted = *skip_mistakes || trial.mistakes.is_empty();
-                    Ok(trial.overwritten.into_iter().filter(|_| is_accepted).map(Item::new).collect())
-                })?;
-            }
+            consent.confirm_overwrite(|| {
+                let path = format!("{}?check=true", path(from.vhost.as_ref()));
+                let trial: Imported = client.post_text(&path, text.clone())?;
+                let is_accepted = *skip_mistakes || trial.mistakes.is_empty();
+                Ok(trial.overwritten.into_iter().filter(|_| is_accepted).map(Item::new).collect())
+            })?;
             let path = format!("{}?skip_mistakes={skip_mistakes}", path(from.vhost.as_ref()));
             let told: Imported = client.post_text(&path, text).map_err(|error| match error {
                 ClientError::Refused { status: 400, reason } => {

@@ -20,6 +20,7 @@ use warren_replication::plural;
 
 use super::client::{Client, Target, text_or_file, uri};
 use super::definitions::say_notes;
+use super::removal::{Consent, Item};
 use super::{CliError, migrate_kafka, output};
 
 /// Migrates RabbitMQ's definitions and messages, or Kafka's topics, records and offsets. It can be stopped at any time,
@@ -52,6 +53,8 @@ pub(super) struct Args {
     /// Maximum unacknowledged messages per queue of RabbitMQ.
     #[arg(long, value_name = "COUNT", default_value_t = PREFETCH)]
     prefetch: u16,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     kafka: migrate_kafka::Args,
     #[command(flatten)]
@@ -109,18 +112,28 @@ fn from_rabbitmq(args: &Args) -> Result<ExitCode, CliError> {
         plural(definitions.bindings.len(), "binding")
     ))?;
     let import = Import { client: &client, administrator: &args.target.username, definitions: &all };
-    let mut notes = import.create_objects(&mut problems)?;
-    notes.extend(import.set_parameters(&mut problems)?);
+    let mut policy_problems = Problems::default();
+    let policy_text = migrate::policy_file(&definitions, &mut policy_problems);
+    args.consent.confirm_overwrite(|| {
+        let names = import.would_overwrite()?.into_iter().chain(replaced_policy_file(args, &policy_text));
+        Ok(names.map(Item::new).collect())
+    })?;
+    let mut notes = Vec::new();
+    for step in [Import::create_objects, Import::set_parameters] {
+        let imported = step(&import, &mut problems)?;
+        output::overwrote(imported.overwritten)?;
+        notes.extend(imported.notes);
+    }
     say_notes(&notes)?;
-    policies(args, &definitions, &mut problems)?;
-    print_problems(&problems)?;
+    write_policies(args, &policy_text)?;
+    [problems, policy_problems].iter().try_for_each(print_problems)?;
     output::say("definitions are imported")?;
     let ended = match from.filter(|_| !args.no_messages) {
         Some(from) => messages(args, &runtime, &definitions, from, to)?,
         None => ExitCode::SUCCESS,
     };
     let mut problems = Problems::default();
-    import.set_limits(&mut problems)?;
+    output::overwrote(import.set_limits(&mut problems)?)?;
     print_problems(&problems)?;
     Ok(ended)
 }
@@ -178,12 +191,19 @@ fn target(args: &Args, client: &Client) -> Result<Uri, CliError> {
     Ok(Uri { username, password, ..Uri::guest(&amqp) })
 }
 
-fn policies(args: &Args, definitions: &Definitions, problems: &mut Problems) -> Result<(), CliError> {
-    let text = migrate::policy_file(definitions, problems);
+/// Names the policy file if it has another content than `text`, such as the operator's edits.
+fn replaced_policy_file(args: &Args, text: &str) -> Option<String> {
+    let differs = !text.is_empty() && std::fs::read(&args.policy_file).is_ok_and(|old| old != text.as_bytes());
+    differs.then(|| format!("the file {}", args.policy_file.display()))
+}
+
+fn write_policies(args: &Args, text: &str) -> Result<(), CliError> {
     if text.is_empty() {
         return Ok(());
     }
+    let replaced = replaced_policy_file(args, text);
     std::fs::write(&args.policy_file, text).map_err(CliError::file("write", &args.policy_file))?;
+    output::overwrote(Vec::from_iter(replaced))?;
     output::say(&format!(
         "wrote policies to {0}: review the file, then run `warren policy apply --merge {0}`",
         args.policy_file.display()

@@ -61,11 +61,20 @@ pub(crate) fn say(text: &str) -> Result<(), CliError> {
 
 /// Names removed objects: for programs in the field `removed`, and for people if `is_shown`.
 pub(super) fn removed(names: Vec<String>, is_shown: bool) -> Result<(), CliError> {
+    name_lost(names, Some("removed").filter(|_| is_shown))
+}
+
+/// Like [`removed`], for objects that the command has replaced.
+pub(super) fn overwrote(names: Vec<String>) -> Result<(), CliError> {
+    name_lost(names, Some("overwrote"))
+}
+
+fn name_lost(names: Vec<String>, verb: Option<&str>) -> Result<(), CliError> {
     if let Some(document) = &mut *DOCUMENT.lock() {
         document.removed.extend(names);
         return Ok(());
     }
-    names.iter().filter(|_| is_shown).try_for_each(|name| write(&format!("removed {name}")))
+    verb.map_or(Ok(()), |verb| names.iter().try_for_each(|name| write(&format!("{verb} {}", text::line(name)))))
 }
 
 /// Shows a value: as JSON to programs, and by `people` to people.

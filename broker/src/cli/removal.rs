@@ -64,7 +64,8 @@ impl Item {
         Self { version: version.into(), ..self }
     }
 
-    fn line(&self) -> String {
+    /// The name and the detail.
+    pub(super) fn line(&self) -> String {
         let detail = self.detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default();
         text::line(&format!("{}{detail}", self.name)).into_owned()
     }
@@ -112,6 +113,14 @@ impl Consent {
         let is_confirmed = self.is_needed();
         let items = if is_confirmed { Ok(Question::new("remove").settle(find)?) } else { find() };
         Ok(Removal { items, is_confirmed, is_self_evident: false })
+    }
+
+    /// On a terminal, has the objects that `find` lists confirmed. The command names those that it then overwrites.
+    ///
+    /// # Errors
+    /// See [`Self::review`].
+    pub(super) fn confirm_overwrite(self, find: impl FnMut() -> Result<Vec<Item>, CliError>) -> Result<(), CliError> {
+        if self.is_needed() { Question::new("overwrite").settle(find).map(drop) } else { Ok(()) }
     }
 
     /// Like [`Self::review`], for a single object that the command's own message names.
@@ -162,7 +171,7 @@ impl Question {
     fn ask(&self, items: &[Item]) -> Result<(), CliError> {
         let mut text = match self.confirmed.is_empty() {
             true => format!("This command will {}:\n", self.verb),
-            false => format!("The cluster has changed in the meantime. This command will now {}:\n", self.verb),
+            false => format!("The objects have changed in the meantime. This command will now {}:\n", self.verb),
         };
         text.extend(items.iter().take(MAX_LISTED).map(|item| format!("  {}\n", item.line())));
         if items.len() > MAX_LISTED {

@@ -25,7 +25,7 @@ use warren_http_client::ClientError;
 pub use manifest::{Manifest, SavedFile, SavedQueue, Scope};
 pub use restore::{QueueOutcome, Restore};
 pub use save::{Summary, Unread, save};
-pub use storage::{Source, Target};
+pub use storage::{Source, Target, is_archive};
 
 /// Why a backup or restore failed as a whole.
 #[derive(Debug, thiserror::Error)]

@@ -25,7 +25,8 @@ fn file_error(path: &Path, reason: impl std::fmt::Display) -> BackupError {
 }
 
 /// Whether the path names an archive.
-fn is_archive(path: &Path) -> bool {
+#[must_use]
+pub fn is_archive(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "tar")
 }
 

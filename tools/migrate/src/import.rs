@@ -21,17 +21,44 @@ pub struct Import<'a> {
     pub definitions: &'a Value,
 }
 
+/// The limits that RabbitMQ has for a user.
+struct UserLimits {
+    user: String,
+    limits: Value,
+    /// Their name, if this cluster has another value for one of them.
+    overwritten: Option<String>,
+}
+
 impl Import<'_> {
     fn rows(&self, kind: &str) -> Vec<Value> {
         self.definitions[kind].as_array().cloned().unwrap_or_default()
     }
 
-    /// Creates virtual hosts, users with their permissions, exchanges, queues and bindings. Existing
-    /// objects stay unchanged. Returns remarks on definitions that have another meaning in Warren.
+    /// Names the existing objects that the migration would overwrite, and changes nothing.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub fn create_objects(&self, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
+    pub fn would_overwrite(&self) -> Result<Vec<String>, MigrateError> {
+        let (mut all, mut parameters) = (self.objects()?, self.parameters());
+        parameters["parameters"] = self.rows("parameters").into();
+        for (kind, rows) in parameters.as_object().into_iter().flatten() {
+            all[kind] = rows.clone();
+        }
+        let trial: Imported = self.client.post("/api/definitions?check=true", &all)?;
+        let limits = self.user_limits()?.into_iter().filter_map(|limits| limits.overwritten);
+        Ok(trial.overwritten.into_iter().chain(limits).collect())
+    }
+
+    /// Creates virtual hosts, users, exchanges, queues and bindings, and sets permissions and the metadata of virtual
+    /// hosts. The result's notes are about definitions that have another meaning in Warren.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub fn create_objects(&self, problems: &mut Problems) -> Result<Imported, MigrateError> {
+        self.import(&self.objects()?, problems)
+    }
+
+    fn objects(&self) -> Result<Value, MigrateError> {
         let known: Vec<UserRow> = self.client.get("/api/users", &[])?;
         let mut users = self.rows("users");
         // Existing users stay as they are, above all the one that runs the migration.
@@ -44,11 +71,10 @@ impl Import<'_> {
         }));
         let [vhosts, exchanges, queues, bindings] =
             ["vhosts", "exchanges", "queues", "bindings"].map(|it| self.rows(it));
-        let first = json!({
+        Ok(json!({
             "vhosts": vhosts, "users": users, "permissions": permissions, "exchanges": exchanges, "queues": queues,
             "bindings": bindings,
-        });
-        self.import(&first, problems)
+        }))
     }
 
     /// Sets parameters, operator policies and topic permissions. These may take effect immediately, so
@@ -56,39 +82,52 @@ impl Import<'_> {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub fn set_parameters(&self, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
+    pub fn set_parameters(&self, problems: &mut Problems) -> Result<Imported, MigrateError> {
+        self.import(&self.parameters(), problems)
+    }
+
+    fn parameters(&self) -> Value {
         let mut parameters = self.rows("parameters");
         parameters.retain(|parameter| parameter["component"] != VHOST_LIMITS);
         let [topics, mut globals] = ["topic_permissions", "global_parameters"].map(|it| self.rows(it));
         // Both clusters run side by side, and federation tells clusters apart by their names.
         globals.retain(|global| global["name"] != "cluster_name");
-        let then = json!({"topic_permissions": topics, "global_parameters": globals, "parameters": parameters});
-        self.import(&then, problems)
+        json!({"topic_permissions": topics, "global_parameters": globals, "parameters": parameters})
     }
 
-    /// Sets limits of virtual hosts and users.
+    /// Sets limits of virtual hosts and users, and names those that it has overwritten.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub fn set_limits(&self, problems: &mut Problems) -> Result<(), MigrateError> {
+    pub fn set_limits(&self, problems: &mut Problems) -> Result<Vec<String>, MigrateError> {
         let mut parameters = self.rows("parameters");
         parameters.retain(|parameter| parameter["component"] == VHOST_LIMITS);
-        self.import(&json!({ "parameters": parameters }), problems)?;
-        for user in self.rows("users") {
-            let (Some(name), Some(limits)) = (user["name"].as_str(), user["limits"].as_object()) else { continue };
-            if limits.is_empty() {
-                continue;
-            }
-            match self.client.put::<()>(&format!("/api/user-limits/{}", encode(name)), limits) {
-                Err(ClientError::Refused { reason, .. }) => problems.add(format!("limits of user '{name}': {reason}")),
-                done => done?,
+        let mut names = self.import(&json!({ "parameters": parameters }), problems)?.overwritten;
+        for UserLimits { user, limits, overwritten } in self.user_limits()? {
+            match self.client.put::<()>(&format!("/api/user-limits/{}", encode(&user)), &limits) {
+                Ok(()) => names.extend(overwritten),
+                Err(ClientError::Refused { reason, .. }) => problems.add(format!("limits of user '{user}': {reason}")),
+                Err(error) => return Err(error.into()),
             }
         }
-        Ok(())
+        Ok(names)
+    }
+
+    fn user_limits(&self) -> Result<Vec<UserLimits>, MigrateError> {
+        let existing: Vec<Value> = self.client.get("/api/user-limits", &[])?;
+        let of_user = |row: &Value| {
+            let (user, limits) = (row["name"].as_str()?, &row["limits"]);
+            let wanted = limits.as_object().filter(|limits| !limits.is_empty())?;
+            let current = existing.iter().find(|it| it["user"] == user).map_or(&Value::Null, |it| &it["value"]);
+            let is_replaced = wanted.iter().any(|(name, new)| current.get(name).is_some_and(|old| old != new));
+            let overwritten = is_replaced.then(|| format!("limits of user '{user}'"));
+            Some(UserLimits { user: user.to_owned(), limits: limits.clone(), overwritten })
+        };
+        Ok(self.rows("users").iter().filter_map(of_user).collect())
     }
 
     /// Imports all valid definitions, and adds each error and warning to `problems`.
-    fn import(&self, definitions: &Value, problems: &mut Problems) -> Result<Vec<Remark>, MigrateError> {
+    fn import(&self, definitions: &Value, problems: &mut Problems) -> Result<Imported, MigrateError> {
         let mut result: Imported = self.client.post("/api/definitions?skip_mistakes=true", definitions)?;
         // Paths have indexes into this request, which the user does not see; names are clearer.
         let named = |remark: &mut Remark| {
@@ -100,6 +139,6 @@ impl Import<'_> {
         result.mistakes.append(&mut result.warnings);
         result.mistakes.iter_mut().chain(&mut result.notes).for_each(named);
         result.mistakes.iter().for_each(|mistake| problems.add(format!("{}: {}", mistake.path, mistake.says)));
-        Ok(result.notes)
+        Ok(result)
     }
 }
