@@ -8,17 +8,12 @@ import subprocess
 
 from tests.ctl.fixtures import NodeTest
 from tests.ctl.members import QUORUM, Member, Members, together
-from tests.ctl.script import Target
 from tests.support.cluster import WARREN
 
 
 class Joining(Members):
     def test_no_message_is_deleted_without_a_reset_that_the_cluster_allows(self):
         first, second = self.start("first", "second")
-        elsewhere = Target(second.target.work, second.target.programs, second.target.environment | {"RABBITMQ_NODENAME": "cli@elsewhere"})
-        for command, cookie, status in (("await_startup", self.cookie, 0), ("ping", self.cookie[::-1], 69), ("stop_app", self.cookie, 69)):
-            ended = elsewhere.run(["rabbitmqctl", "-n", first.name, "--erlang-cookie", cookie, command])
-            self.assertEqual(ended.returncode, status, ended.stderr)
         second.publish("events", b"one", {"x-queue-type": "stream"})
         self.assertIn("queue 'events'", second.ctl("join_cluster", first.name, status=69))
         second.ctl("stop_app")

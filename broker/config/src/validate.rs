@@ -27,6 +27,12 @@ impl Config {
             "node.zone",
             "expected no zone, since node.votes-only is set: zones only affect queue replicas",
         );
+        let has_secret = self.cluster.secret.is_some() || self.cluster.secret_file.is_some();
+        expect(
+            self.control.listen.is_none() || self.control.socket.is_some() && has_secret,
+            "control.listen",
+            "expected control.socket and a cluster secret as well, which authenticates the port's callers",
+        );
         expect(self.node.threads <= 256, "node.threads", "expected at most 256");
         expect(self.node.shards <= 256, "node.shards", "expected at most 256");
         expect(

@@ -20,6 +20,7 @@ mod addresses;
 mod alarms;
 mod catalog_requests;
 mod clients;
+mod control_port;
 mod data_directory;
 mod events;
 mod file_limit;

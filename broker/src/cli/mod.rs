@@ -161,7 +161,7 @@ pub fn command() -> clap::Command {
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn main() -> ExitCode {
-    if let Some(status) = warren_ctl::main(rabbitmq_server::greet) {
+    if let Some(status) = warren_ctl::main() {
         return status;
     }
     descriptors::raise();

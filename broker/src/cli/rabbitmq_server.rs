@@ -6,14 +6,14 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use tracing::{error, info, warn};
 use warren_config::rabbitmq::plugins::Plugins;
-use warren_config::rabbitmq::{self, Environment, Loaded, Note, storage};
+use warren_config::rabbitmq::{Environment, Loaded, Note, storage};
 use warren_config::{Config, Console};
 use warren_http_client::Client;
 use warren_http_client::model::{NodeStatus, control_paths};
@@ -97,17 +97,6 @@ fn load(settings: &Settings) -> Result<Loaded, CliError> {
         cluster.secret = Some(secret::draw()?.as_str().into());
     }
     Ok(loaded)
-}
-
-/// See [`warren_ctl::Greet`].
-pub(super) fn greet(node: &str, cookie: Option<&str>) -> Result<bool, String> {
-    let cookie = cookie.map(|cookie| ("RABBITMQ_ERLANG_COOKIE".to_owned(), cookie.to_owned()));
-    let file = std::env::var_os("WARREN_CONFIG").map(PathBuf::from);
-    let loaded = Environment::read(variables().chain(cookie)).and_then(|it| rabbitmq::load(&it, file.as_deref(), &[]));
-    let config = loaded.map_err(|error| error.to_string())?.config;
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
-    runtime.block_on(warren_node::lifecycle::has_majority(&config, node)).map_err(|error| error.to_string())
 }
 
 /// Prints the notes to standard error, for commands that have no log.

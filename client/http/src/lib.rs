@@ -17,7 +17,7 @@ use ureq::{Agent, AsSendBody, SendBody};
 use warren_config::Secret;
 
 use crate::model::{ErrorBody, WARREN_JSON};
-pub use crate::socket::MAX_SOCKET_PATH;
+pub use crate::socket::{ControlStream, MAX_SOCKET_PATH, connect_socket};
 
 /// The server closes a connection, and the client aborts a stream, after this long without traffic.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -122,8 +122,18 @@ impl Client {
     /// Creates a client for the control socket of a node on this machine, which needs no login.
     #[must_use]
     pub fn over_socket(path: &Path, timeout: Duration) -> Self {
+        let path = path.to_owned();
+        Self::over(move || Ok(Box::new(connect_socket(&path)?)), timeout)
+    }
+
+    /// Creates a client that sends each request over a new connection from `dial`, without a login.
+    #[must_use]
+    pub fn over(
+        dial: impl Fn() -> io::Result<Box<dyn ControlStream>> + Send + Sync + 'static,
+        timeout: Duration,
+    ) -> Self {
         let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(timeout));
-        let agent = socket::agent(config.max_redirects(0).proxy(None).build(), path);
+        let agent = socket::agent(config.max_redirects(0).proxy(None).build(), socket::Dial(Box::new(dial)));
         Self { agent: Ok(agent), base: "http://localhost".to_owned(), authorization: Secret::default() }
     }
 

@@ -1,9 +1,11 @@
-//! HTTP over a node's control socket.
+//! HTTP over a node's control socket, or over another stream that needs no login.
 
+use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use ureq::config::Config;
@@ -15,12 +17,40 @@ use ureq::{Agent, Error};
 /// The longest path that fits into the address of a Unix socket, in bytes.
 pub const MAX_SOCKET_PATH: usize = 107;
 
-/// An agent that sends every request to the socket at `path`.
-pub(crate) fn agent(config: Config, path: &Path) -> Agent {
-    Agent::with_parts(config, SocketPath(path.to_owned()), NoResolver)
+/// A connection to a node's control socket or control port.
+pub trait ControlStream: Read + Write + fmt::Debug + Send + Sync {
+    /// Limits each of the following reads and writes.
+    ///
+    /// # Errors
+    /// The socket has failed.
+    fn set_timeout(&self, timeout: Option<Duration>) -> io::Result<()>;
 }
 
-fn connect(path: &Path) -> io::Result<UnixStream> {
+impl ControlStream for UnixStream {
+    fn set_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
+        self.set_read_timeout(timeout).and(self.set_write_timeout(timeout))
+    }
+}
+
+/// Opens the connection of one request.
+pub(crate) struct Dial(pub(crate) Box<dyn Fn() -> io::Result<Box<dyn ControlStream>> + Send + Sync>);
+
+impl fmt::Debug for Dial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Dial")
+    }
+}
+
+/// An agent that sends every request over a new connection from `dial`.
+pub(crate) fn agent(config: Config, dial: Dial) -> Agent {
+    Agent::with_parts(config, dial, NoResolver)
+}
+
+/// Connects to the control socket at `path`, which may exceed [`MAX_SOCKET_PATH`].
+///
+/// # Errors
+/// No node listens there, or this user may not use the socket.
+pub fn connect_socket(path: &Path) -> io::Result<UnixStream> {
     if path.as_os_str().len() <= MAX_SOCKET_PATH {
         return UnixStream::connect(path);
     }
@@ -37,21 +67,18 @@ impl Resolver for NoResolver {
     }
 }
 
-#[derive(Debug)]
-struct SocketPath(PathBuf);
-
-impl Connector for SocketPath {
+impl Connector for Dial {
     type Out = Socket;
 
     fn connect(&self, details: &ConnectionDetails<'_>, _: Option<()>) -> Result<Option<Socket>, Error> {
         let buffers = LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
-        Ok(Some(Socket { stream: connect(&self.0)?, buffers }))
+        Ok(Some(Socket { stream: (self.0)()?, buffers }))
     }
 }
 
 #[derive(Debug)]
-struct Socket {
-    stream: UnixStream,
+pub(crate) struct Socket {
+    stream: Box<dyn ControlStream>,
     buffers: LazyBuffers,
 }
 
@@ -68,8 +95,8 @@ impl Transport for Socket {
     }
 
     fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
-        self.stream.set_write_timeout(timeout.not_zero().map(|left| *left))?;
-        match self.stream.write_all(&self.buffers.output()[..amount]) {
+        self.stream.set_timeout(timeout.not_zero().map(|left| *left))?;
+        match self.stream.write_all(&self.buffers.output()[..amount]).and_then(|()| self.stream.flush()) {
             // The node may respond and close without reading the body. Its response can still be read.
             Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => Ok(()),
             written => written.map_err(|error| failure(error, timeout)),
@@ -77,7 +104,7 @@ impl Transport for Socket {
     }
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
-        self.stream.set_read_timeout(timeout.not_zero().map(|left| *left))?;
+        self.stream.set_timeout(timeout.not_zero().map(|left| *left))?;
         let amount = loop {
             match self.stream.read(self.buffers.input_append_buf()) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 use tokio_rustls::{TlsConnector, TlsStream};
 use tonic::codegen::http::Uri;
 use tower::{Service, service_fn};
@@ -41,6 +42,22 @@ pub async fn dial(to: &str, trust: &Trust) -> io::Result<Stream> {
             Err(io::Error::new(error.kind(), format!("{why}: {error}")))
         }
     }
+}
+
+/// An encrypted connection of a program without a runtime.
+pub type BlockingStream = StreamOwned<ClientConnection, std::net::TcpStream>;
+
+/// Authenticates both ends of a blocking socket. Unlike [`dial`], it never falls back to a plain connection.
+///
+/// # Errors
+/// There is no secret, the socket fails, or the other end does not have the same secret.
+pub fn seal_blocking(mut socket: std::net::TcpStream, trust: &Trust) -> io::Result<BlockingStream> {
+    let keys = trust.keys().ok_or_else(|| io::Error::other("there is no cluster secret"))?;
+    let mut tls = ClientConnection::new(Arc::clone(&keys.client), authority::name()).map_err(io::Error::other)?;
+    while tls.is_handshaking() {
+        tls.complete_io(&mut socket)?;
+    }
+    Ok(StreamOwned::new(tls, socket))
 }
 
 async fn connect(to: &str) -> io::Result<TcpStream> {

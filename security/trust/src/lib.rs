@@ -29,7 +29,7 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use warren_tls::Changes;
 
 pub use datagrams::{Datagrams, Opened};
-pub use dialer::{dial, dialer};
+pub use dialer::{BlockingStream, dial, dialer, seal_blocking};
 pub use failures::{AuthFailure, FailureLog};
 pub use listener::connections;
 pub use secret::{draw, write_secret};

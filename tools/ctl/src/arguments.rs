@@ -7,7 +7,7 @@ use crate::command::Command;
 /// The options of all commands.
 pub(crate) const GLOBAL: &str = "[-n|--node=<node>] [-p|--vhost=<vhost>] [-t|--timeout=<seconds>] [-q|--quiet] \
     [-s|--silent] [-l|--longnames] [--formatter=<format>] [--no-table-headers] [--table-headers] \
-    [--dry-run] [--enabled-plugins-file=<file>] [--erlang-cookie=<unused>] [--print-stacktrace]";
+    [--dry-run] [--enabled-plugins-file=<file>] [--erlang-cookie=<cookie>] [--print-stacktrace]";
 
 /// RabbitMQ's other options of all commands, and why Warren rejects them.
 const UNSUPPORTED: [(&str, &str); 4] = [

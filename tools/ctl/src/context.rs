@@ -10,7 +10,6 @@ use crate::arguments::Arguments;
 use crate::command::{Command, Needs};
 use crate::error::{Error, Result, found};
 use crate::node::{Node, api};
-use crate::remote::{self, Greet};
 use crate::table::{Format, Table};
 
 /// The interval between checks while a command waits.
@@ -26,20 +25,18 @@ pub(crate) struct Context {
     pub(crate) status: NodeStatus,
     pub(crate) timeout: Duration,
     pub(crate) format: Format,
-    pub(crate) greet: Greet,
 }
 
 impl Context {
     /// Checks the command's requirements, prints its banner and runs it.
-    pub(crate) fn run(command: &Command, arguments: Arguments, greet: Greet) -> Result {
+    pub(crate) fn run(command: &Command, arguments: Arguments) -> Result {
         let timeout = match arguments.option("timeout") {
             None => Duration::from_secs(command.timeout),
             Some(_) => arguments.number("timeout").map_or(FOREVER, Duration::from_secs),
         };
         let format = Format::parse(arguments.option("formatter"))?;
         let node = Node::locate(&arguments, timeout)?;
-        let is_remote = remote::applies(command, &node);
-        let mut status = match if is_remote { Needs::Nothing } else { command.needs } {
+        let mut status = match command.needs {
             Needs::Nothing => NodeStatus { name: node.environment.node_name(), ..NodeStatus::default() },
             Needs::Process | Needs::Ready | Needs::Started => node.status()?,
         };
@@ -63,12 +60,9 @@ impl Context {
                 "This command requires a started node: {reason}. Wait for it with `rabbitmqctl await_startup`."
             )));
         }
-        let context = Self { arguments, node, status, timeout, format, greet };
+        let context = Self { arguments, node, status, timeout, format };
         if !command.banner.is_empty() {
             context.inform(command.banner)?;
-        }
-        if is_remote && let Some(result) = remote::run(command, &context) {
-            return result;
         }
         if context.arguments.flag("dry-run") { Ok(()) } else { (command.run)(&context) }
     }

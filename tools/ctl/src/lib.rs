@@ -1,11 +1,11 @@
 //! `rabbitmqctl`, `rabbitmq-diagnostics`, `rabbitmq-plugins`, `rabbitmq-queues`, `rabbitmq-streams` and
 //! `rabbitmq-upgrade`, with
-//! RabbitMQ's arguments, output and exit statuses. They call the HTTP API through the node's control socket.
+//! RabbitMQ's arguments, output and exit statuses. They call the HTTP API through the node's control socket or port.
 //!
 //! - `commands`: the table of commands, one module per topic
 //! - `command`: a row of that table; `arguments`: the command line parser; `help`: usage texts
 //! - `context`: a running command, with its node and its output
-//! - `node`: finds the control socket and sends requests; `remote`: waits for nodes on other machines
+//! - `node`: finds the control socket and sends requests; `remote`: connects to nodes on other machines
 //! - `table`: the output formats of lists; `error`: failures and their exit statuses
 
 mod arguments;
@@ -25,7 +25,6 @@ use std::process::ExitCode;
 use arguments::Arguments;
 use context::{Context, print, warn};
 use error::{Error, Result};
-pub use remote::Greet;
 
 /// The program names. All but [`PLUGINS`] have the same commands.
 const PROGRAMS: [&str; 6] =
@@ -34,16 +33,16 @@ const PLUGINS: &str = "rabbitmq-plugins";
 
 /// Runs the process's command line, if the program was started under one of RabbitMQ's names.
 #[must_use]
-pub fn main(greet: Greet) -> Option<ExitCode> {
+pub fn main() -> Option<ExitCode> {
     let mut words = std::env::args_os();
     let started_as = words.next()?;
     let program = PROGRAMS.into_iter().find(|name| Path::new(&started_as).file_name() == Some(name.as_ref()))?;
-    let Err(error) = run(program, words.collect(), greet) else { return Some(ExitCode::SUCCESS) };
+    let Err(error) = run(program, words.collect()) else { return Some(ExitCode::SUCCESS) };
     warn(&if matches!(error, Error::Document(_)) { error.to_string() } else { format!("Error:\n{error}") });
     Some(ExitCode::from(error.status()))
 }
 
-fn run(program: &'static str, words: Vec<OsString>, greet: Greet) -> Result {
+fn run(program: &'static str, words: Vec<OsString>) -> Result {
     let words: std::result::Result<Vec<String>, _> = words.into_iter().map(OsString::into_string).collect();
     let words = words.map_err(|_| Error::Usage("An argument is not valid UTF-8".to_owned()))?;
     let groups = if program == PLUGINS { commands::PLUGINS } else { commands::NODE };
@@ -71,5 +70,5 @@ fn run(program: &'static str, words: Vec<OsString>, greet: Greet) -> Result {
     let mut arguments = Arguments::parse(command, &rest)
         .map_err(|reason| Error::Usage(format!("{reason}\n\nUsage: {}", help::synopsis(program, command))))?;
     arguments.program = program;
-    Context::run(command, arguments, greet)
+    Context::run(command, arguments)
 }

@@ -23,7 +23,8 @@ pub(super) enum Class {
 
 use Class::{Ignored, InCluster, Refused, Unless, Warned};
 
-const PEER_PORTS: &str = "nodes use the ports of peer.listen and membership.listen, by default 7100 and 7200";
+pub(super) const PEER_PORTS: &str =
+    "nodes use the ports of peer.listen and membership.listen, by default 7100 and 7200";
 
 /// Classes, and their key prefixes separated by spaces. The longest matching prefix applies.
 const CLASSES: &[(Class, &str)] = &[
@@ -192,7 +193,6 @@ const VARIABLES: &[(Class, &str)] = &[
         "CTL_* DISTRIBUTION_BUFFER_SIZE FEATURE_FLAGS* IO_THREAD_POOL_SIZE LOG MAX_NUMBER_OF_* PLUGINS_DIR \
          PLUGINS_EXPAND_DIR SCHEDULER_BIND_TYPE",
     ),
-    (InCluster(&[], PEER_PORTS), "DIST_PORT"),
     (
         Warned(
             "RabbitMQ does not read this variable; the default user is set by RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS",

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use super::classes::PEER_PORTS;
 use super::translation::{Entry, Translation};
 use super::{Note, listeners};
+use crate::control::SHARED_PORTS;
 use crate::error::Origin;
 use crate::{ClusterConfig, MembershipConfig, PeerConfig, Place, Secret};
 
@@ -61,7 +63,26 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     }
     listen(t, interface, &peers.host, peers.offset, &cause);
     if let Err(NoSecret { cookie, reason }) = secret(t, cookie) {
-        t.refuse(cookie.as_deref().unwrap_or(&cause), reason);
+        return t.refuse(cookie.as_deref().unwrap_or(&cause), reason);
+    }
+    control_port(t);
+}
+
+/// Opens the control port where RabbitMQ's commands reach a node: at the port of Erlang's distribution.
+fn control_port(t: &mut Translation<'_>) {
+    let keys = ["distribution.listener.port_range.min", "erlang.kernel.inet_dist_listen_min"].map(|key| t.take(key));
+    for key in ["distribution.listener.port_range.max", "erlang.kernel.inet_dist_listen_max"] {
+        t.take(key).inspect(|entry| t.ignore(entry));
+    }
+    let entry = keys.into_iter().flatten().next().or_else(|| t.environment.entry("DIST_PORT"));
+    let configured = entry.as_ref().and_then(|entry| t.tolerate(|t| t.number::<u16>(entry)));
+    if let Some(entry) = entry.filter(|_| configured.is_some()) {
+        t.inform(&entry, format!("only rabbitmqctl uses this port; {PEER_PORTS}"));
+    }
+    let derived = || t.environment.get("NODE_PORT")?.parse::<u16>().ok()?.checked_add(20_000);
+    let port = configured.or_else(derived).unwrap_or(SHARED_PORTS.start);
+    if let Some(membership) = t.get::<SocketAddr>("membership.listen") {
+        t.set_default("control.listen", SocketAddr::new(membership.ip(), port));
     }
 }
 
@@ -94,6 +115,7 @@ fn single(t: &mut Translation<'_>, interface: Option<IpAddr>, cookie: Option<Ent
     let host = own.split_once('@').map_or("", |(_, host)| host);
     let interface = interface.or((host == "localhost").then_some(Ipv4Addr::LOCALHOST.into()));
     listen(t, interface, host, 0, &Entry::new("node name", host, Origin::Default));
+    control_port(t);
 }
 
 /// Sets the addresses for peers, which reach this node as `host`, at the default ports plus `offset`.

@@ -9,10 +9,10 @@ use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, timeout_at};
 use warren_broker::alarm::{self, Blocked};
 use warren_broker::operations::{Access, OperationError};
-use warren_fields::{FieldTable, ShortStr};
+use warren_fields::{FieldTable, ShortStr, Value};
 use warren_message::Message;
 
-use crate::channel::{Batch, Channel, Confirm, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};
+use crate::channel::{Batch, Channel, Confirm, Consume, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};
 use crate::clients::Clients;
 use crate::context::{Answer, Context};
 use crate::error::ChannelError;
@@ -62,6 +62,10 @@ pub enum PublishError {
 #[derive(Default)]
 struct Results {
     fetched: Option<Fetched>,
+    /// The number of messages that a browser has received, and the last of them.
+    browsed: Option<(u32, Message)>,
+    /// Whether the browser may receive more.
+    is_browsing: bool,
     is_returned: bool,
     is_rejected: bool,
 }
@@ -81,10 +85,18 @@ impl Sink for Results {
         self.is_returned = true;
     }
 
-    // A request has no consumers.
-    fn deliver(&mut self, _: Delivery<'_>) {}
+    fn deliver(&mut self, delivery: Delivery<'_>) {
+        let count = self.browsed.as_ref().map_or(0, |(count, _)| *count);
+        self.browsed = Some((count + 1, delivery.message));
+    }
 
-    fn consumer_cancelled(&mut self, _: ShortStr) {}
+    fn drained(&mut self) {
+        self.is_browsing = false;
+    }
+
+    fn consumer_cancelled(&mut self, _: ShortStr) {
+        self.is_browsing = false;
+    }
 }
 
 impl RequestChannel {
@@ -168,6 +180,22 @@ impl RequestChannel {
         Ok(self.run(|channel, context, _| channel.get(context, queue, false)).await?.fetched)
     }
 
+    /// A copy of the ready message at a position of a queue, where the oldest has position 1. The queue stays unchanged.
+    /// Returns `None` if it has fewer messages. The messages before that position are read too, one window at a time.
+    ///
+    /// # Errors
+    /// The queue timed out, or see [`Channel::consume`].
+    pub async fn peek(mut self, queue: &str, position: u32) -> Result<Option<Message>, ChannelError> {
+        let arguments = [("x-browse", Value::Bool(true))].into();
+        let browser = Consume { queue: queue.to_owned(), no_ack: true, arguments, ..Consume::default() };
+        self.channel.enable_credit();
+        self.run(|channel, context, results| channel.consume(context, results, browser.clone())).await?;
+        self.results.is_browsing = true;
+        self.channel.grant(&mut self.context, &mut self.results, position, true);
+        self.complete().await?;
+        Ok(self.results.browsed.take().filter(|(count, _)| *count == position).map(|(_, message)| message))
+    }
+
     /// Settles all fetched messages, and waits until that is visible to other clients.
     ///
     /// # Errors
@@ -221,8 +249,11 @@ impl RequestChannel {
             if context.next_confirming_channel().is_some() {
                 channel.send_confirms(context, results);
             }
+            // There is no socket, so a browser's deliveries count as written immediately.
+            context.written.end_turn(0);
+            context.written.report(0, &mut context.batch);
             context.flush();
-            if !channel.is_waiting() && context.unconfirmed.messages == 0 {
+            if !channel.is_waiting() && !results.is_browsing && context.unconfirmed.messages == 0 {
                 context.barrier_deadline = None;
                 return Ok(());
             }

@@ -172,15 +172,6 @@ pub(super) async fn find(config: &Config, other: &str) -> Result<Found, Lifecycl
     }
 }
 
-/// Whether the node `other`, a node name or a membership address, reaches a majority of its cluster.
-///
-/// # Errors
-/// The node does not answer, or does not trust this configuration's secret.
-pub async fn has_majority(config: &Config, other: &str) -> Result<bool, LifecycleError> {
-    let found = look_for(other, &trust(config)?).await.map_err(LifecycleError::Refused)?;
-    Ok(found.info.has_lease)
-}
-
 async fn look_for(other: &str, trust: &Trust) -> Result<Found, String> {
     let address = other.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let (host, mut rounds) = match address {

@@ -26,8 +26,7 @@ use warren_http_server::{ControlSocket, OperationRequest};
 use warren_membership::{MembershipError, ResignError};
 use warren_store::StoreError;
 
-use crate::{Boxed, LogLines, NodeError};
-pub use join::has_majority;
+use crate::{Boxed, LogLines, NodeError, control_port};
 use record::Record;
 pub(crate) use record::remember_peers;
 pub use stopped::{Stopped, hold};
@@ -89,6 +88,7 @@ pub(crate) async fn run(
     let path = config.control.socket.as_deref();
     let socket = path.map(|path| open_socket(path, &config.node.name, &config.node.data, false, operations));
     let mut socket = socket.transpose()?;
+    socket.iter_mut().for_each(|socket| control_port::open(socket, &config));
     let stop = CancellationToken::new();
     let mut signal = std::pin::pin!(stop.run_until_cancelled(signal));
     let _ports = tokio::select! {

@@ -11,7 +11,7 @@ use warren_http_server::OperationRequest;
 use warren_store::DirectoryLock;
 
 use super::{LifecycleError, Next, join, open_socket, refusal, reset};
-use crate::{Boxed, NodeError};
+use crate::{Boxed, NodeError, control_port};
 
 /// The settings of a stopped process. They are those of the broker's last run, because the configuration may be
 /// invalid while an operator edits it.
@@ -46,7 +46,7 @@ pub async fn hold(
 ) -> Result<Next, NodeError> {
     let lock = DirectoryLock::acquire(&stopped.data)?;
     let (operations, mut requests) = mpsc::channel(1);
-    let _socket = open_socket(&stopped.socket, &stopped.name, &stopped.data, true, operations)?;
+    let mut socket = open_socket(&stopped.socket, &stopped.name, &stopped.data, true, operations)?;
     info!("the broker is stopped; `rabbitmqctl start_app` starts it");
     let current = || {
         let config = load().map_err(LifecycleError::Refused)?;
@@ -56,6 +56,9 @@ pub async fn hold(
         }
         Ok(config)
     };
+    if let Ok(config) = current() {
+        control_port::open(&mut socket, &config);
+    }
     let serve = async {
         while let Some(OperationRequest { operation, reply }) = requests.recv().await {
             let (command, result) = match &operation {

@@ -21,6 +21,12 @@ pub mod control_paths {
     /// `GET` returns the [`NodeSettings`](crate::model::NodeSettings), and `POST` applies a
     /// [`SettingChange`](crate::model::SettingChange).
     pub const SETTINGS: &str = "/control/settings";
+    /// `GET` with the parameters `vhost`, `queue` and `position`, from 1, returns that ready message without changing
+    /// the queue, or `null`. `truncate` limits its payload, in bytes.
+    pub const PEEK: &str = "/control/peek";
+    /// `GET` streams the node's events for `duration` seconds, or without an end, as one JSON object per line. An
+    /// object without the field `event` has the number of `lost` events. Empty lines keep the connection open.
+    pub const EVENTS: &str = "/control/events";
 }
 
 /// A change of the node's life cycle.

@@ -70,11 +70,7 @@ fn report(context: &Context) -> Result {
     let run = |names: &str, vhost: &str| {
         names.split(' ').try_for_each(|name| {
             print("")?;
-            Context::run(
-                super::find(context.arguments.program, super::NODE, name)?,
-                context.arguments.for_vhost(vhost),
-                context.greet,
-            )
+            Context::run(super::find(context.arguments.program, super::NODE, name)?, context.arguments.for_vhost(vhost))
         })
     };
     // A report is most useful when some nodes do not answer, so the lists that need them come last.
@@ -105,6 +101,9 @@ fn catalog(context: &Context) -> Result {
 
 /// The node and this command use the same resolver, so `--offline` gives the same result.
 fn resolve(context: &Context) -> Result {
+    if !context.arguments.flag("offline") && context.node.status_if_running()?.is_some() {
+        context.node.require_local("the resolver")?;
+    }
     let (host, family) = (context.arguments.at(0), context.arguments.option("address-family").unwrap_or("ipv4"));
     let is_ipv4 = match family.to_lowercase().as_str() {
         "ipv4" => true,

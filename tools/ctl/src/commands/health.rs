@@ -266,16 +266,17 @@ fn connectivity(context: &Context) -> Result {
     let using = address.map(|address| format!(" using {address} for node IP address")).unwrap_or_default();
     context.inform(&format!("Testing TCP connections to all active listeners on node {{node}}{using} ..."))?;
     require_ready(context)?;
-    let mut ports = std::collections::BTreeSet::new();
+    let (mut ports, remote) = (std::collections::BTreeSet::new(), context.node.remote_address());
     for (_, listener) in &context.status.listeners {
         let own = match listener.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
             specific => specific,
         };
+        let own = remote.filter(|_| own.is_loopback()).unwrap_or(own);
         let connect = |ip| TcpStream::connect_timeout(&SocketAddr::new(ip, listener.port()), context.timeout);
         // Containers often have IPv6 sockets, but no IPv6 loopback address.
-        let is_dual_stack = address.is_none() && listener.ip() == Ipv6Addr::UNSPECIFIED;
+        let is_dual_stack = address.or(remote).is_none() && listener.ip() == Ipv6Addr::UNSPECIFIED;
         let connected = connect(address.unwrap_or(own));
         let connected =
             connected.or_else(|error| if is_dual_stack { connect(Ipv4Addr::LOCALHOST.into()) } else { Err(error) });

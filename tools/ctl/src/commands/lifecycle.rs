@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::node::api;
 
 /// How long a node must await its peers before that counts as started. Peers that start with it appear earlier.
-pub(crate) const PEER_GRACE: Duration = Duration::from_secs(5);
+const PEER_GRACE: Duration = Duration::from_secs(5);
 /// How long `stop_app` waits for the socket of a node that a script has just put in the background.
 const SOCKET_GRACE: Duration = Duration::from_secs(10);
 /// How long `stop_app` lets a starting node finish, so that a new cluster gets its user and definitions.
@@ -58,10 +58,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .needs(Needs::Process)
         .timeout(300)
         .banner("Clustering node {node} with {0}"),
-    command("forget_cluster_node <node>", "Permanently removes a stopped node from the cluster", |c| {
-        c.node.delete(&api("nodes", &[c.arguments.at(0)])?, &[])
-    })
-    .banner("Removing node {0} from the cluster"),
+    command("forget_cluster_node <node>", "Permanently removes a stopped node from the cluster", forget)
+        .banner("Removing node {0} from the cluster"),
 ];
 
 /// Follows the start of a node.
@@ -167,6 +165,20 @@ fn await_online_nodes(context: &Context) -> Result {
     reached.ok_or_else(|| Error::Failed(format!("Timed out while waiting. Not enough nodes joined {name}'s cluster.")))
 }
 
+/// A removal that has been proposed cannot be withdrawn, so a timeout of the command or of the node leaves it open.
+fn forget(context: &Context) -> Result {
+    let name = context.arguments.at(0);
+    let open = |reason| {
+        format!("{reason}\nThe removal of {name} may still take effect. Check with `rabbitmqctl cluster_status`.")
+    };
+    context.node.delete(&api("nodes", &[name])?, &[]).map_err(|error| match error {
+        Error::Timeout(reason) => Error::Timeout(open(reason)),
+        Error::Unreachable(reason) => Error::Unreachable(open(reason)),
+        Error::Rejected { status: 503, reason } => Error::Unavailable(open(reason)),
+        other => other,
+    })
+}
+
 /// The pid file is not needed, because the node reports its process ID.
 fn stop(context: &Context) -> Result {
     let status = match context.node.status() {
@@ -200,8 +212,8 @@ fn request_stop(context: &Context) -> Result {
 }
 
 fn await_exit(context: &Context, status: &NodeStatus) -> Result {
-    // From another container, only the socket shows whether the node runs. The node removes it last.
-    let is_running = || if sees_process(status) { is_alive(status.pid) } else { context.node.socket().exists() };
+    // From another container or machine, only the socket or the port shows whether the node runs.
+    let is_running = || if sees_process(status) { is_alive(status.pid) } else { context.node.is_present() };
     let exited = context.wait(|| Ok((!is_running()).then_some(())))?;
     exited.ok_or_else(|| {
         Error::Timeout(format!("The node is still stopping after {} seconds", context.timeout.as_secs()))

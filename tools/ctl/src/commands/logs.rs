@@ -1,4 +1,4 @@
-//! The node's log. The commands read its file themselves, since they run on the node's machine.
+//! The node's log. The commands read its file themselves, so they must run on the node's machine.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -59,6 +59,7 @@ fn location(context: &Context) -> Result {
 
 fn log_file(context: &Context) -> Result<PathBuf> {
     let reason = "The node has no log file. Read its output with `docker logs`, `kubectl logs` or `journalctl`.";
+    context.node.require_local("the log file")?;
     let file = context.node.settings()?.log_file;
     // A path such as /dev/stdout means another file in this process.
     file.filter(|file| !file.starts_with("/dev")).ok_or_else(|| Error::Unavailable(reason.to_owned()))

@@ -5,13 +5,14 @@ mod definitions;
 mod diagnostics;
 mod eval;
 mod health;
-pub(crate) mod lifecycle;
+mod lifecycle;
 mod limits;
 mod links;
 mod lists;
 mod logs;
 mod maintenance;
 mod mirroring;
+mod observe;
 mod permissions;
 mod plugins;
 mod policies;
@@ -44,6 +45,7 @@ pub(crate) const NODE: &[Group] = &[
     ("Mirroring policies", mirroring::COMMANDS),
     ("Lists", lists::COMMANDS),
     ("Queues and connections", clients::COMMANDS),
+    ("Messages and events", observe::COMMANDS),
     ("Streams", streams::COMMANDS),
     ("Shovels and federation", links::COMMANDS),
     ("Definitions", definitions::COMMANDS),

@@ -33,6 +33,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .needs(Needs::Nothing),
 ];
 
+const FILE: &str = "the file enabled_plugins";
+
 type Names = BTreeSet<String>;
 
 fn is_built_in(name: &str) -> bool {
@@ -75,7 +77,7 @@ fn is_online(context: &Context) -> Result<bool> {
     }
     match !offline && context.node.status_if_running()?.is_some_and(|status| !status.is_stopped) {
         false if online => Err(Error::Usage("This command requires the target node to be running.".to_owned())),
-        is_running => Ok(is_running),
+        is_running => context.node.require_local(FILE).map(|()| is_running),
     }
 }
 
@@ -88,6 +90,7 @@ fn list(context: &Context) -> Result {
     let (explicit, active) = (explicit(context)?, active(context)?);
     let (is_running, version) =
         (context.node.status().is_ok_and(|status| !status.is_stopped), super::status::version(context));
+    context.node.require_local(FILE)?;
     let started = if is_running { running(context)? } else { Names::new() };
     let names = match (arguments.flag("implicitly-enabled"), arguments.flag("enabled")) {
         (true, _) => active.clone(),

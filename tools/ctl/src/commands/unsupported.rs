@@ -19,7 +19,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ("erlang_version hipe_compile", "It has no Erlang runtime. `rabbitmqctl status` shows Warren's version."),
     (
         "erlang_cookie_hash erlang_cookie_sources",
-        "The commands need no cookie. `warren doctor` checks that the nodes accept each other's secret.",
+        "It reveals nothing about its cookie. `warren doctor` checks that the nodes accept each other's secret.",
     ),
     (
         "observer runtime_thread_stats maybe_stuck",
@@ -40,17 +40,12 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "cipher_suites",
         "It offers only AEAD cipher suites with forward secrecy. Check a listener with `openssl s_client`.",
     ),
-    ("consume_event_stream", "Bind a queue to the exchange amq.rabbitmq.event, and consume from it."),
     (
         "enable_auth_attempt_source_tracking disable_auth_attempt_source_tracking list_node_auth_attempt_stats \
          reset_node_auth_attempt_metrics",
         "It keeps no table of login attempts. The log has the rejected logins with their addresses.",
     ),
     ("message_size_stats", "It keeps no histogram of sizes. Use `list_queues name messages message_bytes`."),
-    (
-        "peek",
-        "A queue has no lookup by position. Get messages with requeueing, on the management page or through the API.",
-    ),
     (
         "consistent_hash_exchange_ring_state",
         "It computes the destination from the bindings, and stores no ring. `list_bindings` shows the weights.",

@@ -25,6 +25,19 @@ fn all_nodes_of_a_classic_list_agree_on_the_seeds_and_need_a_majority() {
 }
 
 #[test]
+fn the_control_port_needs_a_secret_and_follows_erlangs_port() {
+    let cookie = ("RABBITMQ_ERLANG_COOKIE", COOKIE);
+    let listen = |variables: &[(&str, &str)]| load(&[], variables).config.control.listen;
+    assert_eq!(listen(&[]), None);
+    assert_eq!(listen(&[cookie, ("WARREN_CLUSTER__ADMIT_WITHOUT_SECRET", "true")]), None);
+    assert_eq!(listen(&[cookie, ("WARREN_MEMBERSHIP__LISTEN", "127.0.0.1:0")]), "127.0.0.1:25672".parse().ok());
+    for (variable, port) in [(("RABBITMQ_DIST_PORT", "4000"), 4000), (("RABBITMQ_NODE_PORT", "5800"), 25800)] {
+        assert_eq!(listen(&[cookie, variable]).map(|address| address.port()), Some(port));
+    }
+    assert!(error(&[], &[("WARREN_CONTROL__LISTEN", "[::]:25672")]).contains("a cluster secret"));
+}
+
+#[test]
 fn dns_and_kubernetes_discovery_name_seeds() {
     let backend = |name: &str, rest: &str| format!("cluster_formation.peer_discovery_backend = {name}\n{rest}");
     let dns = backend("rabbit_peer_discovery_dns", "cluster_formation.dns.hostname = all");

@@ -1,14 +1,17 @@
 //! Publishes a node's events as messages in their virtual host. The exchange `amq.rabbitmq.event` receives events
 //! such as `queue.created`, with RabbitMQ's keys and headers, and `amq.rabbitmq.log` receives log lines.
 //!
-//! Each node reports the actions of its own clients. Events are built only while a queue is bound. The buffer of
-//! unpublished messages is bounded; when it is full, further messages are dropped and their number is logged.
+//! Each node reports the actions of its own clients. Events are built only while a queue is bound or an operator
+//! watches them. The buffer of unpublished messages is bounded; when it is full, further messages are dropped and their
+//! number is logged.
 //!
 //! - `catalog.rs`: events from catalog commands
 //! - `terms.rs`: tables in the format of RabbitMQ's events
+//! - `watchers.rs`: copies of the events for `rabbitmq-diagnostics consume_event_stream`
 
 mod catalog;
 mod terms;
+mod watchers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -29,6 +32,8 @@ use crate::ports::{Addressed, Broker};
 
 pub use catalog::Changing;
 pub use terms::terms;
+use watchers::Watchers;
+pub use watchers::{MAX_WATCHERS, Watcher};
 
 /// The user to which events attribute the broker's own actions.
 pub const BROKER: &str = "rmq-internal";
@@ -76,6 +81,7 @@ impl Event {
 pub struct Events {
     to: mpsc::Sender<Message>,
     has_subscribers: AtomicBool,
+    watchers: Watchers,
     has_log_subscribers: AtomicBool,
     lost: Arc<AtomicU64>,
 }
@@ -93,8 +99,11 @@ impl Events {
     pub fn new() -> (Self, EventQueue) {
         let (to, waiting) = mpsc::channel(CAPACITY);
         let lost = Arc::<AtomicU64>::default();
-        let (has_subscribers, has_log_subscribers) = Default::default();
-        (Self { to, has_subscribers, has_log_subscribers, lost: Arc::clone(&lost) }, EventQueue { waiting, lost })
+        let (has_subscribers, has_log_subscribers, watchers) = Default::default();
+        (
+            Self { to, has_subscribers, watchers, has_log_subscribers, lost: Arc::clone(&lost) },
+            EventQueue { waiting, lost },
+        )
     }
 
     /// Checks whether queues are bound. Call it whenever the applied catalog has changed.
@@ -105,10 +114,16 @@ impl Events {
         self.has_log_subscribers.store(is_bound(DEFAULT_VHOST, LOG_EXCHANGE), Relaxed);
     }
 
-    /// Whether a queue is bound to `amq.rabbitmq.event`.
+    /// Whether a queue is bound to `amq.rabbitmq.event`, or a [`Watcher`] exists.
     #[must_use]
     pub fn has_subscribers(&self) -> bool {
-        self.has_subscribers.load(Relaxed)
+        self.has_subscribers.load(Relaxed) || self.watchers.exist()
+    }
+
+    /// Receives the events from now on. Returns `None` if there are [`MAX_WATCHERS`] already.
+    #[must_use]
+    pub fn watch(&self) -> Option<Watcher> {
+        self.watchers.add()
     }
 
     /// Whether a queue is bound to `amq.rabbitmq.log`.
@@ -117,16 +132,21 @@ impl Events {
         self.has_log_subscribers.load(Relaxed)
     }
 
-    /// Publishes an event if a queue is bound, and builds it only then.
+    /// Publishes an event if it has subscribers, and builds it only then.
     pub fn emit(&self, event: impl FnOnce() -> Event) {
         if !self.has_subscribers() {
             return;
         }
-        let Event { key, fields } = event();
-        let now = since_1970();
+        let (mut event, now) = (event(), since_1970());
         let millis = Value::I64(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
-        let fields = fields.into_iter().chain([("timestamp_in_ms", millis)]);
-        let headers: FieldTable = fields.map(|(name, value)| (ShortStr::from_static(name), value)).collect();
+        event.fields.push(("timestamp_in_ms", millis));
+        self.watchers.send(&event);
+        if !self.has_subscribers.load(Relaxed) {
+            return;
+        }
+        let Event { key, fields } = event;
+        let headers: FieldTable =
+            fields.into_iter().map(|(name, value)| (ShortStr::from_static(name), value)).collect();
         let properties = PropertiesBuilder {
             headers: Some(headers),
             delivery_mode: Some(2),

@@ -14,7 +14,7 @@ pub(crate) const NAME: &str = "control-socket";
 /// The `Authorization` header with which a node forwards the operator's requests to other nodes.
 pub(crate) const AUTHORIZATION: &str = "Warren-Operator";
 
-/// Marks a request that has arrived on the control socket.
+/// Marks a request that has arrived on the control socket, or on the control port from a caller with the secret.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FromSocket;
 

@@ -1,8 +1,11 @@
 //! The control socket (`control.socket`). It serves the whole API to the local operator without a login,
-//! and the routes below `/control/`, which no other listener has.
+//! and the routes below `/control/`, which no other listener has. The control port (`control.listen`) serves the same
+//! to callers that have the cluster secret.
 
+mod events;
 mod lifecycle;
 mod maintenance;
+mod port;
 mod routes;
 mod settings;
 mod socket;
@@ -16,10 +19,12 @@ use axum::extract::{ConnectInfo, Request};
 use axum::http::Method;
 use axum::response::IntoResponse;
 use axum::{Json, Router};
+use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 use warren_http_client::model::{NodeStatus, control_paths};
+use warren_trust::Trust;
 
 use crate::auth::operator::FromSocket;
 use crate::error::ApiError;
@@ -35,6 +40,8 @@ pub struct ControlSocket {
     local: Arc<Local>,
     /// Unset while the node reads its data directory.
     router: Arc<OnceLock<Router>>,
+    /// Responds to the requests of the socket and of the port.
+    service: Router,
     tasks: JoinSet<()>,
     _file: socket::SocketFile,
 }
@@ -60,7 +67,7 @@ impl ControlSocket {
             let (local, router) = (Arc::clone(&local), Arc::clone(&router));
             async move |mut request: Request| {
                 let caller = Caller::plain(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-                request.extensions_mut().insert(ConnectInfo(caller));
+                request.extensions_mut().get_or_insert(ConnectInfo(caller));
                 request.extensions_mut().insert(FromSocket);
                 let reason = || match is_stopped {
                     true => format!("the broker on {} is stopped; start it with `rabbitmqctl start_app`", local.node),
@@ -82,13 +89,30 @@ impl ControlSocket {
                 }
             }
         };
-        let mut tasks = JoinSet::new();
+        let (mut tasks, service) = (JoinSet::new(), Router::new().fallback(respond));
+        let serving = axum::serve(listener, service.clone());
         tasks.spawn(async move {
-            if let Err(error) = axum::serve(listener, Router::new().fallback(respond)).await {
+            if let Err(error) = serving.await {
                 tracing::error!(%error, "the control socket failed");
             }
         });
-        Ok(Self { local, router, tasks, _file: file })
+        Ok(Self { local, router, service, tasks, _file: file })
+    }
+
+    /// Also serves the callers of `listener` that have a secret of `trust`, which follows changes of its file.
+    ///
+    /// # Errors
+    /// If the listener has no address.
+    pub fn serve_port(&mut self, listener: TcpListener, trust: Trust) -> io::Result<()> {
+        let listener = port::RemoteOperators::new(listener, trust.clone(), &self.local.node)?;
+        let serving = axum::serve(listener, self.service.clone().into_make_service_with_connect_info::<Caller>());
+        self.tasks.spawn(trust.follow());
+        self.tasks.spawn(async move {
+            if let Err(error) = serving.await {
+                tracing::error!(%error, "the control port failed");
+            }
+        });
+        Ok(())
     }
 
     /// Serves the API from now on, and ends the maintenance mode of the node's previous run.

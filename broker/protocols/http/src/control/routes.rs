@@ -54,6 +54,8 @@ pub(super) fn router(api: Api, local: Arc<Local>, settings: Arc<dyn RuntimeSetti
         .route(control_paths::LIFECYCLE, post(operate))
         .route(control_paths::MAINTENANCE, put(drain).delete(revive))
         .route(control_paths::SETTINGS, super::settings::route(settings))
+        .route(control_paths::PEEK, get(crate::handlers::messages::peek))
+        .route(control_paths::EVENTS, get(super::events::stream))
         .route_layer(audited)
         .layer(Extension(local))
         .with_state(api.clone())

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::Path;
+use axum::http::Uri;
 use axum::{Extension, Json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -25,6 +26,7 @@ use crate::auth::User;
 use crate::auth::audit::Entry;
 use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::exchanges::name_of;
+use crate::request::Query;
 use crate::state::Api;
 
 /// Fields of the body that publishes a message.
@@ -218,8 +220,26 @@ pub(crate) async fn get(
     Ok(Json(rows))
 }
 
+/// See [`control_paths::PEEK`](warren_http_client::model::control_paths::PEEK).
+pub(crate) async fn peek(user: User, api: Api, uri: Uri) -> ApiResult<Json<Value>> {
+    let query = Query::parse(uri.query());
+    let [vhost, name] = ["vhost", "queue"].map(|key| query.raw(key).unwrap_or_default());
+    let position = query.text("position").and_then(|text| text.parse::<u32>().ok()).filter(|position| *position > 0);
+    let position = position.ok_or_else(|| ApiError::bad_request("`position` must be a positive number"))?;
+    let truncate = query.text("truncate").and_then(|text| text.parse().ok()).unwrap_or(usize::MAX);
+    user.resolve(|| queue(&api, &user, vhost, name)).await?;
+    let message = channel(&api, &user, vhost).peek(name, position).await?;
+    Ok(Json(message.map_or(Value::Null, |message| message_json(&message, true, truncate))))
+}
+
 fn row(fetched: &Fetched, as_text: bool, truncate: usize) -> Value {
-    let Message { exchange, routing_key, properties, body, .. } = &fetched.message;
+    let mut row = message_json(&fetched.message, as_text, truncate);
+    (row["redelivered"], row["message_count"]) = (fetched.redelivered.into(), fetched.remaining.into());
+    row
+}
+
+fn message_json(message: &Message, as_text: bool, truncate: usize) -> Value {
+    let Message { exchange, routing_key, properties, body, .. } = message;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let payload = body.slice(..body.len().min(truncate));
     let (payload, encoding) = match std::str::from_utf8(&payload) {
@@ -227,9 +247,8 @@ fn row(fetched: &Fetched, as_text: bool, truncate: usize) -> Value {
         _ => (STANDARD.encode(&payload), "base64"),
     };
     json!({
-        "payload_bytes": body.len(), "redelivered": fetched.redelivered, "exchange": text(exchange),
-        "routing_key": text(routing_key), "message_count": fetched.remaining, "properties": properties_json(properties),
-        "payload": payload, "payload_encoding": encoding,
+        "payload_bytes": body.len(), "exchange": text(exchange), "routing_key": text(routing_key),
+        "properties": properties_json(properties), "payload": payload, "payload_encoding": encoding,
     })
 }
 

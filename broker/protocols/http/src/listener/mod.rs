@@ -181,6 +181,7 @@ enum Stream {
     Plain(TcpStream),
     Encrypted(Box<TlsStream<TcpStream>>),
     Unix(UnixStream),
+    Sealed(warren_trust::Stream),
 }
 
 impl Connection {
@@ -191,6 +192,11 @@ impl Connection {
     /// A connection to the control socket.
     pub(crate) fn unix(stream: UnixStream, place: Option<OwnedSemaphorePermit>) -> Self {
         Self::new(Stream::Unix(stream), place)
+    }
+
+    /// A connection to the control port.
+    pub(crate) fn sealed(stream: warren_trust::Stream, place: Option<OwnedSemaphorePermit>) -> Self {
+        Self::new(Stream::Sealed(stream), place)
     }
 
     /// A long response may take as long as it wants while its client reads it.
@@ -208,6 +214,7 @@ impl AsyncRead for Connection {
             Stream::Plain(stream) => Pin::new(stream).poll_read(context, into),
             Stream::Encrypted(stream) => Pin::new(stream).poll_read(context, into),
             Stream::Unix(stream) => Pin::new(stream).poll_read(context, into),
+            Stream::Sealed(stream) => Pin::new(stream).poll_read(context, into),
         };
         if read.is_ready() {
             self.silent.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
@@ -223,6 +230,7 @@ impl AsyncWrite for Connection {
             Stream::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Stream::Encrypted(stream) => Pin::new(stream).poll_write(context, bytes),
             Stream::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
+            Stream::Sealed(stream) => Pin::new(stream).poll_write(context, bytes),
         };
         self.sent(written)
     }
@@ -236,6 +244,7 @@ impl AsyncWrite for Connection {
             Stream::Plain(stream) => Pin::new(stream).poll_write_vectored(context, parts),
             Stream::Encrypted(stream) => Pin::new(stream).poll_write_vectored(context, parts),
             Stream::Unix(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Stream::Sealed(stream) => Pin::new(stream).poll_write_vectored(context, parts),
         };
         self.sent(written)
     }
@@ -245,6 +254,7 @@ impl AsyncWrite for Connection {
             Stream::Plain(stream) => stream.is_write_vectored(),
             Stream::Encrypted(stream) => stream.is_write_vectored(),
             Stream::Unix(stream) => stream.is_write_vectored(),
+            Stream::Sealed(stream) => stream.is_write_vectored(),
         }
     }
 
@@ -253,6 +263,7 @@ impl AsyncWrite for Connection {
             Stream::Plain(stream) => Pin::new(stream).poll_flush(context),
             Stream::Encrypted(stream) => Pin::new(stream).poll_flush(context),
             Stream::Unix(stream) => Pin::new(stream).poll_flush(context),
+            Stream::Sealed(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
@@ -261,6 +272,7 @@ impl AsyncWrite for Connection {
             Stream::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Stream::Encrypted(stream) => Pin::new(stream).poll_shutdown(context),
             Stream::Unix(stream) => Pin::new(stream).poll_shutdown(context),
+            Stream::Sealed(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }
