@@ -45,8 +45,9 @@ RUN apt-get update \
 
 # The user, paths, commands and defaults of RabbitMQ's management image.
 FROM base AS rabbitmq
+# The probes of Bitnami's chart use curl.
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends python3 \
+    && apt-get install --yes --no-install-recommends curl python3 \
     && rm -rf /var/lib/apt/lists/*
 # Mode 1777 lets a container run with any UID.
 RUN groupadd --system --gid 999 rabbitmq \
@@ -58,6 +59,15 @@ RUN groupadd --system --gid 999 rabbitmq \
         rabbitmq-streams rabbitmq-upgrade; do \
         ln -s /usr/bin/warren /opt/rabbitmq/sbin/$name && ln -s /usr/bin/warren /usr/sbin/$name || exit; \
     done
+# Kolla's containers share a volume for logs, so its users have fixed IDs. Bitnami's chart copies the directory of plugins.
+RUN groupadd --gid 42400 kolla \
+    && groupadd --gid 42474 fluentd \
+    && useradd --uid 42474 --gid fluentd --no-log-init --shell /usr/sbin/nologin fluentd \
+    && usermod --append --groups kolla rabbitmq \
+    && install --directory --group kolla --mode 2775 /var/log/kolla \
+    && mkdir -p /opt/bitnami/rabbitmq/plugins
+COPY deploy/container/rabbitmq/kolla /usr/local/bin
+COPY deploy/container/rabbitmq/bitnami /opt/bitnami/scripts
 COPY --from=rabbitmqadmin /tool/usr /usr
 COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/enabled_plugins /etc/rabbitmq/
 COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/10-defaults.conf /etc/rabbitmq/conf.d/
@@ -67,7 +77,7 @@ ENV PATH=/opt/rabbitmq/sbin:$PATH \
     HOME=/var/lib/rabbitmq \
     LANG=C.UTF-8
 VOLUME /var/lib/rabbitmq
-EXPOSE 1883 5551 5552 5671 5672 7100 7200 7200/udp 8883 9092 9093 15671 15672 15673 15674 15675 15676 15677 15678 15691 15692 61613 61614
+EXPOSE 1883 5551 5552 5671 5672 7100 7200 7200/udp 8883 9092 9093 15671 15672 15673 15674 15675 15676 15677 15678 15691 15692 25672 61613 61614
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["rabbitmq-server"]
 

@@ -184,6 +184,8 @@ SOAK = [
     cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
     Suite("soak-joining", "Clusters that scripts build, restart and reset, as processes and in containers", "python packages",
           [Unittest("ctl.joining"), "tests/drop_in/in_namespaces.sh tests.drop_in.joining"]),
+    Suite("soak-installers", "Clusters in the patterns of kolla-ansible, openstack-helm and Bitnami's chart", "python packages",
+          [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests.drop_in.installers']),
     Suite("soak-chaos", "The chaos drill with 20 seeds, and with upgrades (FROM=release or commit)", "drills",
           ['"$WARREN" drill chaos --seeds 20', f'earlier={EARLIER}; "$WARREN" drill chaos --seeds 3 --upgrade-from "$earlier"']),
     Suite("jms", "Qpid JMS against the recording of Artemis, and under Spring while nodes are killed", "python java",

@@ -5,6 +5,11 @@ set -eu
 name=${1:?no command to run}
 name=${name##*/}
 
+# kolla-ansible passes no command, and expects the default of kolla's images.
+if [ -n "${KOLLA_CONFIG_STRATEGY:-}" ] && [ "$*" = rabbitmq-server ]; then
+    exec kolla_start
+fi
+
 if [ "$(id -u)" = 0 ] && [ "$name" != "${name#rabbitmq}" ]; then
     if [ "$name" = rabbitmq-server ]; then
         # A mounted directory often belongs to root. A failure is not fatal: files may be mounted

@@ -15,8 +15,17 @@ from .outside import Outside
 SUPPORTED = {"name", "image", "command", "args", "env", "ports", "volumeMounts", "securityContext", "lifecycle",
              "startupProbe", "livenessProbe", "readinessProbe"}
 IGNORED = {"imagePullPolicy", "resources"}
+KINDS = {"secret": "Secret", "configMap": "ConfigMap"}
 # Long, so that a node's name exceeds the limit for the path of a Unix socket.
 NAMESPACE = "order-processing-integration-environment"
+
+
+def sub_path(volume: Path, name: str) -> Path:
+    """A path in a volume. The kubelet creates a missing one as a directory with the volume's mode."""
+    if not (path := volume / name).exists():
+        path.mkdir()
+        path.chmod(volume.stat().st_mode)
+    return path.resolve()
 
 
 class StatefulSet:
@@ -35,7 +44,7 @@ class StatefulSet:
             if ordinal not in self.pods:
                 self.create(ordinal)
             if self.spec.get("podManagementPolicy") != "Parallel":
-                self.wait_until_ready(self.pods[ordinal])
+                self.wait_until_ready(self.pods[ordinal], blocks_others=True)
         for pod in self.pods.values():
             self.wait_until_ready(pod)
         return self
@@ -92,14 +101,16 @@ class StatefulSet:
         directory.mkdir(exist_ok=True)
         os.chown(directory, 0, group)
         directory.chmod(0o2777 if "emptyDir" in volume else 0o2775)
-        if source := volume.get("secret") or volume.get("configMap"):
-            data = self.data("Secret", source["secretName"]) if "secret" in volume else self.data("ConfigMap", source["name"])
+        sources = volume.get("projected", {}).get("sources", [volume])
+        for source, kind in ((it[key], kind) for it in sources for key, kind in KINDS.items() if key in it):
+            data = self.data(kind, source.get("secretName") or source["name"])
             paths = {item["key"]: item["path"] for item in source.get("items", [])} or {key: key for key in data}
             # The kubelet links each file through `..data`, so that it can replace all of them atomically.
-            (directory / "..data").mkdir()
+            (directory / "..data").mkdir(exist_ok=True)
             for key, path in paths.items():
                 (directory / "..data" / path).write_text(data[key])
                 (directory / "..data" / path).chmod(source.get("defaultMode", 0o644))
+                (directory / path).unlink(missing_ok=True)
                 (directory / path).symlink_to(f"..data/{path}")
         return directory
 
@@ -128,7 +139,7 @@ class StatefulSet:
         return Container(host, Spec(
             self.images.get(container["image"]) or self.images[container["image"].split(":")[0]],
             environment=self.environment(container, host),
-            mounts=[Mount((volumes[mount["name"]] / mount.get("subPath", "")).resolve(), mount["mountPath"],
+            mounts=[Mount(sub_path(volumes[mount["name"]], mount.get("subPath", "")), mount["mountPath"],
                           mount.get("readOnly", False) or mount["name"] in projected) for mount in container.get("volumeMounts", [])],
             entrypoint=container.get("command"),
             command=container.get("args"),
@@ -139,9 +150,11 @@ class StatefulSet:
             no_new_privileges=security.get("allowPrivilegeEscalation") is False,
         ))
 
-    def wait_until_ready(self, pod: Container) -> None:
+    def wait_until_ready(self, pod: Container, blocks_others: bool = False) -> None:
+        """While the next pods wait for this one, a delayed liveness probe has not begun."""
         for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
-            if probe := self.container.get(kind):
+            probe = self.container.get(kind)
+            if probe and not (blocks_others and kind == "livenessProbe" and probe.get("initialDelaySeconds")):
                 eventually(f"{pod.host.hostname} passes its {kind}", lambda: self.passes(pod, probe))
 
     def passes(self, pod: Container, probe: dict) -> bool:

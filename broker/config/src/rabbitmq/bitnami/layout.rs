@@ -38,7 +38,10 @@ const FILES: [(&str, &str); 5] = [
 
 /// Whether anything is mounted at the paths of Bitnami's image.
 pub(super) fn is_present(environment: &Environment) -> bool {
-    ["bitnami/rabbitmq", "opt/bitnami/rabbitmq"].iter().any(|path| environment.system_path(path).is_dir())
+    // Warren's image has the directory of plugins, because Bitnami's chart copies it.
+    let installed = subdirectories(&environment.system_path("opt/bitnami/rabbitmq"));
+    installed.iter().any(|path| !path.ends_with("plugins") || is_mount_point(path))
+        || environment.system_path("bitnami/rabbitmq").is_dir()
         || is_mount_point(&environment.system_path("bitnami"))
 }
 

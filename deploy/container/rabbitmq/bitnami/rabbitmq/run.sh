@@ -1,0 +1,3 @@
+#!/bin/sh
+# Bitnami's default command.
+exec docker-entrypoint.sh rabbitmq-server "$@"
