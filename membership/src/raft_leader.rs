@@ -247,6 +247,9 @@ impl Core {
         if up.len() > down.len() {
             return Ok(());
         }
+        if down.is_empty() {
+            return Err(Denied::Refused("it is the only voter; remove the other nodes first".to_owned()));
+        }
         let state = self.catalog.state();
         let name = |id: &NodeId| state.node(*id).map_or_else(|| id.to_string(), |node| node.name.clone());
         let names: Vec<String> = down.iter().map(name).collect();

@@ -37,7 +37,7 @@ pub enum ResignError {
 pub(crate) async fn run(core: Arc<Core>, prepared: Prepared, deadline: Instant) -> Result<(), ResignError> {
     let resigned = timeout_at(deadline, async {
         start::vote(&core, prepared).await?;
-        if join::is_only_member(&core).await { Ok(()) } else { resign(&core).await }
+        resign(&core).await
     });
     let resigned = resigned.await.unwrap_or_else(|_| {
         let missing = waiting::without_majority(&core, &join::cluster_processes(&core));
@@ -57,8 +57,12 @@ pub(crate) async fn run(core: Arc<Core>, prepared: Prepared, deadline: Instant) 
 async fn resign(core: &Core) -> Result<(), ResignError> {
     // The other nodes may still see the process that has just stopped.
     let grace_end = Instant::now() + core.config.timing.detector() * 3;
-    // The evidence is that a catalog lists this disk as retired, which is permanent.
-    while core.check_member(core.process).is_ok() && core.ask_about_removal().await.is_none() {
+    // The evidence is that a catalog lists this disk as retired, which is permanent. The node may also become the only
+    // member meanwhile, because the others resign at the same time.
+    while !join::is_only_member(core).await
+        && core.check_member(core.process).is_ok()
+        && core.ask_about_removal().await.is_none()
+    {
         match propose::forget(core, core.node(), false, Instant::now() + REQUEST_TIMEOUT).await {
             // The node was admitted but never registered, so no queue depends on it.
             Err(ProposeError::Refused(Refusal::Node(why))) if why == "no such node" => break,

@@ -101,6 +101,13 @@ class Discovery(Members):
                 node.await_cluster(nodes)
             self.assertEqual(first.ctl("list_queues"), "")
 
+    def test_all_nodes_can_be_reset_at_the_same_time(self):
+        nodes = self.start_listed("a", "b", "c")
+        nodes[0].await_cluster(nodes)
+        together(*(lambda node=node: node.run("stop_app", "reset", "start_app") for node in nodes))
+        for node in nodes:
+            node.await_cluster(nodes)
+
     def test_reset_nodes_can_give_up_on_a_lost_member(self):
         *nodes, lost = self.start_listed("a", "b", "c")
         nodes[0].await_cluster([*nodes, lost])
