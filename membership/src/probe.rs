@@ -41,8 +41,6 @@ pub struct NodeInfo {
     pub public_name: String,
     /// The ID of its cluster, if it has joined one and runs release 0.4.0 or later.
     pub cluster_id: Option<ClusterId>,
-    /// Whether it has a lease, and so reaches a majority; `false` before release 0.4.0.
-    pub has_lease: bool,
     /// Where other nodes reach its replication port.
     pub peer: String,
     /// The offset of its clock from the local clock, in milliseconds; positive if it is ahead.
@@ -65,9 +63,9 @@ pub async fn probe(address: &str, trust: &Trust) -> Result<Option<NodeInfo>, Pro
             // Assume that the node read its clock halfway through the round trip.
             let local = sent_at.midpoint(received_at);
             let ahead = i64::try_from(greeting.clock).unwrap_or(i64::MAX).saturating_sub_unsigned(local);
-            let Greeting { name, cluster, public_name, cluster_id, has_lease, peer, .. } = greeting;
+            let Greeting { name, cluster, public_name, cluster_id, peer, .. } = greeting;
             let cluster_id = (cluster_id != 0).then_some(ClusterId(cluster_id));
-            Ok(Some(NodeInfo { name, cluster, public_name, cluster_id, has_lease, peer, ahead }))
+            Ok(Some(NodeInfo { name, cluster, public_name, cluster_id, peer, ahead }))
         }
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(ProbeError::Request(Box::new(status))),

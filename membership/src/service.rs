@@ -217,7 +217,6 @@ impl Catalog for Service {
             peer: config.peer_address.to_string(),
             public_name: config.public_name.clone(),
             cluster_id: self.core.peers.cluster().map_or(0, |cluster| cluster.0),
-            has_lease: *self.core.lease.borrow() > clock::now(),
         }))
     }
 
