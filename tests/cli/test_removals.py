@@ -221,7 +221,10 @@ class Removals(unittest.TestCase):
         def export(number: int) -> None:
             file.write_text(json.dumps({
                 "users": [{"name": "carl", "password_hash": "", "tags": "", "limits": {"max-channels": number}}],
-                "permissions": [{"user": "carl", "vhost": "/", **EVERYTHING, "read": f"^{number}"}],
+                "permissions": [{"user": "carl", "vhost": "/", **EVERYTHING, "read": f"^{number}"},
+                                {"user": "guest", "vhost": "moved", **EVERYTHING, "read": "^restricted"}],
+                "vhosts": [{"name": "moved"}],
+                "parameters": [{"component": "vhost-limits", "vhost": "moved", "name": "limits", "value": {"max-queues": 10 + number}}],
                 "global_parameters": [{"name": "region", "value": number}],
                 "policies": [{"vhost": "/", "name": "short", "pattern": "^short", "definition": {"max-length": number}}]}))
 
@@ -232,11 +235,12 @@ class Removals(unittest.TestCase):
         self.finish(self.ask(*command)[0], "n\n", status=1)
         terminal, question = self.ask(*command)
         output = self.finish(terminal)
-        for name in ("permissions of user 'carl' in vhost '/'", "limits of user 'carl'", "global parameter 'region'", f"the file {policies}"):
+        for name in ("permissions of user 'carl' in vhost '/'", "limits of user 'carl'", "limits of vhost 'moved'",
+                     "global parameter 'region'", f"the file {policies}"):
             self.assertIn(name, question)
             self.assertIn(f"overwrote {name}", output)
         export(3)
-        self.assertEqual(len(self.node.report(*command)["removed"]), 4)
+        self.assertEqual(len(self.node.report(*command)["removed"]), 5)
 
     def test_retained_messages_and_the_list_of_connections(self):
         client = self.mqtt("sensor")

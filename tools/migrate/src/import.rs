@@ -65,7 +65,12 @@ impl Import<'_> {
         users.retain(|user| !known.iter().any(|known| user["name"] == known.name.as_str()));
         users.iter_mut().filter_map(Value::as_object_mut).for_each(|user| drop(user.remove("limits")));
         let mut permissions = self.rows("permissions");
-        permissions.extend(self.rows("vhosts").iter().map(|vhost| {
+        // The migration needs full access to these virtual hosts, whatever the source grants a user of the same name.
+        let migrated = self.rows("vhosts");
+        permissions.retain(|row| {
+            row["user"] != self.administrator || migrated.iter().all(|vhost| vhost["name"] != row["vhost"])
+        });
+        permissions.extend(migrated.iter().map(|vhost| {
             let all = ".*";
             json!({"user": self.administrator, "vhost": vhost["name"], "configure": all, "write": all, "read": all})
         }));
