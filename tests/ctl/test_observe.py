@@ -29,14 +29,16 @@ class Observe(Members):
             batch.basic_publish("", "orders", f"{number:<2000}".encode())
         batch.tx_commit()
         channel.basic_publish("", "orders", b"\xff", pika.BasicProperties(message_id="last", headers={"kind": 7}))
+        channel.basic_publish("", "orders", ("a" + "é" * 40).encode())
+        self.assertEqual(peek(first, "orders", 3001)[PAYLOAD], "a" + "é" * 31)
         for node in (first, second):
             self.assertEqual(peek(node, "orders", 2999)[PAYLOAD], "2999".ljust(64))
             self.assertEqual(peek(node, "orders", 3000), {
                 "message_id": "last", "header.kind": 7, "exchange": "", "routing_keys": ["orders"], PAYLOAD: "/w==",
                 "payload_encoding": "base64"})
-            self.assertIn("does not have a message", node.ctl("peek", "orders", "3001", status=69))
+            self.assertIn("does not have a message", node.ctl("peek", "orders", "3002", status=69))
         method, _, body = channel.basic_get("orders")
-        self.assertEqual((body.strip(), method.redelivered, method.message_count), (b"1", False, 2999))
+        self.assertEqual((body.strip(), method.redelivered, method.message_count), (b"1", False, 3000))
         self.assertRegex(second.ctl("peek", "orders", "1"), r"payload \(max 64 bytes\) . 2 ")
         first.ctl("peek", "orders", "0", status=64)
         first.ctl("peek", "absent", "1", status=69)
