@@ -197,13 +197,14 @@ async fn adjust_voters(core: &Core) -> Result<(), Denied> {
         tracing::info!("completed an interrupted change of the catalog's voters");
         return Ok(());
     }
-    let (members, voters, last, replication) = {
+    let (members, voters, last, changed, replication) = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
         let members: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        (members, voters, metrics.last_log_index.unwrap_or(0), metrics.replication.clone())
+        let changed = metrics.membership_config.log_id().map_or(0, |id| id.index);
+        (members, voters, metrics.last_log_index.unwrap_or(0), changed, metrics.replication.clone())
     };
     let live = |id: u64| core.liveness.live_process(NodeId(id)).is_some();
     let (decommissioned, emptied): (BTreeSet<u64>, BTreeSet<u64>) = {
@@ -220,7 +221,8 @@ async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     if staying < wanted && !learners.is_empty() {
         let caught_up = |id: &u64| {
             let matched = replication.as_ref().and_then(|all| all.get(id).copied().flatten());
-            matched.is_some_and(|matched| matched.index + MAX_LEARNER_LAG >= last)
+            // A node votes only once it has the entry that admitted it.
+            matched.is_some_and(|matched| matched.index + MAX_LEARNER_LAG >= last && matched.index >= changed)
         };
         if let Some(learner) = learners.into_iter().find(caught_up) {
             raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true).await?;

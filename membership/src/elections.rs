@@ -7,7 +7,8 @@
 //! If the leader's port is closed, all voters campaign immediately. That ends their Raft leases, and does not split the
 //! vote: within a term, a node votes for the candidate with the highest ID.
 //!
-//! None of this affects safety: Raft alone decides which node is elected.
+//! The timing does not affect safety: Raft alone decides which node is elected. But a new disk must not campaign before
+//! it has caught up with its [admission](crate::raft::admission).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use warren_replication::types::NodeId;
 use crate::clock;
 use crate::config::{TICK, Timing};
 use crate::core::Core;
+use crate::join::has_own_membership;
 
 /// The delay between the campaigns of consecutive voters, which avoids split votes.
 const STAGGER: Duration = Duration::from_millis(60);
@@ -207,6 +209,7 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
             return;
         }
         let until = match timer.poll(&observed) {
+            Next::Campaign if !has_own_membership(&core).await => observed.now + POLL_INTERVAL,
             Next::Campaign => {
                 match observed.leader {
                     Some(leader) => {

@@ -9,7 +9,7 @@ use openraft::{BasicNode, RaftMetrics};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use warren_catalog::{Addresses, Command, Refusal};
-use warren_peer::catalog::JoinRequest;
+use warren_peer::catalog::{JoinReply, JoinRequest};
 use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::ClusterId;
 
@@ -19,6 +19,7 @@ use crate::core::Core;
 use crate::form;
 use crate::gossip::{Announcement, Roster};
 use crate::propose::{ProposeError, propose_with_retries};
+use crate::raft::admission;
 use crate::raft::log::Log;
 use crate::raft_leader::Denied;
 use crate::rollback;
@@ -134,7 +135,11 @@ async fn form_or_join(core: &Arc<Core>) -> Result<(), MembershipError> {
             let mut why = String::new();
             for other in formed {
                 match ask_to_join(core, other).await? {
-                    Ok(cluster) => return adopt_cluster(core, cluster).await,
+                    Ok(JoinReply { cluster, admitted }) => {
+                        admission::store(&core.database, ClusterId(cluster), admitted)
+                            .map_err(|error| MembershipError::Catalog(error.to_string()))?;
+                        return adopt_cluster(core, ClusterId(cluster)).await;
+                    }
                     // Only the leader knows why this node has to wait.
                     Err(Denied::NotLeader) => {}
                     Err(denied) => why = denied.to_string(),
@@ -157,7 +162,7 @@ pub(crate) fn random_cluster_id() -> ClusterId {
 }
 
 /// Asks a node to admit this node to its cluster. The inner error is transient, and the caller should retry.
-async fn ask_to_join(core: &Core, other: &Announcement) -> Result<Result<ClusterId, Denied>, MembershipError> {
+async fn ask_to_join(core: &Core, other: &Announcement) -> Result<Result<JoinReply, Denied>, MembershipError> {
     let node = other.record.process().node;
     core.peers.set_gossiped_address(node, other.record.catalog);
     let mut client = match core.peers.client(node) {
@@ -171,7 +176,7 @@ async fn ask_to_join(core: &Core, other: &Announcement) -> Result<Result<Cluster
         address: core.address.to_string(),
     };
     match timeout(JOIN_TIMEOUT, client.join(request)).await {
-        Ok(Ok(reply)) => Ok(Ok(ClusterId(reply.into_inner().cluster))),
+        Ok(Ok(reply)) => Ok(Ok(reply.into_inner())),
         Ok(Err(status)) => match Denied::from(status) {
             Denied::Refused(why) => Err(MembershipError::Refused(why)),
             denied => Ok(Err(denied)),
@@ -262,7 +267,16 @@ pub(crate) async fn is_only_member(core: &Core) -> bool {
     let (Some(raft), me) = (core.raft(), core.node().0) else { return false };
     let is_alone =
         raft.with_raft_state(move |state| state.membership_state.effective().nodes().map(|(node, _)| *node).eq([me]));
-    is_alone.await.unwrap_or(false)
+    is_alone.await.unwrap_or(false) && has_own_membership(core).await
+}
+
+/// Whether the members in Raft's log are at least as recent as this disk's [admission]. Earlier ones may name this
+/// node on behalf of a former disk.
+pub(crate) async fn has_own_membership(core: &Core) -> bool {
+    let admitted = core.peers.cluster().map_or(Ok(0), |cluster| admission::load(&core.database, cluster).map_err(drop));
+    let (Some(raft), Ok(admitted)) = (core.raft(), admitted) else { return false };
+    let index = raft.with_raft_state(|state| state.membership_state.effective().log_id().map_or(0, |id| id.index));
+    index.await.is_ok_and(|index| index >= admitted)
 }
 
 /// Fails if other nodes in gossip belong to a different cluster and none belongs to this one. The data directory is

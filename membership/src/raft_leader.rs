@@ -159,8 +159,8 @@ impl Core {
     }
 
     /// Admits a node that has no cluster yet. It becomes a learner, and the controller promotes it when it has caught
-    /// up.
-    pub(crate) async fn admit(&self, process: Process, name: &str, address: &str) -> Result<ClusterId, Denied> {
+    /// up. Returns the cluster's ID, and the index of the entry that has added the learner.
+    pub(crate) async fn admit(&self, process: Process, name: &str, address: &str) -> Result<(ClusterId, u64), Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let raft = self.raft().ok_or(Denied::NotLeader)?;
         let cluster = self.peers.cluster().ok_or_else(|| Denied::Unavailable("not in a cluster yet".to_owned()))?;
@@ -196,9 +196,9 @@ impl Core {
                 raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false).await?;
             }
         }
-        raft.add_learner(id, BasicNode::new(address), false).await?;
+        let added = raft.add_learner(id, BasicNode::new(address), false).await?;
         tracing::info!(node = name, %address, "a node is joining the cluster");
-        Ok(cluster)
+        Ok((cluster, added.log_id.index))
     }
 
     /// Refuses a node whose release is older than the cluster version. It would be given replicas and leaders, but could

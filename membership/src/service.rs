@@ -109,6 +109,9 @@ impl Catalog for Service {
 
     async fn vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let rpc: VoteRequest<u64> = self.payload(request)?;
+        if !crate::join::has_own_membership(&self.core).await {
+            return Err(Status::unavailable("this node has a new disk, and has not caught up yet"));
+        }
         // A delayed response costs the candidate less than a second election.
         if Instant::now() <= self.votes_from {
             tokio::time::sleep_until(self.votes_from).await;
@@ -189,8 +192,8 @@ impl Catalog for Service {
             _ => {}
         }
         let (process, _) = from_wire(request.process)?;
-        let cluster = self.core.admit(process, &request.name, &request.address).await?;
-        Ok(Response::new(JoinReply { cluster: cluster.0 }))
+        let (cluster, admitted) = self.core.admit(process, &request.name, &request.address).await?;
+        Ok(Response::new(JoinReply { cluster: cluster.0, admitted }))
     }
 
     async fn check_member(&self, request: Request<WireProcess>) -> Result<Response<Nothing>, Status> {

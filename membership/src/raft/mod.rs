@@ -1,6 +1,7 @@
 //! The catalog's consensus: openraft over this node's RocksDB and tonic.
 //!
 //! * [`log`]: the Raft log and vote on disk;
+//! * [`admission`]: the entry from which on the log is about this disk;
 //! * [`machine`]: the catalog's state, applied in log order;
 //! * [`snapshots`]: the last snapshot of that state on disk;
 //! * [`network`]: Raft's RPCs to other nodes;
@@ -11,6 +12,7 @@
 //! Everything here runs on membership's own small runtime, so that a busy broker does not delay heartbeats.
 #![allow(clippy::result_large_err)] // openraft's traits prescribe its error types
 
+pub(crate) mod admission;
 pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod network;
