@@ -75,7 +75,7 @@ class Installers(Case):
         self.settle(nodes, kolla.LOGIN)
         self.assertEqual(receive(nodes[0], "orders", login=kolla.LOGIN), b"kept")
 
-        # `kolla-ansible rabbitmq-reset-state` runs each step on all hosts at once.
+        # `kolla-ansible rabbitmq-reset-state` runs each step on all hosts in parallel.
         with ThreadPoolExecutor() as pool:
             for step in ("stop_app", "force_reset", "start_app", "await_online_nodes 3"):
                 list(pool.map(Container.exec, nodes, ["sh"] * 3, ["-c"] * 3, [f"rabbitmqctl {step}"] * 3))

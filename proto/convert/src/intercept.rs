@@ -19,7 +19,7 @@ pub(crate) const SENT_TIME: &str = "x-opt-rabbitmq-sent-time";
 const ROUTED_BY: &str = "x-routed-by";
 const MQTT_CLIENT_ID: &str = "x-opt-mqtt-client-id";
 
-/// What happens to a value that the publisher has set.
+/// The treatment of a value that the publisher has set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
     /// It stays.
