@@ -1,5 +1,7 @@
 """Long sequences of `join_cluster` and `reset`, with concurrent commands and crashes."""
 
+import pathlib
+import signal
 import subprocess
 import time
 
@@ -122,3 +124,46 @@ class Discovery(Members):
         for node in nodes:
             node.ctl("start_app")
         nodes[0].await_cluster(nodes)
+
+    def test_new_disks_do_not_elect_a_leader_while_they_catch_up(self):
+        """The start of the catalog's log lists both nodes as voters, on behalf of their former disks."""
+        nodes = survivor, *replaced = self.start_listed("a", "b", "c")
+        survivor.await_cluster(nodes)
+        # The leader needs several batches to send this log.
+        for number in range(200):
+            survivor.ctl("set_global_parameter", "filler", f'"{number:04000}"')
+        for node in replaced:
+            node.run("stop_app", "reset")
+        survivor.ctl("add_vhost", "committed-meanwhile")
+
+        for node in replaced:
+            node.process.kill()
+            node.process.wait()
+        logged = {node: len(node.log()) for node in nodes}
+
+        def pause_after_first_batch(node):
+            def written():
+                return int(pathlib.Path(f"/proc/{node.process.pid}/io").read_text().split()[3])
+
+            node.spawn()
+            deadline, before = time.monotonic() + 60, None
+            while before is None or written() < before + 150_000:
+                self.assertLess(time.monotonic(), deadline, f"{node.name} does not join")
+                if before is None and f'joining the cluster node="{node.name}"' in survivor.log()[logged[survivor]:]:
+                    before = written()
+                time.sleep(0.001)
+            node.process.send_signal(signal.SIGSTOP)
+
+        together(*(lambda node=node: pause_after_first_batch(node) for node in replaced))
+        survivor.process.send_signal(signal.SIGSTOP)
+        for node in replaced:
+            node.process.send_signal(signal.SIGCONT)
+        # Nothing must happen, for many election timeouts.
+        time.sleep(15)
+        for node in replaced:
+            self.assertNotIn("now the catalog leader", node.log()[logged[node]:])
+
+        survivor.process.send_signal(signal.SIGCONT)
+        for node in nodes:
+            node.wait().await_cluster(nodes)
+            self.assertIn("committed-meanwhile", node.ctl("list_vhosts"))

@@ -52,9 +52,11 @@ class Member:
     def ctl(self, *words: str, status: int = 0) -> str:
         """Returns the command's output, or its error if it has to fail."""
         ended = self.target.run(["rabbitmqctl", "--silent", *words])
-        log = (self.target.work / "log").read_text()[-3000:]
-        self.case.assertEqual(ended.returncode, status, f"{self.name}: {words}: {ended.stderr}\n{log}")
+        self.case.assertEqual(ended.returncode, status, f"{self.name}: {words}: {ended.stderr}\n{self.log()[-3000:]}")
         return ended.stderr if status else ended.stdout
+
+    def log(self) -> str:
+        return (self.target.work / "log").read_text()
 
     def run(self, *commands: str) -> None:
         for command in commands:
@@ -68,7 +70,7 @@ class Member:
         self.case.assertEqual(self.members(), {node.name for node in nodes})
 
     def await_log(self, text: str) -> None:
-        eventually(f"{self.name} logs {text}", lambda: text in (self.target.work / "log").read_text())
+        eventually(f"{self.name} logs {text}", lambda: text in self.log())
 
     def connect(self) -> pika.BlockingConnection:
         listeners = json.loads(self.ctl("listeners", "--formatter", "json"))["listeners"]
