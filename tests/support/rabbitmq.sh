@@ -94,6 +94,8 @@ rabbitmq_start() {
         for ((n = 1; n <= nodes; n++)); do
             echo "cluster_formation.classic_config.nodes.$n = versus$n@localhost"
         done
+        # RabbitMQ 4's first node would otherwise look for the others for two minutes.
+        echo 'cluster_formation.discovery_retry_limit = 2'
         echo 'log.file.level = warning'
         echo 'log.console = false'
         echo "${rabbitmq_config:-}"
