@@ -29,6 +29,7 @@ from tests.versus import limits, perf_test
 
 CPU, WRITTEN = "CPU µs per message", "bytes written per byte and node"
 SWITCHES, IDLE = "context switches per message", "% of a core per node"
+BUSIEST = "CPU µs per message of the busiest thread"
 RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", "CPU cores")
 
 
@@ -49,7 +50,7 @@ LOADS = {
     "idle": Load("Idle, 10 queues", (IDLE,)),
     "steady": Load("2,000/s, 1 KiB", LATENCY, "--rate 2000"),
     "slow": Load("2,000/s, 1 KiB, 200 queues", LATENCY, "--rate 2000 --queues 200 --publishers 200 --consumers 200"),
-    "many": Load("60 queues, each confirm awaited, 1 KiB", (*RATE, CPU, SWITCHES), MANY, is_spread=True),
+    "many": Load("60 queues, each confirm awaited, 1 KiB", (*RATE, CPU, BUSIEST, SWITCHES), MANY, is_spread=True),
     "perftest": Load("60 queues, driven by PerfTest", RATE, MANY, is_spread=True),
     "work": Load("Work queue: 3 publishers, 20 workers, 1 KiB", (*RATE, "delivered/s"),
                  "--publishers 3 --window 5 --consumers 20 --prefetch 1 --single-acks", is_spread=True),
@@ -86,13 +87,15 @@ def written_bytes(pids: list[int]) -> int:
     return sum(int(text.split("\nwrite_bytes:")[1].split()[0]) for text in counters)
 
 
-def context_switches(pids: list[int]) -> int:
-    """How often the current threads of these processes were given a core."""
+def thread_usage(pids: list[int]) -> tuple[collections.Counter[str], int]:
+    """The nanoseconds of CPU time of each current thread of these processes, and how often they were given a core."""
+    nanoseconds: collections.Counter[str] = collections.Counter()
     switches = 0
     for thread in (thread for pid in pids for thread in pathlib.Path(f"/proc/{pid}/task").iterdir()):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            switches += int((thread / "schedstat").read_text().split()[2])
-    return switches
+            nanoseconds[thread.name], _, slices = map(int, (thread / "schedstat").read_text().split())
+            switches += slices
+    return nanoseconds, switches
 
 
 def option(options: list[str], name: str, default: int) -> int:
@@ -105,18 +108,20 @@ def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = Fal
     if broker.queue_type and "--queue-type" not in options:
         options = [*options, "--queue-type", broker.queue_type]
     begun, before, written = time.monotonic(), cpu_seconds(broker.pids), written_bytes(broker.pids)
-    switches = context_switches(broker.pids)
+    threads_before, switches_before = thread_usage(broker.pids)
     prefix = ["--queue-prefix", broker.queue_type or "mirrored"]
     uris = [f"--uri={uri}" for uri in (broker.uris if is_spread else broker.uris[:1])]
     command = [warren, "bench", "--json", *uris, *([] if "--queue-prefix" in options else prefix)]
     report = json.loads(subprocess.check_output([*command, *options]))
     report, cpu = report.get("report", report), cpu_seconds(broker.pids) - before
+    threads, switches = thread_usage(broker.pids)
     latency = report["end_to_end_latency"]
     stored = report["confirmed"] * option(options, "--size", 1024) * len(broker.pids)
     return {"confirmed/s": report["confirm_rate"], "delivered/s": report["deliver_rate"],
             "p50 ms": latency["p50"], "p99 ms": latency["p99"], WRITTEN: (written_bytes(broker.pids) - written) / stored,
             "CPU cores": cpu / (time.monotonic() - begun), CPU: cpu * 1e6 / report["confirmed"],
-            SWITCHES: (context_switches(broker.pids) - switches) / report["confirmed"]}
+            BUSIEST: max((threads - threads_before).values()) / 1e3 / report["confirmed"],
+            SWITCHES: (switches - switches_before) / report["confirmed"]}
 
 
 def declare(broker: Broker, connections: int) -> dict[str, float]:
