@@ -18,9 +18,11 @@ use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
 use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
 
-/// An idle queue takes a checkpoint after this fraction (1/32) of the usual bytes or entries. Each checkpoint leaves a
-/// range tombstone in the store, so a slow queue must not take one per message.
-const IDLE_CHECKPOINT_DIVISOR: u64 = 32;
+/// An idle or short queue takes a checkpoint after this fraction (1/32) of the usual bytes or entries. Each checkpoint
+/// leaves a range tombstone in the store, so a slow queue must not take one per message.
+const EARLY_CHECKPOINT_DIVISOR: u64 = 32;
+/// A short queue also needs this many entries for an early checkpoint, which spares the queues with large batches.
+const SHORT_LOG_ENTRIES: u64 = 128;
 /// The checkpoint interval grows by its base value for every this many bytes of queue state.
 const CHECKPOINT_SCALE: u64 = 1 << 20;
 
@@ -212,11 +214,24 @@ impl ReplicaState {
         let scale = 1 + self.queue_state.approximate_size() / CHECKPOINT_SCALE;
         let due = self.log.grown_bytes / scale >= self.settings.checkpoint_bytes
             || self.log.grown_entries / scale >= self.settings.checkpoint_entries
+            || self.has_short_log_doubled()
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)
             || self.releases_damage();
         if due && self.may_checkpoint() {
             self.take_checkpoint(now, release_limit, out);
         }
+    }
+
+    /// Whether at least half of the log is newer than the last checkpoint. That holds again and again if consumers keep
+    /// up, and only a few times while a backlog grows. Many such queues share the store's memtable, and would
+    /// otherwise fill it with settled entries before any of them reaches its usual interval.
+    fn has_short_log_doubled(&self) -> bool {
+        let grown = self.log.grown_bytes;
+        self.log.grown_entries >= SHORT_LOG_ENTRIES
+            && grown >= self.settings.checkpoint_bytes / EARLY_CHECKPOINT_DIVISOR
+            && grown >= self.log.span() / 2
+            // The checkpoint must be small compared to the entries that it releases.
+            && grown / 4 >= self.queue_state.approximate_size() + self.queue_state.sessions().approximate_size()
     }
 
     fn may_checkpoint(&self) -> bool {
@@ -229,8 +244,8 @@ impl ReplicaState {
         let entries = self.queue_state.applied().index.0.saturating_sub(self.log.base().index.0);
         self.queue_state.live().is_empty()
             && self.may_checkpoint()
-            && (entries >= self.settings.checkpoint_entries / IDLE_CHECKPOINT_DIVISOR
-                || self.log.span() >= self.settings.checkpoint_bytes / IDLE_CHECKPOINT_DIVISOR)
+            && (entries >= self.settings.checkpoint_entries / EARLY_CHECKPOINT_DIVISOR
+                || self.log.span() >= self.settings.checkpoint_bytes / EARLY_CHECKPOINT_DIVISOR)
     }
 
     pub(crate) fn take_checkpoint(&mut self, now: Moment, release_limit: Index, out: &mut Vec<Action>) {

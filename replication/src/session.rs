@@ -80,6 +80,11 @@ pub struct SessionTable {
 }
 
 impl SessionTable {
+    /// The approximate size of the table in a checkpoint, in bytes.
+    pub(crate) fn approximate_size(&self) -> u64 {
+        48 * (self.sessions.len() + self.origins.len()) as u64
+    }
+
     /// The sequences of this session, if it is known.
     #[must_use]
     pub fn get(&self, session: &Session) -> Option<&Taken> {

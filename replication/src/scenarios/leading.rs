@@ -373,3 +373,33 @@ fn catch_up_is_throttled_but_outpaces_new_entries() {
     assert_eq!(publish_one(&mut harness, &mut log, 21), 1);
     assert_eq!(publish_one(&mut harness, &mut log, 22), 2, "twice what came since");
 }
+
+/// §3: a queue whose consumers keep up releases its log early. A backlog gets only a few early checkpoints.
+#[test]
+fn a_short_queue_takes_early_checkpoints() {
+    let checkpoints = |is_consumed: bool| {
+        let settings = Settings { checkpoint_bytes: 512 << 10, gather_delay: 0, ..unbatched() };
+        let mut harness = Harness::with(Recovery::empty(QueueId(1)), settings);
+        let mut actions = harness.step(assigned(1, 1, process(A), &[A], 1));
+        for sequence in 1..=1_500 {
+            let (_, message) = message(sequence);
+            let messages = vec![(sequence, Message { body: vec![0; 128].into(), ..message })];
+            let (floor, prev) = (sequence, sequence - 1);
+            actions.extend(harness.propose(Proposal::Publish {
+                session: session(),
+                floor,
+                prev,
+                messages,
+                terms: None,
+            }));
+            actions.extend(harness.persist());
+            if is_consumed {
+                let offsets = vec![Offset(sequence - 1)];
+                actions.extend(harness.propose(Proposal::Settle { offsets, reason: SettleReason::Acked }));
+            }
+        }
+        actions.iter().filter(|action| matches!(action, Action::Write(Write::Checkpoint { .. }))).count()
+    };
+    assert!((11..=24).contains(&checkpoints(true)), "{}", checkpoints(true));
+    assert!((1..=4).contains(&checkpoints(false)), "{}", checkpoints(false));
+}
