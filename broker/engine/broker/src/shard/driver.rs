@@ -83,6 +83,8 @@ pub(super) struct Driver {
     /// The dead-letter exchanges of queues that have one.
     dead_letters: FxHashMap<QueueId, DeadLetter>,
     connections: FxHashMap<u64, mpsc::UnboundedSender<Vec<(u16, ToChannel)>>>,
+    /// Whether a turn since the last tick has had events for more connections than one publisher and one consumer.
+    has_many_clients: bool,
     /// Requests for the status of queues, by number.
     queries: FxHashMap<u64, Query>,
     requests: u64,
@@ -112,6 +114,7 @@ impl Driver {
             longest_turn,
             dead_letters: FxHashMap::default(),
             connections: FxHashMap::default(),
+            has_many_clients: false,
             queries: FxHashMap::default(),
             requests: 0,
             inputs: Vec::new(),
@@ -142,7 +145,10 @@ impl Driver {
             let ticks = if is_idle { &mut idle_ticks } else { &mut ticks };
             tokio::select! {
                 biased;
-                _ = ticks.tick() => self.inputs.push(Input::Tick),
+                _ = ticks.tick() => {
+                    self.has_many_clients = false;
+                    self.inputs.push(Input::Tick);
+                }
                 () = &mut timer, if armed_at.is_some() => armed_at = None,
                 count = mails.recv_many(&mut taken, MAX_MAIL_PER_TURN) => {
                     if count == 0 {
@@ -153,8 +159,8 @@ impl Driver {
                 () = tokio::task::yield_now(), if has_more_work => {}
             }
             // Tokio runs a woken task next, so every read of a socket would get its own turn, commit and write to each
-            // peer. A single busy queue batches its own entries (§4.1).
-            if !taken.is_empty() && self.shard.busy_queues() > 1 {
+            // peer. A lone client would gain nothing, and would wait while Tokio wakes another worker thread.
+            if !taken.is_empty() && (self.has_many_clients || self.shard.busy_queues() > 1) {
                 after_ready_tasks().await;
                 let room = MAX_MAIL_PER_TURN - taken.len();
                 taken.extend(std::iter::from_fn(|| mails.try_recv().ok()).take(room));
@@ -357,6 +363,7 @@ impl Driver {
             let events = rest.by_ref().take(run).map(|(_, channel, event)| (channel, event));
             self.replies.entry(connection).or_default().extend(events);
         }
+        self.has_many_clients |= self.replies.len() > 2;
         // Confirms are few and unblock publishers, so they should not wait behind deliveries. Tokio runs the task that
         // was woken last first.
         let mut replies: Vec<_> = self.replies.drain().collect();
