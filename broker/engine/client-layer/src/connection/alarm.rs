@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::ReusableBoxFuture;
 use warren_broker::alarm::LOW_ON_MEMORY;
 
 use super::throttle::Throttle;
@@ -30,8 +31,18 @@ pub(super) enum Publishes {
     Any,
 }
 
+/// The reason for the node's alarm, if there is one.
+type Source = watch::Receiver<Option<Arc<str>>>;
+
+/// Returns the source after its next change, or `None` if the node is stopping.
+async fn next_change(mut source: Source) -> Option<Source> {
+    source.changed().await.ok().map(|()| source)
+}
+
 pub(super) struct Alarm {
-    source: watch::Receiver<Option<Arc<str>>>,
+    source: Source,
+    /// The wait outlives a turn, because starting and ending one takes a lock that all connections share.
+    change: Option<ReusableBoxFuture<'static, Option<Source>>>,
     /// The value of `source` at the last [`Alarm::refresh`]. Reading `source` takes a lock.
     reason: Option<Arc<str>>,
     is_notified: bool,
@@ -43,9 +54,10 @@ pub(super) struct Alarm {
 }
 
 impl Alarm {
-    pub(super) fn new(source: watch::Receiver<Option<Arc<str>>>) -> Self {
+    pub(super) fn new(source: Source) -> Self {
         let reason = source.borrow().clone();
         Self {
+            change: Some(ReusableBoxFuture::new(next_change(source.clone()))),
             source,
             reason,
             is_notified: false,
@@ -60,9 +72,15 @@ impl Alarm {
         self.reason.clone_from(&self.source.borrow());
     }
 
-    /// Waits until an alarm is raised or cleared. Cancel safe.
-    pub(super) async fn changed(&mut self) -> Result<(), watch::error::RecvError> {
-        self.source.changed().await.map(|()| self.refresh())
+    /// Waits until an alarm is raised or cleared. Returns `None` if the node is stopping. Cancel safe.
+    pub(super) async fn changed(&mut self) -> Option<()> {
+        let change = self.change.as_mut()?;
+        match change.get_pin().await {
+            Some(source) => change.set(next_change(source)),
+            None => self.change = None,
+        }
+        self.refresh();
+        self.change.as_ref().map(drop)
     }
 
     #[inline]

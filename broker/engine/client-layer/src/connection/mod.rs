@@ -158,7 +158,7 @@ impl Connection {
                     Event::Proposal(result)
                 }
                 reply = next_reply(&mut context.inbox), if has_room && context.inbox.is_some() => Event::DirectReply(reply),
-                Ok(()) = alarm.changed() => Event::Alarm,
+                Some(()) = alarm.changed() => Event::Alarm,
                 () = end_of(&mut context.pause), if context.pause.is_some() => Event::Alarm,
                 () = sleep_until(probe) => {
                     alarm.on_probe();
