@@ -53,6 +53,8 @@ pub(crate) const MIN_COMMIT: usize = 16 << 10;
 pub(crate) const SMALL_FRAME: usize = 256 << 10;
 /// No spare segment is created on a disk with fewer free bytes.
 const MIN_FREE: u64 = 1 << 30;
+/// A spare segment gets this many zeros per pass of the reclaimer. Commits would wait behind a write of the whole file.
+const FILL_STEP: u64 = 2 << 20;
 /// The maximum number of empty segments that are kept for reuse. Overwriting a file needs no metadata sync.
 const MAX_SPARE: usize = 8;
 /// How long an unused segment is kept.
@@ -85,7 +87,7 @@ pub(crate) struct Segments {
     prefers_spare: AtomicBool,
 }
 
-/// Every file is active, staged, sealed, retired or spare.
+/// Every file is active, staged, sealed, retired or spare, or is being filled with zeros.
 #[derive(Default)]
 struct Files {
     next: u32,
@@ -159,16 +161,22 @@ impl Segments {
         !self.files.lock().spare.is_empty()
     }
 
-    /// Creates a spare segment that is full of zeros, unless the disk is nearly full.
-    fn prepare_spare(&self) -> Result<(), StoreError> {
+    /// Creates the file of a future spare segment, unless the disk is nearly full.
+    fn begin_spare(&self) -> Result<Option<SegmentFile>, StoreError> {
         let disk = rustix::fs::statvfs(&self.directory);
-        if disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= MIN_FREE) {
-            let mut file = self.create(self.size)?;
-            let segment = file.id;
-            file.fill(self.size).inspect_err(|_| self.discard(segment))?;
-            self.files.lock().spare.push_back((segment, Instant::now()));
+        let has_room = disk.is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= MIN_FREE);
+        has_room.then(|| self.create(self.size)).transpose()
+    }
+
+    /// Writes the next zeros to such a file. Returns the file, or `None` once it is a spare segment.
+    fn fill_spare(&self, mut file: SegmentFile) -> Result<Option<SegmentFile>, StoreError> {
+        let segment = file.id;
+        file.fill(FILL_STEP.min(self.size - file.end)).inspect_err(|_| self.discard(segment))?;
+        if file.end < self.size {
+            return Ok(Some(file));
         }
-        Ok(())
+        self.files.lock().spare.push_back((segment, Instant::now()));
+        Ok(None)
     }
 
     fn create(&self, size: u64) -> Result<SegmentFile, StoreError> {
@@ -239,5 +247,26 @@ impl Segments {
                 tracing::warn!(%error, "cannot delete an empty segment; the next start tries again");
             }
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_spare_segment_is_filled_in_steps() {
+        let directory = tempfile::tempdir().unwrap();
+        let database = crate::open(directory.path(), &crate::Options::new("node")).unwrap();
+        let size = 2 * FILL_STEP + 1;
+        let segments = Segments::open(&directory.path().join("other"), size, database.rocksdb(), false).unwrap();
+        let mut file = segments.create(size).unwrap();
+        for step in 1..=2 {
+            file = segments.fill_spare(file).unwrap().unwrap();
+            assert_eq!((file.end, segments.has_spare()), (step * FILL_STEP, false));
+        }
+        assert!(segments.fill_spare(file).unwrap().is_none());
+        assert!(!segments.allocate().unwrap().is_new);
     }
 }

@@ -16,6 +16,7 @@ use rocksdb::WriteBatch;
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
 
+use super::file::SegmentFile;
 use super::upgrade::{Frames, Placed, Upgrade};
 use super::warming::Warming;
 use super::{Location, SegmentId};
@@ -51,6 +52,7 @@ impl Reclaimer {
                 live: BTreeMap::new(),
                 pause: INTERVAL,
                 warming: Warming::default(),
+                filling: None,
                 upgrade: Upgrade::Waiting,
             };
             while stopped.recv_timeout(state.pause) == Err(RecvTimeoutError::Timeout) {
@@ -87,6 +89,8 @@ struct State<'a> {
     live: BTreeMap<SegmentId, Live>,
     pause: Duration,
     warming: Warming,
+    /// The next spare segment, while it is being filled with zeros. If the process ends first, the next one frees it.
+    filling: Option<SegmentFile>,
     upgrade: Upgrade,
 }
 
@@ -115,8 +119,11 @@ impl State<'_> {
         self.free(&empty)?;
         self.warming.record(logs.segments.small_frames.swap(0, Relaxed), Instant::now());
         logs.segments.release(self.warming.reserve());
-        if !logs.segments.has_spare() && self.warming.take_spare() {
-            logs.segments.prepare_spare()?;
+        if self.filling.is_none() && !logs.segments.has_spare() && self.warming.take_spare() {
+            self.filling = logs.segments.begin_spare()?;
+        }
+        if let Some(file) = self.filling.take() {
+            self.filling = logs.segments.fill_spare(file)?;
         }
         logs.segments.prefers_spare.store(self.warming.reserve() > 0 && logs.segments.has_spare(), Relaxed);
         let began = Instant::now();
