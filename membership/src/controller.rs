@@ -187,7 +187,7 @@ pub(crate) const fn voters_wanted(members: usize) -> usize {
 
 /// Promotes one learner or demotes one voter if the number of voters differs from the target. A decommissioned node is
 /// demoted when it has no replicas left.
-async fn adjust_voters(core: &Core) -> Result<(), Denied> {
+pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     let Some(raft) = core.raft() else { return Ok(()) };
     let Ok(_guard) = core.membership_lock.try_lock() else { return Ok(()) };
     // A change of voters has two steps (joint consensus). If the leader failed between them, every decision still needs

@@ -47,6 +47,8 @@ pub(crate) struct Core {
     pub(crate) lease_released: watch::Sender<bool>,
     /// Becomes true when the process is asked to stop.
     pub(crate) stopping: watch::Sender<bool>,
+    /// Whether the process runs only in order to leave its cluster.
+    pub(crate) is_resigning: AtomicBool,
     pub(crate) proposals: mpsc::Sender<Proposal>,
     pub(crate) writes: mpsc::Sender<Write>,
     pub(crate) readers: Readers,
@@ -96,6 +98,7 @@ impl Core {
             lease: watch::channel(Moment(0)).0,
             lease_released: watch::channel(false).0,
             stopping: watch::channel(false).0,
+            is_resigning: AtomicBool::new(false),
             proposals,
             writes,
             readers: Readers::default(),

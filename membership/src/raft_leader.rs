@@ -1,6 +1,8 @@
 //! The requests that the Raft leader handles for all nodes: catalog writes, lease grants, and the addition and removal
 //! of nodes. A node that is not the leader rejects them. `service.rs` exposes them over the network.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 use tokio::sync::oneshot;
@@ -164,6 +166,10 @@ impl Core {
         self.leading().ok_or(Denied::NotLeader)?;
         let raft = self.raft().ok_or(Denied::NotLeader)?;
         let cluster = self.peers.cluster().ok_or_else(|| Denied::Unavailable("not in a cluster yet".to_owned()))?;
+        // The cluster may end with this node, and would leave the new member without a voter.
+        if self.is_resigning.load(Relaxed) {
+            return Err(Denied::Unavailable("its catalog leader is being reset".to_owned()));
+        }
         if warren_store::node_id(name) != process.node {
             return Err(Denied::Refused(format!("`{name}` is not the name of node {}", process.node)));
         }

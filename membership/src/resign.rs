@@ -4,6 +4,7 @@
 //! register, so the other nodes still count it as stopped and assign no queue to it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
@@ -12,7 +13,7 @@ use warren_catalog::Refusal;
 use crate::core::Core;
 use crate::propose::{self, ProposeError};
 use crate::start::{self, Prepared};
-use crate::{MembershipError, join, waiting};
+use crate::{MembershipError, controller, join, waiting};
 
 /// The interval between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,6 +36,7 @@ pub enum ResignError {
 
 /// Returns once the node is the only member, or the cluster has confirmed that it is none.
 pub(crate) async fn run(core: Arc<Core>, prepared: Prepared, deadline: Instant) -> Result<(), ResignError> {
+    core.is_resigning.store(true, Relaxed);
     let resigned = timeout_at(deadline, async {
         start::vote(&core, prepared).await?;
         resign(&core).await
@@ -63,6 +65,12 @@ async fn resign(core: &Core) -> Result<(), ResignError> {
         && core.check_member(core.process).is_ok()
         && core.ask_about_removal().await.is_none()
     {
+        // A node that has just joined may not be a voter yet, and no controller runs here to promote it.
+        if is_only_voter(core)
+            && let Err(denied) = controller::adjust_voters(core).await
+        {
+            tracing::debug!(%denied, "cannot promote a successor");
+        }
         match propose::forget(core, core.node(), false, Instant::now() + REQUEST_TIMEOUT).await {
             // The node was admitted but never registered, so no queue depends on it.
             Err(ProposeError::Refused(Refusal::Node(why))) if why == "no such node" => break,
@@ -72,4 +80,8 @@ async fn resign(core: &Core) -> Result<(), ResignError> {
         }
     }
     Ok(())
+}
+
+fn is_only_voter(core: &Core) -> bool {
+    core.raft().is_some_and(|raft| raft.server_metrics().borrow().membership_config.voter_ids().eq([core.node().0]))
 }
