@@ -25,12 +25,12 @@ from typing import NamedTuple
 import pika
 from tests.support.cluster import Cluster
 from tests.support.processes import cpu_seconds
-from tests.versus import limits, perf_test
+from tests.versus import limits, perf_test, usage
 
 CPU, WRITTEN = "CPU µs per message", "bytes written per byte and node"
 SWITCHES, IDLE = "context switches per message", "% of a core per node"
-BUSIEST = "CPU µs per message of the busiest thread"
-RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", "CPU cores")
+CORES, BUSIEST = "CPU cores", "CPU µs per message of the busiest thread"
+RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", CORES)
 
 
 class Load(NamedTuple):
@@ -87,41 +87,32 @@ def written_bytes(pids: list[int]) -> int:
     return sum(int(text.split("\nwrite_bytes:")[1].split()[0]) for text in counters)
 
 
-def thread_usage(pids: list[int]) -> tuple[collections.Counter[str], int]:
-    """The nanoseconds of CPU time of each current thread of these processes, and how often they were given a core."""
-    nanoseconds: collections.Counter[str] = collections.Counter()
-    switches = 0
-    for thread in (thread for pid in pids for thread in pathlib.Path(f"/proc/{pid}/task").iterdir()):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            nanoseconds[thread.name], _, slices = map(int, (thread / "schedstat").read_text().split())
-            switches += slices
-    return nanoseconds, switches
-
-
 def option(options: list[str], name: str, default: int) -> int:
     """The value of a numeric option of the load generator."""
     return int(options[options.index(name) + 1]) if name in options else default
 
 
-def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = False) -> dict[str, float]:
+def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = False, measures_cpu: bool = False) -> dict[str, float]:
     """One run of the load generator. It fails if a message is lost."""
     if broker.queue_type and "--queue-type" not in options:
         options = [*options, "--queue-type", broker.queue_type]
-    begun, before, written = time.monotonic(), cpu_seconds(broker.pids), written_bytes(broker.pids)
-    threads_before, switches_before = thread_usage(broker.pids)
-    prefix = ["--queue-prefix", broker.queue_type or "mirrored"]
+    prefix = [] if "--queue-prefix" in options else ["--queue-prefix", broker.queue_type or "mirrored"]
     uris = [f"--uri={uri}" for uri in (broker.uris if is_spread else broker.uris[:1])]
-    command = [warren, "bench", "--json", *uris, *([] if "--queue-prefix" in options else prefix)]
-    report = json.loads(subprocess.check_output([*command, *options]))
-    report, cpu = report.get("report", report), cpu_seconds(broker.pids) - before
-    threads, switches = thread_usage(broker.pids)
-    latency = report["end_to_end_latency"]
+    clients, written = option(options, "--publishers", 1) + option(options, "--consumers", 1), written_bytes(broker.pids)
+    with subprocess.Popen([warren, "bench", "--json", *uris, *prefix, *options], stdout=subprocess.PIPE) as generator:
+        used = usage.under_load(broker.pids, generator, clients) if measures_cpu else None
+        output = generator.communicate()[0]
+    if generator.returncode:
+        raise subprocess.CalledProcessError(generator.returncode, generator.args, output)
+    report = json.loads(output)
+    report = report.get("report", report)
+    rate, latency = report["confirm_rate"], report["end_to_end_latency"]
     stored = report["confirmed"] * option(options, "--size", 1024) * len(broker.pids)
-    return {"confirmed/s": report["confirm_rate"], "delivered/s": report["deliver_rate"],
-            "p50 ms": latency["p50"], "p99 ms": latency["p99"], WRITTEN: (written_bytes(broker.pids) - written) / stored,
-            "CPU cores": cpu / (time.monotonic() - begun), CPU: cpu * 1e6 / report["confirmed"],
-            BUSIEST: max((threads - threads_before).values()) / 1e3 / report["confirmed"],
-            SWITCHES: (switches - switches_before) / report["confirmed"]}
+    figures = {"confirmed/s": rate, "delivered/s": report["deliver_rate"], "p50 ms": latency["p50"], "p99 ms": latency["p99"],
+               WRITTEN: (written_bytes(broker.pids) - written) / stored}
+    if used:
+        figures |= {CORES: used.cores, CPU: used.cores * 1e6 / rate, BUSIEST: used.busiest * 1e6 / rate, SWITCHES: used.switches / rate}
+    return figures
 
 
 def declare(broker: Broker, connections: int) -> dict[str, float]:
@@ -247,7 +238,7 @@ def main() -> None:
             length = [] if "--fill" in how else ["--duration", given.time, "--warm-up", "1s"]
             with ThreadPoolExecutor(1) as beside:
                 giants = beside.submit(bench, given.warren, broker, [*GIANTS, *length]) if load == "giants" else None
-                found = bench(given.warren, broker, [*how.split(), *length], is_spread)
+                found = bench(given.warren, broker, [*how.split(), *length], is_spread, measures_cpu=CPU in wanted or CORES in wanted)
                 if giants:
                     giants.result()
         print(f"{broker.name}, {load}:", *(f"{found[figure]:.2f} {figure}" for figure in wanted), file=sys.stderr)
