@@ -194,14 +194,12 @@ async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
     let (membership, roster) =
         (raft.server_metrics().borrow().membership_config.clone(), gossip.roster().borrow().clone());
     let is_gone = |node: &NodeId| !roster.keys().any(|process| process.node == *node);
-    let (stopped, orphan) = {
+    let stopped = {
         let state = core.catalog.state();
         let stopped = state.nodes().find(|node| state.balancing().is_dismissed(node.id()) && is_gone(&node.id()));
-        let is_forgotten =
-            |node: &NodeId| state.node(*node).is_none() && state.retired().any(|disk| disk.node == *node);
-        let orphan = membership.nodes().map(|(id, _)| NodeId(*id)).find(|node| is_forgotten(node) && is_gone(node));
-        (stopped.map(|node| (node.id(), node.name.clone())), orphan)
+        stopped.map(|node| (node.id(), node.name.clone()))
     };
+    let orphan = membership.nodes().map(|(id, _)| NodeId(*id)).find(|node| core.is_forgotten(*node) && is_gone(node));
     if let Some((node, name)) = stopped {
         if core.remove_node(node, false).await?.iter().all(Result::is_ok) {
             tracing::info!(node = name, "removed a decommissioned node from the cluster");

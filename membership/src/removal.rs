@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use warren_replication::types::Process;
+use warren_replication::types::{NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;
@@ -25,6 +25,12 @@ impl Core {
             ));
         }
         Ok(())
+    }
+
+    /// Whether the catalog has removed this node, which has not registered again since.
+    pub(crate) fn is_forgotten(&self, node: NodeId) -> bool {
+        let state = self.catalog.state();
+        state.node(node).is_none() && state.retired().any(|disk| disk.node == node)
     }
 
     /// Returns the reason once another node of this cluster reports that this node's disk is retired.

@@ -3,15 +3,19 @@
 //! The process votes in the catalog while it does so, because one of two nodes has no majority alone. It does not
 //! register, so the other nodes still count it as stopped and assign no queue to it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use openraft::ChangeMembers;
 use tokio::time::{Instant, sleep, timeout_at};
 use warren_catalog::Refusal;
+use warren_replication::types::NodeId;
 
 use crate::core::Core;
 use crate::propose::{self, ProposeError};
+use crate::raft_leader::Denied;
 use crate::start::{self, Prepared};
 use crate::{MembershipError, controller, join, waiting};
 
@@ -57,31 +61,55 @@ pub(crate) async fn run(core: Arc<Core>, prepared: Prepared, deadline: Instant) 
 }
 
 async fn resign(core: &Core) -> Result<(), ResignError> {
-    // The other nodes may still see the process that has just stopped.
-    let grace_end = Instant::now() + core.config.timing.detector() * 3;
+    let mut denied_since = None;
     // The evidence is that a catalog lists this disk as retired, which is permanent. The node may also become the only
     // member meanwhile, because the others resign at the same time.
     while !join::is_only_member(core).await
         && core.check_member(core.process).is_ok()
         && core.ask_about_removal().await.is_none()
     {
-        // A node that has just joined may not be a voter yet, and no controller runs here to promote it.
-        if is_only_voter(core)
-            && let Err(denied) = controller::adjust_voters(core).await
-        {
-            tracing::debug!(%denied, "cannot promote a successor");
+        let is_last_voter = is_only_voter(core);
+        if is_last_voter && let Err(denied) = resolve_learners(core).await {
+            tracing::debug!(%denied, "cannot update the catalog's members yet");
         }
         match propose::forget(core, core.node(), false, Instant::now() + REQUEST_TIMEOUT).await {
             // The node was admitted but never registered, so no queue depends on it.
             Err(ProposeError::Refused(Refusal::Node(why))) if why == "no such node" => break,
             Err(ProposeError::Refused(refusal)) => return Err(ResignError::Refused(refusal.to_string())),
-            Err(ProposeError::Denied(why)) if Instant::now() >= grace_end => return Err(ResignError::Refused(why)),
-            _ => sleep(RETRY_INTERVAL).await,
+            Err(ProposeError::Denied(why)) => {
+                // The other nodes may still see the process that has just stopped. The last voter also waits for
+                // those that are still leaving or joining.
+                let grace = core.config.timing.detector() * if is_last_voter { 10 } else { 3 };
+                if denied_since.get_or_insert_with(Instant::now).elapsed() >= grace {
+                    return Err(ResignError::Refused(why));
+                }
+            }
+            _ => {}
         }
+        sleep(RETRY_INTERVAL).await;
     }
     Ok(())
 }
 
 fn is_only_voter(core: &Core) -> bool {
     core.raft().is_some_and(|raft| raft.server_metrics().borrow().membership_config.voter_ids().eq([core.node().0]))
+}
+
+/// Does the controller's work on learners, because the last voter cannot leave them behind: promotes one that has just
+/// joined, and removes those whose removal a former leader has left unfinished.
+async fn resolve_learners(core: &Core) -> Result<(), Denied> {
+    let Some(raft) = core.raft() else { return Ok(()) };
+    // An outdated catalog could show the earlier removal of a node that has joined again.
+    raft.ensure_linearizable().await.map_err(|error| Denied::Unavailable(error.to_string()))?;
+    controller::adjust_voters(core).await?;
+    let _guard = core.membership_lock.lock().await;
+    let membership = raft.server_metrics().borrow().membership_config.clone();
+    let present: BTreeSet<NodeId> = join::cluster_processes(core).iter().map(|process| process.node).collect();
+    let learners = membership.membership().learner_ids();
+    let removed: BTreeSet<u64> =
+        learners.filter(|id| core.is_forgotten(NodeId(*id)) && !present.contains(&NodeId(*id))).collect();
+    if !removed.is_empty() {
+        raft.change_membership(ChangeMembers::RemoveNodes(removed), false).await?;
+    }
+    Ok(())
 }
