@@ -106,7 +106,7 @@ class Discovery(Members):
     def test_all_nodes_can_be_reset_at_the_same_time(self):
         nodes = self.start_listed("a", "b", "c")
         nodes[0].await_cluster(nodes)
-        # The first nodes may start again while the last one is still leaving.
+        # The first nodes may restart while the last one is still leaving.
         for _ in range(4):
             together(*(lambda node=node: node.run("stop_app", "reset", "start_app") for node in nodes))
             for node in nodes:
