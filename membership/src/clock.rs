@@ -18,8 +18,14 @@ pub fn now() -> Moment {
 /// The wall clock, in milliseconds since 1970. Use it only for the age of messages.
 #[must_use]
 pub fn wall() -> u64 {
-    let time = clock_gettime(ClockId::Realtime);
-    time.tv_sec.unsigned_abs() * 1_000 + time.tv_nsec.unsigned_abs() / 1_000_000
+    let time = since_epoch();
+    time.as_secs() * 1_000 + u64::from(time.subsec_millis())
+}
+
+/// Reads the wall clock through the C library. `rustix` would call the vDSO directly, where `libfaketime` cannot
+/// intercept it, and the drills could not move the clock.
+fn since_epoch() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// A duration in microseconds, the clock's unit; saturating.
@@ -37,8 +43,7 @@ pub fn until(moment: Moment) -> Duration {
 /// The time since the wall clock last passed a multiple of `period`.
 #[must_use]
 pub fn since_tick(period: Duration) -> Duration {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let nanos = now.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    let nanos = since_epoch().as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
 }
 
