@@ -18,6 +18,7 @@ import pika
 from tests.authentication.client import Client
 from tests.authentication.servers import GROUPS, PEOPLE, READER, Directory, Service, password
 from tests.support.cluster import WARREN, eventually, free_port
+from tests.support.processes import check_no_panic
 
 RECORDING = pathlib.Path(__file__).with_name("recording.json")
 PLUGINS = "[rabbitmq_management,rabbitmq_auth_backend_ldap,rabbitmq_auth_backend_http,rabbitmq_auth_backend_cache]."
@@ -104,6 +105,7 @@ def broker(rabbitmq: str | None, parent: pathlib.Path, name: str, conf: str, adv
         except Exception:
             print((folder / "log").read_text()[-4000:])
             raise
+    check_no_panic(folder / "log")
 
 
 def paths(service: Service) -> str:

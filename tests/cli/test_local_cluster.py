@@ -11,6 +11,7 @@ import unittest
 from pathlib import Path
 
 from tests.support.cluster import WARREN, Cluster, Node, eventually, free_port
+from tests.support.processes import check_no_panic
 
 
 def command(data, *arguments):
@@ -75,6 +76,7 @@ class LocalCluster(unittest.TestCase):
 
     def test_ports_that_are_taken(self):
         data = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-test-")))
+        self.addCleanup(lambda: check_no_panic(*data.glob("node-*/log")))
         self.addCleanup(command, data, "down")
         port = consecutive_ports(4)
         options = ["--nodes", "1", "--amqp-port", str(port), "--http-port", str(port + 2), "--set", f"cluster.name={data.name}"]

@@ -11,6 +11,7 @@ import unittest
 import pika
 from tests.ctl.script import Target
 from tests.support.cluster import WARREN
+from tests.support.processes import check_no_panic
 
 PROGRAMS = ("rabbitmq-server", "rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins", "rabbitmq-queues",
             "rabbitmq-streams", "rabbitmq-upgrade")
@@ -29,6 +30,7 @@ class NodeTest(unittest.TestCase):
 
     def setUp(self):
         work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-ctl-")))
+        self.addCleanup(check_no_panic, work / "log")
         (work / "plugins").write_text("[rabbitmq_federation,rabbitmq_shovel].\n")
         listeners = ("AMQP__LISTEN", "HTTP__LISTEN", "HTTP__METRICS_LISTEN", "PEER__LISTEN", "MEMBERSHIP__LISTEN")
         self.target = Target(work, link_programs(work / "bin"), {

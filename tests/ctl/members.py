@@ -14,6 +14,7 @@ import pika
 from tests.ctl.fixtures import link_programs
 from tests.ctl.script import Target
 from tests.support.cluster import confirming, eventually
+from tests.support.processes import check_no_panic
 
 QUORUM = {"x-queue-type": "quorum"}
 
@@ -30,6 +31,7 @@ class Member:
     def __init__(self, case: unittest.TestCase, name: str, host: str, cookie: str, conf: str = ""):
         self.case, self.name = case, f"{name}@{host}"
         work = pathlib.Path(case.enterContext(tempfile.TemporaryDirectory(prefix="warren-lifecycle-")))
+        case.addCleanup(check_no_panic, work / "log")
         self.data, self.conf = work / "data" / self.name, work / "rabbitmq.conf"
         self.conf.write_text(f"distribution.listener.interface = {host}\n{conf}\n")
         self.target = Target(work, link_programs(work / "bin"), {

@@ -12,9 +12,9 @@ import unittest
 import urllib.request
 
 import pika
-from tests.support.cluster import PATIENCE, PERSISTENT, WARREN, basic_login, confirming, eventually
+from tests.support.cluster import PATIENCE, PERSISTENT, WARREN, basic_login, confirming, eventually, skipped
 from tests.support.machines import add_host, enter
-from tests.support.processes import is_gone
+from tests.support.processes import check_no_panic, is_gone
 
 STARTED = "Server startup complete"
 # As in RabbitMQ's image.
@@ -37,6 +37,7 @@ class Host:
     def __init__(self, test: unittest.TestCase, number: int, conf: str):
         self.test, self.number, self.process = test, number, None
         self.root = pathlib.Path(test.enterContext(tempfile.TemporaryDirectory()))
+        test.addCleanup(check_no_panic, self.root / "out")
         self.write("etc/rabbitmq/conf.d/10-defaults.conf", DEFAULTS)
         self.write("etc/rabbitmq/rabbitmq.conf", conf.replace("ROOT", str(self.root)))
         (self.root / "rabbitmq-server").symlink_to(WARREN)
@@ -56,6 +57,7 @@ class Host:
                    self.root / "rabbitmq-server", *arguments]
         environment = {"PATH": os.environ["PATH"], "SYS_PREFIX": str(self.root), "RESOLV_MULTI": "on",
                        "WARREN_NODE__THREADS": "2", **variables}
+        check_no_panic(self.root / "out")
         with open(self.root / "out", "wb") as out:
             self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
         self.test.addCleanup(self.process.wait)
@@ -208,6 +210,6 @@ class Discovery(unittest.TestCase):
 
 if __name__ == "__main__":
     if not enter():
-        print("skipped: this system has no network namespaces")
+        skipped("migration/rabbitmq_server.py", "this system has no network namespaces")
         sys.exit()
     unittest.main()

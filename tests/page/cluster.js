@@ -1,7 +1,7 @@
 // A three-node cluster on free ports, with a temporary data directory.
 
 import { execFile, spawn } from 'node:child_process';
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -45,7 +45,10 @@ export class Cluster {
   async stop() {
     for (const load of this.loads) load.kill();
     await run(this.program, ['cluster', 'down', '--data', this.data]).catch(() => {});
+    const logs = await Promise.all([1, 2, 3].map((nth) => readFile(join(this.data, `node-${nth}`, 'log'), 'utf8')));
     await rm(this.data, { recursive: true, force: true });
+    const panic = logs.join('').match(/.*panicked at(.*\n){1,20}/);
+    if (panic) throw new Error(`a node has panicked: ${panic[0]}`);
   }
 
   /** Kills a node with SIGKILL. */

@@ -10,8 +10,9 @@ import subprocess
 import tempfile
 import time
 
-from tests.support.cluster import PATIENCE, WARREN, eventually, response_to
+from tests.support.cluster import PATIENCE, WARREN, eventually, response_to, skipped
 from tests.support.machines import enter
+from tests.support.processes import check_no_panic
 
 
 class Machine:
@@ -41,7 +42,7 @@ class Machine:
 
     def get(self, path: str):
         """The status and body of an answer."""
-        return response_to(f"http://{self.address}:{self.ports + 1}{path}", timeout=10)
+        return response_to(f"http://{self.address}:{self.ports + 1}{path}")
 
     def serves(self) -> bool:
         """Whether it takes clients."""
@@ -70,7 +71,10 @@ class Machines:
             machine.process.kill()
         for machine in running:
             machine.process.wait()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        try:
+            check_no_panic(*self.folder.glob("*/log"))
+        finally:
+            shutil.rmtree(self.folder, ignore_errors=True)
 
 
 def clusters(machines: list[Machine]) -> set[tuple[str, ...]]:
@@ -129,7 +133,7 @@ def main() -> None:
     parser.add_argument("--ports", type=int, default=24000)
     args = parser.parse_args()
     if not enter():
-        print("forming: skipped, it needs namespaces")
+        skipped("replication/forming.py", "this system has no network namespaces")
         return
     took = []
     for turn in range(args.rounds):

@@ -17,7 +17,7 @@ from tests.kafka import wire as kafka
 from tests.shared_log.model import Read, Record
 from tests.stomp import wire as stomp
 from tests.stream import wire as stream
-from tests.support.cluster import PATIENCE, confirming, eventually
+from tests.support.cluster import PATIENCE, NotYet, confirming, eventually
 
 KEY, TOMBSTONE, COLOR = "x-kafka-key", "x-kafka-tombstone", "x-stream-filter-value"
 
@@ -245,12 +245,19 @@ class Kafka(Protocol):
 class Browser(Protocol):
     STARTS, FILTERS = ("first", "offset", "time"), False
 
+    def page(self, path: str) -> dict:
+        """The node reports a partition as unavailable if its leader needs more than a few seconds."""
+        found = self.node.get(path)
+        if found["unavailable"]:
+            raise NotYet(found["unavailable"])
+        return found
+
     def subscribe(self, read: Read):
         start = {"first": "", "offset": f"&offset={read.at}", "time": f"&time={read.at}000"}[read.start]
         path = cursor = f"/api/streams/%2F/{self.name}/records?truncate={1 << 20}&count={self.random.choice([7, 500])}{start}"
         while cursor:
-            found = self.node.get(cursor)
-            assert not found["unreadable"] and not found["unavailable"], found
+            found = eventually("available", lambda: self.page(cursor))
+            assert not found["unreadable"], found
             for it in found["records"]:
                 yield it["offset"], it["key"] and it["key"]["data"], it["value"] and it["value"]["data"].encode()
             cursor = found["next"] and f"{path}&cursor={found['next']}"

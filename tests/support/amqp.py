@@ -89,7 +89,7 @@ class PipelinedPublisher(threading.Thread):
         self.floor = 0
         self.connection = pika.SelectConnection(node.parameters(), lambda it: it.channel(on_open_callback=self.opened))
         self.start()
-        assert self.is_ready.wait(20)
+        assert self.is_ready.wait(PATIENCE)
 
     def run(self) -> None:
         self.connection.ioloop.start()

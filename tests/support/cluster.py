@@ -1,7 +1,9 @@
 """The cluster fixture of the Python tests: real processes on free ports, managed with `warren cluster`."""
 
 import base64
+import concurrent.futures
 import contextlib
+import http.client
 import json
 import os
 import pathlib
@@ -11,6 +13,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 import tomllib
 import urllib.error
@@ -19,7 +22,7 @@ import urllib.request
 
 import pika
 from pika.adapters.utils import connection_workflow
-from tests.support.processes import is_gone, resident_bytes
+from tests.support.processes import check_no_panic, is_gone, resident_bytes
 
 # The errors of a connection that is refused, interrupted or not answered.
 BROKEN_OFF = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorException, OSError)
@@ -70,6 +73,15 @@ class Node:
     def pid(self) -> int:
         return int((self.folder / "pid").read_text())
 
+    def live_pid(self) -> int:
+        """A signal to a zombie succeeds without effect, and a node that has just started has not replaced its pid file yet."""
+
+        def look() -> int | None:
+            pid = int((self.folder / "pid").read_text() or 0)
+            return None if is_gone(pid) else pid
+
+        return eventually(f"running: {self.name}", look)
+
     def parameters(self, **more) -> pika.ConnectionParameters:
         """The parameters for a pika connection to this node."""
         return pika.ConnectionParameters(self.host, self.port, **more)
@@ -103,7 +115,7 @@ class Node:
 
     def end(self, how: signal.Signals) -> None:
         """Sends a signal, and waits until the process is gone."""
-        pid = self.pid
+        pid = self.live_pid()
         os.kill(pid, how)
         eventually("dead", lambda: is_gone(pid))
 
@@ -140,7 +152,7 @@ class Node:
 
     def text(self, path: str) -> str:
         """The body of the response to a GET request."""
-        with request(self.http + path, timeout=10) as response:
+        with request(self.http + path) as response:
             return response.read().decode()
 
     def get(self, path: str):
@@ -175,7 +187,11 @@ class Cluster:
 
     With `data`, it refers to the running cluster in that directory instead, and leaves it running.
     `program` is another binary than $WARREN.
+
+    The `with` block fails if a node has panicked, unless the test has set `expects_panic`.
     """
+
+    expects_panic = False
 
     def __init__(self, *settings: str, nodes: int = 3, name: str | None = None, data: str | None = None, program: str | None = None):
         self.own, self.program = data is None, program or WARREN
@@ -221,6 +237,28 @@ class Cluster:
         """Each node's port for a protocol."""
         return [node.listener(protocol) for node in self.nodes]
 
+    def describe(self, *paths: str) -> str:
+        """Each node's response to these requests and the end of its log, to explain a failure."""
+        lines = []
+        for node in self.nodes:
+            try:
+                for path in paths:
+                    lines += [f"--- {path} of {node.name}", response_to(node.http + path, timeout=10)[1][:20_000].decode(errors="replace")]
+            except (OSError, http.client.HTTPException) as error:
+                lines.append(f"--- {node.name} does not respond: {error!r}")
+            with contextlib.suppress(FileNotFoundError):
+                lines += [f"--- the end of {node.name}'s log", *node.log().splitlines()[-40:]]
+        return "\n".join(lines)
+
+    @contextlib.contextmanager
+    def described_on_failure(self):
+        """For unittest, whose `enterContext` does not pass a test's failure to `__exit__`."""
+        try:
+            yield
+        except Exception as error:
+            error.add_note(self.describe("/health", "/api/nodes", "/api/queues"))
+            raise
+
     def __enter__(self):
         return self
 
@@ -228,16 +266,16 @@ class Cluster:
         if not self.own:
             return
         if kind is not None:
-            for path in ("/api/queues", "/api/federation-links", "/api/sites"):
-                with contextlib.suppress(OSError):
-                    print(f"--- {path} of {self.nodes[-1].name}", json.dumps(self.nodes[-1].get(path)), sep="\n")
-            for node in self.nodes:
-                print(f"--- the end of {node.name}'s log", *node.log().splitlines()[-40:], sep="\n")
+            print(self.describe("/health", "/api/queues", "/api/federation-links", "/api/sites"))
         subprocess.run([self.program, "cluster", "down", "--timeout", "20s", "--data", self.data],
                        check=False, stdout=subprocess.DEVNULL)
         for process in self.processes:
             process.wait()
-        shutil.rmtree(self.data, ignore_errors=True)
+        try:
+            if not self.expects_panic:
+                check_no_panic(*self.data.glob("node-*/log"))
+        finally:
+            shutil.rmtree(self.data, ignore_errors=True)
 
 
 def confirming(connection: pika.BlockingConnection):
@@ -274,8 +312,47 @@ def eventually(what: str, look, patience: float = PATIENCE):
         time.sleep(0.05)
 
 
+def await_count(what: str, count, goal: int) -> None:
+    """Waits until `count()` reaches the goal, at any rate. Fails only if the count stops rising for `PATIENCE` seconds."""
+    while (reached := count()) < goal:
+        eventually(f"more than {reached} of {goal} {what}", lambda: count() > reached)
+
+
+def in_background(work) -> concurrent.futures.Future:
+    """Runs a function in a daemon thread, which cannot keep a failed test from exiting. The future has its exception."""
+    future = concurrent.futures.Future()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except Exception as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return future
+
+
+def at_a_feasible_pace(attempt) -> None:
+    """Runs a scenario that must act within a timer of the broker, such as a heartbeat interval.
+
+    `attempt` multiplies that timer by its argument. If it fails, it is repeated with a longer timer.
+    """
+    for pace in (1, 4):
+        try:
+            return attempt(pace)
+        except (AssertionError, *BROKEN_OFF) as error:
+            print(f"repeating with longer timers after {error!r}")
+    return attempt(16)
+
+
+def skipped(what: str, why: str) -> None:
+    """Reports a test outside unittest that cannot run here. The runner counts these lines."""
+    print(f"SKIPPED: {what}: {why}", flush=True)
+
+
 def freeze(pid: int) -> None:
     """Stops a process, and waits for all its threads: they keep running until one of them has handled the signal."""
+    assert not is_gone(pid), "the process to freeze has exited"
     os.kill(pid, signal.SIGSTOP)
 
     def is_frozen() -> bool:

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 
-from tests.support.cluster import WARREN, Cluster, Node, eventually
+from tests.support.cluster import WARREN, Cluster, Node, eventually, freeze
 
 NODES = sorted((pathlib.Path(__file__).resolve().parents[2] / "deploy" / "nodes").glob("node-*.toml"))
 # The subnet of the sample; a second cluster has the next.
@@ -20,6 +20,8 @@ SUBNET = "10.20.30."
 # Where packets go that nobody is to get.
 NOBODY = "02:00:00:00:00:ff"
 INSIDE = "WARREN_TEST_NETWORK"
+# The exit status of `timeout`.
+TIMED_OUT = 124
 FAULTS = ("kill", "freeze", "partition")
 
 
@@ -101,6 +103,10 @@ class Machines(Cluster):
             for one, to in ((node, other), (other, node)):
                 ip("-n", self.space(one), "neigh", "replace", to.host, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
                 self.cut_off.append((one, to))
+        # A packet that arrives is either accepted or refused, so only a cut makes the attempt time out.
+        probes = [subprocess.Popen([*one.prefix, "timeout", "0.2", "bash", "-c", f"exec 3<>/dev/tcp/{to.host}/{to.http_port}"])
+                  for one, to in self.cut_off]
+        assert {probe.wait() for probe in probes} == {TIMED_OUT}, f"{node.name} is not cut off"
 
     def heal(self) -> None:
         while self.cut_off:
@@ -113,10 +119,10 @@ class Machines(Cluster):
     @contextlib.contextmanager
     def fault(self, kind: str, node: Node):
         """Applies one of `FAULTS` for the duration of a block."""
-        pid = node.pid
+        pid = node.live_pid()
         begin, end = {
             "kill": (node.kill, lambda: self.run(node)),
-            "freeze": (lambda: os.kill(pid, signal.SIGSTOP), lambda: os.kill(pid, signal.SIGCONT)),
+            "freeze": (lambda: freeze(pid), lambda: os.kill(pid, signal.SIGCONT)),
             "partition": (lambda: self.cut(node), self.heal),
         }[kind]
         begin()

@@ -1,5 +1,6 @@
 """The processes of nodes, as the operating system shows them."""
 
+import itertools
 import os
 import pathlib
 
@@ -13,6 +14,14 @@ def is_gone(pid: int) -> bool:
         return state == "Z" and len(os.listdir(f"/proc/{pid}/task")) <= 1
     except (FileNotFoundError, ProcessLookupError):
         return True
+
+
+def check_no_panic(*logs: pathlib.Path) -> None:
+    """Fails if one of these logs has a Rust panic. A node that has not started has no log."""
+    for log in filter(pathlib.Path.exists, logs):
+        lines = log.read_text(errors="replace").splitlines()
+        if panic := list(itertools.dropwhile(lambda line: "panicked at" not in line, lines)):
+            raise AssertionError("\n".join([f"{log} has a panic:", *panic[:20]]))
 
 
 def cpu_seconds(pids: list[int]) -> float:
