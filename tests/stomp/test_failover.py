@@ -8,11 +8,13 @@ import unittest
 
 import stomp
 from tests.stomp.harness import StompCluster
-from tests.support.cluster import eventually
+from tests.support.cluster import PATIENCE, await_count, eventually, in_background
 
 QUEUE = "/queue/orders"
 # The number of messages without a receipt, and the number of receipts before and after the kill.
 WINDOW, PHASE = 50, 300
+# When a connection breaks, the receiver thread of stomp.py sets its socket to `None`, even while another thread is sending.
+DISCONNECTED = (OSError, stomp.exception.StompException, AttributeError)
 
 
 class Listener(stomp.ConnectionListener):
@@ -27,7 +29,7 @@ class Listener(stomp.ConnectionListener):
 
     def on_message(self, frame):
         self.worker.received.add(frame.body)
-        with contextlib.suppress(OSError, stomp.exception.StompException):
+        with contextlib.suppress(*DISCONNECTED):
             self.connection.ack(*[frame.headers["ack"]] if "ack" in frame.headers else [frame.headers["message-id"], "s"])
 
     def on_error(self, frame):
@@ -43,8 +45,7 @@ class Worker:
         self.numbers, self.unconfirmed, self.confirmed, self.received, self.errors = itertools.count(), set(), set(), set(), []
         self.connects, self.is_publishing, self.is_running = 0, True, True
         self.changed = threading.Event()
-        self.thread = threading.Thread(target=self.run, daemon=True)
-        self.thread.start()
+        self.task = in_background(self.run)
 
     def connect(self):
         self.connection = self.protocol([("127.0.0.1", next(self.ports))], heartbeats=(60_000, 60_000), vhost="/")
@@ -55,7 +56,7 @@ class Worker:
 
     def run(self):
         while self.is_running:
-            with contextlib.suppress(OSError, stomp.exception.StompException):
+            with contextlib.suppress(*DISCONNECTED):
                 bodies = []
                 if not (self.connection and self.connection.is_connected()):
                     self.connect()
@@ -68,9 +69,15 @@ class Worker:
             self.changed.wait(0.05)
             self.changed.clear()
 
+    def count_confirmed(self):
+        """Raises the error that has ended the worker, if any."""
+        if self.task.done():
+            self.task.result()
+        return len(self.confirmed)
+
     def stop(self):
         self.is_running = False
-        self.thread.join()
+        self.task.result(PATIENCE)
         self.connection.disconnect()
 
 
@@ -86,7 +93,13 @@ class Failover(unittest.TestCase):
 
         def progress():
             goals = [len(worker.confirmed) + WINDOW + PHASE for worker in workers]
-            eventually("confirmed", lambda: all(len(worker.confirmed) >= goal for worker, goal in zip(workers, goals)))
+            for worker, goal in zip(workers, goals):
+                try:
+                    with cluster.described_on_failure():
+                        await_count(f"confirmed to '{worker.name}'", worker.count_confirmed, goal)
+                except TimeoutError as error:
+                    error.add_note(f"{worker.connects} connections, {len(worker.unconfirmed)} unconfirmed, errors: {worker.errors}")
+                    raise
 
         progress()
         leader.kill()
