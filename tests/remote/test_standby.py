@@ -11,7 +11,19 @@ import unittest
 import pika
 from tests.support import amqp
 from tests.support.certificates import Authority
-from tests.support.cluster import BROKEN_OFF, PERSISTENT, WARREN, Cluster, NotYet, confirming, eventually
+from tests.support.cluster import (
+    BROKEN_OFF,
+    PATIENCE,
+    PERSISTENT,
+    WARREN,
+    Cluster,
+    NotYet,
+    at_a_feasible_pace,
+    await_count,
+    confirming,
+    eventually,
+    in_background,
+)
 
 
 def command(site, *words):
@@ -45,12 +57,15 @@ def empty(channel, queue):
     return amqp.numbers(amqp.drain(channel, queue))
 
 
+def lengths(site):
+    return {row["name"].split(":")[-1]: row["ready"] + row["unacked"] for row in site.nodes[0].get("/api/queues")}
+
+
 def has(site, **counts):
     """Waits until a site has exactly these queues, with so many messages."""
 
     def look():
-        found = {row["name"].split(":")[-1]: row["ready"] + row["unacked"] for row in site.nodes[0].get("/api/queues")}
-        if found != counts:
+        if (found := lengths(site)) != counts:
             raise NotYet(found, view(site))
         return True
 
@@ -136,7 +151,7 @@ class Standby(unittest.TestCase):
         for name, node in zip(queues, berlin.nodes, strict=True):
             node.declare(name)
         follow(paris, berlin)
-        confirmed, consumed, done, gaps = [], [], threading.Event(), []
+        confirmed, consumed, done, gaps, errors = [], [], threading.Event(), [], {}
 
         def work():
             number, last = 0, time.monotonic()
@@ -152,18 +167,27 @@ class Standby(unittest.TestCase):
                             last = time.monotonic()
                             if number % 2:
                                 method, _, body = channel.basic_get(queues[number % 3])
+                                assert method, f"the queue is empty after the confirm of {number}"
                                 consumed.append(int(body))
                                 channel.basic_ack(method.delivery_tag)
                         channel.close()
-                    except BROKEN_OFF:
-                        pass
+                    except BROKEN_OFF as error:
+                        errors["berlin" if site is berlin else "paris"] = f"{error!r} after {number} publishes"
+
+        def count():
+            if worker.done():
+                worker.result()
+            return len(confirmed)
 
         def go_on():
-            enough = len(confirmed) + 500
-            eventually("more confirmed", lambda: len(confirmed) > enough)
+            with berlin.described_on_failure(), paris.described_on_failure():
+                try:
+                    await_count("confirmed", count, count() + 500)
+                except TimeoutError as error:
+                    error.add_note(f"The client's last errors: {errors}")
+                    raise
 
-        worker = threading.Thread(target=work, daemon=True)
-        worker.start()
+        worker = in_background(work)
         self.addCleanup(done.set)
         for site in (berlin, paris):
             go_on()
@@ -177,7 +201,7 @@ class Standby(unittest.TestCase):
         standby(paris, "give-back")
         go_on()
         done.set()
-        worker.join()
+        worker.result(PATIENCE)
         channel = channel_at(berlin)
         consumed += [number for queue in queues for number in empty(channel, queue)]
         twice = len(consumed) - len(set(consumed))
@@ -214,7 +238,8 @@ class Standby(unittest.TestCase):
         self.assertEqual(empty(channel, "orders"), [*range(200, 205), *range(100, 110)])
         self.assertEqual(empty(channel, "new"), [0, 1, 2])
 
-    def test_a_standby_acts_on_no_message_until_it_takes_over(self):
+    def orphaned_standby(self, delay):
+        """A standby whose active site has died with two messages that are due after `delay` ms. `None` if it died too late."""
         berlin, paris = self.sites(1)
         follow(paris, berlin)
         channel = channel_at(berlin)
@@ -226,13 +251,22 @@ class Standby(unittest.TestCase):
         channel.exchange_declare("later", "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
         channel.queue_bind("due", "later")
         has(paris, due=0, audit=0, short=0, later=0)
-        send(channel, "short", [1], pika.BasicProperties(expiration="4000"))
-        channel.basic_publish("later", "", b"2", pika.BasicProperties(headers={"x-delay": 4000}))
-        has(paris, due=0, audit=0, short=1, later=1)
+        due = time.monotonic() + delay / 1000
+        send(channel, "short", [1], pika.BasicProperties(expiration=str(delay)))
+        channel.basic_publish("later", "", b"2", pika.BasicProperties(headers={"x-delay": delay}))
+        eventually("copied", lambda: time.monotonic() > due or lengths(paris) == {"due": 0, "audit": 0, "short": 1, "later": 1}, 2 * PATIENCE)
         berlin.kill_all()
+        return paris if time.monotonic() < due else None
+
+    def test_a_standby_acts_on_no_message_until_it_takes_over(self):
+        for delay in (4000, 16_000, 64_000):
+            if paris := self.orphaned_standby(delay):
+                break
+        else:
+            self.fail("the messages were not copied before they were due")
         # The event of this refusal must not get into a copy.
         self.assertEqual(command(paris, "standby", "give-back").returncode, 1)
-        eventually("both overdue", lambda: view(paris)["lag"]["age"] > 5000)
+        eventually("both overdue", lambda: view(paris)["lag"]["age"] > delay + 1000, 2 * PATIENCE)
         has(paris, due=0, audit=0, short=1, later=1)
         standby(paris, "detach")
         has(paris, due=2, audit=0, short=0, later=0)
@@ -277,6 +311,10 @@ class Standby(unittest.TestCase):
         self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1, 2])
 
     def test_links_and_delays_wait_for_the_takeover_and_own_policies_stay(self):
+        at_a_feasible_pace(lambda pace: self.copy_a_delay_and_a_link(age=2 * pace))
+
+    def copy_a_delay_and_a_link(self, age):
+        """The delayed message is copied `age` seconds after it was published. Its due time shifts by the transfer time."""
         berlin, paris = self.sites(1)
         for site, name in ((berlin, "theirs"), (paris, "ours")):
             file = site.data / "own.toml"
@@ -288,17 +326,22 @@ class Standby(unittest.TestCase):
         channel.exchange_declare("later", "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
         channel.queue_bind("due", "later")
         berlin.nodes[0].warren("shovel", "add", "on", "--src-queue", "due", "--dest-queue", "moved")
-        sent = time.monotonic()
-        channel.basic_publish("later", "", b"1", pika.BasicProperties(headers={"x-delay": 8000}))
-        eventually("half of the delay", lambda: time.monotonic() > sent + 4)
+        channel.basic_publish("later", "", b"1", pika.BasicProperties(message_id="1", headers={"x-delay": 3_600_000}))
+
+        def due_times(site):
+            return eventually("listed", lambda: [it["due"] for it in site.nodes[0].get("/api/exchanges/%2F/later/scheduled")["messages"]])
+
+        (due,) = due_times(berlin)
+        time.sleep(age)
         follow(paris, berlin, "--own-policies")
         paris.nodes[0].warren("policy", "apply", str(file))
         has(paris, due=0, moved=0, later=1)
         self.assertEqual([row["name"] for row in paris.nodes[0].get("/api/policies/%2F")], ["ours"])
         self.assertEqual([site.nodes[0].queue("due")["consumers"] for site in (berlin, paris)], [1, 0])
         standby(paris, "detach")
+        self.assertTrue(-100 < due_times(paris)[0] - due < 1000 * age, "neither early, nor counted from the copy")
+        channel_at(paris).basic_publish("later", "", b"", pika.BasicProperties(message_id="1", headers={"x-scheduled": "move", "x-delay": 1}))
         has(paris, due=0, moved=1, later=0)
-        self.assertTrue(7.9 < time.monotonic() - sent < 12, "neither early, nor counted from the copy")
 
     def test_a_changed_number_of_replicas_is_replicated_and_restored(self):
         berlin, paris = self.sites(2)
