@@ -13,6 +13,13 @@ PATIENCE = 20.0
 LONGEST = 180.0
 # How long is waited for something that should not come.
 QUIET = 0.4
+# A slower pace lengthens no timeout beyond this.
+MAX_TIMEOUT = 60.0
+
+
+def paced(timeout: float, pace: int) -> float:
+    """A timeout at a trial's pace."""
+    return max(timeout, min(timeout * pace, MAX_TIMEOUT))
 
 
 class Event:
@@ -64,7 +71,8 @@ def body(data: bytes) -> str:
 class Connection:
     """One connection. Made by hand with `raw`, or opened."""
 
-    def __init__(self, address: tuple[str, int]):
+    def __init__(self, address: tuple[str, int], pace: int = 1):
+        self.pace = pace
         self.socket = socket.create_connection(address, timeout=PATIENCE)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.buffer = bytearray()
@@ -74,7 +82,10 @@ class Connection:
         self.frame_max = 131072
         self.channels = 0
         self.heartbeats = 0
-        self.over = time.monotonic() + LONGEST
+        self.over = time.monotonic() + LONGEST * pace
+
+    def deadline(self, timeout: float) -> float:
+        return time.monotonic() + paced(timeout, self.pace)
 
     # Sending
 
@@ -132,7 +143,7 @@ class Connection:
         if self.buffer[:4] == b"AMQP":
             self.put(0, Event("protocol-header", {"header": self.read(8, deadline).hex()}))
             return True
-        whole = self.read(7 + size + 1, max(deadline, time.monotonic() + PATIENCE))
+        whole = self.read(7 + size + 1, max(deadline, self.deadline(PATIENCE)))
         if whole is None or len(whole) < size + 8 or whole[-1] != wire.END:
             raise ValueError(f"a broken frame of type {kind}, size {size}")
         self.took(kind, channel, whole[7:-1])
@@ -171,7 +182,9 @@ class Connection:
 
     def next(self, channel: int = 0, timeout: float = PATIENCE) -> Event | None:
         """The next that came on the channel, or that the connection was closed."""
-        deadline = time.monotonic() + timeout
+        return self.next_until(channel, self.deadline(timeout))
+
+    def next_until(self, channel: int, deadline: float) -> Event | None:
         while True:
             if inbox := self.inboxes.get(channel):
                 return inbox.pop(0)
@@ -183,9 +196,9 @@ class Connection:
 
     def wait(self, *names: str, channel: int = 0, timeout: float = PATIENCE) -> Event | None:
         """The next event of these names, or a close; what else comes stays in the inbox."""
-        deadline, seen = time.monotonic() + timeout, []
+        deadline, seen = self.deadline(timeout), []
         try:
-            while event := self.next(channel, deadline - time.monotonic()):
+            while event := self.next_until(channel, deadline):
                 if event.name in names or event.name in ("channel.close", "connection.close", "eof"):
                     return event
                 seen.append(event)
@@ -283,8 +296,8 @@ class Channel:
 
     def take(self, count: int, timeout: float = PATIENCE) -> list[Event]:
         """The next so many events, fewer if they don't come."""
-        deadline, events = time.monotonic() + timeout, []
-        while len(events) < count and (event := self.next(deadline - time.monotonic())):
+        deadline, events = self.connection.deadline(timeout), []
+        while len(events) < count and (event := self.connection.next_until(self.number, deadline)):
             events.append(event)
             if event.name in ("channel.close", "connection.close", "eof"):
                 break

@@ -18,6 +18,8 @@ from tests.conformance.trial import CASES, Broker, observe
 from tests.support.cluster import WARREN, Cluster
 
 CONCURRENCY = 8
+# On a busy machine a response can miss its deadline, or a message can expire before the case has taken it.
+SLOWER_PACES = (4, 16)
 
 
 def load_cases() -> None:
@@ -96,12 +98,11 @@ def compare(broker: Broker, names: list[str]) -> bool:
     failed = []
     for name, seen in run(broker, names).items():
         found = differences.find(name, *oracles(name, recorded), seen)
-        for _ in range(2):
+        for pace in SLOWER_PACES:
             if not intended.unexplained(found):
                 break
-            # On a busy machine a response can miss its deadline.
-            print(f"  repeating {name} alone")
-            found = differences.find(name, *oracles(name, recorded), observe(broker, CASES[name]))
+            print(f"  repeating {name} alone, with timers that are {pace} times as long")
+            found = differences.find(name, *oracles(name, recorded), observe(broker, CASES[name], pace))
         intended.count(found)
         if unexplained := intended.unexplained(found):
             failed.append(name)

@@ -92,10 +92,10 @@ class Answer(NamedTuple):
 
 
 class Trial:
-    """One run of one case."""
+    """One run of one case. Its timeouts are multiplied by `pace`, and so are the TTLs and delays within which it must act."""
 
-    def __init__(self, broker: Broker):
-        self.broker = broker
+    def __init__(self, broker: Broker, pace: int = 1):
+        self.broker, self.pace = broker, pace
         self.mark = os.urandom(4).hex()
         self.connections: list[Connection] = []
         # What is done when the case has ended, the last first.
@@ -105,10 +105,13 @@ class Trial:
         """A name that no other case has; observations show it as `base-~`."""
         return f"{base}-{self.mark}"
 
+    def sleep(self, seconds: float) -> None:
+        time.sleep(seconds * self.pace)
+
     def raw(self, node: int | None = None) -> Connection:
         """A connection of which nothing was sent. One after the other they go to all nodes."""
         at = len(self.connections) if node is None else node
-        connection = Connection(self.broker.addresses[at % len(self.broker.addresses)])
+        connection = Connection(self.broker.addresses[at % len(self.broker.addresses)], self.pace)
         self.connections.append(connection)
         return connection
 
@@ -162,7 +165,7 @@ class Trial:
 
     def drain(self, channel: Channel, queue: str, patience: float = 0.0) -> list:
         """All messages that are ready, taken; waiting so long for the first."""
-        events, deadline = [], time.monotonic() + patience
+        events, deadline = [], time.monotonic() + client.paced(patience, self.pace)
         while True:
             event = channel.call("basic.get", queue=queue, no_ack=True)
             if event is None or event.name != "basic.get-ok":
@@ -184,7 +187,7 @@ class Trial:
 
     def eventually(self, look, patience: float = client.PATIENCE):
         """Looks until there is something."""
-        deadline = time.monotonic() + patience
+        deadline = time.monotonic() + client.paced(patience, self.pace)
         while not (found := look()) and time.monotonic() < deadline:
             time.sleep(0.05)
         return found
@@ -203,7 +206,7 @@ class Trial:
         if body is not None:
             headers.setdefault("content-type", "application/json")
             body = (body if isinstance(body, str) else json.dumps(body)).encode()
-        connection = http.client.HTTPConnection(host, port, timeout=client.PATIENCE)
+        connection = http.client.HTTPConnection(host, port, timeout=client.MAX_TIMEOUT)
         try:
             connection.request(method, path, body, headers)
             answer = connection.getresponse()
@@ -238,9 +241,9 @@ class Trial:
             self.later.pop()()
 
 
-def observe(broker: Broker, case: Case) -> list:
+def observe(broker: Broker, case: Case, pace: int = 1) -> list:
     """Runs a case: its observations, as JSON has them."""
-    trial, seen = Trial(broker), []
+    trial, seen = Trial(broker, pace), []
     try:
         for label, value in case.run(trial):
             seen.append([normal(label, trial.mark), normal(plain(value), trial.mark)])

@@ -28,12 +28,12 @@ def values(t: Trial):
 
 @case(expected={"gone and still known": [], "no longer": ["c"]})
 def for_some_time(t: Trial):
-    channel, exchange, queue = once(t, arguments={"x-cache-ttl": 1000})
+    channel, exchange, queue = once(t, arguments={"x-cache-ttl": 1000 * t.pace})
     valued(t, channel, exchange, ("a", "1"))
     t.bodies(channel, queue)
     valued(t, channel, exchange, ("b", "1"))
     yield "gone and still known", t.bodies(channel, queue)
-    t.channel().quiet(1.2)
+    t.sleep(1.2)
     valued(t, channel, exchange, ("c", "1"))
     yield "no longer", t.bodies(channel, queue)
 

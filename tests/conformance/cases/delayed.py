@@ -17,23 +17,23 @@ def delaying(t: Trial, kind="direct") -> tuple:
 def after_its_time(t: Trial):
     channel, exchange, queue = delaying(t)
     started = time.monotonic()
-    yield "confirmed", t.put(channel, "k", "later", exchange=exchange, headers={"x-delay": 1500})
+    yield "confirmed", t.put(channel, "k", "later", exchange=exchange, headers={"x-delay": 1500 * t.pace})
     yield "not at once", t.bodies(channel, queue)
     t.until_count(channel, queue, 1)
-    yield "then", t.bodies(channel, queue) if time.monotonic() - started >= 1.5 else "too early"
+    yield "then", t.bodies(channel, queue) if time.monotonic() - started >= 1.5 * t.pace else "too early"
 
 
-@case(expected={"not at once": [], "then": ["text", "fraction"], "the header": ["I -1200", "I -1600"]})
+@case(expected={"not at once": [], "then": ["text", "fraction"], "the header": [["I", -1200], ["I", -1600]]})
 def written_otherwise(t: Trial):
     channel, exchange, queue = delaying(t)
     started = time.monotonic()
-    t.put(channel, "k", "fraction", exchange=exchange, headers={"x-delay": 1600.5})
-    t.put(channel, "k", "text", exchange=exchange, headers={"x-delay": "1200"})
+    t.put(channel, "k", "fraction", exchange=exchange, headers={"x-delay": 1600 * t.pace + 0.5})
+    t.put(channel, "k", "text", exchange=exchange, headers={"x-delay": str(1200 * t.pace)})
     yield "not at once", t.bodies(channel, queue)
     t.until_count(channel, queue, 2)
     events = t.drain(channel, queue)
-    yield "then", [event.body.decode() for event in events] if time.monotonic() - started >= 1.6 else "too early"
-    yield "the header", [event.properties["headers"]["x-delay"] for event in events]
+    yield "then", [event.body.decode() for event in events] if time.monotonic() - started >= 1.6 * t.pace else "too early"
+    yield "the header", [[delay.type, delay.value / t.pace] for delay in (event.properties["headers"]["x-delay"] for event in events)]
 
 
 @case(expected={"at once": ["a", "b", "c"]})
@@ -50,7 +50,7 @@ def without_a_delay(t: Trial):
 def by_their_times(t: Trial):
     channel, exchange, queue = delaying(t)
     for body, delay in (("long", 2000), ("short", 400), ("middle", 1200)):
-        t.put(channel, "k", body, exchange=exchange, headers={"x-delay": delay})
+        t.put(channel, "k", body, exchange=exchange, headers={"x-delay": delay * t.pace})
     t.until_count(channel, queue, 3)
     yield "order", t.bodies(channel, queue)
 
@@ -59,7 +59,7 @@ def by_their_times(t: Trial):
 def to_what_is_bound_by_then(t: Trial):
     channel, exchange, queue = delaying(t, "topic")
     other = t.queue(channel, "other")
-    t.put(channel, "a.b", "m", exchange=exchange, headers={"x-delay": 1200})
+    t.put(channel, "a.b", "m", exchange=exchange, headers={"x-delay": 1200 * t.pace})
     channel.call("queue.bind", queue=other, exchange=exchange, routing_key="a.*")
     t.until_count(channel, other, 1)
     yield "routed when its time comes", [t.bodies(channel, queue), t.bodies(channel, other)]
@@ -122,7 +122,7 @@ def cancelled_and_moved(t: Trial):
 def orders_in_a_row(t: Trial):
     channel, exchange, queue = delaying(t)
     # An order finds what its channel has published before it, and counts before what follows.
-    for id, headers in (("left", {"x-delay": 600}), ("gone", {"x-delay": 300}), ("gone", {"x-scheduled": "cancel"}),
+    for id, headers in (("left", {"x-delay": 600 * t.pace}), ("gone", {"x-delay": 300 * t.pace}), ("gone", {"x-scheduled": "cancel"}),
                         ("moved", {"x-delay": 3_000_000}), ("moved", {"x-scheduled": "move", "x-delay": 200})):
         channel.publish(exchange, "k", id, message_id=id, headers=headers)
     t.until_count(channel, queue, 2)

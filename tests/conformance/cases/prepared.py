@@ -15,7 +15,7 @@ name = "prepared"
 vhost = "{vhost}"
 pattern = "^prepared"
 apply-to = "queues"
-prepared = {{ exchange = "{exchange}", check-queue = "{checks}", interval = "1s", checks = 2 }}
+prepared = {{ exchange = "{exchange}", check-queue = "{checks}", interval = "{seconds}s", checks = 2 }}
 """
 
 
@@ -47,7 +47,7 @@ def from_a_transaction(t: Trial):
     prepared, checks, orders = (t.queue(channel, base) for base in ("prepared", "checks", "orders"))
     exchange, held = t.exchange(channel, kind="topic"), f"{prepared}.held"
     channel.call("queue.bind", queue=orders, exchange=exchange, routing_key="eu.#")
-    apply(t, POLICY.format(vhost=name, exchange=exchange, checks=checks))
+    apply(t, POLICY.format(vhost=name, exchange=exchange, checks=checks, seconds=t.pace))
     t.later.append(lambda: apply(t, "policy = []"))
     t.eventually(lambda: t.count(channel, prepared)[1] == 1)
 

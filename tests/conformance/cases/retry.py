@@ -25,7 +25,7 @@ def rests_longer_each_time(t: Trial):
     channel, parked = t.filled(base="parked")
     queue = t.queue(channel, arguments={
         "x-queue-type": "quorum", "x-delivery-limit": 2, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": parked,
-        "x-delayed-retry-type": "all", "x-delayed-retry-min": int(PAUSE * 1000)})
+        "x-delayed-retry-type": "all", "x-delayed-retry-min": int(PAUSE * t.pace * 1000)})
     t.put(channel, queue, "m")
     pauses, counted = [], []
     for times in range(3):

@@ -1,7 +1,5 @@
 """Time to live: of messages by queue and by message, and of queues."""
 
-import time
-
 from tests.conformance.trial import Trial, case
 
 
@@ -59,20 +57,20 @@ def zero_of_a_message(t: Trial):
 
 @case
 def unacked_ones_do_not_expire(t: Trial):
-    channel, queue = t.filled("a", arguments={"x-message-ttl": 400})
+    channel, queue = t.filled("a", arguments={"x-message-ttl": 400 * t.pace})
     event = channel.call("basic.get", queue=queue)
-    time.sleep(0.6)
+    t.sleep(0.6)
     channel.send("basic.ack", delivery_tag=event.delivery_tag)
     yield "ack is fine", channel.call("basic.qos")
 
 
 @case
 def requeued_ones_expire(t: Trial):
-    channel, queue = t.filled("a", arguments={"x-message-ttl": 400})
+    channel, queue = t.filled("a", arguments={"x-message-ttl": 400 * t.pace})
     event = channel.call("basic.get", queue=queue)
-    time.sleep(0.6)
+    t.sleep(0.6)
     channel.send("basic.nack", delivery_tag=event.delivery_tag, requeue=True)
-    time.sleep(0.2)
+    t.sleep(0.2)
     yield "gone", t.bodies(channel, queue)
 
 
@@ -81,7 +79,7 @@ def behind_a_longer_one(t: Trial):
     channel, queue = t.filled()
     t.put(channel, queue, "long", expiration="60000")
     t.put(channel, queue, "short", expiration="100")
-    time.sleep(0.5)
+    t.sleep(0.5)
     yield "the expired one behind it", t.bodies(channel, queue)
 
 
@@ -95,44 +93,44 @@ def the_property_of_what_is_delivered(t: Trial):
 @case
 def of_an_unused_queue(t: Trial):
     channel = t.channel()
-    queue = t.queue(channel, arguments={"x-expires": 400})
+    queue = t.queue(channel, arguments={"x-expires": 400 * t.pace})
     gone = t.eventually(lambda: (lambda e: e if e.name == "channel.close" else None)(
-        (time.sleep(0.6), t.channel().call("queue.declare", queue=queue, passive=True))[1]), 10)
+        (t.sleep(0.6), t.channel().call("queue.declare", queue=queue, passive=True))[1]), 10)
     yield "gone", gone
 
 
 @case
 def of_a_used_queue(t: Trial):
     channel, consumer = t.channel(), t.channel()
-    queue = t.queue(channel, arguments={"x-expires": 500})
+    queue = t.queue(channel, arguments={"x-expires": 500 * t.pace})
     consumer.call("basic.consume", queue=queue, consumer_tag="c")
-    time.sleep(1)
+    t.sleep(1)
     yield "there", t.count(channel, queue)
     consumer.call("basic.cancel", consumer_tag="c")
-    time.sleep(1.2)
+    t.sleep(1.2)
     yield "gone", t.channel().call("queue.declare", queue=queue, passive=True)
 
 
 @case
 def declaring_again_and_getting_is_use(t: Trial):
     channel = t.channel()
-    arguments = {"x-expires": 700}
+    arguments = {"x-expires": 700 * t.pace}
     queue = t.queue(channel, arguments=arguments)
     for _ in range(3):
-        time.sleep(0.4)
+        t.sleep(0.4)
         channel.call("queue.declare", queue=queue, durable=True, arguments=arguments)
     yield "declaring", t.count(channel, queue)
     for _ in range(3):
-        time.sleep(0.4)
+        t.sleep(0.4)
         channel.call("basic.get", queue=queue)
     yield "getting", t.count(channel, queue)
 
 
 @case
 def publishing_is_no_use(t: Trial):
-    channel, queue = t.filled(arguments={"x-expires": 600})
+    channel, queue = t.filled(arguments={"x-expires": 600 * t.pace})
     for _ in range(3):
-        time.sleep(0.4)
+        t.sleep(0.4)
         channel.publish("", queue, "x")
         channel.wait("basic.ack")
     yield "gone", t.channel().call("queue.declare", queue=queue, passive=True)
