@@ -33,6 +33,7 @@ impl Leader {
         let settings = &cluster.settings;
         admission.committed(state.next_offset());
         shared.queries.committed(index);
+        lifecycle.committed(index);
         if shared.stage == Stage::Inheriting {
             if index >= takeover.fence.inherited || mutation::on(Mutation::ServeBeforeInherited) {
                 takeover.inherit(shared, state, dispatch.recipients.inherit(state, cluster.now), cluster);

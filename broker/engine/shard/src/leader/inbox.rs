@@ -28,7 +28,7 @@ impl Leader {
                 shared.common.waiting.push_back((from, message));
                 self.process_waiting(log, cluster);
             }
-            message if self.shared.common.waiting.is_empty() && self.may_handle(&message, cluster) => {
+            message if self.shared.common.waiting.is_empty() && self.prepare(&message, log, cluster) => {
                 self.handle(from, message, log, cluster);
             }
             message => self.shared.common.waiting.push_back((from, message)),
@@ -47,6 +47,17 @@ impl Leader {
             admission,
             &mut admission::Context { shared, takeover, retirement, lifecycle, log, settings: &cluster.settings },
         );
+    }
+
+    /// Returns whether a request may be handled now. While a consumer waits for its note, so do all later requests.
+    fn prepare(&mut self, message: &ToLeader, log: &mut Log<'_>, cluster: &Cluster) -> bool {
+        if !self.may_handle(message, cluster) {
+            return false;
+        }
+        if matches!(message, ToLeader::Consume { spec } if spec.reading.is_none() && spec.site.is_none()) {
+            self.lifecycle.expect_consumer(&self.shared, log);
+        }
+        !self.lifecycle.is_noting_consumer()
     }
 
     fn may_handle(&self, message: &ToLeader, cluster: &Cluster) -> bool {
@@ -72,7 +83,7 @@ impl Leader {
     pub(super) fn process_waiting(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
         for _ in 0..self.shared.common.waiting.len() {
             let Some((from, message)) = self.shared.common.waiting.pop_front() else { return };
-            if self.may_handle(&message, cluster) {
+            if self.prepare(&message, log, cluster) {
                 self.handle(from, message, log, cluster);
                 if self.takeover.stale_claims.remove(&from.node) {
                     self.dispatch.suspend(from.node, &mut self.shared);

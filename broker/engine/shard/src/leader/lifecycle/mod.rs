@@ -18,7 +18,7 @@ use warren_queue::{Queue, Rules};
 use warren_queue_messages::{Closing, ConsumerKey};
 use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::{Clock, Moment, Version};
+use warren_replication::types::{Clock, Index, Moment, Version};
 
 use super::{Part, Retirement, Shared};
 use crate::leading::{Disconnect, Log};
@@ -43,13 +43,15 @@ pub(super) struct Lifecycle {
     usage: Usage,
     /// Whether the last consumer seems to have left permanently.
     is_abandoned: bool,
+    /// The uncommitted entry with the note for which the first consumer waits.
+    first_consumer_note: Option<Index>,
     deletion_requested_at: Option<Moment>,
     closed: Option<Closed>,
 }
 
 impl Part for Lifecycle {
     fn wakeup(&self, shared: &Shared, _: Clock) -> Wakeup {
-        let Self { usage, is_abandoned, deletion_requested_at: _, closed } = self;
+        let Self { usage, is_abandoned, first_consumer_note: _, deletion_requested_at: _, closed } = self;
         Wakeup::ticks_if(*is_abandoned || closed.is_some()).or_at(usage.due(&shared.rules))
     }
 
@@ -68,7 +70,7 @@ impl Lifecycle {
 
     /// The takeover is complete. The last consumer may have left meanwhile, or with the old leader's node.
     pub(super) fn took_over(&mut self) {
-        self.is_abandoned |= self.usage.had_consumer();
+        self.is_abandoned |= self.usage.had_consumer() && !self.is_noting_consumer();
     }
 
     pub(super) fn adopt(&mut self, old: &Rules, new: &Rules, now: Moment) {
@@ -88,6 +90,24 @@ impl Lifecycle {
     /// Restarts the period of `x-expires`.
     pub(super) fn touch(&mut self, now: Moment) {
         self.usage.touch(now);
+    }
+
+    /// Notes the first consumer of a mirrored auto-delete queue before it is attached. A successor that lacks the note
+    /// would keep the queue forever if the consumer's node fails together with this one.
+    pub(super) fn expect_consumer(&mut self, shared: &Shared, log: &mut Log<'_>) {
+        if shared.assignment.isr.len() > 1 && self.usage.expect_consumer() {
+            self.first_consumer_note = self.usage.note(&shared.rules, log);
+        }
+    }
+
+    /// Whether the note of [`Self::expect_consumer`] is not committed yet.
+    pub(super) fn is_noting_consumer(&self) -> bool {
+        self.first_consumer_note.is_some()
+    }
+
+    /// Everything up to this entry is committed.
+    pub(super) fn committed(&mut self, index: Index) {
+        self.first_consumer_note.take_if(|entry| *entry <= index);
     }
 
     pub(super) fn consumer_arrived(&mut self, shared: &mut Shared, log: &mut Log<'_>) {

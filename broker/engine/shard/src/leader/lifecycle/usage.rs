@@ -57,6 +57,11 @@ impl Usage {
         }
     }
 
+    /// Counts a consumer that is about to be attached. Returns whether it is the first of an auto-delete queue.
+    pub(super) fn expect_consumer(&mut self) -> bool {
+        self.auto_delete && !std::mem::replace(&mut self.had_consumer, true)
+    }
+
     pub(super) fn had_consumer(&self) -> bool {
         self.had_consumer
     }

@@ -7,14 +7,17 @@ mod node;
 mod recipients;
 mod retention;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use warren_convert::amqp091::origin;
 use warren_message::Message;
+use warren_queue::Rules;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Boot, Epoch, Offset, Session, SessionKind, Version};
 use warren_shard::Settings;
-use warren_shard::step::{CatalogRequest, Effects, Input, Local, ToChannel};
+use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, ToChannel};
 
 use node::{CHANNEL, ME, Node, PEER, QUEUE, count, counted, elected, entry, found, key};
 
@@ -256,6 +259,27 @@ fn a_restart_of_the_consumers_node_deletes_the_queue_immediately() {
     node.peer_consumes();
     node.turn([Input::Registered(PEER.node, Boot(2))]);
     assert!(matches!(node.requests.as_slice(), [CatalogRequest::DeleteUnused(_)]), "{:?}", node.requests);
+}
+
+/// §6.10: the consumer and the leader may fail together, and the successor must still delete the queue.
+#[test]
+fn the_first_consumer_of_an_auto_delete_queue_waits_until_the_mirrors_know_of_it() {
+    let assigned = |version, has_mirror| {
+        let mut info = crate::queue_info(ME, 1, version, &Rules { format_3: true, ..Rules::default() });
+        let assignment = Arc::make_mut(&mut info.assignment);
+        assignment.replicas.push(PEER.node);
+        assignment.isr.extend(Some(PEER.member()).filter(|_| has_mirror));
+        Input::Queue(QueueInfo { auto_delete: true, ..info })
+    };
+    let attached = |consumer| ToChannel::Consuming { consumer, attached: true };
+    let mut node = Node::new();
+    node.turn([assigned(2, true)]);
+    assert_eq!([node.consume(1), node.consume(2), node.sync()].concat(), []);
+    // The mirror never answers, so the note is committed when the mirror leaves the in-sync set.
+    assert_eq!([node.turn([assigned(3, false)]), node.sync()].concat(), [attached(1), attached(2)]);
+    node.turn([assigned(4, true)]);
+    assert_eq!(node.consume(3), [attached(3)]);
+    assert!(!node.requests.iter().any(|it| matches!(it, CatalogRequest::DeleteUnused(_))), "{:?}", node.requests);
 }
 
 /// With a new disk, a node's boots are counted from 1 again.
