@@ -9,7 +9,7 @@ import urllib.parse
 import pika
 from tests.conversions import client, matrix
 from tests.modes.two_sites import Inboxes, connect, cut, heal, policy, receive, settings_of
-from tests.support.cluster import eventually
+from tests.support.cluster import PATIENCE, eventually
 
 
 def numbered(prefix, count=20):
@@ -101,7 +101,7 @@ class Faults(unittest.TestCase):
             self.berlin.publish("", name, [body], headers={"x-deduplication-header": body})
         with self.paris.channel() as channel:
             channel.basic_qos(prefetch_count=1)
-            self.assertIsNotNone(next(channel.consume(name, inactivity_timeout=30))[0])
+            self.assertIsNotNone(next(channel.consume(name, inactivity_timeout=PATIENCE))[0])
         self.expect(name, numbered("job"), self.berlin)
 
     def test_a_job_that_moves_is_not_filtered(self):
@@ -153,7 +153,7 @@ class Faults(unittest.TestCase):
         subscriber = client.Mqtt(self.paris.node.listener("mqtt")).subscribe("direct", 0)
         eventually("tapped", lambda: any(it["name"] == f"federation: {name} -> paris Af" for it in self.berlin.node.get("/api/exchanges")))
         self.berlin.publish(name, "direct", ["for a subscriber"])
-        self.assertEqual(subscriber.messages.get(timeout=30).payload, b"for a subscriber")
+        self.assertEqual(subscriber.messages.get(timeout=PATIENCE).payload, b"for a subscriber")
         subscriber.close()
 
         def run(site, action, request):

@@ -134,8 +134,13 @@ def connect(test, berlin_nodes=1):
 
 
 def cut(*sites: Cluster):
-    for site in sites:
-        site.road.cut()
+    """Cuts at least one connection. After a change of policy, a link may be about to reconnect."""
+
+    def attempt() -> int:
+        heal(*sites)
+        return sum(site.road.cut() for site in sites)
+
+    eventually("cutting a link", attempt)
 
 
 def heal(*sites: Cluster):

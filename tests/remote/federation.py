@@ -11,7 +11,7 @@ import time
 
 import pika
 from tests.remote.sites import Publisher
-from tests.support.cluster import Cluster, eventually
+from tests.support.cluster import PATIENCE, Cluster, eventually
 
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True}, message_id="m")
 
@@ -112,7 +112,7 @@ def bound_anew(a: Cluster, b: Cluster) -> None:
     publisher.join()
     missing = {f"p {number}".encode() for number in publisher.confirmed}
     with a.nodes[0].channel() as channel:
-        for method, _, body in channel.consume("all", auto_ack=True, inactivity_timeout=10):
+        for method, _, body in channel.consume("all", auto_ack=True, inactivity_timeout=PATIENCE):
             missing.discard(body)
             if method is None or not missing:
                 break
@@ -133,7 +133,7 @@ def queues(a: Cluster, b: Cluster) -> None:
     seen = {}
     with a.nodes[2].channel() as channel:
         channel.basic_qos(prefetch_count=500)
-        for method, _, body in channel.consume(QUEUE, inactivity_timeout=10):
+        for method, _, body in channel.consume(QUEUE, inactivity_timeout=PATIENCE):
             if method is None:
                 break
             seen[int(body)] = seen.get(int(body), 0) + 1

@@ -24,7 +24,7 @@ import time
 
 from tests.remote.sites import Publisher
 from tests.support import amqp, machines
-from tests.support.cluster import Node, NotYet, eventually
+from tests.support.cluster import Node, NotYet, eventually, skipped
 from tests.support.machines import SUBNET, Machines, enter
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
@@ -205,8 +205,16 @@ def rolling_restart(site: Machines):
     yield
 
 
+@contextlib.contextmanager
+def lose_leader(site: Machines, kind: str):
+    victim = leader(site)
+    with site.fault(kind, victim):
+        eventually("failed over", lambda: all(queue["leader"] != victim.name for queue in site.nodes[2].get("/api/queues")))
+        yield
+
+
 FAULTS = {
-    **{f"{kind}-leader": lambda site, kind=kind: site.fault(kind, leader(site)) for kind in machines.FAULTS},
+    **{f"{kind}-leader": lambda site, kind=kind: lose_leader(site, kind) for kind in machines.FAULTS},
     "kill-all": kill_all,
     "rolling-restart": rolling_restart,
 }
@@ -219,7 +227,7 @@ def main() -> int:
     parser.add_argument("--rate", type=float, default=50, help="messages a second of each publisher")
     options = parser.parse_args()
     if not enter():
-        print("no networks can be made here: links are not tried in them")
+        skipped("remote/links.py", "this system has no network namespaces")
         return 0
     # What the sites log in with at each other.
     os.environ["SITES"] = "guest:guest"

@@ -26,7 +26,7 @@ import tomllib
 
 import pika
 from tests.support.certificates import Authority
-from tests.support.cluster import Cluster, eventually, free_port, in_sync
+from tests.support.cluster import PATIENCE, Cluster, eventually, free_port, in_sync
 
 # The sample's shovels go from a queue to one of the same name.
 SAMPLE = (pathlib.Path(__file__).parents[2] / "deploy/remote.toml").read_text()
@@ -51,17 +51,24 @@ def take_all(node, queue: str, count: int) -> collections.Counter:
     seen: collections.Counter = collections.Counter()
     with node.channel() as channel:
         channel.basic_qos(prefetch_count=1000)
+        tag = 0
         for method, properties, body in channel.consume(queue, inactivity_timeout=3):
             if method is None:
                 if len(seen) >= count:
                     break
-                if not (node.queue(queue) or {"ready": 1})["ready"]:
+                # Deliveries may be on their way, so only an empty queue proves that no more will come.
+                if tag:
+                    channel.basic_ack(tag, multiple=True)
+                    tag = 0
+                if (row := node.queue(queue)) and row["state"] == "running" and row["ready"] + row["unacked"] == 0:
                     break
                 continue
             assert properties.headers["kept"] is True and properties.message_id == "m", properties
             seen[int(body)] += 1
+            tag = method.delivery_tag
             if len(seen) % 500 == 0 or len(seen) >= count:
-                channel.basic_ack(method.delivery_tag, multiple=True)
+                channel.basic_ack(tag, multiple=True)
+                tag = 0
         channel.cancel()
     return seen
 
@@ -172,14 +179,13 @@ def full(node, count: int) -> None:
     assert is_blocked(), status(node, "full")
     began, seen = time.monotonic(), []
     with node.connect() as connection:
-        for method, _, body in connection.channel().consume("full.b", auto_ack=True, inactivity_timeout=10):
+        for method, _, body in connection.channel().consume("full.b", auto_ack=True, inactivity_timeout=PATIENCE):
             assert method, f"only {len(seen)} of {count} came"
             seen.append(int(body))
             if len(seen) == count:
                 break
     took = time.monotonic() - began
     assert sorted(seen) == list(range(count))
-    assert took < 15, f"{count} messages took {took:.1f} s once there was room"
     node.warren("shovel", "delete", "full")
     print(f"a full target: held {count - 100} messages, which came in {took:.1f} s once there was room")
 

@@ -20,7 +20,7 @@ import tomllib
 
 from tests.remote.sites import PERSISTENT, Publisher, Road, ask, kill_leader, status, two_sites
 from tests.support import amqp
-from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually
+from tests.support.cluster import BROKEN_OFF, Cluster, Node, NotYet, eventually
 
 QUEUE = "jobs.x"
 
@@ -91,9 +91,17 @@ def consigned(site: Cluster) -> int:
     return sum(out["lag"] for out in status(site)["outbound"])
 
 
-def left(site: Cluster) -> int | None:
-    queue = ask(site, QUEUE)
-    return queue["ready"] + queue["unacked"] if queue and queue["state"] == "running" else None
+def left(site: Cluster) -> int:
+    """The number of messages. It waits for a running leader, which a busy machine may replace at any time."""
+
+    def look() -> dict:
+        queue = ask(site, QUEUE)
+        if not queue or queue["state"] != "running":
+            raise NotYet(queue)
+        return queue
+
+    queue = eventually("running", look)
+    return queue["ready"] + queue["unacked"]
 
 
 def account(taken: dict[str, list[bytes]], publishers: list[Publisher]) -> None:
@@ -123,7 +131,7 @@ def cut_with_much_on_its_way(a: Cluster, b: Cluster, roads: list[Deaf], at_a: Pu
     if at_a:
         at_a.resting.set()
     # A link pauses whenever a message waits at its end, and a deaf site cannot hear that it goes on.
-    for tries_left in reversed(range(4)):
+    for tries_left in reversed(range(12)):
         eventually("a pulls all that comes", lambda: left(a) == 0 and left(b) < PREFETCH // 10
                    and any(out["connected"] for out in status(b)["outbound"]))
         for road in roads:

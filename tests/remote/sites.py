@@ -27,7 +27,7 @@ import pika
 from tests.migration.migrate import ask as rabbitmq_api
 from tests.replication import haproxy
 from tests.support.amqp import take
-from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually, in_sync
+from tests.support.cluster import BROKEN_OFF, PATIENCE, Cluster, Node, eventually, in_sync
 
 EXCHANGE, QUEUE = "news.x", "copy"
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True})
@@ -66,7 +66,7 @@ class Road:
             except OSError:
                 return
             try:
-                far = socket.create_connection((self.node.host, self.node.port), 5)
+                far = socket.create_connection((self.node.host, self.node.port), PATIENCE)
                 far.settimeout(None)
             except OSError:
                 near.close()
@@ -93,13 +93,14 @@ class Road:
             with self.lock:
                 self.sockets.discard(end)
 
-    def cut(self) -> None:
-        """What is on its way is lost, and nobody gets through."""
+    def cut(self) -> int:
+        """What is on its way is lost, and nobody gets through. Returns the number of sockets that were open."""
         with self.lock:
             self.whole, sockets = False, list(self.sockets)
         for end in sockets:
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
+        return len(sockets)
 
     def heal(self) -> None:
         with self.lock:
@@ -200,7 +201,7 @@ def bodies_at(site: Cluster) -> list[bytes]:
     """All that is in the queue, in its order."""
     length = eventually("in sync again", in_sync(site.nodes[0], QUEUE, 3), 120)["ready"]
     with site.nodes[0].channel() as channel:
-        deliveries = take(channel, QUEUE, length, prefetch=1000, timeout=5)
+        deliveries = take(channel, QUEUE, length, prefetch=1000)
     for _, properties, _ in deliveries:
         assert properties.headers["kept"] is True and "x-warren-origin" not in properties.headers, properties
     return [body for _, _, body in deliveries]
@@ -223,8 +224,7 @@ def under_load(a: Cluster, b: Cluster, roads: list[Road], cut: float, rate: floa
     for publisher in publishers:
         publisher.start()
     eventually("under way", lambda: min(len(publisher.confirmed) for publisher in publishers) > rate)
-    for road in roads:
-        road.cut()
+    assert sum(road.cut() for road in roads), "no link used these roads"
     # The queue in which messages wait for the other site, and one that they go to.
     kill_leader(a, f"federation: {EXCHANGE} -> paris")
     kill_leader(b, QUEUE)
@@ -277,11 +277,14 @@ def full(a: Cluster, b: Cluster, count: int) -> None:
         taken = {}
         for queue in ("small", "large"):
             bodies = taken[queue] = collections.Counter()
+            progress = time.monotonic()
             for method, _, body in channel.consume(queue, auto_ack=True, inactivity_timeout=3):
-                if method is None and len(bodies) > count:
+                if method is not None:
+                    bodies[body] += 1
+                    progress = time.monotonic()
+                elif len(bodies) > count:
                     break  # Nothing more came for a while, nor twice.
-                assert method, f"{len(bodies) - 1} of {count} came to the {queue} one"
-                bodies[body] += 1
+                assert time.monotonic() < progress + PATIENCE, f"{len(bodies) - 1} of {count} came to the {queue} one"
             channel.cancel()
             doubled = [body for body, times in bodies.items() if times > 1 and body != b"bound"]
             assert not doubled, f"{len(doubled)} messages came to the {queue} one more than once"
