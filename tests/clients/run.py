@@ -12,7 +12,7 @@ import time
 HERE = pathlib.Path(__file__).parent
 
 import pika
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.cluster import PATIENCE, Cluster, eventually, in_sync
 
 BUILT = pathlib.Path(sys.argv[1])
 COUNT = 1000
@@ -57,7 +57,7 @@ class Program:
         except subprocess.TimeoutExpired:
             self.process.kill()
             raise TimeoutError(f"{what} does not end: {''.join(self.lines)}") from None
-        self.reader.join(5)
+        self.reader.join(PATIENCE)
         if status:
             raise RuntimeError(f"{what}: {''.join(self.lines)}")
 

@@ -13,7 +13,7 @@ from tests.kafka.differential.codec import Codec
 from tests.kafka.differential.program import errors
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.wire import Client, batch, record
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import PATIENCE, at_a_feasible_pace, eventually
 from tests.support.tokens import token, trust_tokens
 
 MECHANISMS = 'kafka.mechanisms=["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER", "ANONYMOUS"]'
@@ -183,24 +183,28 @@ class Tools(unittest.TestCase):
         self.assertEqual(errors(call(client, "SaslHandshake", 1, mechanism="PLAIN")), {"ILLEGAL_SASL_STATE"})
 
     def test_librdkafka_keeps_its_connection_beyond_its_first_token(self):
-        issued, scope = [], "rabbitmq.configure:other/* rabbitmq.write:other/*"
+        scope = "rabbitmq.configure:other/* rabbitmq.write:other/*"
+        self.assertEqual(self.client(0, token("admin", scope), "other:").create("events"), 0)
+        at_a_feasible_pace(lambda pace: self.outlive_a_token(scope, 6 * pace))
+
+    def outlive_a_token(self, scope: str, seconds: int):
+        issued, user = [], f"renewing-{seconds}"
 
         def issue(_) -> tuple:
-            issued.append(int(time.time()) + (600 if issued else 6))
-            return token("renewing", scope, issued[-1]), issued[-1], "renewing", {"vhost": "other"}
+            issued.append(int(time.time()) + (600 if issued else seconds))
+            return token(user, scope, issued[-1]), issued[-1], user, {"vhost": "other"}
 
         def connections() -> set[str]:
-            return {it["name"] for it in self.cluster.nodes[0].get("/api/vhosts/other/connections") if it["user"] == "renewing"}
+            return {it["name"] for it in self.cluster.nodes[0].get("/api/vhosts/other/connections") if it["user"] == user}
 
         def produce() -> bool:
             producer.produce("events", "x", on_delivery=lambda error, _: reports.append(error))
             return producer.flush(PATIENCE) == 0
 
-        self.assertEqual(self.client(0, token("admin", scope), "other:").create("events"), 0)
         reports, problems = [], []
         producer = Producer(self.cluster.config({"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER",
                                                  "oauth_cb": issue, "error_cb": problems.append}))
         before = eventually("connected", lambda: produce() and connections())
-        eventually("expired", lambda: produce() and time.time() > issued[0] + 0.5)
+        eventually("expired", lambda: produce() and time.time() > issued[0] + 0.5, seconds + PATIENCE)
         self.assertEqual((set(reports), problems), ({None}, []))
         self.assertTrue(connections() & before)

@@ -18,7 +18,7 @@ import urllib.parse
 import urllib.request
 
 import pika
-from tests.support.cluster import WARREN, Cluster, eventually
+from tests.support.cluster import PATIENCE, WARREN, Cluster, eventually
 
 STREAMS = 9
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": 1})
@@ -97,7 +97,7 @@ def copied(channel, stream: str, each: int) -> int:
     channel.basic_qos(prefetch_count=1000)
     first: dict[bytes, None] = {}
     length = came = channel.queue_declare(stream, passive=True).method.message_count
-    for method, _, body in channel.consume(stream, inactivity_timeout=10, arguments={"x-stream-offset": "first"}):
+    for method, _, body in channel.consume(stream, inactivity_timeout=PATIENCE, arguments={"x-stream-offset": "first"}):
         assert method, f"{stream}: {came} of {length} did not come"
         first[body] = None
         channel.basic_ack(method.delivery_tag)
@@ -143,7 +143,7 @@ def main() -> None:
                 seen: dict[bytes, int] = {}
                 # As many as there are, and whatever there is beyond.
                 length = channel.queue_declare(f"q{queue}", passive=True).method.message_count
-                for method, properties, body in channel.consume(f"q{queue}", auto_ack=True, inactivity_timeout=10):
+                for method, properties, body in channel.consume(f"q{queue}", auto_ack=True, inactivity_timeout=PATIENCE):
                     if method is None:
                         break
                     assert properties.headers == {"kept": 1}, properties

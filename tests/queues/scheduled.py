@@ -15,8 +15,6 @@ from tests.support.cluster import BROKEN_OFF, PERSISTENT, Cluster, confirming, e
 EXCHANGE = "later"
 ROOM = "x-delayed-message:" + EXCHANGE
 HOUR = 3_600_000
-# Long enough to kill a leader before it is over, in milliseconds.
-SOON = 10_000
 
 
 def publish(channel, id: str, **headers) -> None:
@@ -41,11 +39,13 @@ def waits(cluster) -> None:
     leader = cluster.leader_of(ROOM)
     others = cluster.others(leader)
     channel = confirming(others[0].connect())
-    for id, delay in (("cancelled", SOON), ("kept", SOON), ("postponed", SOON), ("brought forward", HOUR)):
+    for id, delay in (("cancelled", HOUR), ("kept", HOUR), ("postponed", HOUR), ("brought forward", 4 * HOUR)):
         publish(channel, id, delay=delay)
     publish(channel, "cancelled", scheduled="cancel")
-    publish(channel, "postponed", scheduled="move", delay=HOUR)
-    publish(channel, "brought forward", scheduled="move", delay=SOON)
+    publish(channel, "postponed", scheduled="move", delay=3 * HOUR)
+    publish(channel, "brought forward", scheduled="move", delay=2 * HOUR)
+    publish(channel, "soon", delay=HOUR)
+    publish(channel, "soon", scheduled="move", delay=2000)
     leader.kill()
     # The channel goes on; the next leader knows what has become of each.
     for unknown in ("cancelled", "never there"):
@@ -54,11 +54,13 @@ def waits(cluster) -> None:
             raise AssertionError(f"'{unknown}' waits")
         except pika.exceptions.UnroutableError:
             pass
-    eventually("listed", lambda: scheduled(others[1]) == ["kept", "brought forward", "postponed"], SOON / 2_000)
-    bodies = [take(channel, "due")[1] for _ in range(2)]
-    assert bodies == ["kept", "brought forward"], bodies
-    # What was cancelled would have been due before.
-    assert scheduled(others[1]) == ["postponed"] and channel.basic_get("due")[0] is None
+    assert take(channel, "due")[1] == "soon"
+    eventually("listed", lambda: scheduled(others[1]) == ["kept", "brought forward", "postponed"])
+    for id in ("kept", "brought forward"):
+        publish(channel, id, scheduled="move", delay=1)
+        assert take(channel, "due")[1] == id
+    eventually("delivered", lambda: scheduled(others[1]) == ["postponed"])
+    assert channel.basic_get("due")[0] is None
     others[0].warren("scheduled", "cancel", EXCHANGE, "postponed")
     assert scheduled(others[0]) == []
     channel.connection.close()

@@ -14,7 +14,7 @@ import pathlib
 import threading
 import time
 
-from tests.support.cluster import PERSISTENT, Cluster, eventually, in_sync
+from tests.support.cluster import PATIENCE, PERSISTENT, Cluster, eventually, in_sync
 
 STREAM = {"x-queue-type": "stream"}
 CHUNK = 500
@@ -34,9 +34,9 @@ class Reader(threading.Thread):
             channel = connection.channel()
             channel.basic_qos(prefetch_count=self.prefetch)
             arguments = {"x-stream-offset": self.start_at}
-            for method, properties, body in channel.consume(self.name_, arguments=arguments, inactivity_timeout=30):
+            for method, properties, body in channel.consume(self.name_, arguments=arguments, inactivity_timeout=PATIENCE):
                 if method is None:
-                    raise TimeoutError(f"nothing for 30 s after {len(self.offsets)} messages")
+                    raise TimeoutError(f"nothing for {PATIENCE} s after {len(self.offsets)} messages")
                 self.offsets.append(properties.headers["x-stream-offset"])
                 self.bodies.append(body)
                 channel.basic_ack(method.delivery_tag)

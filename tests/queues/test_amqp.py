@@ -1,7 +1,6 @@
 """What a client of RabbitMQ may rely on, checked with pika across the nodes of
 a cluster."""
 
-import time
 import unittest
 
 import pika
@@ -13,7 +12,7 @@ from pika.exceptions import (
     UnroutableError,
 )
 from tests.support import amqp
-from tests.support.cluster import PERSISTENT, Cluster, confirming, eventually, in_sync
+from tests.support.cluster import PERSISTENT, Cluster, at_a_feasible_pace, confirming, eventually, in_sync
 
 
 class Conformance(unittest.TestCase):
@@ -45,7 +44,7 @@ class Conformance(unittest.TestCase):
         return channel
 
     def get(self, channel, auto_ack=True):
-        return amqp.get(channel, self.q, auto_ack, timeout=10)
+        return amqp.get(channel, self.q, auto_ack)
 
     def drain(self, channel, count):
         return [self.get(channel)[2] for _ in range(count)]
@@ -58,7 +57,7 @@ class Conformance(unittest.TestCase):
                 return closed.reply_code == 404
             return False
 
-        eventually("gone", is_gone, 10)
+        eventually("gone", is_gone)
 
     def assertCloses(self, code, text, call, *arguments, **named):
         with self.assertRaises(ChannelClosedByBroker) as raised:
@@ -73,7 +72,7 @@ class Conformance(unittest.TestCase):
         publisher = self.channel(1, confirm=True)
         for number in range(100):
             publisher.basic_publish("", self.q, b"%d" % number, PERSISTENT, mandatory=True)
-        deliveries = amqp.take(self.channel(2), self.q, 100, prefetch=10, timeout=10)
+        deliveries = amqp.take(self.channel(2), self.q, 100, prefetch=10)
         self.assertEqual(amqp.numbers(deliveries), list(range(100)))
 
     def test_a_declaration_is_known_to_all_nodes_at_once(self):
@@ -251,7 +250,7 @@ class Conformance(unittest.TestCase):
         consumer.basic_consume(self.q, lambda _, method, __, body: got.append((method.delivery_tag, body)))
 
         def pump(count):
-            eventually(f"{count} deliveries", lambda: consumer.connection.process_data_events(0.05) or len(got) >= count, 10)
+            eventually(f"{count} deliveries", lambda: consumer.connection.process_data_events(0.05) or len(got) >= count)
 
         pump(3)
         consumer.connection.process_data_events(0.5)
@@ -267,7 +266,6 @@ class Conformance(unittest.TestCase):
         consumers = []
         for node in taken:
             consumer = self.channel(node)
-            consumer.basic_qos(prefetch_count=1)
 
             def take(taker, method, _, __, node=node):
                 taken[node] += 1
@@ -283,8 +281,8 @@ class Conformance(unittest.TestCase):
                 consumer.connection.process_data_events(0.02)
             return sum(taken.values()) == 40
 
-        eventually("all taken", all_taken, 20)
-        self.assertGreater(min(taken.values()), 5, taken)
+        eventually("all taken", all_taken)
+        self.assertEqual(taken, {1: 20, 2: 20})
 
     # Queues
 
@@ -335,7 +333,7 @@ class Conformance(unittest.TestCase):
         channel.add_on_cancel_callback(cancelled.append)
         tag = channel.basic_consume(self.q, lambda *_: None)
         self.channel(0).queue_delete(self.q)
-        eventually("told", lambda: channel.connection.process_data_events(0.05) or cancelled, 10)
+        eventually("told", lambda: channel.connection.process_data_events(0.05) or cancelled)
         self.assertEqual(cancelled[0].method.consumer_tag, tag)
 
     # Mistakes: the smallest scope is closed, with RabbitMQ's words
@@ -397,9 +395,10 @@ class Conformance(unittest.TestCase):
             self.connect(1, virtual_host="nowhere")
 
     def test_heartbeats_keep_an_idle_connection(self):
-        connection = self.connect(heartbeat=1)
-        until = time.monotonic() + 4
-        while time.monotonic() < until:
-            connection.process_data_events(0.2)
-        self.assertTrue(connection.is_open)
-        connection.channel().close()
+        def attempt(pace):
+            connection = self.connect(heartbeat=pace)
+            connection.sleep(4 * pace)
+            self.assertTrue(connection.is_open)
+            connection.channel().close()
+
+        at_a_feasible_pace(attempt)

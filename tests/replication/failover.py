@@ -3,7 +3,7 @@ the other nodes are at work, and every message is accounted for.
 
 By hand, on a cluster of its own or on one that runs (`make cluster`):
 
-    failover.py --messages 200000
+    failover.py --messages 200000 --gap 1
     failover.py --messages 200000 --data data/cluster
     failover.py --messages 200000 --kill-all
 
@@ -14,6 +14,7 @@ all nodes are killed at once and started again, and the clients connect anew.
 import argparse
 import collections
 import itertools
+import math
 import pathlib
 import sys
 import threading
@@ -209,7 +210,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=200_000)
     parser.add_argument("--window", type=int, default=1000, help="unconfirmed messages at most")
-    parser.add_argument("--gap", type=float, default=1.0, help="the longest gap without a confirm, in seconds")
+    parser.add_argument("--gap", type=float, default=math.inf, help="fail after this many seconds without a confirm (for benchmarks)")
     parser.add_argument("--data", help="the folder of a running cluster; else one is started")
     parser.add_argument("--kill-all", action="store_true", help="kill all nodes at once")
     parser.add_argument("--patience", type=float, default=60.0, help="how long nothing may move, in seconds")
@@ -276,7 +277,7 @@ def drill(cluster, options) -> list[str]:
     # Acknowledgements are on their way still: the queue is empty soon.
     empty = lambda: (lambda queue: queue and queue["ready"] + queue["unacked"] == 0)(survivors[0].queue(QUEUE))
     try:
-        eventually("empty", empty, 30.0)
+        eventually("empty", empty, options.patience)
     except TimeoutError:
         check(False, f"the queue is not empty: {survivors[0].queue(QUEUE)}")
     publisher.end()

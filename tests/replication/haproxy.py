@@ -19,7 +19,7 @@ import time
 
 import pika
 from tests.support import machines
-from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually, free_port, in_sync
+from tests.support.cluster import BROKEN_OFF, PATIENCE, Cluster, Node, eventually, free_port, in_sync, skipped
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
 QUEUE = "behind-haproxy"
@@ -108,7 +108,7 @@ def lose_primaries(cluster: Cluster, port: int, messages: int) -> None:
     assert leader == (one if primary is two else two).name, leader
     print(f"primary killed: {gap:.1f} s until the client had a confirm from the next")
     got = set()
-    for method, _, body in client.channel().consume(QUEUE, inactivity_timeout=10):
+    for method, _, body in client.channel().consume(QUEUE, inactivity_timeout=PATIENCE):
         assert method is not None, f"{len(client.confirmed - got)} confirmed messages are missing"
         client.channel().basic_ack(method.delivery_tag)
         got.add(int(body))
@@ -145,7 +145,7 @@ def main():
     if machines.enter():
         cluster = machines.Machines(policy.read_text())
     else:
-        print("no networks can be made here: no primary is cut off")
+        skipped("the partition in replication/haproxy.py", "this system has no network namespaces")
         cluster = Cluster(f'policy.file="{policy}"')
     with cluster, proxy("haproxy.cfg", cluster) as port:
         lose_primaries(cluster, port, given.messages)

@@ -23,6 +23,9 @@ from tests.support.cluster import WARREN, Cluster, eventually, freeze
 
 QUEUE = "lagging"
 POLICY = pathlib.Path(__file__).resolve().parents[2] / "deploy" / "async.toml"
+# The primary must die before the frozen backup is found dead, which takes at least this many seconds.
+DETECTION = 0.8
+ATTEMPTS = 5
 
 
 def stalls(publisher: amqp.PipelinedPublisher, before: int) -> int | None:
@@ -34,14 +37,15 @@ def stalls(publisher: amqp.PipelinedPublisher, before: int) -> int | None:
 
 def drain(node, count):
     with node.channel() as channel:
-        return amqp.numbers(amqp.take(channel, QUEUE, count, timeout=10))
+        return amqp.numbers(amqp.take(channel, QUEUE, count))
 
 
 def trails(ask, backup):
     return lambda: backup in (ask.queue(QUEUE) or {}).get("trailing", {})
 
 
-def run(cluster, messages, max_lag):
+def run(cluster, messages, max_lag, outages):
+    """Appends to `outages` for how long the backup was frozen before the primary was killed."""
     primary, backup, third = cluster.nodes
     third.declare(QUEUE)
     eventually("a backup that trails", trails(third, backup.name))
@@ -53,11 +57,16 @@ def run(cluster, messages, max_lag):
     freeze(backup.pid)
     frozen = time.monotonic()
     publisher.publish(messages)
+
+    def is_complete():
+        return 2 * messages if len(publisher.confirmed) == 2 * messages else None
+
     # It takes longer to be found dead: the limit holds confirms up.
-    ahead = eventually("held up", lambda: stalls(publisher, messages)) - messages
-    assert 0 < ahead <= max_lag, f"{ahead} confirmed although the backup is frozen"
+    ahead = eventually("held up", lambda: stalls(publisher, messages) or is_complete()) - messages
     primary.kill()
     killed = time.monotonic()
+    outages.append(killed - frozen)
+    assert 0 < ahead <= max_lag, f"{ahead} confirmed although the backup is frozen"
     before = set(publisher.confirmed)
     # What is in its sockets would make up for it.
     backup.kill()
@@ -131,10 +140,19 @@ def main():
     parser.add_argument("--messages", type=int, default=3000)
     given = parser.parse_args()
     policy = tomllib.loads(POLICY.read_text())["policy"][0]["primary-backup"]
-    with Cluster() as cluster:
-        cluster.nodes[0].warren("policy", "apply", POLICY)
-        run(cluster, given.messages, policy["max-lag"]["messages"])
-        drained(cluster, given.messages, policy["max-lag"]["messages"])
+    for attempts_left in reversed(range(ATTEMPTS)):
+        with Cluster() as cluster:
+            cluster.nodes[0].warren("policy", "apply", POLICY)
+            outages = []
+            try:
+                run(cluster, given.messages, policy["max-lag"]["messages"], outages)
+            except (AssertionError, TimeoutError) as error:
+                if not (attempts_left and outages and outages[0] > DETECTION):
+                    raise
+                print(f"repeating, because the backup may have been found dead within {outages[0]:.1f} s: {error!r}")
+                continue
+            drained(cluster, given.messages, policy["max-lag"]["messages"])
+            return
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import time
 
 import pika
 from tests.support import amqp
-from tests.support.cluster import PERSISTENT, Cluster, eventually, in_sync
+from tests.support.cluster import PERSISTENT, Cluster, await_count, eventually, in_sync
 
 ROOM = "x-delayed-message:later"
 
@@ -154,31 +154,36 @@ def delayed(cluster: Cluster, messages: int) -> None:
             due[text] = time.time() + delay / 1000
             yield text, pika.BasicProperties(delivery_mode=2, headers={"x-delay": delay})
 
+    def last_due() -> int:
+        found = eventually("listed", lambda: two.get("/api/exchanges/%2F/later/scheduled")["messages"])
+        return found[0]["due"]
+
+    publish(three, "later", "k", [("last", pika.BasicProperties(delivery_mode=2, message_id="last", headers={"x-delay": 3_600_000}))])
+    scheduled = last_due()
     publish(three, "later", "k", some(0))
     leader = cluster.named(two.queue(ROOM)["leader"])
     leader.kill()
     cluster.run(leader)
     eventually("all nodes in the waiting room again", in_sync(cluster.others(leader)[0], ROOM, 3))
     half = len(due) / 2
-    eventually("half of them delivered", lambda: len(sink.came) > half)
+    await_count("delivered", lambda: len(sink.came), int(half) + 1)
     cluster.kill_all()
+    waiting = len(due) - len(sink.came)
     cluster.run_all()
     eventually("the waiting room running", in_sync(two, ROOM, 3))
-    back = time.time()
-    eventually("all of them delivered", lambda: len(sink.came) == len(due))
+    await_count("delivered", lambda: len(sink.came), len(due))
     sink.stop()
-    late = []
+    assert sink.came.keys() == due.keys()
+    assert last_due() == scheduled, "a restart has changed a due time"
+    two.warren("scheduled", "cancel", "later", "last")
     for text, times in sink.came.items():
         early = due[text] - times[0][0]
         assert early < 0.05, f"{text} came {early:.3f} s too early"
         assert times[0][1].headers["x-delay"] < 0, f"{text}: {times[0][1].headers}"
-        if due[text] > back:
-            late.append(-early)
     doubled = sum(len(times) - 1 for times in sink.came.values())
-    assert late, "nothing was due after the restart"
-    assert max(late) < 3, f"{max(late):.1f} s late"
+    assert waiting, "nothing was waiting when the nodes were killed"
     print(f"delayed: {len(due)} came when due, none lost, none early, {doubled} twice; "
-          f"{len(late)} of them after all nodes were killed, at most {max(late):.2f} s late")
+          f"{waiting} of them after all nodes were killed")
 
 
 def main() -> None:

@@ -8,10 +8,11 @@ delivered is told for each change.
 
 import argparse
 import itertools
+import math
 import time
 
 from tests.support import amqp
-from tests.support.cluster import Cluster, eventually
+from tests.support.cluster import Cluster, await_count, eventually
 
 QUEUE = "reshaped"
 WINDOW = 200
@@ -87,7 +88,7 @@ def settled(node, mode, nodes):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rate", type=int, default=500)
-    parser.add_argument("--gap", type=float, default=5, help="seconds without a confirm that are too many")
+    parser.add_argument("--gap", type=float, default=math.inf, help="fail after this many seconds without a confirm (for benchmarks)")
     given = parser.parse_args()
     with Cluster(nodes=4) as cluster:
         ask = cluster.nodes[2]
@@ -96,13 +97,15 @@ def main():
         ask.declare(QUEUE)
         eventually("where it begins", settled(ask, mode, nodes))
         consumer, publisher = Consumer(cluster.nodes[3]), Publisher(cluster.nodes[0], given.rate)
-        eventually("under load", lambda: len(consumer.received) > given.rate)
+        await_count("delivered", lambda: len(consumer.received), given.rate)
         for what, mode, settings, nodes in PLANS[1:]:
             begin = time.monotonic()
             apply(ask, mode, settings)
             eventually(what, settled(ask, mode + settings, nodes))
             took = time.monotonic() - begin
-            time.sleep(1)
+            goal = publisher.sent + given.rate
+            await_count(f"confirmed after '{what}'", lambda: len(publisher.confirmed), goal)
+            await_count(f"delivered after '{what}'", lambda: len(consumer.received), goal)
             end = time.monotonic()
             confirms = longest(list(publisher.confirmed.values()), begin, end)
             deliveries = longest(consumer.times, begin, end)

@@ -40,7 +40,7 @@ def publish(node, queue, first, count):
 
 def take(node, queue, count):
     with node.channel() as channel:
-        return amqp.numbers(amqp.take(channel, queue, count, timeout=10))
+        return amqp.numbers(amqp.take(channel, queue, count))
 
 
 def wipe(cluster, node):

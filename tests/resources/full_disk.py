@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 
-from tests.support.cluster import PERSISTENT, Cluster, eventually
+from tests.support.cluster import PATIENCE, PERSISTENT, Cluster, eventually, skipped
 
 INSIDE = "WARREN_TEST_DISK"
 QUEUES = ("consumed", "purged", "deleted")
@@ -23,7 +23,7 @@ def run_on_own_disk() -> int:
     """Runs this script again with a small disk as its temporary directory."""
     unshare = ["unshare", "--mount", "--map-root-user"]
     if subprocess.run([*unshare, "true"], check=False, capture_output=True).returncode:
-        print("skipped: this system has no mount namespaces")
+        skipped("resources/full_disk.py", "this system has no mount namespaces")
         return 0
     with tempfile.TemporaryDirectory() as disk:
         mounted = ["sh", "-c", 'mount -t tmpfs -o size=400m tmpfs "$TMPDIR" && exec "$@"', "sh"]
@@ -65,7 +65,7 @@ def main() -> None:
 
         with node.channel() as channel:
             channel.basic_qos(prefetch_count=500)
-            for number, (method, _, body) in zip(range(MESSAGES), channel.consume("consumed", inactivity_timeout=30)):
+            for number, (method, _, body) in zip(range(MESSAGES), channel.consume("consumed", inactivity_timeout=PATIENCE)):
                 assert method and body[:4] == number.to_bytes(4, "big"), f"message {number} is missing"
                 channel.basic_ack(method.delivery_tag)
             channel.cancel()

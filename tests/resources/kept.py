@@ -11,7 +11,7 @@ import os
 import shutil
 import time
 
-from tests.support.cluster import Cluster, NotYet, eventually, in_sync
+from tests.support.cluster import PATIENCE, Cluster, NotYet, eventually, in_sync
 
 QUEUE = "kept"
 SIZE = 10_000
@@ -40,7 +40,7 @@ def drain(node, messages):
     """Acknowledges so many."""
     with node.channel() as channel:
         channel.basic_qos(prefetch_count=500)
-        for number, (method, _, _) in enumerate(channel.consume(QUEUE, inactivity_timeout=20), 1):
+        for number, (method, _, _) in enumerate(channel.consume(QUEUE, inactivity_timeout=PATIENCE), 1):
             assert method, f"only {number} of {messages} messages came"
             if number % 100 == 0 or number == messages:
                 channel.basic_ack(method.delivery_tag, multiple=True)

@@ -105,8 +105,7 @@ class Guards(unittest.TestCase):
         self.assertEqual(caught.exception.reply_text, text)
         self.one.warren("user", "delete", "bob")
         with self.assertRaises(ConnectionClosedByBroker) as gone:
-            for _ in range(200):
-                connection.process_data_events(0.1)
+            eventually("closed", lambda: connection.process_data_events(0.1))
         self.assertEqual(gone.exception.reply_text, "CONNECTION_FORCED - user 'bob' is deleted")
 
     def test_a_revoked_consumer_ends_before_its_next_delivery(self):
@@ -145,5 +144,6 @@ class Guards(unittest.TestCase):
                 return error.reply_code == 404
             return False
 
-        for name in (exclusive, "goes-with-its-connection", "goes-with-its-consumer"):
-            eventually(f"{name} gone", lambda name=name: gone(name))
+        with self.cluster.described_on_failure():
+            for name in (exclusive, "goes-with-its-connection", "goes-with-its-consumer"):
+                eventually(f"{name} gone", lambda name=name: gone(name))

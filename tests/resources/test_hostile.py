@@ -1,5 +1,5 @@
-"""Clients that mean harm, all at once, while an ordinary one goes on: it must go
-on in bounded time, and the node must stay, with bounded memory."""
+"""Clients that mean harm, all at once, while an ordinary one goes on: it must make
+progress, and the node must stay, with bounded memory."""
 
 import contextlib
 import os
@@ -11,12 +11,12 @@ import unittest
 
 from pika.exceptions import AMQPError
 from tests.conformance.wire import frame, long, short
-from tests.support.cluster import PERSISTENT, Cluster
+from tests.support.cluster import PATIENCE, PERSISTENT, Cluster, eventually, in_background
 
 HEADER = b"AMQP\x00\x00\x09\x01"
 SECONDS = float(os.environ.get("HOSTILE_SECONDS", "20"))
-# An ordinary publish with its confirm, on a busy machine.
-PATIENCE = 10.0
+# The least number of ordinary round trips after every attack has reached the node.
+ROUND_TRIPS = 20
 RSS = 1 << 30
 
 
@@ -36,10 +36,12 @@ class Harm:
     def __init__(self, node):
         self.node = node
         self.stop = threading.Event()
-        self.times = 0
+        self.times, self.has_connected = 0, False
 
     def dial(self) -> socket.socket:
-        return socket.create_connection((self.node.host, self.node.port), timeout=5)
+        raw = socket.create_connection((self.node.host, self.node.port), timeout=5)
+        self.has_connected = True
+        return raw
 
     def opened(self) -> socket.socket:
         """A raw connection whose vhost is open."""
@@ -191,17 +193,24 @@ class Hostile(unittest.TestCase):
             channel.queue_declare("busy", durable=True)
             channel.queue_declare("ordinary", durable=True)
             channel.confirm_delivery()
+
+            def round_trip():
+                channel.basic_publish("", "ordinary", b"message", PERSISTENT)
+                return channel.basic_get("ordinary", auto_ack=True)
+
             kinds = (HalfOpen, Giants, TableBombs, Channels, SlowLoris, NeverReads, NeverAcks, Flood, Garbage)
             harms = [kind(node) for kind in kinds]
             threads = [threading.Thread(target=harm.run, daemon=True) for harm in harms]
             for thread in threads:
                 thread.start()
+            for harm in harms:
+                self.addCleanup(harm.stop.set)
+                eventually(f"attacked by {type(harm).__name__}", lambda harm=harm: harm.has_connected)
             slowest, most, count = 0.0, 0, 0
             until = time.monotonic() + SECONDS
-            while time.monotonic() < until:
+            while time.monotonic() < until or count < ROUND_TRIPS:
                 began = time.monotonic()
-                channel.basic_publish("", "ordinary", b"message", PERSISTENT)
-                found, _, body = channel.basic_get("ordinary", auto_ack=True)
+                found, _, body = in_background(round_trip).result(PATIENCE)
                 self.assertEqual((found is not None, body), (True, b"message"))
                 slowest = max(slowest, time.monotonic() - began)
                 most = max(most, node.rss())
@@ -213,7 +222,6 @@ class Hostile(unittest.TestCase):
                 thread.join(30)
             print(f"{count} ordinary round trips, the slowest {slowest:.2f} s; {most >> 20} MiB resident;",
                   ", ".join(f"{type(harm).__name__} {harm.times}" for harm in harms))
-            self.assertLess(slowest, PATIENCE)
             self.assertLess(most, RSS)
             self.assertEqual((node.folder / "pid").read_text(), before)
             self.assertEqual(node.get("/health")["status"], "ok")

@@ -14,7 +14,7 @@ import urllib.request
 import pika
 from pika.exceptions import AMQPConnectionError, ProbableAuthenticationError
 from tests.support.certificates import Authority
-from tests.support.cluster import WARREN, Cluster, confirming, eventually, free_port
+from tests.support.cluster import PATIENCE, WARREN, Cluster, confirming, eventually, free_port
 
 
 class Secured(unittest.TestCase):
@@ -78,7 +78,7 @@ class Secured(unittest.TestCase):
     def test_who_does_not_encrypt_is_closed_and_others_are_served(self):
         with socket.create_connection(("127.0.0.1", self.port)) as plain:
             plain.sendall(b"AMQP\0\0\x09\x01")
-            plain.settimeout(30)
+            plain.settimeout(PATIENCE)
             answer = plain.recv(1024)
             # A TLS alert, if anything.
             self.assertTrue(answer == b"" or answer[0] == 21, answer)
@@ -135,9 +135,9 @@ class OpenSslDefaults(unittest.TestCase):
         context.load_verify_locations(authority.certificate)
         health = f"https://127.0.0.1:{https}/health"
         with self.assertRaises(OSError, msg="without a client certificate"):
-            urllib.request.urlopen(health, context=context, timeout=30)
+            urllib.request.urlopen(health, context=context, timeout=PATIENCE)
         context.load_cert_chain(folder / "own.pem", folder / "key.pem", "sesame")
-        urllib.request.urlopen(health, context=context, timeout=30).close()
+        urllib.request.urlopen(health, context=context, timeout=PATIENCE).close()
         with socket.create_connection(("127.0.0.1", https)) as plain, context.wrap_socket(plain) as secured:
             self.assertEqual(secured.version(), "TLSv1.2")
         pika.BlockingConnection(pika.ConnectionParameters(

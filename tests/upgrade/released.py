@@ -20,7 +20,17 @@ import time
 
 import pika
 from tests.support import amqp
-from tests.support.cluster import BROKEN_OFF, PERSISTENT, WARREN, Cluster, Node, confirming, eventually, in_sync
+from tests.support.cluster import (
+    BROKEN_OFF,
+    PERSISTENT,
+    WARREN,
+    Cluster,
+    Node,
+    confirming,
+    eventually,
+    in_sync,
+    skipped,
+)
 from tests.support.machines import enter
 from tests.upgrade import dialect, released_backup, released_moved
 
@@ -319,7 +329,7 @@ def main() -> None:
                 open_again(folders)
             waits_for_a_stopped_node(FOLDERS / f"{FIRST_RELEASE}.tar.xz")
         else:
-            print("released data directories: skipped, they need namespaces")
+            skipped("the data directories of earlier releases", "this system has no network namespaces")
         for version in RELEASES_WITH_BACKUPS:
             with released(WARREN) as cluster:
                 released_backup.restore(cluster, FOLDERS / f"{version}-backup.tar")
