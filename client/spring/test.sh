@@ -25,13 +25,13 @@ else
     # These tests cover SQL dialects and the broker's failover, which do not depend on Spring's version.
     boot4+=('-Dtest=*Test,!TogetherTest,!MariaDbTest,!SqliteTest,!*#aMessageWithoutConfirm*,!*#oneInstanceRelays')
 fi
-# The test of virtual threads is skipped unless Java 21 or later is installed.
 for java in /usr/lib/jvm/*-2[1-9]-*/bin/java; do
     if [[ -x $java ]]; then
         boot4+=("-Djvm=$java")
         break
     fi
 done
+[[ ${boot4[-1]} == -Djvm=* ]] || echo "SKIPPED: the starter with virtual threads: Java 21 or later is not installed"
 
 "${maven[@]}" deploy -Dmaven.install.skip -DaltDeploymentRepository="here::file://$repository"
 "${maven[@]}" "${boot4[@]}" verify

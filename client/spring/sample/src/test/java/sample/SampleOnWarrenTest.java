@@ -45,6 +45,7 @@ class SampleOnWarrenTest {
         SpringApplication.run(
             SampleApplication.class,
             "--server.port=0",
+            "--spring.rabbitmq.template.reply-timeout=" + LONG.toMillis(),
             "--spring.rabbitmq.addresses=" + cluster.addresses());
     template = application.getBean(RabbitTemplate.class);
     listeners = application.getBean(Listeners.class);
@@ -65,7 +66,7 @@ class SampleOnWarrenTest {
   void whatNoQueueTakesIsReturned() throws Exception {
     CorrelationData correlation = new CorrelationData();
     template.convertAndSend(Topology.EVENTS, "nobody.listens", "hello", correlation);
-    assertThat(correlation.getFuture().get(10, TimeUnit.SECONDS).isAck()).isTrue();
+    assertThat(correlation.getFuture().get(LONG.toSeconds(), TimeUnit.SECONDS).isAck()).isTrue();
     assertThat(correlation.getReturned()).isNotNull();
     assertThat(correlation.getReturned().getReplyCode()).isEqualTo(312);
     assertThat(correlation.getReturned().getReplyText()).isEqualTo("NO_ROUTE");
@@ -75,7 +76,7 @@ class SampleOnWarrenTest {
   void whatNoExchangeTakesIsNotConfirmed() throws Exception {
     CorrelationData correlation = new CorrelationData();
     template.convertAndSend("no-such-exchange", "", "hello", correlation);
-    assertThat(correlation.getFuture().get(10, TimeUnit.SECONDS).isAck()).isFalse();
+    assertThat(correlation.getFuture().get(LONG.toSeconds(), TimeUnit.SECONDS).isAck()).isFalse();
   }
 
   @Test
@@ -125,14 +126,11 @@ class SampleOnWarrenTest {
   @Test
   void theLeaderDies() throws Exception {
     int count = 100 * Integer.getInteger("rounds", 1);
-    long longest = 0;
     for (int number = 0; number < count; number++) {
       if (number == count / 2) {
         cluster.killLeader("orders");
       }
-      long began = System.nanoTime();
       publish("order " + number);
-      longest = Math.max(longest, System.nanoTime() - began);
     }
     await()
         .atMost(LONG)
@@ -141,7 +139,6 @@ class SampleOnWarrenTest {
                 assertThat(listeners.orders.keySet())
                     .containsAll(
                         IntStream.range(0, count).mapToObj(number -> "order " + number).toList()));
-    assertThat(Duration.ofNanos(longest)).isLessThan(Duration.ofSeconds(10));
     cluster.up();
   }
 

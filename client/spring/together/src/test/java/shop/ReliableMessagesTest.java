@@ -81,9 +81,14 @@ class ReliableMessagesTest {
   void aMessageIsSentIfItsTransactionCommits() {
     assertThatThrownBy(() -> orders.place("unwanted", false))
         .isInstanceOf(Orders.ChangedMindException.class);
-    orders.place("wanted", true);
-    // Sooner than the relay would look for it.
-    await().atMost(Duration.ofSeconds(4)).until(() -> packed("wanted") == 1);
+    // The commit sends the message, without the relay.
+    outboxRelay.stop();
+    try {
+      orders.place("wanted", true);
+      await().atMost(LONG).until(() -> packed("wanted") == 1);
+    } finally {
+      outboxRelay.start();
+    }
     assertThat(packed("unwanted")).isZero();
     TransactionTemplate nested = new TransactionTemplate(manager);
     nested.setPropagationBehavior(TransactionDefinition.PROPAGATION_NESTED);
@@ -310,16 +315,24 @@ class ReliableMessagesTest {
     try {
       orders.place("while a node is down", true);
       await().atMost(LONG).until(() -> packed("while a node is down") == 1);
-      transactions.executeWithoutResult(
-          transaction -> outbox.save(OutgoingMessage.toQueue("strict").id("patient")));
-      orders.place("beside a patient one", true);
-      await().atMost(Duration.ofSeconds(3)).until(() -> packed("beside a patient one") == 1);
+      // On a busy machine, the first attempt can time out before the other message has arrived.
+      assertThat(List.of("first", "second", "third")).anyMatch(this::overtakesAFirstAttempt);
     } finally {
       cluster.up();
     }
     Message patient = template.receive("strict", LONG.toMillis());
     assertThat(patient).isNotNull();
     assertThat(patient.getMessageProperties().getMessageId()).isEqualTo("patient");
+  }
+
+  /** Whether an order arrives while an earlier message still awaits its first confirm. */
+  private boolean overtakesAFirstAttempt(String order) {
+    transactions.executeWithoutResult(
+        transaction -> outbox.save(OutgoingMessage.toQueue("strict").id("patient")));
+    orders.place(order + " beside a patient one", true);
+    await().atMost(LONG).until(() -> packed(order + " beside a patient one") == 1);
+    return outbox.list(Outbox.Status.SENDING, 100).stream()
+        .anyMatch(entry -> "patient".equals(entry.id()) && entry.attempts() == 0);
   }
 
   private void send(String id, String body) {

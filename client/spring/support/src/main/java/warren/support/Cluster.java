@@ -113,20 +113,24 @@ public final class Cluster implements AutoCloseable {
 
   /** The same in another virtual host. */
   public void killLeader(String vhost, String queue) {
-    kill(leader(vhost, queue));
+    Path leader = leader(vhost, queue);
+    if (!kill(leader)) {
+      throw new IllegalStateException(leader + " does not run");
+    }
   }
 
-  private static void kill(Path node) {
+  /** Returns whether the node was running. */
+  private static boolean kill(Path node) {
     try {
       long pid = Long.parseLong(Files.readString(node.resolve("pid")).trim());
-      ProcessHandle.of(pid)
-          // Long after a node has died, another process may have its number.
-          .filter(process -> process.info().commandLine().orElse("").contains(node.toString()))
-          .ifPresent(
-              process -> {
-                process.destroyForcibly();
-                process.onExit().join();
-              });
+      ProcessHandle process = ProcessHandle.of(pid).orElse(null);
+      // Long after a node has died, another process may have its number.
+      if (process == null || !process.info().commandLine().orElse("").contains(node.toString())) {
+        return false;
+      }
+      process.destroyForcibly();
+      process.onExit().join();
+      return true;
     } catch (IOException e) {
       throw new UncheckedIOException(e);
     }
@@ -160,17 +164,22 @@ public final class Cluster implements AutoCloseable {
     throw new IllegalStateException("no node answers: " + errors);
   }
 
-  /** Ends the nodes and deletes their data. */
+  /** Ends the nodes and deletes their data. Fails if a node has panicked. */
   @Override
   public void close() {
     // Nobody needs what is in the queues.
     nodes().forEach(Cluster::kill);
+    String logs = logs();
     try (Stream<Path> files = Files.walk(data)) {
       for (Path file : files.sorted(Comparator.reverseOrder()).toList()) {
         Files.delete(file);
       }
     } catch (IOException e) {
       throw new UncheckedIOException(e);
+    }
+    int panic = logs.indexOf("panicked at");
+    if (panic >= 0) {
+      throw new IllegalStateException("a node has " + logs.substring(panic));
     }
   }
 
