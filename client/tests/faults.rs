@@ -6,7 +6,7 @@
 mod broker;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use sqlx::SqlitePool;
@@ -159,11 +159,16 @@ async fn a_refused_message_is_tried_again_within_seconds() {
     let shop = Shop::open(full).await;
     shop.broker.send(Message::to_queue("orders").body("first")).await.unwrap();
     shop.save(&[Message::to_queue("orders").body("second")]).await;
-    until("the broker refuses", async || shop.broker.stats().refused > 0).await;
+    let retry = || sqlx::query_as("select attempts, next_attempt from warren_outbox where attempts > 0");
+    until("a retry is scheduled", async || retry().fetch_optional(shop.pool()).await.unwrap().is_some()).await;
+    assert!(shop.broker.stats().refused > 0);
+    // The delay starts at a second, and doubles.
+    let (attempts, due): (u32, i64) = retry().fetch_one(shop.pool()).await.unwrap();
+    let delay = i128::from(due) - i128::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    assert!(delay <= 1_000 << attempts, "{delay} ms after {attempts} attempts");
     let (_running, mut got) = shop.listen("orders");
     assert_eq!(next(&mut got).await.body, "first");
-    let second = timeout(Duration::from_secs(20), got.recv()).await.expect("it takes no minute");
-    assert_eq!(second.unwrap().body, "second");
+    assert_eq!(next(&mut got).await.body, "second");
 }
 
 /// Messages of a batch were sent without confirms.

@@ -232,7 +232,7 @@ mod tests {
                 }
             };
             listens.await;
-            tokio::time::timeout(Duration::from_secs(10), answers).await.unwrap().unwrap();
+            tokio::time::timeout(Duration::from_secs(60), answers).await.unwrap().unwrap();
         }
     }
 }

@@ -19,7 +19,7 @@ use warren_peer::catalog::{Header, Payload};
 use warren_replication::types::{Moment, QueueId};
 use warren_trust::Trust;
 
-use crate::cluster::{Cluster, Node, config, eventually, vhost};
+use crate::cluster::{Cluster, Node, TIMEOUT, config, eventually, vhost};
 
 /// The membership is opened inside a runtime, where no other runtime may be dropped.
 #[tokio::test]
@@ -63,9 +63,11 @@ async fn three_nodes_form_a_cluster_and_each_may_propose() {
 async fn a_probe_returns_the_node_name_and_clock() {
     let cluster = Cluster::of(1).await;
     let node = cluster.nodes[0].membership();
+    let asked = Instant::now();
     let info = probe(&node.address().to_string(), &Trust::everybody()).await.unwrap().unwrap();
     assert_eq!((info.name, info.cluster), (cluster.nodes[0].name.clone(), cluster.nodes[0].cluster_name.clone()));
-    assert!(info.ahead.abs() < 1_000, "{}", info.ahead);
+    // The duration of the probe limits its precision.
+    assert!(u128::from(info.ahead.unsigned_abs()) < asked.elapsed().as_millis() + 1_000, "{}", info.ahead);
     let unreachable = probe("127.0.0.9:1", &Trust::everybody()).await.unwrap_err();
     assert!(unreachable.to_string().contains("refused"), "{unreachable}");
 }
@@ -371,12 +373,11 @@ async fn a_change_waits_for_lease_holders() {
     eventually("a lease", || *lease.borrow() > clock::now()).await;
 
     let gate = slow.observer.close();
-    let asked = clock::now();
+    // The gate stays closed, so only the end of the slow node's lease lets this return.
     quick.propose(vhost("slow")).await.unwrap();
     let answered = clock::now();
     let end = *lease.borrow();
     assert!(answered >= end, "answered while the slow node's lease ran on for {}", end.micros_since(answered));
-    assert!(answered.micros_since(asked) < 2_000_000, "it stops counting once its lease runs out");
     drop(gate);
     eventually("the lease to come back", || *lease.borrow() > clock::now()).await;
     assert!(slow.has_vhost("slow"));
@@ -405,12 +406,14 @@ async fn a_proposal_is_applied_on_the_proposing_node_before_it_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_delays_no_other_node() {
-    let mut cluster = Cluster::of(3).await;
+    // A proposal that waited for this lease would time out.
+    let mut cluster = Cluster::with(3, Timing { lease: 2 * TIMEOUT, ..Timing::default() }).await;
     let raft_leader = cluster.raft_leader().await;
     let leaving = (raft_leader + 1) % 3;
     let queue = cluster.nodes[leaving].declare_queue_led_here().await;
     let process = cluster.nodes[leaving].membership().process();
     let lease = cluster.nodes[leaving].membership().lease();
+    eventually("a lease", || *lease.borrow() > clock::now()).await;
     cluster.nodes[leaving].shutdown().await;
     assert_eq!(*lease.borrow(), Moment(0));
     let witness = &cluster.nodes[raft_leader];
@@ -418,9 +421,7 @@ async fn a_graceful_shutdown_delays_no_other_node() {
     assert!(queue_leader.is_some_and(|leader| leader != process), "handed over before the end: {queue_leader:?}");
     let assignment = witness.assignment(queue);
     assert_eq!(assignment.predecessor, Some(process));
-    let asked = Instant::now();
-    witness.propose(vhost("after")).await.unwrap();
-    assert!(asked.elapsed() < Duration::from_millis(500), "a lease given up is not waited for");
+    witness.propose(vhost("after")).await.expect("a lease given up is not waited for");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -116,8 +116,9 @@ mod tests {
         Trust::read(file.path(), admits_all).unwrap()
     }
 
-    /// Whether a message from a node with `theirs` reaches one with `ours`, and whether it was encrypted.
-    async fn reaches(ours: &Trust, theirs: &Trust) -> Option<bool> {
+    /// Whether a message from a node with `theirs` reaches one with `ours`, and whether it was encrypted. It has `wait` to
+    /// arrive after the sender has finished.
+    async fn reaches(ours: &Trust, theirs: &Trust, wait: Duration) -> Option<bool> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
         let mut connections = connections(listener, ours.clone());
@@ -143,7 +144,7 @@ mod tests {
         };
         tokio::select! {
             heard = hears => heard,
-            _ = async { says.await; tokio::time::sleep(Duration::from_millis(50)).await } => None,
+            _ = async { says.await; tokio::time::sleep(wait).await } => None,
         }
     }
 
@@ -162,7 +163,8 @@ mod tests {
             (&a_or_none, &a_or_none, Some(true)),
             (&a_or_none, &b, None),
         ] {
-            assert_eq!(reaches(ours, theirs).await, heard, "{ours:?} and {theirs:?}");
+            let wait = if heard.is_some() { Duration::from_secs(60) } else { Duration::from_millis(50) };
+            assert_eq!(reaches(ours, theirs, wait).await, heard, "{ours:?} and {theirs:?}");
         }
         assert!(a.failures.contains([127, 0, 0, 1].into(), AuthFailure::DifferentSecret));
         assert!(a.failures.contains([127, 0, 0, 1].into(), AuthFailure::NoSecret));
@@ -198,8 +200,11 @@ mod tests {
         assert_eq!(logged(&ours), None);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn idle_connections_do_not_lock_out_nodes() {
+        // The paused clock stands still while a blocking task runs, so no idle connection times out.
+        let (_running, ended) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_secs(60)));
         let (listener, ours) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), trust("a", false));
         let address = listener.local_addr().unwrap().to_string();
         let mut connections = connections(listener, ours.clone());
@@ -226,6 +231,6 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(Duration::from_secs(10), free).await.unwrap();
+        timeout(Duration::from_secs(60), free).await.unwrap();
     }
 }

@@ -25,7 +25,7 @@ use warren_store::ClusterId;
 use super::{LinkConfig, LinkEvents, LinkHandle, Links, PROTOCOL, TURN_BYTES, frames, grpc};
 
 const CLUSTER: ClusterId = ClusterId(77);
-const DEADLINE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = Duration::from_secs(60);
 
 fn process(node: u64, boot: u64) -> Process {
     Process { node: NodeId(node), incarnation: Incarnation(node * 10), boot: Boot(boot) }

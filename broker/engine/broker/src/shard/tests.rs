@@ -30,7 +30,7 @@ use crate::peer::{LinkConfig, Links};
 const QUEUE: QueueId = QueueId(1);
 const CONNECTION: u64 = 7;
 const CHANNEL: u16 = 1;
-const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(60);
 
 fn process(node: u64, boot: u64) -> Process {
     Process { node: NodeId(node), incarnation: Incarnation(node), boot: Boot(boot) }

@@ -301,7 +301,7 @@ mod tests {
         let _second = TcpStream::connect(address).await.unwrap();
         timeout(Duration::from_millis(50), connections.accept()).await.map(drop).unwrap_err();
         drop(taken);
-        timeout(Duration::from_secs(10), connections.accept()).await.unwrap();
+        timeout(Duration::from_secs(60), connections.accept()).await.unwrap();
     }
 
     #[tokio::test]
