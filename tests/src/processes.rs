@@ -1,5 +1,5 @@
 //! A cluster of real processes, started as its users start it, on free ports and in its own folder.
-//! Dropping the value removes it, also after a panic.
+//! Dropping the value removes it, also after a panic, and fails the test if a node has panicked.
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
@@ -150,8 +150,10 @@ impl Cluster {
         let pid = self.pid(node);
         assert!(pid.is_some(), "{node:?} does not run");
         if let Some(pid) = pid {
+            let status = || std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero()));
+            assert!(status().is_ok_and(|status| !status.contains("(zombie)")), "{node:?} has already exited");
             or_fail("kill the node", kill_process(pid, Signal::KILL));
-            eventually("ended", || match std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())) {
+            eventually("ended", || match status() {
                 Ok(status) if !status.contains("(zombie)") || !status.contains("Threads:\t1\n") => Err(status),
                 _ => Ok(()),
             });
@@ -207,11 +209,8 @@ impl Cluster {
     /// # Errors
     /// The error, or the answer if it has no success status.
     pub fn request(&self, node: Node, method: &str, path: &str, body: &str) -> Result<String, String> {
-        let agent = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_global(Some(TIMEOUT / 2))
-            .build()
-            .new_agent();
+        let agent =
+            ureq::Agent::config_builder().http_status_as_error(false).timeout_global(Some(TIMEOUT)).build().new_agent();
         let authorization = format!("Basic {}", STANDARD.encode("guest:guest"));
         let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.http(node)));
         let request = request.header("authorization", authorization).header("content-type", "application/json");
@@ -277,11 +276,27 @@ impl Cluster {
         Node(or_fail("a node's name", number.ok_or(name)))
     }
 
+    /// The name and the log of each node.
+    fn logs(&self) -> impl Iterator<Item = (String, String)> {
+        std::fs::read_dir(self.folder.path()).into_iter().flatten().flatten().filter_map(|node| {
+            let log = std::fs::read(node.path().join("log")).ok()?;
+            Some((node.file_name().to_string_lossy().into_owned(), String::from_utf8_lossy(&log).into_owned()))
+        })
+    }
+
+    /// The first panic of each node, with the lines that follow it.
+    fn panics(&self) -> Vec<String> {
+        let first = |(name, log): (String, String)| {
+            let lines: Vec<&str> = log.lines().skip_while(|line| !line.contains("panicked at")).take(20).collect();
+            (!lines.is_empty()).then(|| format!("{name} has panicked:\n{}", lines.join("\n")))
+        };
+        self.logs().filter_map(first).collect()
+    }
+
     fn show_logs(&self) {
-        for number in 1.. {
-            let Ok(log) = std::fs::read_to_string(self.node_path(Node(number)).join("log")) else { return };
+        for (name, log) in self.logs() {
             let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- the end of node-{number}'s log");
+            eprintln!("--- the end of {name}'s log");
             for line in &lines[lines.len().saturating_sub(40)..] {
                 eprintln!("{line}");
             }
@@ -299,6 +314,12 @@ impl Drop for Cluster {
         let _ = warren(&["cluster", "down", "--timeout", "20s", "--data", self.path()]);
         for child in &mut self.restarted {
             let _ = child.wait();
+        }
+        let panics = self.panics().join("\n");
+        if std::thread::panicking() {
+            eprintln!("{panics}");
+        } else {
+            assert!(panics.is_empty(), "{panics}");
         }
     }
 }

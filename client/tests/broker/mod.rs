@@ -34,6 +34,10 @@ impl Drop for Node {
     fn drop(&mut self) {
         // At once: it would wait for clients, which may not run any more.
         warren(&["cluster", "down", "--timeout", "0s", "--data", &self.folder.path().to_string_lossy()]);
+        if !std::thread::panicking() {
+            let log = std::fs::read_to_string(self.folder.path().join("node-1/log")).unwrap();
+            assert!(!log.contains("panicked at"), "the node has panicked:\n{log}");
+        }
     }
 }
 

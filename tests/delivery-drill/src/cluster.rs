@@ -50,6 +50,18 @@ impl Cluster {
     }
 }
 
+/// The first panic of each node of the cluster in this folder, with the lines that follow it.
+#[must_use]
+pub fn panics(folder: &Path) -> Vec<String> {
+    let first = |number| {
+        let log = fs::read(folder.join(format!("node-{number}/log"))).ok()?;
+        let log = String::from_utf8_lossy(&log);
+        let lines: Vec<&str> = log.lines().skip_while(|line| !line.contains("panicked at")).take(20).collect();
+        (!lines.is_empty()).then(|| format!("node-{number} has panicked:\n{}", lines.join("\n")))
+    };
+    (1..=NODES).filter_map(first).collect()
+}
+
 /// Runs `warren cluster` to its end.
 fn cluster(program: &Path, what: &str, folder: &Path, options: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new(program);

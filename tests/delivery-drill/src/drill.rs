@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rand::Rng;
 use tempfile::TempDir;
 use tokio::time::timeout;
-use warren_delivery_drill::cluster::Cluster;
+use warren_delivery_drill::cluster::{Cluster, panics};
 use warren_delivery_drill::mariadb;
 use warren_delivery_drill::part::Part;
 
@@ -153,6 +153,7 @@ impl Run<'_> {
         report.settled_after = began.elapsed().as_secs_f64();
         (report.accounts, report.faults) = Account::read_all(&shop).await?;
         report.faults.extend(settled.err().map(|error| error.to_string()));
+        report.faults.extend(panics(self.folder));
         println!("{}", if args.json { serde_json::to_string_pretty(&report)? } else { report.to_string() });
         Ok(report.faults.is_empty())
     }

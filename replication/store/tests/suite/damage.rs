@@ -15,7 +15,7 @@ use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
 use warren_store::{Database, LogStore, Options, is_table_damage};
 
-use crate::mounts::{mount, unshared};
+use crate::mounts::{mount, skip, unshared};
 use crate::segments::{OTHER, append, copy, files, large};
 use crate::{Q, all, checkpoint, eventually, indices, start, start_in_format_3, truncate};
 
@@ -401,7 +401,7 @@ fn a_start_recovers_from_the_disk_and_not_from_the_page_cache() {
         fs::File::create(&image).unwrap().set_len(32 << 20).unwrap();
         let made = Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image).status();
         if !made.is_ok_and(|status| status.success()) || !mount(&["-o", "loop", image.to_str().unwrap()], &disk) {
-            return eprintln!("skipped: no loop device");
+            return skip("mkfs.ext4 or a loop device is missing");
         }
         for (name, entry) in [("log", small as fn(u64) -> Bytes), ("frame", large)] {
             let (source, data) = (source.join(name), disk.join(name));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use warren_client::{Broker, Delivery, Message, Running, Topology};
-use warren_delivery_drill::cluster::Cluster;
+use warren_delivery_drill::cluster::{Cluster, panics};
 
 /// How long tests wait for something to happen, even on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -17,7 +17,14 @@ const GLANCE: Duration = Duration::from_millis(20);
 pub(crate) struct Place {
     pub(crate) cluster: Mutex<Cluster>,
     pub(crate) uris: String,
-    _folder: TempDir,
+    folder: TempDir,
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let panics = panics(self.folder.path()).join("\n");
+        assert!(panics.is_empty() || std::thread::panicking(), "{panics}");
+    }
 }
 
 /// The program that `WARREN` names, or the one that was built beside this test.
@@ -47,7 +54,7 @@ fn new_place() -> Arc<Place> {
     let folder = tempfile::Builder::new().prefix("warren-library-").tempdir().unwrap();
     let cluster = Cluster::start(&program(), folder.path(), "").unwrap();
     let uris = cluster.uris.join(",");
-    Arc::new(Place { cluster: Mutex::new(cluster), uris, _folder: folder })
+    Arc::new(Place { cluster: Mutex::new(cluster), uris, folder })
 }
 
 /// The shared cluster and a connection to it, once it has these queues.

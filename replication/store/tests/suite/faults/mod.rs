@@ -69,7 +69,7 @@ fn acknowledged_writes_survive_a_fault_at_any_system_call() {
         return run_task(&task, &runs);
     }
     if !Command::new("strace").arg("true").output().expect("strace is required").status.success() {
-        return eprintln!("skipped: strace is not permitted");
+        return crate::mounts::skip("strace is not permitted");
     }
     let (starts, trials) = survey(&runs);
     let possible: usize = trials.by_kind.values().map(Vec::len).sum();
