@@ -123,8 +123,9 @@ pub(crate) fn allow(rules: &Rules, reason: SettleReason) -> bool {
         SettleReason::Rejected => rules.dead_letter.is_none(),
         SettleReason::Expired => rules.dead_letter.is_none() && rules.kind != Kind::Delayed,
         SettleReason::Dropped => {
-            let limited = rules.max_length.is_some() || rules.max_bytes.is_some() || rules.delivery_limit.is_some();
-            limited && rules.dead_letter.is_none()
+            let has_limit = rules.max_length.is_some() || rules.max_bytes.is_some();
+            let drops = has_limit && rules.overflow == Overflow::DropHead || rules.delivery_limit.is_some();
+            drops && rules.dead_letter.is_none()
         }
         SettleReason::DeadLettered => rules.dead_letter.is_some() || rules.kind == Kind::Delayed,
     }

@@ -92,6 +92,23 @@ impl Rules {
     pub fn group_of(&self, codec: &dyn Codec, message: &Message) -> Option<u64> {
         codec.group_hash(self.groups.as_ref()?, message)
     }
+
+    /// Whether a length limit removes the oldest messages.
+    #[must_use]
+    pub fn drops_when_full(&self) -> bool {
+        self.has_length_limit() && self.overflow == Overflow::DropHead
+    }
+
+    /// Whether a length limit refuses publishes. Such a limit never removes a message: returned messages or a lowered
+    /// limit leave the queue above it.
+    #[must_use]
+    pub fn refuses_when_full(&self) -> bool {
+        self.has_length_limit() && self.overflow != Overflow::DropHead
+    }
+
+    fn has_length_limit(&self) -> bool {
+        self.max_length.is_some() || self.max_bytes.is_some()
+    }
 }
 
 /// Deduplication of messages that are published to one exchange and come through a deduplicating one.

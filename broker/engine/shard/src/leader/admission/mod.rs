@@ -25,7 +25,7 @@ use commands::Commands;
 use held::HeldPublishes;
 use key_expiry::KeyExpiry;
 use resizing::Resizing;
-use terms::{Uncommitted, refuses_when_full};
+use terms::Uncommitted;
 
 /// The state that a step of admission may use.
 pub(super) struct Context<'a, 'log> {
@@ -61,7 +61,7 @@ impl Part for Admission {
 
     fn inspects_publishes(&self, shared: &Shared) -> bool {
         let rules = &*shared.rules;
-        let has_terms = refuses_when_full(rules)
+        let has_terms = rules.refuses_when_full()
             || dedup_keys::is_enabled(rules)
             || rules.partition.is_partitioned()
             || rules.selector.is_some()
@@ -90,7 +90,7 @@ impl Admission {
                     cx.takeover.before_restore(messages.len(), &mut senders, cx.shared, cx.log);
                 }
                 let terms = with_senders(self.uncommitted.terms(session, &messages, cx), senders);
-                let counts_bytes = refuses_when_full(&cx.shared.rules) && cx.shared.rules.max_bytes.is_some();
+                let counts_bytes = cx.shared.rules.refuses_when_full() && cx.shared.rules.max_bytes.is_some();
                 let (start, bytes) = (cx.log.replica.next_offset(), counts_bytes.then(|| terms::body_bytes(&messages)));
                 let entry = cx.log.propose(Proposal::Publish { session, floor, prev, messages, terms });
                 cx.shared.queries.publishing(session, entry);

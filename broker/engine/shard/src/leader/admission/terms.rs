@@ -22,10 +22,6 @@ pub(super) struct Uncommitted {
     bytes: u64,
 }
 
-pub(super) fn refuses_when_full(rules: &Rules) -> bool {
-    rules.overflow != Overflow::DropHead && (rules.max_length.is_some() || rules.max_bytes.is_some())
-}
-
 pub(super) fn body_bytes(messages: &[(u64, Message)]) -> u64 {
     messages.iter().map(|(_, message)| message.body.len() as u64).sum()
 }
@@ -50,7 +46,7 @@ impl Uncommitted {
             let first = state.live().first().map_or(state.next_offset(), Offset);
             log.replica.parts(first).next().map_or(0, |(_, bytes, _)| bytes) + self.bytes + body_bytes(messages)
         };
-        !refuses_when_full(rules)
+        !rules.refuses_when_full()
             || rules.max_length.is_none_or(|max| length <= max) && rules.max_bytes.is_none_or(|max| bytes() <= max)
     }
 
@@ -68,7 +64,7 @@ impl Uncommitted {
         }
         // Messages from a backup were accepted before.
         let is_new = session.kind != SessionKind::Restore;
-        let (refuses, deduplicates) = (is_new && refuses_when_full(rules), dedup_keys::is_enabled(rules));
+        let (refuses, deduplicates) = (is_new && rules.refuses_when_full(), dedup_keys::is_enabled(rules));
         let refuses_batches = messages.iter().any(|(_, message)| message.span() > 1);
         let (misrouted, mut unwanted) = (resizing::misrouted(messages, rules, codec), BTreeSet::new());
         if let Some(selector) = rules.selector.as_ref().filter(|_| is_new) {

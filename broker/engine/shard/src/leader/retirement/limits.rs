@@ -85,10 +85,10 @@ impl Retirement {
         }
     }
 
-    /// Retires messages from the head of the queue while it exceeds its length limits.
+    /// Retires messages from the head of the queue while it exceeds its length limits (`drop-head`).
     fn enforce_length_limits(&mut self, shared: &mut Shared, log: &mut Log<'_>) {
         let Shared { queue, rules, common, .. } = shared;
-        if rules.max_length.is_none() && rules.max_bytes.is_none() {
+        if !rules.drops_when_full() {
             return;
         }
         let (since, now) = (&mut self.enforcement.selecting_since, log.clock.now);

@@ -19,6 +19,29 @@ fn a_full_queue_refuses_until_there_is_room() {
 }
 
 #[test]
+fn a_limit_that_refuses_publishes_removes_no_message() {
+    for overflow in [Overflow::RejectPublish, Overflow::RejectPublishDeadLetter] {
+        for limited in
+            [Rules { max_length: Some(2), ..Rules::default() }, Rules { max_bytes: Some(2), ..Rules::default() }]
+        {
+            let mut node = Node::dead_lettering(Rules { overflow, ..limited });
+            node.publish_all(&["a", "b"]);
+            let held = vec![node.get().unwrap().0, node.get().unwrap().0];
+            node.publish_all(&["c", "d"]);
+            node.request(Local::Return(held));
+            node.pass(100);
+            assert_eq!(node.ready(), 4, "after a return");
+            node.elect();
+            assert_eq!(node.ready(), 4, "after a failover");
+            (node.rules.max_length, node.rules.max_bytes) = (Some(1), Some(1));
+            node.catalog();
+            assert_eq!((node.ready(), node.moved()), (4, vec![]), "after the limit is lowered");
+            assert!(refused(&node.publish("e", &plain())));
+        }
+    }
+}
+
+#[test]
 fn refused_publishes_are_dead_lettered_with_reject_publish_dlx() {
     let overflow = Overflow::RejectPublishDeadLetter;
     let mut node = Node::dead_lettering(Rules { max_length: Some(1), overflow, ..Rules::default() });
