@@ -12,7 +12,9 @@ use warren_replication::types::{Boot, Epoch, Index, QueueId};
 use warren_store::{LogStore, MemoryStore, Options, StoreError, StoredQueue, open};
 
 mod damage;
+mod directory;
 mod faults;
+mod group_commit;
 mod mounts;
 mod opening;
 mod segments;

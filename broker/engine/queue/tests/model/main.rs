@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::single_range_in_vec_init)]
 
 mod naive;
+mod stream;
 
 use naive::{Model, ModelConsumer, ModelMessage, Place, SITES, WINDOW, site_of};
 use proptest::prelude::*;

@@ -1,10 +1,6 @@
 //! An independent codec, amq-protocol, reads what this crate writes, and the reverse, with the
 //! same meaning.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
-
-mod support;
-
 use std::collections::BTreeMap;
 
 use amq_protocol::frame::{AMQPFrame, WriteContext, gen_frame, parse_frame};
@@ -17,6 +13,8 @@ use amq_protocol::types::{AMQPValue, FieldTable as TheirTable};
 use bytes::{Buf, Bytes, BytesMut};
 use proptest::prelude::*;
 use warren_amqp::{ContentHeader, FieldTable, Method, OutBuffer, Payload, Properties, Value, decode_frame};
+
+use crate::support;
 
 fn write(frame: &AMQPFrame) -> Vec<u8> {
     gen_frame(frame)(WriteContext::from(Vec::new())).unwrap().into_inner().0

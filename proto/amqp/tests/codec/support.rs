@@ -1,8 +1,6 @@
 //! Generates valid input of every kind from the protocol's definition, independently of the code
 //! under test.
 
-#![allow(dead_code, clippy::unwrap_used, clippy::panic)]
-
 use bytes::{BufMut, Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;

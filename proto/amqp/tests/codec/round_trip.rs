@@ -1,10 +1,6 @@
 //! Every method, table, property list and message is read as it was written, however the bytes
 //! are split between reads.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
-
-mod support;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -12,6 +8,8 @@ use warren_amqp::{
     ContentHeader, Delivery, FieldTable, Frame, FrameReader, Method, OutBuffer, Payload, Properties, ShortStr, Value,
     basic,
 };
+
+use crate::support;
 
 fn drain(mut out: OutBuffer) -> Vec<u8> {
     out.copy_to_bytes(out.remaining()).to_vec()

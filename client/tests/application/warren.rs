@@ -1,10 +1,6 @@
 //! What only Warren does for an application: it tells what became of a message, and keeps one back
 //! until the application has decided.
 
-#![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
-
-mod broker;
-
 use std::time::Duration;
 
 use tokio::sync::mpsc;

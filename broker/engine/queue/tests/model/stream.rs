@@ -1,6 +1,6 @@
 //! Compares the readers of a stream with a simple model. Each reader gets every message from its
 //! start on, once and in order, never more than it has room for, and always as soon as it has room.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+#![allow(clippy::expect_used, clippy::panic)]
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,6 @@
 //! Malformed input is rejected with the right code. It never causes a panic, nor allocations in
 //! proportion to what a length field claims.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
-
-mod support;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -14,6 +10,8 @@ use warren_amqp::{
     ErrorKind, FieldTable, FrameError, FrameReader, Method, PROTOCOL_HEADER, Payload, Properties, ReplyCode,
     decode_frame, decode_protocol_header,
 };
+
+use crate::support;
 
 /// Does everything that a broker does with input. What it allocates is bounded by the frame
 /// limit.

@@ -1,10 +1,6 @@
 //! Ten faults that home-made message components tend to have. Each test shows that one of them is not
 //! here, with a broker and a database of its own.
 
-#![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
-
-mod broker;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,10 +1,6 @@
 //! A connection is lost between a message and its confirm. The library sends the message again, and its
 //! queue has it once, however it was sent.
 
-#![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
-
-mod broker;
-
 use std::time::Duration;
 
 use lapin::options::{BasicGetOptions, QueueDeclareOptions};
