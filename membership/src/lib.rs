@@ -19,6 +19,7 @@
 
 pub mod clock;
 pub mod config;
+pub mod invariant_checks;
 
 mod balancer;
 mod controller;
@@ -59,6 +60,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
@@ -203,10 +205,19 @@ impl Membership {
         observer: Arc<dyn Observer>,
         damaged: Vec<(QueueId, Damage)>,
     ) -> Result<(), MembershipError> {
+        self.spawn_join(observer, damaged)?.await.map_err(|_| MembershipError::Stopped)?
+    }
+
+    // An `async fn` is compiled in the crate that awaits it. This function and `spawn_resign` keep Raft and gossip in
+    // this crate, which is optimized: see docs/decisions/0001-build-profiles.md.
+    fn spawn_join(
+        &self,
+        observer: Arc<dyn Observer>,
+        damaged: Vec<(QueueId, Damage)>,
+    ) -> Result<JoinHandle<Result<(), MembershipError>>, MembershipError> {
         let prepared = self.inner.prepared.lock().take().ok_or(MembershipError::Stopped)?;
         let core = self.inner.core.clone();
-        let joined = self.inner.handle.spawn(async move { start::run(core, prepared, observer, &damaged).await });
-        joined.await.map_err(|_| MembershipError::Stopped)?
+        Ok(self.inner.handle.spawn(async move { start::run(core, prepared, observer, &damaged).await }))
     }
 
     /// Instead of [`Self::join`]: removes this node from its cluster permanently, and stops. The node's data is
@@ -215,11 +226,14 @@ impl Membership {
     /// # Errors
     /// If the node has the last copy of a queue, or no majority confirms the removal within `timeout`.
     pub async fn resign(self, timeout: Duration) -> Result<(), ResignError> {
-        let prepared = self.inner.prepared.lock().take().ok_or(MembershipError::Stopped)?;
-        let resigning = resign::run(self.inner.core.clone(), prepared, Instant::now() + timeout);
-        let resigned = self.inner.handle.spawn(resigning).await;
+        let resigned = self.spawn_resign(Instant::now() + timeout)?.await;
         self.end().await;
         resigned.map_err(|_| MembershipError::Stopped)?
+    }
+
+    fn spawn_resign(&self, deadline: Instant) -> Result<JoinHandle<Result<(), ResignError>>, MembershipError> {
+        let prepared = self.inner.prepared.lock().take().ok_or(MembershipError::Stopped)?;
+        Ok(self.inner.handle.spawn(resign::run(self.inner.core.clone(), prepared, deadline)))
     }
 
     /// This process.

@@ -17,22 +17,35 @@ pub struct Violation {
 }
 
 impl Replica {
-    /// Checks the replica's invariants. The simulators, and builds with debug assertions, call this after every step.
+    /// Checks the invariants that take constant time. A shard calls this before it releases the effects of a turn.
     ///
     /// # Errors
     /// Returns the first violated invariant.
-    pub fn check_invariants(&self) -> Result<(), Violation> {
+    pub fn check_positions(&self) -> Result<(), Violation> {
         let state = &self.state;
         let (log, queue) = (&state.log, &state.queue_state);
         let (base, applied, last) = (log.base().index, queue.applied().index, log.last().index);
-        let rules = [
+        self.first_violation([
             (base <= applied && applied <= last, "the applied index is between the log's base and its end"),
             (state.disk.durable() <= last, "the durable index is within the log"),
             (log.last().epoch <= state.known, "no entry has a higher epoch than the known one"),
             (queue.next_offset() <= log.next_offset(), "no offset is assigned twice"),
-        ];
-        let broken = rules.into_iter().chain(log.rules()).chain(queue.rules()).find(|(holds, _)| !holds);
-        broken.map_or(Ok(()), |(_, rule)| Err(Violation { rule, base, applied, last }))
+        ])
+    }
+
+    /// Checks all invariants, which visits every unapplied entry and every range of messages.
+    ///
+    /// # Errors
+    /// Returns the first violated invariant.
+    pub fn check_invariants(&self) -> Result<(), Violation> {
+        self.check_positions()?;
+        self.first_violation(self.state.log.rules().chain(self.state.queue_state.rules()))
+    }
+
+    fn first_violation(&self, rules: impl IntoIterator<Item = Rule>) -> Result<(), Violation> {
+        let Some((_, rule)) = rules.into_iter().find(|(holds, _)| !holds) else { return Ok(()) };
+        let (log, applied) = (&self.state.log, self.state.queue_state.applied().index);
+        Err(Violation { rule, base: log.base().index, applied, last: log.last().index })
     }
 }
 

@@ -70,7 +70,7 @@ use warren_config::rabbitmq::storage::{self, StorageError};
 use warren_config::{Config, HttpConfig, Origins};
 use warren_http_client::model::Resources;
 use warren_http_server::Additional;
-use warren_membership::{Membership, MembershipError};
+use warren_membership::{Membership, MembershipError, invariant_checks};
 use warren_replication::types::Moment;
 use warren_shard::step::Input;
 use warren_store::{StoreError, is_shortage, is_table_damage};
@@ -181,8 +181,7 @@ pub fn run(
     on_serving: Box<dyn FnOnce()>,
     stop: Boxed<()>,
 ) -> Boxed<Result<lifecycle::Next, NodeError>> {
-    // An `async fn` is compiled in the crate that awaits it. The box keeps the node's tasks in this crate,
-    // which is fully optimized.
+    // An `async fn` is compiled in the crate that awaits it. The box keeps the node's tasks out of the command line's crate.
     let origins = config.origins.clone();
     Box::pin(
         async move { lifecycle::run(config, log, on_serving, stop).await.map_err(|error| error.located(&origins)) },
@@ -359,7 +358,7 @@ async fn serve(
     let queues = Arc::clone(&node) as Arc<dyn QueueAccess>;
     let longest_properties = client_layer.settings().max_properties_size;
     let leaders = shards.clone();
-    let report = move |reports| leaders.transferred(reports);
+    let report = Box::new(move |reports| leaders.transferred(reports));
     tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, report));
     tasks.spawn(warren_broker::events::publish(told, Arc::clone(&node) as Arc<dyn Broker>));
     tasks.spawn(log::publish(log, events, config.node.name.clone()));
@@ -423,6 +422,9 @@ async fn serve(
         tasks.spawn(scrubber.run(shards.clone()));
     }
     tasks.spawn(clients::log_outages(Arc::clone(&node)));
+    if invariant_checks::is_enabled() {
+        info!("{} is set: the node checks all invariants", invariant_checks::VARIABLE);
+    }
     info!(node = config.node.name, "serving");
     on_serving();
 

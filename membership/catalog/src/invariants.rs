@@ -10,24 +10,23 @@ use super::{Queue, State};
 
 /// A broken invariant, and the object that breaks it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Violation(String);
+#[error("invariant violated: {0}")]
+pub struct Violation(String);
 
 impl State {
-    /// Checks that the state is consistent. Tests and builds with debug assertions do this after
-    /// every command.
+    /// Checks that the state is consistent. This visits every queue and binding.
     ///
     /// # Errors
     /// The first rule that is broken.
-    pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
+    pub fn check_invariants(&self) -> Result<(), Violation> {
         ensure(Index::of(&self.queues) == self.index, || "the index has every queue where it belongs".to_owned())?;
         for (name, vhost) in &self.vhosts {
-            self.check_vhost(vhost).map_err(|broken| Violation(format!("vhost '{name}': {broken}")))?;
+            self.check_vhost(vhost).map_err(|broken| Violation(format!("vhost '{name}': {}", broken.0)))?;
         }
         for (id, queue) in &self.queues {
             check_assignment(queue)
-                .map_err(|broken| Violation(format!("queue {id}: {broken}: {:?}", queue.assignment)))?;
-            self.check_references(*id, queue).map_err(|broken| Violation(format!("queue {id}: {broken}")))?;
+                .map_err(|broken| Violation(format!("queue {id}: {}: {:?}", broken.0, queue.assignment)))?;
+            self.check_references(*id, queue).map_err(|broken| Violation(format!("queue {id}: {}", broken.0)))?;
         }
         Ok(())
     }

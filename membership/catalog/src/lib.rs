@@ -99,6 +99,7 @@ pub use conditional::Subject;
 pub use deduplication::Once;
 pub use deprecated::DeprecatedFeature;
 pub use handover::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
+pub use invariants::Violation;
 pub use kinds::{ExchangeKind, HashOn};
 pub use limits::{Quota, Tenant, UserLimits, VhostLimits};
 pub use node_names::{resolve_listed, resolve_node};

@@ -18,6 +18,7 @@ use super::watched::Watched;
 use super::{Entry, LogId, Outcomes, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::Observer;
 use crate::core::Core;
+use crate::invariant_checks::InvariantChecks;
 use crate::runtime::unblocked;
 
 /// How long a reader yields to a writer that is waiting for earlier readers.
@@ -33,6 +34,7 @@ pub(crate) struct Catalog {
     applied: watch::Sender<u64>,
     nodes: watch::Sender<()>,
     pub(super) watched: Watched,
+    checks: InvariantChecks,
 }
 
 impl Catalog {
@@ -45,6 +47,7 @@ impl Catalog {
             applied: watch::channel(0).0,
             nodes: watch::channel(()).0,
             watched: Watched::default(),
+            checks: InvariantChecks::from_environment(),
         }
     }
 
@@ -124,6 +127,7 @@ impl Catalog {
                 changes.extend(changed);
             }
             let state = RwLockWriteGuard::downgrade(state);
+            self.checks.run(|| state.check_invariants());
             self.notify(&state, Some(&changes));
             drop(state);
             if changes.iter().any(|change| matches!(change, Change::Node(..) | Change::NodeForgotten(_))) {

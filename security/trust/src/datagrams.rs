@@ -172,7 +172,7 @@ impl Datagrams {
             .and_then(|secret| key(secret, &self.me))
             .and_then(|key| key.seal_in_place_append_tag(nonce(self.number), Aad::from(head), &mut body).ok());
         // Sealing fails only for payloads of many gigabytes.
-        debug_assert!(sealed.is_some());
+        assert!(sealed.is_some(), "invariant violated: datagrams are sealed");
         [&head[..], &body].concat()
     }
 
@@ -302,7 +302,7 @@ fn draw() -> Session {
     let mut session = NOBODY;
     // Without random numbers from the system, no process of this kind would have started.
     let drawn = SystemRandom::new().fill(&mut session);
-    debug_assert!(drawn.is_ok());
+    assert!(drawn.is_ok(), "invariant violated: session IDs are random");
     session
 }
 

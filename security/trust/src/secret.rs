@@ -29,7 +29,7 @@ impl Secret {
         let info = [purpose.as_bytes(), whose];
         let expanded = self.0.expand(&info, Length(key.len())).and_then(|made| made.fill(&mut key));
         // HKDF fails only for keys that are 255 times as long as a hash.
-        debug_assert!(expanded.is_ok());
+        assert!(expanded.is_ok(), "invariant violated: keys are derived from the secret");
         key
     }
 }

@@ -167,6 +167,9 @@ impl Shard {
 
     /// Runs one turn over all inputs and adds the results to `effects`, which should be empty. Complete them with
     /// [`Shard::merge_partitions`].
+    ///
+    /// # Panics
+    /// If the turn leaves a replica with [inconsistent positions](Replica::check_positions).
     pub fn turn(&mut self, clock: Clock, inputs: impl IntoIterator<Item = Input>, effects: &mut Effects) {
         let now = clock.now;
         (self.cluster.now, self.cluster.wall) = (now, clock.wall);
@@ -197,6 +200,7 @@ impl Shard {
                 actions: &mut self.actions,
             };
             local.finish(&mut turn);
+            invariants::assert_positions(*queue, local);
             if local.used.replace(now).is_none() {
                 self.awake.push_back((now, *queue));
             }

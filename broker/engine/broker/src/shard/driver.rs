@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use warren_membership::invariant_checks::InvariantChecks;
 use warren_queue::DeadLetter;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Moment, NodeId, QueueId};
@@ -93,6 +94,7 @@ pub(super) struct Driver {
     /// The inputs' share of their peers' windows, which is held until the turn is over.
     permits: Vec<Arc<OwnedSemaphorePermit>>,
     effects: Effects,
+    checks: InvariantChecks,
     /// Kept from turn to turn to reuse its memory.
     replies: FxHashMap<u64, Vec<(u16, ToChannel)>>,
 }
@@ -120,6 +122,7 @@ impl Driver {
             inputs: Vec::new(),
             permits: Vec::new(),
             effects: Effects::default(),
+            checks: InvariantChecks::from_environment(),
             replies: FxHashMap::default(),
         }
     }
@@ -257,6 +260,7 @@ impl Driver {
         }
         let began = clock();
         self.shard.turn(began, self.inputs.drain(..), &mut self.effects);
+        self.checks.run(|| self.shard.check_invariants());
         // Check the lease at the last moment before anything is sent (§6.7): the turn may have
         // taken long, or the process may have been suspended during it.
         if self.effects.leased {

@@ -64,11 +64,10 @@ fn merge(into: &mut Vec<(Session, Vec<(u64, u64)>)>, session: Session, ranges: V
     if ranges.is_empty() {
         return;
     }
-    let Some((last, known)) = into.last_mut().filter(|(last, _)| *last == session) else {
+    let Some((_, known)) = into.last_mut().filter(|(last, _)| *last == session) else {
         into.push((session, ranges));
         return;
     };
-    debug_assert_eq!(*last, session);
     for (first, end) in ranges {
         match known.last_mut() {
             Some((_, upto)) if *upto + 1 == first => *upto = end,

@@ -137,6 +137,14 @@ impl LocalQueue {
         }
     }
 
+    /// Like [`Self::leader`], without waking it.
+    pub(crate) fn peek_leader<R>(&self, read: impl FnOnce(&Leader) -> R) -> Option<R> {
+        match &self.leading {
+            Some(Leading::Queue(leader)) => Some(leader.peek(read)),
+            _ => None,
+        }
+    }
+
     /// Keeps a message that needs a lease until the node has one again.
     pub(crate) fn hold_back(&mut self, to: NodeId, message: ToEntry) {
         if let Some(leading) = &mut self.leading {
