@@ -62,9 +62,18 @@ struct Connections {
 
 /// The addresses of a node.
 struct Target {
-    node: NodeId,
     peer: String,
     http: String,
+}
+
+/// The requests to some nodes.
+#[derive(Default)]
+struct Requests {
+    /// This node, if it is one of them.
+    here: Option<NodeId>,
+    down: Vec<NodeId>,
+    /// The bodies of the responses of all others.
+    pending: JoinSet<(NodeId, Result<Bytes, PeerError>)>,
 }
 
 /// The client for the other nodes of the cluster.
@@ -140,42 +149,41 @@ impl Peers {
         paths: BTreeMap<NodeId, String>,
         local: impl Future<Output = T>,
     ) -> Responses<T> {
-        let mut others = Vec::new();
-        let mut responses = Responses::<T>::new();
-        let mut here = None;
-        {
-            let catalog = self.cluster.catalog();
-            let live = self.cluster.live();
-            for (node, path) in paths {
-                let Some(known) = catalog.node(node) else { continue };
-                if known.name == self.cluster.name() {
-                    here = Some(node);
-                } else if live.iter().any(|process| process.node == node) {
-                    let (peer, http) = (known.addresses.peer.clone(), known.addresses.http.clone());
-                    others.push((Target { node, peer, http }, path));
-                } else {
-                    responses.insert(node, Err(PeerError::Down));
-                }
-            }
-        }
-        let mut requests = JoinSet::new();
-        for (target, path) in others {
-            let (nodes, authorization, method) =
-                (Arc::clone(&self.connections), authorization.to_owned(), method.clone());
-            requests.spawn(async move {
-                let response = timeout(TIMEOUT, nodes.request(&target, method, path, authorization)).await;
-                (target.node, response.unwrap_or(Err(PeerError::Timeout(TIMEOUT))))
-            });
-        }
+        let Requests { here, down, mut pending } = self.start_requests(authorization, &method, paths);
+        let mut responses = Responses::new();
+        responses.extend(down.into_iter().map(|node| (node, Err(PeerError::Down))));
         if let Some(here) = here {
             responses.insert(here, Ok(local.await));
         }
-        while let Some(response) = requests.join_next().await {
-            if let Ok((node, response)) = response {
-                responses.insert(node, response);
+        while let Some(response) = pending.join_next().await {
+            if let Ok((node, body)) = response {
+                responses.insert(node, body.and_then(|body| serde_json::from_slice(&body).map_err(|it| failed(&it))));
             }
         }
         responses
+    }
+
+    /// The part of [`Self::send_each`] that is not compiled again for each type of response.
+    fn start_requests(&self, authorization: &str, method: &Method, paths: BTreeMap<NodeId, String>) -> Requests {
+        let mut requests = Requests::default();
+        let (catalog, live) = (self.cluster.catalog(), self.cluster.live());
+        for (node, path) in paths {
+            let Some(known) = catalog.node(node) else { continue };
+            if known.name == self.cluster.name() {
+                requests.here = Some(node);
+            } else if live.iter().any(|process| process.node == node) {
+                let target = Target { peer: known.addresses.peer.clone(), http: known.addresses.http.clone() };
+                let (nodes, authorization, method) =
+                    (Arc::clone(&self.connections), authorization.to_owned(), method.clone());
+                requests.pending.spawn(async move {
+                    let response = timeout(TIMEOUT, nodes.request(&target, method, path, authorization)).await;
+                    (node, response.unwrap_or(Err(PeerError::Timeout(TIMEOUT))))
+                });
+            } else {
+                requests.down.push(node);
+            }
+        }
+        requests
     }
 
     /// The round-trip time to a node; `None` if it does not answer within `limit`.
@@ -202,13 +210,13 @@ impl Connections {
         Self { trust, channels: Mutex::default(), earlier: earlier.new_agent() }
     }
 
-    async fn request<T: DeserializeOwned + Send + 'static>(
+    async fn request(
         &self,
         target: &Target,
         method: Method,
         path: String,
         authorization: String,
-    ) -> Result<T, PeerError> {
+    ) -> Result<Bytes, PeerError> {
         let response = self.send(&target.peer, method.clone(), &path, &authorization, Vec::new()).await?;
         if response.headers().contains_key(GRPC_HEADER) {
             return self.request_over_http(&target.http, method, path, authorization).await;
@@ -217,7 +225,7 @@ impl Connections {
         let body = to_bytes(response.into_body(), usize::MAX).await;
         let body = body.map_err(|error| failed(&error))?;
         match status.is_success() {
-            true => serde_json::from_slice(&body).map_err(|error| failed(&error)),
+            true => Ok(body),
             false => Err(failed(&format_args!("status {status}"))),
         }
     }
@@ -282,19 +290,20 @@ impl Connections {
         Ok(channel)
     }
 
-    async fn request_over_http<T: DeserializeOwned + Send + 'static>(
+    async fn request_over_http(
         &self,
         address: &str,
         method: Method,
         path: String,
         authorization: String,
-    ) -> Result<T, PeerError> {
+    ) -> Result<Bytes, PeerError> {
         let (agent, uri) = (self.earlier.clone(), format!("http://{address}{path}"));
         let asked = tokio::task::spawn_blocking(move || {
             let request = Request::builder().method(method).uri(uri).header("authorization", authorization);
             let request = request.body(()).map_err(|error| failed(&error))?;
             let mut response = agent.run(request).map_err(|error| failed(&error))?;
-            response.body_mut().with_config().limit(u64::MAX).read_json().map_err(|error| failed(&error))
+            let body = response.body_mut().with_config().limit(u64::MAX).read_to_vec();
+            body.map(Bytes::from).map_err(|error| failed(&error))
         });
         asked.await.map_err(|error| failed(&error))?
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{MatchedPath, Request};
+use axum::extract::{MatchedPath, Request, State};
 use axum::handler::Handler;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn};
@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use serde_json::{Map, Value, json};
 use warren_definitions::fields::{Field, Kind};
+use warren_service::BoxFuture;
 
 use crate::auth::access;
 use crate::auth::access::{Rule, Scope};
@@ -36,6 +37,13 @@ struct Operation {
     media: &'static str,
 }
 
+/// A handler without its type. Axum would otherwise compile its routing layers again for each of them.
+type ErasedHandler = Arc<dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync>;
+
+fn erased<H: Handler<T, Api>, T: 'static>(handler: H) -> ErasedHandler {
+    Arc::new(move |request, api| Box::pin(handler.clone().call(request, api)))
+}
+
 /// All operations, with their routes.
 pub(crate) struct Operations {
     router: Router<Api>,
@@ -48,15 +56,15 @@ impl Operations {
         Self { router: Router::new(), all: Vec::new() }
     }
 
-    fn on<H: Handler<T, Api>, T: 'static>(
+    fn on(
         mut self,
         (filter, method): (MethodFilter, &'static str),
         path: &'static str,
         rule: Rule,
         summary: &'static str,
-        handler: H,
+        handler: ErasedHandler,
     ) -> Self {
-        self.router = self.router.route(path, on(filter, handler));
+        self.router = self.router.route(path, on(filter, move |State(api), request| handler(request, api)));
         self.all.push(Operation { method, path, rule, summary, query: &[], body: &[], media: "application/json" });
         self
     }
@@ -68,7 +76,7 @@ impl Operations {
         summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on((MethodFilter::GET, "get"), path, rule, summary, handler)
+        self.on((MethodFilter::GET, "get"), path, rule, summary, erased(handler))
     }
 
     pub(crate) fn put<H: Handler<T, Api>, T: 'static>(
@@ -78,7 +86,7 @@ impl Operations {
         summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on((MethodFilter::PUT, "put"), path, rule, summary, handler)
+        self.on((MethodFilter::PUT, "put"), path, rule, summary, erased(handler))
     }
 
     pub(crate) fn post<H: Handler<T, Api>, T: 'static>(
@@ -88,7 +96,7 @@ impl Operations {
         summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on((MethodFilter::POST, "post"), path, rule, summary, handler)
+        self.on((MethodFilter::POST, "post"), path, rule, summary, erased(handler))
     }
 
     pub(crate) fn delete<H: Handler<T, Api>, T: 'static>(
@@ -98,7 +106,7 @@ impl Operations {
         summary: &'static str,
         handler: H,
     ) -> Self {
-        self.on((MethodFilter::DELETE, "delete"), path, rule, summary, handler)
+        self.on((MethodFilter::DELETE, "delete"), path, rule, summary, erased(handler))
     }
 
     fn last(mut self, change: impl FnOnce(&mut Operation)) -> Self {
