@@ -1,6 +1,5 @@
 # `make` lists the main targets. Every suite in tests/suites/table.py is a target too; `make suites` lists those.
-# The binary is built with the release profile, and everything else with the development profile:
-# see docs/decisions/0001-build-profiles.md.
+# docs/decisions/0001-build-profiles.md describes the three profiles.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -10,14 +9,18 @@ SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/warren/target
 # WARREN in the environment is ignored, so that a forgotten variable cannot replace the build.
 GIVEN_WARREN := $(if $(findstring command line,$(origin WARREN)),$(WARREN))
-override WARREN := $(if $(GIVEN_WARREN),$(shell realpath -ms -- "$(GIVEN_WARREN)"),$(CARGO_TARGET_DIR)/release/warren)
-RUN = deploy/prerequisites.sh runner && WARREN="$(WARREN)" python3 -m tests.suites.run
+# $(call binary,PROFILE)
+binary = $(if $(GIVEN_WARREN),$(shell realpath -ms -- "$(GIVEN_WARREN)"),$(CARGO_TARGET_DIR)/$(1)/warren)
+override WARREN := $(call binary,release)
+DIST_WARREN := $(call binary,dist)
+RUN = deploy/prerequisites.sh runner && WARREN="$(WARREN)" DIST_WARREN="$(DIST_WARREN)" python3 -m tests.suites.run
 
 DATA ?= data/cluster
 NODES ?= 3
 DEB ?= $(CARGO_TARGET_DIR)/debian
+DIST ?= $(CARGO_TARGET_DIR)/distribution
 
-.PHONY: help cluster build prerequisites deb test suites
+.PHONY: help cluster build dist-build prerequisites deb dist test suites
 
 help: ## List the main targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -26,9 +29,12 @@ help: ## List the main targets
 cluster: build ## Run three local nodes until Ctrl-C (DATA=data/cluster, NODES=3)
 	@exec "$(WARREN)" cluster up --data "$(DATA)" --nodes $(NODES) --all-protocols --policy deploy/policy.toml
 
-build: $(if $(GIVEN_WARREN),,prerequisites) ## Build the warren binary
+build: ## Build the warren binary quickly, optimizing only the path of a message
+build: PROFILE = release
+dist-build: PROFILE = dist
+build dist-build: $(if $(GIVEN_WARREN),,prerequisites)
 ifeq ($(GIVEN_WARREN),)
-	deploy/cargo.sh build --release --locked --package warren
+	deploy/cargo.sh build --profile $(PROFILE) --locked --package warren
 else
 	@[[ -f "$(WARREN)" && -x "$(WARREN)" ]] || { echo "WARREN=$(WARREN) is not an executable file" >&2; exit 2; }
 endif
@@ -36,17 +42,22 @@ endif
 prerequisites:
 	@deploy/prerequisites.sh build
 
-deb: build ## Build the Debian packages (VERSION=0.4.0-1, DEB=output directory)
+deb: dist-build ## Build the Debian packages (VERSION=0.4.0-1, DEB=output directory)
 	@deploy/prerequisites.sh deb
-	deploy/debian/build.sh "$(WARREN)" "$(DEB)" $(VERSION)
+	deploy/debian/build.sh "$(DIST_WARREN)" "$(DEB)" $(VERSION)
 
-test: ## Run everything that CI runs, or a part (SUITE="kafka mqtt", FILTER=text, OPTIONS=arguments, JOBS=4, DRY_RUN=1)
+dist: dist-build ## Build the packages, the archive and the checksums of a release (VERSION=0.4.0-1, DIST=output directory)
+	@deploy/prerequisites.sh deb
+	deploy/dist.sh "$(DIST_WARREN)" "$(DIST)" $(VERSION)
+
+test: ## Test every feature, or run some suites (SUITE="kafka mqtt", FILTER=text, OPTIONS=arguments, JOBS=4, DRY_RUN=1)
 	@$(RUN) $(or $(SUITE),test)
 
 suites: ## List the suites, each of which is also a target
 	@$(RUN) --list
 
 soak: ## Run the long tests
+slice: ## Run the part of the long tests that CI runs for this commit (SLICE=number)
 check: ## Run the pre-commit checks: formatting, lints, links and unit tests
 lint: ## Run clippy and ruff
 rust: ## Run the Rust tests: unit tests, doctests, simulations and clusters of processes
@@ -59,7 +70,7 @@ manual: ## Check the documentation's links, and run its examples
 bench: ## Measure the throughput and latency of a local cluster
 versus: ## Compare speed and failover with RabbitMQ
 
-LISTED_SUITES := soak check lint rust simulate fuzz drills upgrade docs manual bench versus
+LISTED_SUITES := soak slice check lint rust simulate fuzz drills upgrade docs manual bench versus
 .PHONY: $(LISTED_SUITES)
 $(LISTED_SUITES):
 	@$(RUN) $@

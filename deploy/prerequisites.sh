@@ -62,6 +62,7 @@ runner)
 build)
     need make make
     need g++ g++
+    need clang++ clang
     # bindgen, for RocksDB's header: any libclang will do, but not libclang-cpp.
     if [[ -z ${LIBCLANG_PATH:-} ]] && ! compgen -G '/usr/lib/llvm-*/lib/libclang[.-][s1-9]*' >/dev/null &&
         ! compgen -G '/usr/lib/*/libclang[.-][s1-9]*' >/dev/null; then

@@ -1,8 +1,8 @@
 //! The command line of the `warren` program. The node itself is `warren-node`, and the logic of the
 //! larger commands is in the crates under `tools/`.
 
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+use warren_allocator as _;
+
 pub mod cli;
 pub mod doctor;
 mod log_file;

@@ -18,8 +18,8 @@ RUN deploy/prerequisites.sh build
 COPY . .
 ENV CARGO_TARGET_DIR=/root/.cache/target
 RUN --mount=type=cache,target=/root/.cache --mount=type=cache,target=/usr/local/cargo/registry \
-    deploy/cargo.sh build --release --locked --package warren \
-    && install -D --strip "$CARGO_TARGET_DIR/release/warren" /program/usr/bin/warren \
+    deploy/cargo.sh build --profile dist --locked --package warren \
+    && install -D --strip "$CARGO_TARGET_DIR/dist/warren" /program/usr/bin/warren \
     && mkdir -p /program/usr/share/doc/warren \
     && cp LICENSE /program/usr/share/doc/warren \
     && deploy/libraries.sh >/program/usr/share/doc/warren/libraries.txt

@@ -1,12 +1,18 @@
 #!/bin/bash
-# Builds the Debian packages and tests them on machines made of namespaces.
+# Builds the files of a release, and tests the Debian packages on machines made of namespaces.
 set -euo pipefail
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-packages=$(deploy/debian/build.sh "$WARREN" "$work")
-package=${packages%$'\n'*} replacement=${packages#*$'\n'}
+files=$(deploy/dist.sh "$WARREN" "$work")
+{ read -r package && read -r replacement && read -r archive && read -r checksums; } <<<"$files"
+(cd "$work" && sha256sum --check --strict "$checksums")
+[[ $(wc -l <"$checksums") == 3 ]]
+mkdir "$work/local"
+tar --extract --file "$archive" --strip-components 1 --directory "$work/local"
+[[ $("$work/local/bin/warren" --version) == "$("$WARREN" --version)" ]]
+"$work/local/bin/warren" config check "$work/local/share/doc/warren/warren.toml"
 lintian --fail-on error,warning --allow-root "$package" "$replacement"
 
 # The same again, as a later version whose sample configuration has changed.
@@ -20,7 +26,7 @@ root=()
 ((EUID == 0)) || root=(sudo "HOME=$HOME" "XDG_CACHE_HOME=${XDG_CACHE_HOME:-$HOME/.cache}")
 apart=("${root[@]}" unshare --mount --net --pid --cgroup --fork --kill-child --mount-proc)
 if ! "${apart[@]}" bash -c 'mount -t cgroup2 cgroup2 /mnt && ip link add name lan type bridge'; then
-    echo "no machines can be made here: the package is not installed"
+    echo "SKIPPED: the installation of the packages: namespaces are not available"
     exit
 fi
 base=$("${root[@]}" tests/packages/debian.sh)

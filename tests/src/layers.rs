@@ -33,7 +33,9 @@ const SERVER_LIBRARIES: [&str; 4] = ["chitchat", "openraft", "rocksdb", "tonic"]
 impl Layer {
     fn of(directory: &str) -> Option<Self> {
         Some(match directory.split('/').collect::<Vec<_>>()[..] {
-            ["proto" | "security", _] | ["replication" | "membership", ..] | ["broker", "config"] => Self::Foundation,
+            ["proto" | "security", _] | ["replication" | "membership", ..] | ["broker", "allocator" | "config"] => {
+                Self::Foundation
+            }
             ["client", ..] => Self::Client,
             ["broker", "engine", _] => Self::Engine,
             ["broker", "services", _] => Self::Service,

@@ -8,6 +8,7 @@ case $1 in
 0.1.0) revision=8e1274b ;;
 0.2.0) revision=8a91ded ;;
 0.3.0) revision=1ce3825 ;;
+0.4.0) revision=1ae2958d ;;
 *) revision=$1 ;;
 esac
 commit=$(git rev-parse --short "$revision^{commit}")
@@ -17,7 +18,7 @@ if [[ ! -x $cache/warren-$commit ]]; then
     mkdir -p "$cache/source"
     git archive "$commit" | tar --extract --touch --directory "$cache/source"
     # It has to be linked with the RocksDB that its own lock file names.
-    cp deploy/{cargo,rustc}.sh "$cache/source/deploy"
+    cp deploy/{cargo,rocksdb,rustc}.sh "$cache/source/deploy"
     CARGO_TARGET_DIR=$cache/target "$cache/source/deploy/cargo.sh" build --release --locked --workspace --bin warren >&2
     mv "$cache/target/release/warren" "$cache/warren-$commit"
 fi

@@ -21,6 +21,7 @@ mod tests;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,7 +139,16 @@ impl Links {
     ///
     /// # Errors
     /// If the server fails.
-    pub async fn serve(self, listener: TcpListener, others: Routes) -> Result<(), tonic::transport::Error> {
+    pub fn serve(
+        self,
+        listener: TcpListener,
+        others: Routes,
+    ) -> Pin<Box<dyn Future<Output = Result<(), tonic::transport::Error>> + Send>> {
+        // The box keeps the code in this crate, which is optimized: see docs/decisions/0001-build-profiles.md.
+        Box::pin(self.accept_all(listener, others))
+    }
+
+    async fn accept_all(self, listener: TcpListener, others: Routes) -> Result<(), tonic::transport::Error> {
         let links = self.inner;
         let mut connections = warren_trust::connections(listener, links.config.trust.clone());
         let (to_grpc, calls) = mpsc::channel(1);

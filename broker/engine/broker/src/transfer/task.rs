@@ -1,5 +1,6 @@
 //! The mover's task. It collects transfers and confirms, passes them to the mover, and sends its output.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -17,7 +18,19 @@ const MAX_BATCHES: usize = 64;
 
 /// Moves messages until the shards stop. `max_properties_size` is the maximum size in bytes at which a message's
 /// properties fit into one frame to a client. `report` passes the results to the leaders on this node.
-pub async fn run(
+pub fn run(
+    moves: mpsc::UnboundedReceiver<Vec<Moves>>,
+    me: Process,
+    routing: Arc<dyn Routing>,
+    queues: Arc<dyn QueueAccess>,
+    max_properties_size: usize,
+    report: Box<dyn Fn(Reports) + Send>,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    // The box keeps the code in this crate, which is optimized: see docs/decisions/0001-build-profiles.md.
+    Box::pin(move_messages(moves, me, routing, queues, max_properties_size, report))
+}
+
+async fn move_messages(
     mut moves: mpsc::UnboundedReceiver<Vec<Moves>>,
     me: Process,
     routing: Arc<dyn Routing>,
