@@ -15,11 +15,11 @@ if [[ $1 == --rabbitmq ]]; then shift; else install -D "$WARREN" "$work/program/
 
 isolated=("${root[@]}" unshare --mount --pid --fork --kill-child --mount-proc)
 if ! "${isolated[@]}" --net ip link add name lan type bridge; then
-    echo "namespaces are not available here: the images are not tested"
+    echo "SKIPPED: the container images: namespaces are not available"
     exit
 fi
 debian=$("${root[@]}" tests/packages/debian.sh)
 python=(env "WORK=$work" "DEBIAN=$debian" "LAYERS=$cache/warren/layers" "RENDERED=${RENDERED:-}" "$PYTHON" -B)
 # Only the build has a network, for Debian's packages. The tests find its layers again.
 "${isolated[@]}" "${python[@]}" -m tests.drop_in.support
-"${isolated[@]}" --net "${python[@]}" -m unittest --verbose "$@"
+"${isolated[@]}" --net "${python[@]}" -m tests.suites.unit --verbose "$@"

@@ -1,6 +1,6 @@
-"""Runs suites of table.py. Make starts it, and passes WARREN, FILTER, OPTIONS, JOBS and DRY_RUN in the environment.
+"""Runs suites of table.py. Make starts it, and passes its variables in the environment.
 
-Several suites of `make test` run side by side. All others run one after another, with their output on the terminal.
+A single suite prints to the terminal. Of several, those of `make test` run side by side, and the others one after another.
 """
 
 import dataclasses
@@ -20,6 +20,9 @@ from tests.suites.table import GROUPS, SUITES, Suite, Unittest
 # deploy/prerequisites.sh extracts tools into this directory.
 TOOLS = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "warren/bin"
 MAX_JOBS = 64
+# The deadline of each job in minutes, by the group that the command line names. Other runs may be given any TIME or SEEDS.
+DEADLINES = {"test": 45, "slice": 60, "soak": 240}
+DEFAULT_DEADLINE = 24 * 60
 
 
 class UsageError(Exception):
@@ -35,6 +38,10 @@ class Settings:
     options: list[str] = dataclasses.field(default_factory=list)
     slots: int = 4
     is_dry_run: bool = False
+    # In minutes; None for the default of the run.
+    deadline: int | None = None
+    # The binary of the profile `dist`, for benchmarks.
+    dist_warren: str = ""
 
 
 def print_suites() -> None:
@@ -43,11 +50,26 @@ def print_suites() -> None:
     for title, suites in table.SECTIONS.items():
         print(title, *(f"  {suite.name:25}{suite.purpose}" for suite in suites), "", sep="\n")
     print("Groups", *(f"  {name:25}{members}" for name, members in GROUPS.items() if name not in ("test", "soak")), sep="\n")
+    print("\nSlices of make soak", *(f"  {f'SLICE={number}':25}{' '.join(part)}" for number, part in enumerate(table.SLICES)), sep="\n")
+
+
+def slice_number() -> int:
+    """SLICE, or else the slice of the commit. It changes with the commit's date, so that a developer runs the same one as CI."""
+    if given := os.environ.get("SLICE"):
+        if not (given.isdecimal() and int(given) < len(table.SLICES)):
+            raise UsageError(f"SLICE must be a number from 0 to {len(table.SLICES) - 1}")
+        return int(given)
+    committed = int(subprocess.check_output(["git", "log", "-1", "--format=%ct"], cwd=ROOT))
+    return committed // 86_400 % len(table.SLICES)
+
+
+def members_of(name: str) -> list[str]:
+    return list(table.SLICES[slice_number()]) if name == "slice" else GROUPS.get(name, name).split()
 
 
 def resolve(names: list[str]) -> list[Suite]:
     """The suites that these names of suites and groups stand for, each once."""
-    members = dict.fromkeys(member for name in names for member in GROUPS.get(name, name).split())
+    members = dict.fromkeys(member for name in names for member in members_of(name))
     for name in members:
         if name not in SUITES:
             similar = " or ".join(difflib.get_close_matches(name, [*SUITES, *GROUPS]))
@@ -71,7 +93,9 @@ def install(suites: list[Suite]) -> None:
 
 def environment_of(suite: Suite, settings: Settings) -> dict[str, str]:
     """The variables that a suite gets in addition to the runner's."""
-    return suite.environment | ({"WARREN": settings.warren} if "build" in suite.after else {})
+    binaries = {"build": settings.warren, "dist-build": settings.dist_warren}
+    checks = {"WARREN_CHECK_INVARIANTS": "0" if suite in table.BENCHMARKS else "1"}
+    return checks | suite.environment | {"WARREN": binaries[name] for name in suite.after if name in binaries}
 
 
 def names_of(run: Unittest) -> list[str]:
@@ -97,7 +121,7 @@ def commands_of(suite: Suite, settings: Settings) -> list[str]:
                 listed = subprocess.run([python_path(), "-m", "tests.suites.collect", *names], check=True, stdout=subprocess.PIPE,
                                         text=True, env=os.environ | environment_of(suite, settings))
                 names = [test for test in listed.stdout.split() if settings.filter in test]
-            words = ['"$PYTHON"', command.interpreter_options, "-m unittest", command.options, *names, '"$@"']
+            words = ['"$PYTHON"', command.interpreter_options, "-m tests.suites.unit", command.options, *names, '"$@"']
             commands += [" ".join(filter(None, words))] if names else []
         elif settings.filter in command or "$FILTER" in command or suite is table.RUST_TESTS:
             commands.append(command)
@@ -108,7 +132,7 @@ def job_of(suite: Suite, commands: list[str], settings: Settings) -> Job:
     # Each command has a subshell, so that it cannot affect the next one.
     script = "\n".join(f'echo "-- $SECONDS s:" {shlex.quote(command)}\n({command})' for command in commands)
     job = Job(suite.name, suite.lane, ["bash", "-euo", "pipefail", "-c", script, suite.name, *settings.options], suite.after,
-              environment=environment_of(suite, settings))
+              environment=environment_of(suite, settings), deadline=60 * (settings.deadline or DEFAULT_DEADLINE))
     if suite is table.RUST_TESTS:
         arguments = [*filter(None, [settings.filter]), *settings.options]
         job.expand = lambda output: scheduler.test_binaries(output, settings.warren, arguments)
@@ -132,28 +156,37 @@ def plan(selected: dict[str, list[str]], settings: Settings) -> list[Job]:
 def run_in_foreground(job: Job) -> bool:
     # On Ctrl-C, the job needs time to stop its nodes.
     previous = signal.signal(signal.SIGINT, lambda *_: None)
-    status = subprocess.run(job.command, cwd=ROOT, env=os.environ | job.environment, check=False).returncode
+    status = subprocess.run(job.supervised(), cwd=ROOT, env=os.environ | job.environment, check=False).returncode
     signal.signal(signal.SIGINT, previous)
     if status:
         print(f"== FAILED: {job.name}", flush=True)
     return status == 0
 
 
-def run_stage(selected: dict[str, list[str]], settings: Settings) -> bool:
-    """Runs suites at the same time, after their builds. Returns whether all have passed."""
-    jobs = plan(selected, settings)
-    if settings.is_dry_run:
-        for job in jobs:
-            suite = SUITES[job.name]
-            facts = [f"lane {job.lane}", *(f"after {name}" for name in job.after), *(f"needs {need}" for need in suite.needs.split()),
-                     *(f"{name}={value}" for name, value in suite.environment.items())]
-            print(f"== {job.name}: {', '.join(facts)}", *selected.get(job.name, suite.commands), sep="\n")
-        return True
-    install([SUITES[job.name] for job in jobs])
+def print_plan(selected: dict[str, list[str]], settings: Settings) -> None:
+    for job in plan(selected, settings):
+        suite = SUITES[job.name]
+        facts = [f"lane {job.lane}", *(f"after {name}" for name in job.after), *(f"needs {need}" for need in suite.needs.split()),
+                 *(f"{name}={value}" for name, value in suite.environment.items())]
+        print(f"== {job.name}: {', '.join(facts)}", *selected.get(job.name, suite.commands), sep="\n")
+
+
+def run_stages(selected: dict[str, list[str]], settings: Settings) -> bool:
+    """Runs suites and the builds that they need. Returns whether all have passed."""
     if len(selected) == 1 and table.RUST_TESTS.name not in selected:
+        jobs = plan(selected, settings)
+        install([SUITES[job.name] for job in jobs])
         return all(map(run_in_foreground, jobs))
-    scheduler.run(jobs, settings.slots)
-    return scheduler.report(jobs)
+    ended: list[Job] = []
+    for stage in stages(list(selected)):
+        jobs = plan({name: selected[name] for name in stage}, settings)
+        install([SUITES[job.name] for job in jobs])
+        scheduler.run(jobs, settings.slots)
+        ended += sorted(jobs, key=lambda job: job.began)
+        # The quick checks run first so that their failure saves the time of all others.
+        if any(job.lane == "first" and job.result != "passed" for job in jobs):
+            break
+    return scheduler.report(ended)
 
 
 def stages(names: list[str]) -> list[list[str]]:
@@ -165,21 +198,24 @@ def stages(names: list[str]) -> list[list[str]]:
 
 
 def run(names: list[str], settings: Settings) -> bool:
-    """Runs suites and groups until a stage fails. Returns whether all have passed."""
+    """Runs suites and groups. Returns whether all have passed."""
+    if settings.deadline is None:
+        settings = dataclasses.replace(settings, deadline=max(DEADLINES.get(name, DEFAULT_DEADLINE) for name in names))
+    if "slice" in names:
+        print(f"== slice {slice_number()} of make soak: {' '.join(members_of('slice'))}", flush=True)
     selected = {suite.name: commands for suite in resolve(names) if (commands := commands_of(suite, settings))}
     if not selected:
         raise UsageError(f"no test or command matches FILTER={settings.filter}")
     if settings.options and not any('"$@"' in "".join(commands) or name == table.RUST_TESTS.name for name, commands in selected.items()):
         raise UsageError(f"the commands of {', '.join(selected)} take no OPTIONS")
-    for stage in stages(list(selected)):
-        if "test" in names and len(stage) > 1:
-            # Incremental state only costs time and space in a run that compiles everything once.
-            os.environ["CARGO_INCREMENTAL"] = "0"
-        if not run_stage({name: selected[name] for name in stage}, settings):
-            return False
-    if names == ["test"] and not (settings.filter or settings.is_dry_run):
-        print("test result: ok. everything that make test runs has passed")
-    return True
+    if settings.is_dry_run:
+        for stage in stages(list(selected)):
+            print_plan({name: selected[name] for name in stage}, settings)
+        return True
+    if {"test", "slice"} & set(names):
+        # Incremental state only costs time and space in a run that compiles everything once.
+        os.environ["CARGO_INCREMENTAL"] = "0"
+    return run_stages(selected, settings)
 
 
 def read_settings() -> Settings:
@@ -193,7 +229,11 @@ def read_settings() -> Settings:
         options = shlex.split(os.environ.get("OPTIONS", ""))
     except ValueError as error:
         raise UsageError(f"invalid OPTIONS: {error}") from error
-    return Settings(os.environ.pop("WARREN"), os.environ.get("FILTER", ""), options, int(jobs), bool(os.environ.get("DRY_RUN")))
+    deadline = os.environ.get("DEADLINE")
+    if deadline and not (deadline.isdecimal() and 1 <= int(deadline) <= 7 * DEFAULT_DEADLINE):
+        raise UsageError(f"DEADLINE must be a number of minutes from 1 to {7 * DEFAULT_DEADLINE}")
+    return Settings(os.environ.pop("WARREN"), os.environ.get("FILTER", ""), options, int(jobs), bool(os.environ.get("DRY_RUN")),
+                    int(deadline) if deadline else None, os.environ.pop("DIST_WARREN", ""))
 
 
 def main(arguments: list[str]) -> int:

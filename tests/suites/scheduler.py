@@ -1,22 +1,26 @@
 """Runs jobs side by side, and prints each one's output when it ends. Jobs wait in lanes:
 
+    first     quick checks, before all other jobs
     release   the build of the warren binary
     timed     jobs with timeouts, such as clusters of processes; each has a port range of its own
     cargo     jobs that need Cargo's lock on the development profile, one at a time
     compute   simulations and other tests without a clock
-
-The last two lanes run at the lowest priority, so they use only the CPU time that the others leave.
 """
 
 import dataclasses
 import json
 import os
 import pathlib
+import re
 import subprocess
+import sys
 import tempfile
 import time
 import tomllib
 from collections.abc import Callable
+from typing import IO
+
+from tests.suites import supervise
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PORTS = range(20_000, 32_000)
@@ -27,6 +31,10 @@ COMPUTE_CRATES = {"tests/simulation", "replication", "membership/catalog", "brok
 NOTABLE_SECONDS = 5
 # This much of a failed job's output is repeated at the end.
 FAILURE_LINES = 150
+# The interval between reports on the jobs that are running.
+PROGRESS_SECONDS = 60
+# The lines with which a script, unit.py or Rust's harness reports a test that it has not run.
+SKIPS = re.compile(r"SKIPPED: (.+)|^test (\S+ \.\.\. ignored.*)", re.MULTILINE)
 
 
 @dataclasses.dataclass
@@ -42,20 +50,31 @@ class Job:
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
     # Derives further jobs from the output, and returns them with the output that is left to print.
     expand: Callable[[str], tuple[list["Job"], str]] | None = None
+    # The job is interrupted, and fails, after this many seconds.
+    deadline: float = 3600
     result: str = "not run"
     output: str = ""
     began: float = 0
     seconds: float = 0
     cpu_seconds: float = 0
 
+    def supervised(self) -> list[str]:
+        """The command, with the deadline."""
+        return [sys.executable, supervise.__file__, str(self.deadline), *self.command]
+
+    def skips(self) -> list[str]:
+        """The tests that the job has not run, with the reasons."""
+        return [script or rust.replace(" ... ignored,", ":") for script, rust in SKIPS.findall(self.output)]
+
 
 def test_binaries(output: str, warren: str, arguments: list[str]) -> tuple[list[Job], str]:
     """One job for each test binary in Cargo's JSON messages, run as `cargo test` would run it."""
     configured = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["env"]
-    environment = configured | dict(os.environ) | {"WARREN": warren}
+    environment = configured | dict(os.environ) | {"WARREN": warren, "WARREN_CHECK_INVARIANTS": "1"}
     lines = output.splitlines(keepends=True)
     messages = [json.loads(line) for line in lines if line.startswith('{"reason":')]
-    binaries = [message for message in messages if message.get("executable") and message["profile"]["test"]]
+    binaries = [message for message in messages
+                if message.get("executable") and message["profile"]["test"] and message["target"]["kind"] != ["bench"]]
     jobs = []
     # Integration tests take longest, so they start first.
     for binary in sorted(binaries, key=lambda binary: binary["target"]["kind"] != ["test"]):
@@ -67,7 +86,7 @@ def test_binaries(output: str, warren: str, arguments: list[str]) -> tuple[list[
     return jobs, "".join(line for line in lines if not line.startswith('{"reason":'))
 
 
-def start(job: Job, slot: int, slots: int, log) -> subprocess.Popen:
+def start(job: Job, slot: int, slots: int, log: IO[str]) -> subprocess.Popen:
     """Starts a job in one of its lane's slots."""
     print(f"== {job.name} started", flush=True)
     environment = os.environ | job.environment
@@ -75,16 +94,22 @@ def start(job: Job, slot: int, slots: int, log) -> subprocess.Popen:
         # A cluster whose nodes are all down must not lose its ports to a cluster of another job.
         count = len(PORTS) // slots
         environment["WARREN_PORT_RANGE"] = f"{PORTS[slot * count]}-{PORTS[(slot + 1) * count - 1]}"
-    nice = ["nice", "-n", "19" if job.lane in ("cargo", "compute") else "0"]
-    return subprocess.Popen([*nice, *job.command], cwd=job.directory, env=environment, stdin=subprocess.DEVNULL,
-                            stdout=log, stderr=log)
+    return subprocess.Popen(job.supervised(), cwd=job.directory, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+
+def last_line(log: IO[str]) -> str:
+    """The last line of a running job's output, except for Cargo's JSON messages."""
+    size = os.fstat(log.fileno()).st_size
+    lines = os.pread(log.fileno(), 8192, max(size - 8192, 0)).decode(errors="replace").splitlines()
+    return next((line.strip()[:100] for line in reversed(lines) if line.strip() and not line.endswith("}")), "")
 
 
 def run(jobs: list[Job], timed_slots: int) -> None:
     """Runs every job whose prerequisites pass. Derived jobs are appended to `jobs`."""
-    slots = {"release": 1, "timed": timed_slots, "cargo": 1, "compute": 2}
+    slots = {"first": 1, "release": 1, "timed": timed_slots, "cargo": 1, "compute": 2}
     free = {lane: list(range(count)) for lane, count in slots.items()}
     running, origin = {}, time.monotonic()
+    next_progress = origin + PROGRESS_SECONDS
     while True:
         passed = {job.name for job in jobs if job.result == "passed"}
         for job in jobs:
@@ -95,9 +120,14 @@ def run(jobs: list[Job], timed_slots: int) -> None:
                 running[process.pid] = (job, process, slot, log)
         if not running:
             return
-        pid, status, usage = os.wait4(-1, 0)
+        if time.monotonic() >= next_progress:
+            next_progress += PROGRESS_SECONDS
+            print(f"== running after {time.monotonic() - origin:.0f} s:",
+                  *(f"   {job.name}: {last_line(log)}" for job, _, _, log in running.values()), sep="\n", flush=True)
+        pid, status, usage = os.wait4(-1, os.WNOHANG)
+        # As a container's first process, this one also reaps orphans.
         if pid not in running:
-            # As a container's first process, this one also reaps orphans.
+            time.sleep(0.05)
             continue
         job, process, slot, log = running.pop(pid)
         process.returncode = os.waitstatus_to_exitcode(status)
@@ -112,23 +142,27 @@ def run(jobs: list[Job], timed_slots: int) -> None:
             if not derived:
                 job.result, job.output = "FAILED", job.output + "no jobs were derived from the output\n"
             elif job.result == "passed":
-                jobs += derived
-        if process.returncode < 0:
-            job.output += f"\nkilled by signal {-process.returncode}\n"
+                jobs += [dataclasses.replace(binary, deadline=job.deadline) for binary in derived]
         print(f"== {job.name} {job.result}\n{job.output}", flush=True)
 
 
 def report(jobs: list[Job]) -> bool:
-    """Prints the summary, and then the failures. Returns whether all jobs have passed."""
+    """Prints the summary, the failures and the skipped tests. Returns whether all jobs have passed."""
     listed = [job for job in jobs if job.result != "passed" or job.seconds >= NOTABLE_SECONDS]
-    print("== summary, in seconds; CPU time excludes detached nodes")
+    print("== summary, in seconds")
     print(f"{'job':44} {'result':7} {'start':>6} {'time':>6} {'CPU':>6}")
-    for job in sorted(listed, key=lambda job: job.began):
+    for job in listed:
         print(f"{job.name:44} {job.result:7} {job.began:6.0f} {job.seconds:6.0f} {job.cpu_seconds:6.0f}")
     print(f"{len(jobs) - len(listed)} more passed in less than {NOTABLE_SECONDS} s each")
-    failed = [job for job in jobs if job.result == "FAILED"]
-    for job in failed:
-        print(f"== {job.name} FAILED; its output ends with:", *job.output.splitlines()[-FAILURE_LINES:], sep="\n")
+    print(f"CPU time of all jobs: {sum(job.cpu_seconds for job in jobs):.0f} s")
+    for job in jobs:
+        if job.result == "FAILED":
+            print(f"== {job.name} FAILED; its output ends with:", *job.output.splitlines()[-FAILURE_LINES:], sep="\n")
+    skips = [f"{job.name}: {skip}" for job in jobs for skip in job.skips()]
+    if skips:
+        print("== skipped:", *skips, sep="\n")
+    failed = [job.name if job.result == "FAILED" else f"{job.name} (not run)" for job in jobs if job.result != "passed"]
     if failed:
-        print("== FAILED:", ", ".join(job.name for job in failed))
-    return all(job.result == "passed" for job in jobs)
+        print("== FAILED:", ", ".join(failed))
+    print(f"{len(jobs) - len(failed)} passed, {len(failed)} failed, {len(skips)} skipped", flush=True)
+    return not failed

@@ -2,7 +2,7 @@
 
 Commands run in Bash, in the root of the repository. They can use Make's variables, and these:
 
-    $WARREN   the binary, if the suite runs after `build`
+    $WARREN   the binary, if the suite runs after `build` or `dist-build`
     $PYTHON   the interpreter with the packages in tests/requirements.txt, if the suite needs `python`
     "$@"      the words of OPTIONS
     $FILTER   FILTER, for commands that select their tests themselves
@@ -33,7 +33,7 @@ class Suite:
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
     # The suites that build its programs.
     after: tuple[str, ...] = ("build",)
-    # A lane of scheduler.py, or "first" for a quick check that runs before the scheduler starts.
+    # A lane of scheduler.py.
     lane: str = "timed"
 
 
@@ -52,10 +52,13 @@ def recording(name: str, purpose: str, *arguments: str, needs: str = "python") -
 
 # Another package selection would change features, and so recompile the shared dependencies.
 CARGO_TEST = "deploy/cargo.sh test --locked --workspace"
-RELEASE_TEST = "deploy/cargo.sh test --release --locked"
+OPTIMIZED_TEST = "deploy/cargo.sh test --profile dist --locked"
 RUST_ARGUMENTS = '${FILTER:+"$FILTER"} "$@"'
 UNITTEST_FILTER = '${FILTER:+-k "$FILTER"}'
-COMPILE_TESTS = f"{CARGO_TEST} --no-run --message-format json-render-diagnostics"
+# The compiler is Clippy (see cargo.sh), and Cargo repeats its warnings for crates that are up to date.
+COMPILE_ALL = "deploy/cargo.sh build --locked --workspace --lib --bins --tests --examples --bench '*'"
+COMPILE_TESTS = f"{COMPILE_ALL} --message-format json-render-diagnostics"
+CLIPPY = f"clippy-driver --version; {COMPILE_ALL} --color never 2>&1 | awk '{{ print }} /^warning/ {{ warned = 1 }} END {{ exit warned }}'"
 EARLIER = '$(tests/upgrade/earlier.sh "${FROM:-0.3.0}")'
 MESSAGES = '--messages "${MESSAGES:-20000}"'
 LINKS = "python3 tests/docs/links.py"
@@ -92,8 +95,7 @@ TEST = [
     RUST_TESTS,
     cargo("doctests", "The examples in the API documentation",
           f'RUSTDOC="$PWD/tests/suites/rustdoc.sh" {CARGO_TEST} --doc --no-fail-fast'),
-    cargo("lint", "Clippy and ruff; warnings are errors",
-          "deploy/cargo.sh clippy --locked --workspace --all-targets -- --deny warnings", '"$PYTHON" -m ruff check', needs="python"),
+    cargo("lint", "Clippy and ruff; warnings are errors", CLIPPY, '"$PYTHON" -m ruff check', needs="python"),
     SPRING,
     Suite("queues", "Queues, streams, limits, TLS and tenants over AMQP 0-9-1 (MESSAGES=20000)", "python", [
         Unittest("queues.test_amqp"),
@@ -112,7 +114,7 @@ TEST = [
         python("migration/rabbitmq_server.py"),
         python("upgrade/released.py"),
         python("replication/damaged_table.py"),
-        python(f"replication/failover.py {MESSAGES} --gap 5"),
+        python(f"replication/failover.py {MESSAGES}"),
         python(f"replication/failover.py {MESSAGES} --kill-all"),
         python(f"replication/mirrored.py {MESSAGES}"),
         python("replication/synchronizing.py"),
@@ -152,7 +154,7 @@ TEST = [
     Suite("ctl", "rabbitmqctl and its siblings, and a comparison with the recordings of RabbitMQ's", "python", [Unittest("ctl.test_*")]),
     Suite("cli", "The warren command: local clusters, and confirmations on a terminal", "python", [Unittest("cli.test_*")]),
     Suite("manual", "The documentation's links, and the examples of README.md and docs/modes.md", "python manual",
-          [LINKS, f'"$PYTHON" -m unittest discover --start-directory tests/docs {UNITTEST_FILTER} "$@"']),
+          [LINKS, f'"$PYTHON" -m tests.suites.unit discover --start-directory tests/docs {UNITTEST_FILTER} "$@"']),
     Suite("kafka", "Kafka's protocol with confluent-kafka, and a comparison with Kafka 4.1's recording", "python", [Unittest("kafka.test_*")]),
     KAFKA_MIGRATION,
     Suite("stream", "The stream protocol with rstream, and a comparison with RabbitMQ 4.2's recording", "python",
@@ -203,8 +205,8 @@ SOAK = [
     Suite("upgrade", "A rolling upgrade and a rollback (FROM=release or commit, or BEFORE=path of a binary)", "python",
           [f"earlier=${{BEFORE:-{EARLIER}}}; " + python('upgrade/released.py --upgrade "$earlier"')]),
     Suite("soak-shared-log", "The suite shared-log with more seeds, and with streams of release 0.3.0", "python",
-          ['SEEDS=100-124 ROUNDS=2 "$PYTHON" -m unittest tests.shared_log.test_model',
-           'earlier=$(tests/upgrade/earlier.sh 0.3.0); BEFORE=$earlier "$PYTHON" -m unittest tests.shared_log.upgrade'], TWO_THREADS),
+          ['SEEDS=100-124 ROUNDS=2 "$PYTHON" -m tests.suites.unit tests.shared_log.test_model',
+           'earlier=$(tests/upgrade/earlier.sh 0.3.0); BEFORE=$earlier "$PYTHON" -m tests.suites.unit tests.shared_log.upgrade'], TWO_THREADS),
     dataclasses.replace(SPRING, name="soak-spring", purpose="The suite spring with repeated kills", environment={"SOAK": "1"}),
     dataclasses.replace(DELIVERY, name="soak-delivery", purpose="The suite delivery for 5 minutes per database", environment={"TIME": "5m"}),
     dataclasses.replace(FUZZ, name="soak-fuzz", purpose="The suite fuzz for 5 minutes per target", environment={"TIME": "5m"}),
@@ -220,7 +222,7 @@ ON_REQUEST = [
     Suite("system", "The Rust tests against clusters of processes", "build", [f"{CARGO_TEST} --test cluster -- {RUST_ARGUMENTS}"]),
     cargo("simulate", "Simulate clusters with injected faults (SEEDS=2000, or MINUTES=10)", simulate("${SEEDS:-2000}")),
     cargo("scale", "Simulate the catalog and gossip at 100 nodes and a million queues (needs 4 GB of memory)",
-          f"{RELEASE_TEST} --package warren-catalog --package warren-membership --lib "
+          f"{OPTIMIZED_TEST} --package warren-catalog --package warren-membership --lib "
           "-- scale::a_hundred_nodes --ignored --nocapture --test-threads 1"),
     cargo("model", 'Model-check the protocol with larger bounds (BOUND="messages=2,elections=1")',
           f'WARREN_MODEL="${{BOUND:-large}}" {CARGO_TEST} --lib -- model::promises --nocapture'),
@@ -262,7 +264,7 @@ BENCHMARKS = [
     Suite("bench-neighbours", """A tenant's confirm latency beside another's expensive patterns (CASES="alone flood", OPTIONS="--nodes 3")""",
           "python", [python("kafka/neighbours.py ${CASES:-}")]),
     cargo("bench-mqtt-matching", "MQTT topic matching at 1,000, 100,000 and a million subscriptions",
-          f"{RELEASE_TEST} --package warren-mqtt --lib -- topic::scale --ignored --nocapture"),
+          f"{OPTIMIZED_TEST} --package warren-mqtt --lib -- topic::scale --ignored --nocapture"),
     Suite("versus", "Speed and failover beside RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)", "python java",
           ['tests/versus/table.sh ${BESIDE:+--beside "$BESIDE"} "$@"', "tests/versus/failover.sh kill"]),
     Suite("drills-versus", "Failovers beside RabbitMQ (installs it; OPTIONS=kill or freeze)", "python", ['tests/versus/failover.sh "$@"']),
@@ -277,6 +279,9 @@ BENCHMARKS = [
     Suite("versus-kafka", 'Speed and memory beside Kafka 4.1, with its performance tools (OPTIONS="--partitions 6")', "python kafka",
           [python("kafka/versus.py")]),
 ]
+
+# Benchmarks measure the binary that users install.
+BENCHMARKS = [dataclasses.replace(suite, after=("dist-build",)) if suite.after else suite for suite in BENCHMARKS]
 
 # Recordings of RabbitMQ 4.2 need micromamba. Those of 3.10 install Debian's rabbitmq-server.
 GENERATORS = [
@@ -300,6 +305,8 @@ GENERATORS = [
 
 BUILDS = [
     Suite("build", "The warren binary", "", ["make --no-print-directory build"], after=(), lane="release"),
+    Suite("dist-build", "The fully optimized binary, for packages and benchmarks", "", ["make --no-print-directory dist-build"],
+          after=(), lane="release"),
     cargo("test-programs", "The programs that the suites spring and delivery run",
           "deploy/cargo.sh build --locked --workspace --bin warren-delivery-drill --example shop"),
     cargo("test-binaries", "The Rust test binaries", COMPILE_TESTS),
