@@ -89,6 +89,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     for schedule in schedules {
         output::complain(&format!("seed {}: {}", schedule.seed, schedule.topology));
         let outcome = chaos.run(&schedule)?;
+        for (what, why) in &outcome.skipped {
+            super::drill::report_skipped(&format!("{what} in chaos seed {}", outcome.seed), why);
+        }
         if !output::is_for_programs() {
             show(&outcome)?;
         }
@@ -103,8 +106,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
 }
 
 fn show(outcome: &Outcome) -> Result<(), CliError> {
-    let Outcome { seed, topology, steps, confirmed, seconds, failure, schedule } = outcome;
-    let result = failure.as_ref().map_or_else(|| "passed".to_owned(), |failure| format!("failed: {failure}"));
+    let Outcome { seed, topology, steps, confirmed, seconds, failure, schedule, skipped, .. } = outcome;
+    let result = match failure {
+        Some(failure) => format!("failed: {failure}"),
+        None if skipped.is_empty() => "passed".to_owned(),
+        None => format!("passed, but skipped {}", skipped.keys().cloned().collect::<Vec<_>>().join(", ")),
+    };
     output::say(&format!("seed {seed}, {topology}: {steps} steps, {confirmed} confirms, {seconds} s: {result}"))?;
     let replay =
         |file: &PathBuf| output::say(&format!("replay it with: warren drill chaos --replay {}", file.display()));

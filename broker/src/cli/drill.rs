@@ -94,7 +94,7 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
     tokio::runtime::Runtime::new().map_err(|error| CliError::Failed(format!("cannot start a runtime: {error}")))
 }
 
-/// Runs the drills; the exit status says whether all passed.
+/// Runs the drills; the exit status says whether any failed.
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if let Some(Command::Chaos(args)) = &args.command {
         return super::chaos::run(args);
@@ -136,8 +136,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             Ok(()) => repeat(&plan, args, &runtime, &interrupts)?,
             Err(why) => Repeated::skipped(&plan.name, why.to_string()),
         };
+        if let Some(why) = &found.skipped {
+            report_skipped(&format!("drill {}", plan.name), why);
+        }
         if !output::is_for_programs() {
-            show(&found)?;
+            found.runs.iter().try_for_each(show_run)?;
         }
         done.push(found);
     }
@@ -145,8 +148,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if let Some(file) = &args.html {
         std::fs::write(file, page(&done)).map_err(CliError::file("write", file))?;
     }
-    let passed = done.iter().all(|drill| drill.passed);
-    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if done.iter().any(Repeated::has_failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Prints the line by which test runners recognize a skipped drill or fault.
+pub(super) fn report_skipped(what: &str, why: &str) {
+    output::complain(&format!("SKIPPED: {what}: {}", why.lines().collect::<Vec<_>>().join(" ")));
 }
 
 /// The chosen drills, with the load that the options ask for.
@@ -256,16 +263,6 @@ fn repeat(
         cluster.keep();
     }
     Ok(found)
-}
-
-fn show(drill: &Repeated) -> Result<(), CliError> {
-    if let Some(why) = &drill.skipped {
-        return output::say(&format!("{}: skipped: {why}", drill.drill));
-    }
-    for report in &drill.runs {
-        show_run(report)?;
-    }
-    Ok(())
 }
 
 fn show_run(report: &Report) -> Result<(), CliError> {

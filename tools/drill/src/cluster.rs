@@ -1,11 +1,12 @@
 //! The interface between a drill and its cluster.
 
+use std::fmt;
 use std::time::Duration;
 
 use warren_amqp::uri::Uri;
 use warren_http_client::model::{BalanceView, QueueRow};
 
-use crate::{Damage, FaultError};
+use crate::{Damage, Evidence, FaultError};
 
 /// One fault or repair, of a node or of the network.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,6 +72,36 @@ impl Fault {
     }
 }
 
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Kill(node) => write!(formatter, "kill {node}"),
+            Self::Stop(node) => write!(formatter, "stop {node}"),
+            Self::Start(node) => write!(formatter, "start {node}"),
+            Self::Freeze(node) => write!(formatter, "freeze {node}"),
+            Self::Thaw(node) => write!(formatter, "resume {node}"),
+            Self::Wipe(node) => write!(formatter, "wipe {node}"),
+            Self::Tear(node) => write!(formatter, "truncate the log of {node}"),
+            Self::Damage(node, damage, _) => write!(formatter, "{} of {node}", damage.describe()),
+            Self::FailDisk(node) => write!(formatter, "fail the disk of {node}"),
+            Self::CyclePower(node) => write!(formatter, "cycle the power of {node}"),
+            Self::Fill(node) => write!(formatter, "fill the disk of {node}"),
+            Self::Free(node) => write!(formatter, "free the disk of {node}"),
+            Self::Cut(from, to) => write!(formatter, "cut {from} to {to}"),
+            Self::Heal => write!(formatter, "restore the network"),
+            Self::Slow(node, ..) => write!(formatter, "delay packets to {node}"),
+            Self::Lose(node, _) => write!(formatter, "drop packets to {node}"),
+            Self::Drain(node) => write!(formatter, "drain {node}"),
+            Self::Undrain(node) => write!(formatter, "undrain {node}"),
+            Self::Rebalance => write!(formatter, "rebalance leaders"),
+            Self::RebalanceReplicas => write!(formatter, "rebalance replicas"),
+            Self::Grow(nodes) => write!(formatter, "grow to {nodes} nodes"),
+            Self::Shrink(nodes) => write!(formatter, "shrink to {nodes} nodes"),
+            Self::Jump(node, seconds) => write!(formatter, "set the clock of {node} to {seconds:+} s"),
+        }
+    }
+}
+
 /// A cluster to inject faults into.
 pub trait Cluster {
     /// The nodes' names, and where clients connect to them.
@@ -79,11 +110,15 @@ pub trait Cluster {
     /// Whether a node is a witness, which never has clients.
     fn is_witness(&self, node: &str) -> bool;
 
-    /// Injects or repairs a fault.
+    /// Injects faults or repairs at the same time, and waits until each has an observable effect.
     ///
-    /// # Errors
-    /// The node is unknown, or the system refuses the operation.
-    fn inject(&mut self, fault: &Fault) -> Result<(), FaultError>;
+    /// The result for a fault is an error if its node is unknown or not running, the system refuses the operation, or
+    /// the effect is missing.
+    #[must_use]
+    fn inject(&mut self, faults: &[Fault]) -> Vec<Result<Evidence, FaultError>>;
+
+    /// The first panic or violated invariant that each node has logged since the drill began.
+    fn bugs(&self) -> Vec<String>;
 
     /// A queue of the default virtual host, as this node sees it at the moment.
     ///

@@ -25,7 +25,7 @@ pub enum DrillError {
     /// A publisher or the consumer stopped before the end of the drill.
     #[error("a drill client gave up")]
     ClientStopped,
-    /// The cluster broke a guarantee. The chaos drill ends with this, and reports it as its outcome.
+    /// The cluster broke a guarantee, which ended the drill. The chaos drill reports it as its outcome.
     #[error("{0}")]
     Violation(String),
     /// The user interrupted the drill.
@@ -39,6 +39,13 @@ pub enum DrillError {
         /// How long it waited.
         seconds: u64,
     },
+}
+
+impl DrillError {
+    /// Whether the user has interrupted the drill.
+    pub(crate) const fn is_interrupt(&self) -> bool {
+        matches!(self, Self::Interrupted | Self::Cluster(FaultError::Interrupted))
+    }
 }
 
 /// Why a cluster could not be set up or queried, or a fault could not be injected or repaired.
@@ -72,9 +79,20 @@ pub enum FaultError {
     /// libfaketime is not installed.
     #[error("changing a node's clock requires libfaketime, which is not installed")]
     NoFaketime,
-    /// This data directory has no log to truncate.
-    #[error("{} has no write-ahead log", .0.display())]
-    NoLog(PathBuf),
+    /// A fault was injected, but its effect was not observed.
+    #[error("'{fault}' had no effect: {observed}")]
+    NoEffect {
+        /// The fault.
+        fault: String,
+        /// The state that was observed instead.
+        observed: String,
+    },
+    /// An observation failed.
+    #[error("cannot {0}: {1}")]
+    Observation(&'static str, io::Error),
+    /// This data directory lacks the files that the damage applies to.
+    #[error("{} has no {}", .0.display(), .1)]
+    NothingToDamage(PathBuf, &'static str),
     /// The cluster has no node of this name.
     #[error("there is no node {name} in {}", directory.display())]
     UnknownNode {
@@ -92,17 +110,9 @@ pub enum FaultError {
     /// This node did not exit within this many seconds.
     #[error("{0} did not exit within {1} s")]
     StopTimeout(String, u64),
-    /// This node was not drained within this many seconds.
-    #[error("{0} still leads queues after {1} s")]
-    DrainTimeout(String, u64),
-    /// A change of the cluster did not finish in time.
-    #[error("timed out after {seconds} s waiting for {what}")]
-    Timeout {
-        /// The condition that the drill waited for.
-        what: &'static str,
-        /// How long it waited.
-        seconds: u64,
-    },
+    /// This node is frozen, so it cannot respond.
+    #[error("{0} is frozen")]
+    Frozen(String),
     /// The user interrupted the wait for a change of the cluster.
     #[error("interrupted")]
     Interrupted,

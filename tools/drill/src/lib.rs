@@ -2,6 +2,7 @@
 //! only through [`Cluster`], which [`Local`] implements for clusters on this machine.
 //!
 //! - `plan`: the steps and the load of a drill; `run` executes them
+//! - `evidence`: the observed effect that every fault must have
 //! - `clients`: the publishers and the consumer; `idle`: additional idle queues
 //! - `recorder`: counters over time, and the time of each fault; `journal`: saves them for the management UI
 //! - `report`: the results; `loss`: which losses the policy allows
@@ -12,6 +13,7 @@ pub mod chaos;
 mod clients;
 mod cluster;
 mod error;
+mod evidence;
 mod html;
 mod idle;
 mod journal;
@@ -25,6 +27,7 @@ mod run;
 
 pub use cluster::{Cluster, Fault};
 pub use error::{DrillError, FaultError, Unsupported};
+pub use evidence::Evidence;
 pub use html::page;
 pub use journal::Journal;
 pub use local::{Damage, Local};

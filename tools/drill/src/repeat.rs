@@ -27,7 +27,7 @@ impl Spread {
 pub struct Repeated {
     /// The drill's name.
     pub drill: String,
-    /// Whether all runs passed.
+    /// Whether the drill ran, and all runs passed.
     pub passed: bool,
     /// Why the drill was skipped, if it was.
     pub skipped: Option<String>,
@@ -48,7 +48,7 @@ impl Repeated {
         let figure = |value: fn(&Report) -> Option<u64>| Spread::of(runs.iter().filter_map(value).collect());
         Self {
             drill: drill.to_owned(),
-            passed: runs.iter().all(|run| run.passed),
+            passed: !runs.is_empty() && runs.iter().all(|run| run.passed),
             skipped: None,
             confirm_gap_ms: figure(|run| Some(run.longest_confirm_gap_ms)),
             delivery_gap_ms: figure(|run| Some(run.longest_delivery_gap_ms)),
@@ -61,6 +61,12 @@ impl Repeated {
     #[must_use]
     pub fn skipped(drill: &str, why: String) -> Self {
         Self { skipped: Some(why), ..Self::of(drill, Vec::new()) }
+    }
+
+    /// Whether a run failed. A skipped drill has neither passed nor failed.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.runs.iter().any(|run| !run.passed)
     }
 
     /// The sum of a count over all runs.
@@ -81,5 +87,11 @@ mod tests {
         assert_eq!(repeated.confirm_gap_ms, Some(Spread { median: 20, worst: 39 }));
         assert_eq!((repeated.passed, repeated.redundancy_ms), (true, None));
         assert!(!Repeated::of("x", [30, 40].map(run).into()).passed);
+    }
+
+    #[test]
+    fn a_skipped_drill_has_not_passed() {
+        let skipped = Repeated::skipped("x", "it requires root".to_owned());
+        assert!(!skipped.passed && !skipped.has_failed());
     }
 }

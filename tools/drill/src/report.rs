@@ -7,6 +7,7 @@ use warren_http_client::model::{NodeLoadRow, UncleanRow, Watch};
 use warren_load::{Deliveries, PublisherOutcome};
 use warren_replication::plural;
 
+use super::Evidence;
 use super::clients::{AFFECTED, Done};
 use super::loss::{Lost, check_loss};
 use super::plan::Roles;
@@ -31,6 +32,8 @@ pub struct Report {
     pub passed: bool,
     /// The failures, in sentences.
     pub failures: Vec<String>,
+    /// The observed effect of each fault and repair.
+    pub evidence: Vec<Evidence>,
     /// The queue's name.
     pub queue: String,
     /// The nodes' roles at the beginning.

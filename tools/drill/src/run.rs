@@ -1,6 +1,6 @@
 //! Runs a drill: starts the load, takes the steps and fills in the report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,13 +18,15 @@ use super::idle::{self, Idle};
 use super::plan::{Load, Plan, Roles, Step, Who};
 use super::recorder::Recorder;
 use super::report::{Rates, Report, millis, uneven};
-use super::{Cluster, DrillError, Fault, FaultError, Journal};
+use super::{Cluster, DrillError, Evidence, Fault, FaultError, Journal};
 
 /// How long an unused queue of a drill is kept, in milliseconds: one day. An interrupted drill
 /// leaves its queue behind, and the cluster may outlive the drill.
 const QUEUE_EXPIRY_MS: i32 = 86_400_000;
-/// How long the catalog may take for the change that proves its majority.
+/// How long the catalog may take for the change that proves its majority. It doubles with each attempt,
+/// because a busy machine may always need longer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// A drill that is ready to run.
 #[derive(Clone, Debug)]
@@ -64,6 +66,9 @@ struct Execution<'a, C> {
     /// The nodes' loads at the last [`Step::Balanced`], and the failures of all such steps.
     loads: Vec<NodeLoadRow>,
     failures: Vec<String>,
+    evidence: Vec<Evidence>,
+    /// The nodes that a step has ended, or whose disks it has filled. A kill may find them down.
+    may_be_down: BTreeSet<String>,
 }
 
 impl Drill {
@@ -72,6 +77,27 @@ impl Drill {
     /// # Errors
     /// The drill could not be carried out. What it found wrong is in the report instead.
     pub fn run(
+        &self,
+        cluster: &mut impl Cluster,
+        runtime: &Runtime,
+        log: &dyn Fn(&str),
+        journal: Option<Arc<Journal>>,
+    ) -> Result<Report, DrillError> {
+        let result = self.execute(cluster, runtime, log, journal);
+        let bugs = cluster.bugs();
+        match result {
+            Ok(mut report) => {
+                report.passed &= bugs.is_empty();
+                report.failures.extend(bugs);
+                Ok(report)
+            }
+            Err(error) if error.is_interrupt() => Err(DrillError::Interrupted),
+            Err(error) if bugs.is_empty() => Err(error),
+            Err(error) => Err(DrillError::Violation(format!("{}; {error}", bugs.join("; ")))),
+        }
+    }
+
+    fn execute(
         &self,
         cluster: &mut impl Cluster,
         runtime: &Runtime,
@@ -142,12 +168,15 @@ impl Drill {
             takeovers: BTreeMap::new(),
             loads: Vec::new(),
             failures: Vec::new(),
+            evidence: Vec::new(),
+            may_be_down: BTreeSet::new(),
         };
         let result = execution.steps();
-        if let Err(DrillError::Interrupted | DrillError::Cluster(FaultError::Interrupted)) = result {
+        if result.as_ref().is_err_and(DrillError::is_interrupt) {
             return Err(DrillError::Interrupted);
         }
         execution.poll_queue();
+        report.evidence = std::mem::take(&mut execution.evidence);
         let Execution { cluster, load, recorder, in_sync, rates, takeovers, queue, loads, failures, .. } = execution;
         (report.nodes, report.failures) = (loads, failures);
         report.confirmed_per_second = rates;
@@ -262,10 +291,10 @@ impl<C: Cluster> Execution<'_, C> {
             Step::Free { nodes } => self.each(*nodes, Fault::Free),
             Step::Drain { nodes } => self.each(*nodes, Fault::Drain),
             Step::Undrain { nodes } => self.each(*nodes, Fault::Undrain),
-            Step::Rebalance { replicas: false } => self.fault(&Fault::Rebalance),
-            Step::Rebalance { replicas: true } => self.fault(&Fault::RebalanceReplicas),
-            Step::Grow { to } => self.fault(&Fault::Grow(*to)),
-            Step::Shrink { to } => self.fault(&Fault::Shrink(*to)),
+            Step::Rebalance { replicas: false } => self.inject(&[Fault::Rebalance]),
+            Step::Rebalance { replicas: true } => self.inject(&[Fault::RebalanceReplicas]),
+            Step::Grow { to } => self.inject(&[Fault::Grow(*to)]),
+            Step::Shrink { to } => self.inject(&[Fault::Shrink(*to)]),
             Step::Balanced { within_percent } => {
                 self.loads = self.cluster.balance()?.nodes;
                 self.loads.retain(|node| !self.cluster.is_witness(&node.name));
@@ -278,12 +307,12 @@ impl<C: Cluster> Execution<'_, C> {
             }
             Step::Lose { nodes, percent } => self.each(*nodes, |node| Fault::Lose(node, *percent)),
             Step::Cut { from, to, one_way } => self.cut(*from, *to, *one_way),
-            Step::Heal {} => self.fault(&Fault::Heal),
+            Step::Heal {} => self.inject(&[Fault::Heal]),
             Step::Flap { from, to, times, every } => {
                 for _ in 0..*times {
                     self.cut(*from, *to, false)?;
                     self.load.wait(every.get())?;
-                    self.fault(&Fault::Heal)?;
+                    self.inject(&[Fault::Heal])?;
                     self.load.wait(every.get())?;
                 }
                 Ok(())
@@ -291,8 +320,8 @@ impl<C: Cluster> Execution<'_, C> {
             Step::Roll {} => {
                 for node in self.roles.of(Who::All) {
                     self.recorder.mark(&format!("restart {node}"));
-                    self.fault(&Fault::Stop(node.clone()))?;
-                    self.fault(&Fault::Start(node))?;
+                    self.inject(&[Fault::Stop(node.clone())])?;
+                    self.inject(&[Fault::Start(node)])?;
                     self.in_sync()?;
                 }
                 Ok(())
@@ -304,27 +333,42 @@ impl<C: Cluster> Execution<'_, C> {
     }
 
     fn each(&mut self, who: Who, fault: impl Fn(String) -> Fault) -> Result<(), DrillError> {
-        self.roles.of(who).into_iter().try_for_each(|node| self.fault(&fault(node)))
+        self.inject(&self.roles.of(who).into_iter().map(fault).collect::<Vec<_>>())
     }
 
     fn cut(&mut self, from: Who, to: Who, one_way: bool) -> Result<(), DrillError> {
-        let (from, to) = (self.roles.of(from), self.roles.of(to));
+        let (from, to, mut cuts) = (self.roles.of(from), self.roles.of(to), Vec::new());
         for (one, other) in from.iter().flat_map(|one| to.iter().map(move |other| (one, other))) {
-            if one == other {
-                continue;
-            }
-            self.fault(&Fault::Cut(one.clone(), other.clone()))?;
-            if !one_way {
-                self.fault(&Fault::Cut(other.clone(), one.clone()))?;
+            if one != other {
+                cuts.push(Fault::Cut(one.clone(), other.clone()));
+                cuts.extend((!one_way).then(|| Fault::Cut(other.clone(), one.clone())));
             }
         }
-        Ok(())
+        self.inject(&cuts)
     }
 
-    fn fault(&mut self, fault: &Fault) -> Result<(), DrillError> {
+    fn inject(&mut self, faults: &[Fault]) -> Result<(), DrillError> {
         self.first_fault.get_or_insert_with(Instant::now);
-        self.cluster.inject(fault)?;
+        let results = self.cluster.inject(faults);
         self.last_change = (Instant::now(), self.load.shared.counts());
+        for (fault, result) in faults.iter().zip(results) {
+            let evidence = match (fault, result) {
+                (Fault::Kill(node), Err(FaultError::NotRunning(_))) if self.may_be_down.contains(node) => {
+                    Evidence { fault: fault.to_string(), observed: "an earlier fault has ended the process".to_owned() }
+                }
+                (_, Err(error @ FaultError::NotRunning(_))) => {
+                    return Err(FaultError::NoEffect { fault: fault.to_string(), observed: error.to_string() }.into());
+                }
+                (_, result) => result?,
+            };
+            match fault {
+                Fault::Kill(node) | Fault::Stop(node) | Fault::Fill(node) => _ = self.may_be_down.insert(node.clone()),
+                Fault::Start(node) => _ = self.may_be_down.remove(node),
+                _ => {}
+            }
+            (self.log)(&format!("  {evidence}"));
+            self.evidence.push(evidence);
+        }
         Ok(())
     }
 
@@ -342,18 +386,18 @@ impl<C: Cluster> Execution<'_, C> {
     }
 
     /// Whether the catalog can be changed. Without a majority, nodes keep reporting the last in-sync sets.
-    fn has_majority(&self) -> bool {
+    fn has_majority(&self, timeout: Duration) -> bool {
         let probe = Topology { prefix: format!("{}-probe", self.topology.prefix), queues: 1, ..self.topology.clone() };
         serving_node(self.cluster).is_some_and(|uri| {
             let change = async { probe.declare(&uri).await.is_ok() && probe.delete(&uri).await.is_ok() };
-            self.runtime.block_on(async { tokio::time::timeout(PROBE_TIMEOUT, change).await }).unwrap_or(false)
+            self.runtime.block_on(async { tokio::time::timeout(timeout, change).await }).unwrap_or(false)
         })
     }
 
     /// Waits until all replicas are in sync. If that takes too long, the report says so.
     fn in_sync(&mut self) -> Result<(), DrillError> {
         self.in_sync = None;
-        let begun = Instant::now();
+        let (begun, mut probe_timeout) = (Instant::now(), PROBE_TIMEOUT);
         let mut others = self.idle.samples();
         others.extend(queue_names(self.topology).skip(1));
         while begun.elapsed() < self.drill.timeout {
@@ -364,13 +408,14 @@ impl<C: Cluster> Execution<'_, C> {
             let since_fault = self.first_fault.map_or(Duration::ZERO, |fault| fault.elapsed());
             let (last_change, counts) = &self.last_change;
             let (since_change, rate) = (last_change.elapsed(), self.load.shared.counts().confirmed_per_second(counts));
-            if self.has_majority() && self.is_queue_in_sync() {
+            if self.has_majority(probe_timeout) && self.is_queue_in_sync() {
                 self.in_sync = Some((since_change, since_fault));
                 self.rates.catching_up = Some(rate);
                 self.recorder.mark("all in sync");
                 (self.log)("all replicas are in sync");
                 return Ok(());
             }
+            probe_timeout = MAX_PROBE_TIMEOUT.min(probe_timeout * 2);
         }
         Ok(())
     }

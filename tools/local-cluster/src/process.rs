@@ -93,17 +93,16 @@ pub fn running(node: &Node) -> Option<Pid> {
     is_server_of(pid, &node.config_file()).then_some(pid)
 }
 
-fn is_server_of(pid: Pid, config: &Path) -> bool {
+/// Whether a process is, or is still ending as, `warren server` with this configuration file.
+#[must_use]
+pub fn is_server_of(pid: Pid, config: &Path) -> bool {
     let process = PathBuf::from(format!("/proc/{}", pid.as_raw_nonzero()));
     let Ok(line) = std::fs::read(process.join("cmdline")) else { return false };
     if line.is_empty() {
         let threads = std::fs::read_dir(process.join("task")).map_or(0, Iterator::count);
         return std::fs::read_to_string(process.join("stat")).is_ok_and(|stat| holds_files(&stat, threads));
     }
-    let args: Vec<OsString> = line.split(|byte| *byte == 0).map(|arg| OsString::from_vec(arg.to_vec())).collect();
-    if args.get(1).is_none_or(|arg| arg != "server") {
-        return false;
-    }
+    let Some(args) = server_arguments(&line) else { return false };
     let argument = args.iter().position(|arg| arg == "--config").and_then(|index| args.get(index + 1));
     let (Some(argument), Ok(from)) = (argument, std::fs::read_link(process.join("cwd"))) else { return false };
     match (from.join(argument).canonicalize(), config.canonicalize()) {
@@ -112,11 +111,29 @@ fn is_server_of(pid: Pid, config: &Path) -> bool {
     }
 }
 
+/// The program of a process that runs `warren server`. A wrapper that has yet to execute the program does not count.
+#[must_use]
+pub fn server_program(pid: Pid) -> Option<PathBuf> {
+    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    server_arguments(&line)?.into_iter().next().map(PathBuf::from)
+}
+
+/// The parts of a command line from `/proc`, if its command is `server`.
+fn server_arguments(line: &[u8]) -> Option<Vec<OsString>> {
+    let args: Vec<OsString> = line.split(|byte| *byte == 0).map(|arg| OsString::from_vec(arg.to_vec())).collect();
+    args.get(1).is_some_and(|arg| arg == "server").then_some(args)
+}
+
+/// The state in the text of `/proc/PID/stat`, such as `T` for a stopped process.
+#[must_use]
+pub fn state(stat: &str) -> Option<char> {
+    stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next())
+}
+
 /// Whether an ending process may still hold its data and its ports, according to `/proc/PID/stat`.
 /// Its last thread releases them before it becomes a zombie.
 fn holds_files(stat: &str, threads: usize) -> bool {
-    let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
-    threads > 1 || (threads == 1 && !matches!(state, Some('Z' | 'X')))
+    threads > 1 || (threads == 1 && !matches!(state(stat), Some('Z' | 'X')))
 }
 
 /// Asks nodes to stop and waits until they have. Kills those that are left after `timeout`, or

@@ -8,21 +8,22 @@ use serde_json::Value;
 use warren_http_client::encode;
 use warren_http_client::model::{BalanceView, IncidentsView};
 use warren_local_cluster::{Node, process};
+use warren_replication::plural;
 
+use super::goals::Goal;
+use super::operations::Backup;
 use super::run::{Run, definitions};
 use super::site::{Site, supports};
 use super::workload::{Clients, Running};
 use super::{Chaos, Topology};
-use crate::local::{files, memory};
-use crate::{Cluster, DrillError, Fault, Local};
+use crate::local::{files, last_rebalance, memory};
+use crate::{Cluster, DrillError, Evidence, Fault, Local};
 
 /// The resources of a node, and how far each may stay above its baseline: caches, memtables and the current segment.
 const RESOURCES: [(&str, u64); 3] = [("open files", 64), ("MiB of memory", 192), ("MiB on disk", 96)];
 
 /// After a takeover, Kafka transactions that were open block their readers for this long.
 const ORPHAN_TIMEOUT: Duration = Duration::from_mins(2);
-/// Parts of log lines that always indicate a bug.
-const BUGS: [&str; 2] = ["panicked", "a node task failed"];
 /// Parts of log lines that indicate a bug unless a disk was faulty.
 const DISK_ERRORS: [&str; 4] = ["restarting the node", "data directory is outdated", "is corrupt", "are damaged"];
 
@@ -73,15 +74,18 @@ impl Site {
         for node in exited.clone() {
             // A node refuses to start from a corrupt database, and the remedy is a new disk.
             if self.damaged.as_ref() == Some(&node) && !self.is_leaving(&node) {
-                self.local.inject(&Fault::Wipe(node.clone()))?;
+                self.inject(&[Fault::Wipe(node.clone())])?;
                 self.damaged = None;
             }
             if self.faulty_disks.contains(&node) {
-                self.local.inject(&Fault::Start(node))?;
+                self.inject(&[Fault::Start(node)])?;
             }
         }
         if self.has_commands() {
             return Ok(Err("a command has not ended".to_owned()));
+        }
+        if let Err(state) = self.confirm_operations(|goal| matches!(goal, Goal::Drained(_))) {
+            return Ok(Err(state));
         }
         if let Some(node) = self.drained.first().cloned() {
             let undrained = if self.is_leaving(&node) { Ok(()) } else { self.run(&["node", "undrain", &node]) };
@@ -95,15 +99,19 @@ impl Site {
             let view: Result<BalanceView, _> = self.client(0).get("/api/balance", &[]);
             // A node that has not joined yet is missing from the list too, but only a removed one stops.
             if exited.contains(&last) && view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) {
+                // Its log is about to be deleted.
+                self.check_logs()?;
                 self.local.discard_last()?;
+                let observed = "the node has exited, and is no longer a member".to_owned();
+                self.record(Evidence { fault: format!("decommission {last}"), observed });
                 self.is_shrinking = false;
             } else {
                 let requested = self.run(&["node", "decommission", &last, "--timeout", "2s"]);
                 return Ok(requested.and(Err(format!("{last} has not left"))));
             }
         }
-        if is_current {
-            self.review_incidents()?;
+        if is_current && let Err(state) = self.review_incidents()? {
+            return Ok(Err(state));
         }
         let is_ready = |node: &Node| {
             let client = warren_http_client::Client::with_timeout(node.target(), self.local.setup().timeout);
@@ -112,9 +120,14 @@ impl Site {
         Ok(self.nodes().iter().try_for_each(is_ready).and_then(|()| self.run(&["status", "--strict"])))
     }
 
-    fn review_incidents(&self) -> Result<(), DrillError> {
+    /// Acknowledges the expected incidents. The inner error says why some may be missing.
+    fn review_incidents(&self) -> Result<Result<(), String>, DrillError> {
         let client = self.client(0);
-        for incident in client.get::<IncidentsView>("/api/incidents", &[]).unwrap_or_default().incidents {
+        let view: IncidentsView = match client.get("/api/incidents", &[]) {
+            Ok(view) => view,
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        for incident in view.incidents {
             // After a crash of all nodes, a leader can remove a mirror before that is elected for its longer log (§5.2). The
             // mirror cannot know that its last entries were never confirmed. The ledgers do.
             if !self.was_damaged && !incident.text.contains("possibly committed") {
@@ -125,22 +138,7 @@ impl Site {
             }
             let _ = client.delete::<IgnoredAny>(&format!("/api/incidents/{}", encode(&incident.id)), &[]);
         }
-        Ok(())
-    }
-
-    /// Repairs and compares all replicas.
-    fn verify(&self) -> Result<Result<(), String>, DrillError> {
-        let client = warren_http_client::Client::with_timeout(self.responsive(0).target(), self.local.setup().timeout);
-        let queues: Vec<Value> = match client.post("/api/verify", &serde_json::json!({})) {
-            Ok(queues) => queues,
-            Err(error) => return Ok(Err(error.to_string())),
-        };
-        if let Some(queue) = queues.iter().find(|queue| queue["differences"].get(0).is_some()) {
-            return Err(DrillError::Violation(format!("replicas differ: {queue}")));
-        }
-        let is_intact = |replica: &Value| replica["state"] == "verified" || replica["state"] == "repaired";
-        let is_verified = |queue: &&Value| queue["replicas"].as_array().is_some_and(|it| it.iter().all(is_intact));
-        Ok(queues.iter().find(|queue| !is_verified(queue)).map_or(Ok(()), |queue| Err(queue.to_string())))
+        Ok(view.unanswered.first().map_or(Ok(()), |node| Err(format!("{node} does not report its incidents"))))
     }
 
     fn check_definitions(&self) -> Result<(), String> {
@@ -149,12 +147,23 @@ impl Site {
         self.definitions.iter().try_for_each(|path| exists(path).map(drop))
     }
 
+    /// Notes the state that later operations must change.
+    fn note_state(&mut self, is_current: bool) -> Result<(), String> {
+        self.was_standby = self.is_standby()?;
+        if is_current {
+            let view = self.client(0).get("/api/balance", &[]).map_err(|error| error.to_string())?;
+            self.last_rebalance = last_rebalance(&view);
+        }
+        Ok(())
+    }
+
     fn check_logs(&self) -> Result<(), DrillError> {
-        let disk_errors = if self.had_faulty_disk { &[][..] } else { &DISK_ERRORS };
-        let is_failure = |line: &&str| BUGS.iter().chain(disk_errors).any(|part| line.contains(part));
-        for node in self.nodes() {
-            let log = std::fs::read(node.log_file()).unwrap_or_default();
-            if let Some(line) = String::from_utf8_lossy(&log).lines().find(is_failure) {
+        if let Some(bug) = self.local.bugs().into_iter().next() {
+            return Err(DrillError::Violation(bug));
+        }
+        let is_failure = |line: &&str| DISK_ERRORS.iter().any(|part| line.contains(part));
+        for node in self.nodes().iter().filter(|_| !self.had_faulty_disk) {
+            if let Some(line) = self.local.log(node).lines().find(is_failure) {
                 return Err(DrillError::Violation(format!("{}: {line}", node.name)));
             }
         }
@@ -190,29 +199,76 @@ impl Run<'_> {
         programs.iter().all(|program| supports(program, &["queues", "verify"]))
     }
 
-    /// Ends all faults, and waits until every site is healthy, has repaired all damage and has all its definitions.
+    /// Ends all faults, and waits until every site is healthy, has repaired all damage, shows the effects of all
+    /// operations, and has all its definitions.
     pub(super) fn settle(&mut self) -> Result<(), DrillError> {
         self.heal()?;
         let (chaos, is_current) = (self.chaos, self.is_current());
-        chaos.eventually("a healthy cluster", || {
-            let mut state = Ok(());
-            // The health of one site depends on the other, so both must make progress.
-            for site in &mut self.sites {
-                let mut recovered = site.recover(is_current)?;
-                if recovered.is_ok() && is_current && site.damaged.is_some() {
-                    recovered = site.verify()?;
-                }
-                state = state.and(recovered);
+        self.await_health(is_current)?;
+        for index in 0..self.sites.len() {
+            if is_current && self.sites[index].damaged.is_some() {
+                self.sites[index].begin_verification()?;
+                self.await_health(is_current)?;
             }
-            Ok(self.complete_switchover().and(state))
-        })?;
+        }
+        // Each wait has its own deadline, because a repeated operation can move all queues.
+        for index in 0..self.sites.len() {
+            while !self.sites[index].operations.is_empty() {
+                let left = self.sites[index].operations.len();
+                chaos.eventually("the effect of an operation", || {
+                    let state = self.sites[index].confirm_operations(|_| true);
+                    if self.sites[index].operations.len() < left {
+                        return Ok(Ok(()));
+                    }
+                    // An interrupted takeover leaves both sites passive.
+                    Ok(state.and(self.complete_switchover()))
+                })?;
+                self.await_health(is_current)?;
+            }
+        }
         for site in &mut self.sites {
             chaos.eventually("an acknowledged definition", || Ok(site.check_definitions()))?;
+            if site.definitions.len() > site.observed_definitions {
+                let observed = format!("all {} exist", plural(site.definitions.len(), "acknowledged definition"));
+                site.record(Evidence { fault: "declare and import".to_owned(), observed });
+            }
+            site.observed_definitions = site.definitions.len();
+            chaos.eventually("the state before the next operations", || Ok(site.note_state(is_current)))?;
             site.faulty_disks.clear();
             (site.damaged, site.is_applying) = (None, false);
         }
         self.publish_endpoints();
         Ok(())
+    }
+
+    fn await_health(&mut self, is_current: bool) -> Result<(), DrillError> {
+        self.chaos.eventually("a healthy cluster", || {
+            let mut state = Ok(());
+            // The health of one site depends on the other, so both must make progress.
+            for site in &mut self.sites {
+                let mut recovered = site.recover(is_current)?;
+                if recovered.is_ok() {
+                    recovered = site.continue_verification()?;
+                }
+                state = state.and(recovered);
+            }
+            Ok(self.complete_switchover().and(state))
+        })
+    }
+
+    /// Waits for the backups. If faults have made all of them fail, it takes another one.
+    fn await_backups(&mut self) -> Result<(), DrillError> {
+        let started = self.backups.len();
+        self.chaos.eventually("a complete backup", || {
+            if self.backups.iter_mut().any(|backup| matches!(backup.command.try_wait(), Ok(None))) {
+                return Ok(Err("one has not ended".to_owned()));
+            }
+            if started == 0 || self.backups.iter_mut().any(Backup::is_complete) || self.sites[0].was_standby {
+                return Ok(Ok(()));
+            }
+            self.back_up(0)?;
+            Ok(Err("all have failed; commands.log has the errors".to_owned()))
+        })
     }
 
     /// Repeats a switchover that a fault has interrupted, which leaves both sites passive.
@@ -239,10 +295,7 @@ impl Run<'_> {
     /// The final checks.
     pub(super) fn finish(&mut self, baseline: &Usage) -> Result<(), DrillError> {
         self.settle()?;
-        self.chaos.eventually("the backups", || {
-            let is_running = self.backups.iter_mut().any(|backup| matches!(backup.command.try_wait(), Ok(None)));
-            Ok(if is_running { Err("one has not ended".to_owned()) } else { Ok(()) })
-        })?;
+        self.await_backups()?;
         for running in &self.flows {
             running.drain_from.send_replace(Some(running.ledger.lock().published()));
         }
@@ -254,8 +307,13 @@ impl Run<'_> {
         })?;
         self.clients.stop();
         if self.is_current() {
-            self.sites.iter().try_for_each(|site| self.chaos.eventually("equal replicas", || site.verify()))?;
-            self.sites.iter().try_for_each(Site::review_incidents)?;
+            for site in &mut self.sites {
+                site.begin_verification()?;
+                self.chaos.eventually("equal replicas", || site.continue_verification())?;
+                self.chaos.eventually("the incidents", || site.review_incidents())?;
+            }
+        } else {
+            self.skipped.insert("verification and incidents".to_owned(), "the nodes' release lacks them".to_owned());
         }
         self.check_restore()?;
         self.chaos.eventually("resources to be released", || {
@@ -269,7 +327,7 @@ impl Run<'_> {
 
     /// Restores the last complete backup into a new cluster, which must have the backlogs of that time.
     fn check_restore(&mut self) -> Result<(), DrillError> {
-        self.backups.retain_mut(|backup| backup.command.wait().is_ok_and(|status| status.success()));
+        self.backups.retain_mut(Backup::is_complete);
         let Some(mut backup) = self.backups.pop() else { return Ok(()) };
         let restored = |(index, mut ledger): (usize, super::ledger::Ledger)| {
             let original = &self.flows[index];
@@ -277,7 +335,7 @@ impl Run<'_> {
             Running::new(original.flow.clone(), ledger)
         };
         let flows: Vec<Arc<Running>> = std::mem::take(&mut backup.ledgers).into_iter().map(restored).collect();
-        let site = Site::new(Local::set_up(self.chaos.plain_setup(1), self.chaos.say)?);
+        let site = Site::new(Local::set_up(self.chaos.plain_setup(1), self.chaos.say)?, self.chaos.say);
         let (file, directory) = (definitions(flows.iter().map(|it| &it.flow)), backup.directory.to_string_lossy());
         self.chaos.eventually("the definitions of the restore", || {
             Ok(site.client(0).post::<IgnoredAny>("/api/definitions", &file).map(drop).map_err(|it| it.to_string()))
@@ -290,6 +348,9 @@ impl Run<'_> {
             site.run(&restore).map_err(DrillError::Violation)?;
             clients.read(running);
         }
-        self.chaos.await_flows("the restored messages", &flows, |running| running.ledger.lock().missing())
+        self.chaos.await_flows("the restored messages", &flows, |running| running.ledger.lock().missing())?;
+        let observed = format!("it is complete, and restores the backlogs of {}", plural(flows.len(), "queue"));
+        self.sites[0].record(Evidence { fault: "backup".to_owned(), observed });
+        site.check_logs()
     }
 }

@@ -1,88 +1,83 @@
 //! The steps that inject faults. Each returns whether it applied.
 
-use std::time::Duration;
-
-use warren_local_cluster::process::{self, End};
-
 use super::run::Run;
 use super::schedule::{Action, Step};
 use super::site::Site;
-use crate::{Cluster, Damage, DrillError, Fault, FaultError};
+use crate::local::reports_clock;
+use crate::{Damage, DrillError, Evidence, Fault, FaultError};
 
-/// A stop waits up to `node.stop-wait` for other replicas, which may be down.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The offsets of a wall clock in seconds. Larger ones would postpone scheduled messages beyond the end of a run.
 const JUMPS: [i64; 4] = [-20, -2, 2, 20];
+/// Why the clock of a node that awaits its upgrade does not jump.
+const FIXED_CLOCK: &str = "libfaketime cannot move the queue clock of releases up to 0.4.0";
 
 impl Site {
-    /// Stops nodes cleanly and at the same time. A frozen node cannot stop, and is killed.
-    pub(super) fn stop(&mut self, first: usize, count: usize) -> Result<(), DrillError> {
-        let names = self.names()[first..first + count].to_vec();
-        for name in &names {
-            if self.is_open(&Fault::Thaw(name.clone())) {
-                self.kill(name)?;
-            }
-            self.plan_repair(Fault::Start(name.clone()));
-        }
-        let ended = process::stop(&self.nodes()[first..first + count], STOP_TIMEOUT, &|| false);
-        match ended.map_err(FaultError::from)?.into_iter().find(|(_, end)| *end == End::Killed) {
-            Some((node, _)) => Err(FaultError::StopTimeout(node, STOP_TIMEOUT.as_secs()).into()),
-            None => Ok(()),
-        }
+    fn cut_power(&mut self, nodes: &[String]) -> Result<bool, FaultError> {
+        self.kill(nodes)?;
+        self.inject(&nodes.iter().cloned().map(Fault::CyclePower).collect::<Vec<_>>())
     }
 
-    fn cut_power(&mut self, nodes: &[String]) -> Result<(), FaultError> {
-        nodes.iter().try_for_each(|node| self.kill(node))?;
-        nodes.iter().try_for_each(|node| self.local.inject(&Fault::CyclePower(node.clone())))
-    }
-
-    pub(super) fn fault(&mut self, step: &Step) -> Result<bool, DrillError> {
-        let (all, setup) = (self.names(), self.local.setup());
-        let (has_network, has_disks, has_clocks) = (setup.namespaces > 0, setup.disk.is_some(), setup.clocks);
-        let index = step.node % all.len();
-        let (node, is_running) = (all[index].clone(), process::running(self.node(index)).is_some());
+    pub(super) fn fault(&mut self, step: &Step) -> Result<bool, FaultError> {
+        let (all, node) = (self.names(), self.node(step.node).name.clone());
         let others: Vec<&String> = all.iter().filter(|other| **other != node).collect();
+        let is_awake = !self.is_open(&Fault::Start(node.clone())) && !self.is_open(&Fault::Thaw(node.clone()));
         let is_disk_intact =
             !self.is_open(&Fault::CyclePower(node.clone())) && !self.is_open(&Fault::Free(node.clone()));
+        // Other nodes may restart or begin to leave at any time, and then do not report their clocks.
+        let is_stable = is_awake && !self.faulty_disks.contains(&node) && !self.is_leaving(&node);
         match step.action {
-            Action::Stop if is_running => self.stop(index, 1)?,
-            Action::StopAll => self.stop(0, all.len())?,
-            Action::Kill if is_running => self.kill(&node)?,
-            Action::KillAll => all.iter().try_for_each(|node| self.kill(node))?,
-            Action::PowerLoss if has_disks => self.cut_power(&[node])?,
-            Action::PowerLossAll if has_disks => self.cut_power(&all)?,
-            Action::Freeze if is_running && !self.is_open(&Fault::Start(node.clone())) => {
-                self.inject(&Fault::Freeze(node.clone()), Fault::Thaw(node))?;
+            Action::Stop => self.stop(&[node]),
+            Action::StopAll => self.stop(&all),
+            Action::Kill => self.kill(&[node]),
+            Action::KillAll => self.kill(&all),
+            Action::PowerLoss => self.cut_power(&[node]),
+            Action::PowerLossAll => self.cut_power(&all),
+            Action::Freeze if is_awake => self.inject_until(&[Fault::Freeze(node.clone())], Fault::Thaw(node)),
+            Action::Isolate => {
+                let both_ways =
+                    |other: &String| [Fault::Cut(node.clone(), other.clone()), Fault::Cut(other.clone(), node.clone())];
+                self.inject_until(&others.into_iter().flat_map(both_ways).collect::<Vec<_>>(), Fault::Heal)
             }
-            Action::Isolate if has_network => {
-                for other in others {
-                    self.inject(&Fault::Cut(node.clone(), other.clone()), Fault::Heal)?;
-                    self.inject(&Fault::Cut(other.clone(), node.clone()), Fault::Heal)?;
-                }
-            }
-            Action::Cut if has_network => {
+            Action::Cut => {
                 let other = others[step.choice as usize % others.len()].clone();
-                self.inject(&Fault::Cut(node, other), Fault::Heal)?;
+                self.inject_until(&[Fault::Cut(node, other)], Fault::Heal)
             }
-            Action::JumpClock if has_clocks => {
+            Action::JumpClock if is_stable && reports_clock(self.node(step.node)) => {
                 let seconds = JUMPS[step.choice as usize % JUMPS.len()];
-                self.inject(&Fault::Jump(node.clone(), seconds), Fault::Jump(node, 0))?;
+                self.inject_until(&[Fault::Jump(node.clone(), seconds)], Fault::Jump(node, 0))
             }
-            Action::FillDisk if has_disks && is_disk_intact => {
+            Action::FillDisk if is_disk_intact => {
                 self.expect_disk_errors(&node);
-                self.inject(&Fault::Fill(node.clone()), Fault::Free(node))?;
+                self.inject_until(&[Fault::Fill(node.clone())], Fault::Free(node))
             }
-            Action::FailDisk if has_disks && is_disk_intact => {
+            Action::FailDisk if is_disk_intact => {
                 self.expect_disk_errors(&node);
-                self.inject(&Fault::FailDisk(node.clone()), Fault::CyclePower(node))?;
+                self.inject_until(&[Fault::FailDisk(node.clone())], Fault::CyclePower(node))
             }
-            _ => return Ok(false),
+            _ => Ok(false),
         }
-        Ok(true)
     }
 }
 
 impl Run<'_> {
+    /// Why a step cannot run on this machine or with its node's release.
+    pub(super) fn obstacle(&self, step: &Step) -> Option<String> {
+        let missing = self.missing.iter().find(|(facility, _)| Some(*facility) == step.action.facility());
+        let site = &self.sites[step.site];
+        let is_earlier = site.local.program(&site.node(step.node).name) != self.chaos.program;
+        missing
+            .map(|(_, reason)| reason.clone())
+            .or_else(|| (step.action == Action::JumpClock && is_earlier).then(|| FIXED_CLOCK.to_owned()))
+    }
+
+    pub(super) fn cut_sites(&mut self) -> Result<bool, DrillError> {
+        self.relay.set_cut(true);
+        let observe = || Ok(self.relay.observe_cut());
+        let evidence = Evidence::collect(&Action::CutSites, self.chaos.timeout, &self.chaos.interrupts, observe)?;
+        self.sites[0].record(evidence);
+        Ok(true)
+    }
+
     /// Damages one node's files, or wipes them without `damage`. The fault model allows one faulty copy, so all
     /// earlier damage is repaired first.
     pub(super) fn damage(&mut self, step: &Step, damage: Option<Damage>) -> Result<bool, DrillError> {
@@ -90,18 +85,28 @@ impl Run<'_> {
         let site = &mut self.sites[step.site];
         let (node, seed) = (site.node(step.node).name.clone(), u64::from(step.choice));
         if damage == Some(Damage::RollBack) {
-            site.kill(&node)?;
-            site.local.inject(&Fault::Damage(node.clone(), Damage::SaveDatabase, seed))?;
+            site.kill(std::slice::from_ref(&node))?;
+            site.inject(&[Fault::Damage(node.clone(), Damage::SaveDatabase, seed)])?;
             self.settle()?;
         }
         let site = &mut self.sites[step.site];
         // If all nodes crash, no running leader knows what the damaged node had.
         let crashed = if step.choice.is_multiple_of(2) { site.names() } else { vec![node.clone()] };
-        crashed.iter().try_for_each(|node| site.kill(node))?;
-        site.local.inject(&damage.map_or(Fault::Wipe(node.clone()), |it| Fault::Damage(node.clone(), it, seed)))?;
-        site.expect_disk_errors(&node);
-        (site.damaged, site.was_damaged) = (Some(node), true);
+        site.kill(&crashed)?;
+        let has_applied = match site
+            .inject(&[damage.map_or(Fault::Wipe(node.clone()), |it| Fault::Damage(node.clone(), it, seed))])
+        {
+            Err(error @ FaultError::NothingToDamage(..)) => {
+                (site.say)(&format!("          {error}"));
+                false
+            }
+            result => result?,
+        };
+        if has_applied {
+            site.expect_disk_errors(&node);
+            (site.damaged, site.was_damaged) = (Some(node), true);
+        }
         site.heal()?;
-        Ok(true)
+        Ok(has_applied)
     }
 }

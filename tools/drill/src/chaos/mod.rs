@@ -2,10 +2,12 @@
 //!
 //! - `schedule`: what a seed generates; `topology`: the clusters and their policies
 //! - `run`: executes a schedule, with `faults` and `operations` on a `site`; `relay`: the network between sites
-//! - `workload`: the clients; `ledger`: checks what they saw; `checks`: all other checks
+//! - `goals`: the effects that operations must have
+//! - `workload`: the clients; `ledger`: checks what they saw; `verify`: compares replicas; `checks`: all other checks
 
 mod checks;
 mod faults;
+mod goals;
 mod ledger;
 mod operations;
 mod relay;
@@ -13,8 +15,10 @@ mod run;
 mod schedule;
 mod site;
 mod topology;
+mod verify;
 mod workload;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -26,7 +30,7 @@ use self::run::Run;
 pub use self::schedule::Schedule;
 pub use self::topology::Topology;
 pub use self::workload::Workload;
-use crate::{DrillError, FaultError};
+use crate::{Cluster, DrillError, Evidence, FaultError};
 
 /// How schedules are executed.
 #[derive(Clone, Debug)]
@@ -56,6 +60,10 @@ pub struct Outcome {
     pub topology: Topology,
     /// The number of faults and operations that applied.
     pub steps: usize,
+    /// The observed effects of the faults, repairs and operations, site by site.
+    pub evidence: Vec<Evidence>,
+    /// The faults and checks that could not run, with the reasons.
+    pub skipped: BTreeMap<String, String>,
     /// The number of confirmed messages.
     pub confirmed: usize,
     /// The duration of the run, without shortening.
@@ -78,6 +86,8 @@ impl Chaos {
             seed: schedule.seed,
             topology: schedule.topology,
             steps: run.applied,
+            evidence: run.sites.iter().flat_map(|site| site.evidence.clone()).collect(),
+            skipped: run.skipped.clone(),
             confirmed: run.flows.iter().map(|running| running.ledger.lock().confirmed().count()).sum(),
             seconds: begin.elapsed().as_secs(),
             failure,
@@ -108,7 +118,16 @@ impl Chaos {
 /// Executes a run. A step that cannot be carried out fails it too, such as a stop that does not end.
 fn failure_of(run: &mut Run<'_>) -> Result<Option<String>, DrillError> {
     match run.execute() {
-        Err(DrillError::Interrupted) => Err(DrillError::Interrupted),
-        ended => Ok(ended.err().map(|error| error.to_string())),
+        Ok(()) => Ok(None),
+        Err(error) if error.is_interrupt() => Err(DrillError::Interrupted),
+        Err(error) => {
+            // A panic is often the cause of a timeout.
+            let (mut failure, error) =
+                (run.sites.iter().flat_map(|site| site.local.bugs()).collect::<Vec<_>>(), error.to_string());
+            if !failure.contains(&error) {
+                failure.push(error);
+            }
+            Ok(Some(failure.join("; ")))
+        }
     }
 }

@@ -7,12 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use warren_http_client::Client;
+use warren_local_cluster::process;
 
+use super::goals::Goal;
 use super::ledger::Ledger;
 use super::run::Run;
 use super::schedule::{Action, Step};
 use super::topology::{MAIN_POLICY, Topology};
-use crate::{Cluster, DrillError, FaultError};
+use crate::{Cluster, DrillError, Evidence, FaultError};
 
 /// The limit for joins.
 pub(super) const MAX_NODES: usize = 6;
@@ -25,6 +27,8 @@ const IMPORTERS: usize = 3;
 const IMPORTED: usize = 8;
 /// The most objects of each kind that are declared while the imports run.
 const MAX_DECLARED: usize = 16;
+/// The file that completes a backup.
+const MANIFEST: &str = "backup.json";
 
 /// A backup that was started.
 pub(super) struct Backup {
@@ -32,6 +36,14 @@ pub(super) struct Backup {
     pub(super) directory: PathBuf,
     /// The ledgers of the flows with a backlog when it began, by the flows' index.
     pub(super) ledgers: Vec<(usize, Ledger)>,
+}
+
+impl Backup {
+    /// Whether its command has succeeded and has written the manifest.
+    pub(super) fn is_complete(&mut self) -> bool {
+        matches!(self.command.try_wait(), Ok(Some(status)) if status.success())
+            && self.directory.join(MANIFEST).exists()
+    }
 }
 
 impl Drop for Backup {
@@ -45,8 +57,8 @@ impl Run<'_> {
         let (topology, site) = (self.schedule.topology, &mut self.sites[step.site]);
         let (node, count) = (site.node(step.node).name.clone(), site.nodes().len());
         match step.action {
-            Action::Declare => self.define(step, 1),
-            Action::Import => self.define(step, IMPORTERS),
+            Action::Declare => return Ok(self.define(step, 1)),
+            Action::Import => return Ok(self.define(step, IMPORTERS)),
             Action::Policy => {
                 site.policies.placement = step.choice as usize;
                 self.apply_policies(step.site, step.node)?;
@@ -61,34 +73,53 @@ impl Run<'_> {
             }
             Action::Switchover if topology == Topology::Standby => {
                 // The active site refuses.
-                self.sites.iter_mut().try_for_each(|site| site.operate(step.node, &["standby", "take-over"]))?;
+                for site in &mut self.sites {
+                    let command = ["standby", "take-over"];
+                    if site.was_standby {
+                        site.pursue(Goal::Active, step.node, &command)?
+                    } else {
+                        site.operate(step.node, &command)?
+                    }
+                }
             }
             Action::Switchover => {
                 let primary = ["node-1", "node-2"][step.choice as usize % 2];
-                site.operate(step.node, &["policy", "primary", MAIN_POLICY, primary])?;
+                let goal = Goal::Primary { node: primary.to_owned(), epoch: None };
+                site.pursue(goal, step.node, &["policy", "primary", MAIN_POLICY, primary])?;
             }
-            Action::Rebalance => site.operate(step.node, &["queues", "rebalance", "--timeout", "5s"])?,
+            Action::Rebalance => {
+                let goal = Goal::RebalanceAfter(site.last_rebalance);
+                site.pursue(goal, step.node, &["queues", "rebalance", "--timeout", "5s"])?;
+            }
             Action::Drain if site.drained.is_empty() && !site.is_leaving(&node) && !site.local.is_witness(&node) => {
-                site.operate(step.choice as usize, &["node", "drain", &node, "--timeout", "5s"])?;
+                site.pursue(
+                    Goal::Drained(node.clone()),
+                    step.choice as usize,
+                    &["node", "drain", &node, "--timeout", "5s"],
+                )?;
                 site.drained.insert(node);
             }
             Action::Join if count < MAX_NODES && !site.is_shrinking => {
                 // An upgraded cluster refuses the earlier release.
-                site.local.install(&format!("node-{}", count + 1), &self.chaos.program);
+                let name = format!("node-{}", count + 1);
+                site.local.install(&name, &self.chaos.program);
                 site.local.add_nodes(count + 1)?;
+                site.pursue(Goal::Member(name), step.node, &[])?;
                 self.publish_endpoints();
             }
             Action::Decommission if count > MIN_NODES && !site.is_shrinking => {
                 let last = site.node(count - 1).name.clone();
                 site.operate(step.node, &["node", "decommission", &last, "--timeout", "5s"])?;
+                site.abandon_goals_of(&last);
                 site.is_shrinking = true;
             }
             Action::Quota => {
                 let [rate, stored] = [[-1, -1], [300, -1], [2_000, 1_i64 << 40]][step.choice as usize % 3];
-                let limits = format!(r#"{{"max-publish-rate": {rate}, "max-stored-bytes": {stored}}}"#);
-                site.operate(step.node, &["vhost", "limit", "set", "/", &limits])?;
+                let limits = json!({"max-publish-rate": rate, "max-stored-bytes": stored});
+                let command = ["vhost", "limit", "set", "/", &limits.to_string()];
+                site.pursue(Goal::Limits(limits), step.node, &command)?;
             }
-            Action::Backup => return self.back_up(step),
+            Action::Backup => return if step.site == 0 { self.back_up(step.node) } else { Ok(false) },
             Action::Upgrade => return self.upgrade(step.site),
             _ => return Ok(false),
         }
@@ -111,11 +142,13 @@ impl Run<'_> {
             site.definitions.retain(|path| !path.starts_with("/api/policies/"));
             site.is_applying = true;
         }
-        self.sites[index].operate(node, &["policy", "apply", &file])
+        let text = std::fs::read_to_string(&file).map_err(FaultError::file(file.as_ref()))?;
+        self.sites[index].pursue(Goal::Policies(text), node, &["policy", "apply", &file])
     }
 
-    /// Declares queues, exchanges and policies, while `importers` nodes import one file with others.
-    fn define(&mut self, step: &Step, importers: usize) {
+    /// Declares queues, exchanges and policies, while `importers` nodes import one file with others. Returns whether
+    /// any was acknowledged.
+    fn define(&mut self, step: &Step, importers: usize) -> bool {
         let (executed, site) = (self.executed, &mut self.sites[step.site]);
         let object = |name: &str| {
             json!({
@@ -156,20 +189,23 @@ impl Run<'_> {
         });
         let lasts = |path: &String| !site.is_applying || !path.starts_with("/api/policies/");
         let lasting: Vec<String> = acknowledged.into_iter().filter(lasts).collect();
+        let has_applied = !lasting.is_empty();
         site.definitions.extend(lasting);
+        has_applied
     }
 
-    fn back_up(&mut self, step: &Step) -> Result<bool, DrillError> {
+    /// Starts a backup of the first site.
+    pub(super) fn back_up(&mut self, node: usize) -> Result<bool, DrillError> {
         // A standby lags, so its backup may lack confirmed messages.
-        let role = || self.sites[0].client(step.node).get::<Value>("/api/standby", &[]);
+        let role = || self.sites[0].client(node).get::<Value>("/api/standby", &[]);
         let is_active = || self.schedule.topology != Topology::Standby || role().is_ok_and(|it| it["role"] == "active");
-        if step.site != 0 || !is_active() {
+        if !is_active() {
             return Ok(false);
         }
-        let directory = self.sites[0].directory().join(format!("backup-{}", self.executed));
+        let directory = self.sites[0].directory().join(format!("backup-{}", self.backups.len() + 1));
         let with_backlog = self.flows.iter().enumerate().filter(|(_, running)| running.flow.name.starts_with("idle"));
         let ledgers = with_backlog.map(|(index, running)| (index, running.ledger.lock().snapshot())).collect();
-        let command = self.sites[0].spawn(step.node, &["backup", &directory.to_string_lossy()])?;
+        let command = self.sites[0].spawn(node, &["backup", &directory.to_string_lossy()])?;
         self.backups.push(Backup { command, directory, ledgers });
         Ok(true)
     }
@@ -183,10 +219,19 @@ impl Run<'_> {
         for index in order {
             let site = &mut self.sites[index];
             if let Some(node) = site.nodes().iter().position(|node| site.local.program(&node.name) != current) {
-                site.stop(node, 1)?;
                 let name = site.node(node).name.clone();
+                let earlier = site.local.program(&name).to_owned();
+                site.stop(std::slice::from_ref(&name))?;
                 site.local.install(&name, current);
                 site.heal()?;
+                // A node that may exit has no program to observe.
+                if let Some(program) = process::running(site.node(node)).and_then(process::server_program) {
+                    let (fault, observed) = (format!("upgrade {name}"), format!("the node runs {}", program.display()));
+                    if program == earlier {
+                        return Err(FaultError::NoEffect { fault, observed }.into());
+                    }
+                    site.record(Evidence { fault, observed });
+                }
                 return Ok(true);
             }
         }

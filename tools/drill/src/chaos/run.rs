@@ -1,5 +1,6 @@
 //! One run: starts the sites and the clients, and executes the steps.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use super::schedule::{Action, Schedule, Step};
 use super::site::{Site, supports};
 use super::topology::Topology;
 use super::workload::{Clients, Flow, Running, SECOND_VHOST, Workload, between_sites, rebound};
-use crate::local::{Disk, Setup};
+use crate::local::{Disk, Facility, Setup};
 use crate::{Damage, DrillError, FaultError, Local};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,6 +39,10 @@ pub(super) struct Run<'a> {
     pub(super) executed: usize,
     /// The number of faults and operations that applied.
     pub(super) applied: usize,
+    /// The facilities that this machine lacks, with the reasons.
+    pub(super) missing: Vec<(Facility, String)>,
+    /// The faults and checks that could not run, with the reasons.
+    pub(super) skipped: BTreeMap<String, String>,
 }
 
 /// A definitions file with the objects of these flows.
@@ -111,7 +116,7 @@ impl<'a> Run<'a> {
             program: chaos.upgrade_from.as_ref().unwrap_or(&chaos.program).clone(),
             ..chaos.plain_setup(topology.nodes())
         };
-        setup.fit_to_machine(chaos.say);
+        let missing = setup.fit_to_machine();
         if topology.sites().len() > 1 {
             // Routes between two networks of namespaces would change this machine's own network.
             setup.namespaces = 0;
@@ -122,7 +127,9 @@ impl<'a> Run<'a> {
         let site = |name: &&str| {
             let mut setup = setup.clone();
             setup.settings.push(("cluster.name".to_owned(), (*name).to_owned()));
-            Local::set_up(setup, chaos.say).map(Site::new)
+            let mut site = Site::new(Local::set_up(setup, chaos.say)?, chaos.say);
+            site.has_standby = topology == Topology::Standby;
+            Ok::<_, DrillError>(site)
         };
         let sites = topology.sites().iter().map(site).collect::<Result<_, _>>()?;
 
@@ -149,6 +156,8 @@ impl<'a> Run<'a> {
             sites,
             executed: 0,
             applied: 0,
+            missing,
+            skipped: BTreeMap::new(),
         })
     }
 
@@ -162,17 +171,25 @@ impl<'a> Run<'a> {
         self.await_flows("the first confirms", |running| {
             running.ledger.lock().confirmed().next().is_none().then(|| "nothing is confirmed".to_owned())
         })?;
-        let begin = Instant::now();
+        let (begin, mut tested) = (Instant::now(), Vec::new());
         for step in &self.schedule.step {
             self.executed += 1;
             let (site, node) = (self.schedule.topology.sites()[step.site], &self.sites[step.site].node(step.node).name);
             let place = if step.action.is_repair() { String::new() } else { format!(" at {site} {node}") };
             (self.chaos.say)(&format!("{:6.1} s  {}{place}", begin.elapsed().as_secs_f64(), step.action));
-            if self.step(step)? {
+            if let Some(reason) = self.obstacle(step) {
+                self.skipped.insert(step.action.to_string(), reason);
+            } else if self.step(step)? {
+                tested.push(step.action);
                 self.applied += usize::from(!step.action.is_repair());
                 self.chaos.pause(Duration::from_millis(step.pause_ms))?;
+            } else {
+                (self.chaos.say)("          the step does not apply");
             }
             self.check_safety()?;
+        }
+        for step in self.schedule.step.iter().filter(|step| !tested.contains(&step.action)) {
+            self.skipped.entry(step.action.to_string()).or_insert_with(|| "none of its steps applied".to_owned());
         }
         while self.upgrade(0)? {
             self.settle()?;
@@ -184,7 +201,7 @@ impl<'a> Run<'a> {
         match step.action {
             Action::Heal => self.heal()?,
             Action::Settle => self.settle()?,
-            Action::CutSites => self.relay.set_cut(true),
+            Action::CutSites => return self.cut_sites(),
             Action::FlipLogTail => return self.damage(step, Some(Damage::FlipLogTail)),
             Action::FlipBit => return self.damage(step, Some(Damage::FlipBit)),
             Action::MisplaceBlock => return self.damage(step, Some(Damage::MisplaceBlock)),

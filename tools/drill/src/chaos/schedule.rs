@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Topology, Workload};
 use crate::DrillError;
+use crate::local::Facility;
 
 /// The most faults between two repairs. More would leave the cluster unavailable for most of a run.
 const MAX_OPEN_FAULTS: usize = 3;
@@ -126,6 +127,16 @@ impl Action {
 
     pub(super) const fn is_repair(self) -> bool {
         matches!(self, Self::Heal | Self::Settle)
+    }
+
+    /// The part of the nodes' environment that it needs.
+    pub(super) const fn facility(self) -> Option<Facility> {
+        match self {
+            Self::Isolate | Self::Cut => Some(Facility::Network),
+            Self::PowerLoss | Self::PowerLossAll | Self::FillDisk | Self::FailDisk => Some(Facility::Disks),
+            Self::JumpClock => Some(Facility::Clocks),
+            _ => None,
+        }
     }
 
     fn fits(self, topology: Topology, upgrades: bool) -> bool {

@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use warren_amqp_client::Uri;
 use warren_http_client::Client;
+use warren_http_client::model::VerifyRequest;
 use warren_local_cluster::{Node, process};
 
+use super::goals::Operation;
 use super::topology::Policies;
 use super::workload::Endpoint;
-use crate::{Cluster, DrillError, Fault, FaultError, Local};
+use crate::{Cluster, DrillError, Evidence, Fault, FaultError, Local};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The file in the cluster's directory that receives the commands and their output.
@@ -42,6 +44,19 @@ pub(super) struct Site {
     pub(super) is_applying: bool,
     /// The API paths of the definitions that it has acknowledged.
     pub(super) definitions: Vec<String>,
+    /// How many of them existed when the site last settled.
+    pub(super) observed_definitions: usize,
+    /// The operations whose effects are still to be observed, oldest first.
+    pub(super) operations: Vec<Operation>,
+    pub(super) evidence: Vec<Evidence>,
+    /// The queues that the current verification has no result for.
+    pub(super) unverified: Vec<VerifyRequest>,
+    /// Whether it is one of an active site and its standby.
+    pub(super) has_standby: bool,
+    /// Whether it was the standby when it last settled, and the number of its last rebalance at that time.
+    pub(super) was_standby: bool,
+    pub(super) last_rebalance: u64,
+    pub(super) say: fn(&str),
 }
 
 /// Whether this build of Warren has a subcommand.
@@ -57,7 +72,7 @@ fn last_lines(node: &Node, count: usize) -> String {
 }
 
 impl Site {
-    pub(super) fn new(local: Local) -> Self {
+    pub(super) fn new(local: Local, say: fn(&str)) -> Self {
         Self {
             local,
             policies: Policies { placement: 0, partitions: 2, is_federated: false },
@@ -71,6 +86,14 @@ impl Site {
             is_shrinking: false,
             is_applying: false,
             definitions: Vec::new(),
+            observed_definitions: 0,
+            operations: Vec::new(),
+            evidence: Vec::new(),
+            unverified: Vec::new(),
+            has_standby: false,
+            was_standby: false,
+            last_rebalance: 0,
+            say,
         }
     }
 
@@ -138,50 +161,87 @@ impl Site {
         self.repairs.contains(repair)
     }
 
-    /// Injects a fault that lasts until [`Site::heal`] injects `repair`.
-    pub(super) fn inject(&mut self, fault: &Fault, repair: Fault) -> Result<(), FaultError> {
-        self.local.inject(fault)?;
-        self.plan_repair(repair);
-        Ok(())
+    pub(super) fn record(&mut self, evidence: Evidence) {
+        (self.say)(&format!("          {evidence}"));
+        self.evidence.push(evidence);
     }
 
-    pub(super) fn plan_repair(&mut self, repair: Fault) {
+    /// Injects faults at the same time, and records their effects. Returns whether any applied.
+    pub(super) fn inject(&mut self, faults: &[Fault]) -> Result<bool, FaultError> {
+        let before = self.evidence.len();
+        for (fault, result) in faults.iter().zip(self.local.inject(faults)) {
+            match result {
+                Ok(evidence) => self.record(evidence),
+                Err(FaultError::NotRunning(node)) if self.may_be_down(&node) => {}
+                Err(error @ FaultError::NotRunning(_)) => {
+                    return Err(FaultError::NoEffect { fault: fault.to_string(), observed: error.to_string() });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(self.evidence.len() > before)
+    }
+
+    /// Injects faults that last until [`Site::heal`] injects `repair`.
+    pub(super) fn inject_until(&mut self, faults: &[Fault], repair: Fault) -> Result<bool, FaultError> {
+        self.plan_repair(repair);
+        self.inject(faults)
+    }
+
+    fn plan_repair(&mut self, repair: Fault) {
         if !self.is_open(&repair) {
             self.repairs.push(repair);
         }
     }
 
-    pub(super) fn kill(&mut self, node: &str) -> Result<(), FaultError> {
-        self.repairs.retain(|repair| *repair != Fault::Thaw(node.to_owned()));
-        self.inject(&Fault::Kill(node.to_owned()), Fault::Start(node.to_owned()))
+    pub(super) fn kill(&mut self, nodes: &[String]) -> Result<bool, FaultError> {
+        self.end(nodes, Fault::Kill)
+    }
+
+    /// Stops nodes cleanly and at the same time. A frozen node cannot stop, and is killed.
+    pub(super) fn stop(&mut self, nodes: &[String]) -> Result<bool, FaultError> {
+        let frozen: Vec<String> =
+            nodes.iter().filter(|node| self.is_open(&Fault::Thaw((*node).clone()))).cloned().collect();
+        Ok(self.kill(&frozen)? | self.end(nodes, Fault::Stop)?)
+    }
+
+    fn end(&mut self, nodes: &[String], fault: fn(String) -> Fault) -> Result<bool, FaultError> {
+        let has_applied = self.inject(&nodes.iter().cloned().map(fault).collect::<Vec<_>>())?;
+        for node in nodes {
+            self.repairs.retain(|repair| *repair != Fault::Thaw(node.clone()));
+            self.plan_repair(Fault::Start(node.clone()));
+        }
+        Ok(has_applied)
     }
 
     /// Ends all faults, and starts the nodes that are down.
     pub(super) fn heal(&mut self) -> Result<(), DrillError> {
         self.check_exits()?;
-        let mut repairs = std::mem::take(&mut self.repairs);
-        // A failed disk is mounted again before a file is deleted from it, and nodes start last.
-        repairs.sort_by_key(|repair| (!matches!(repair, Fault::CyclePower(_)), matches!(repair, Fault::Start(_))));
-        for repair in repairs {
+        // A failed disk is mounted again before a file is deleted from it.
+        for repair in self.take_repairs(|repair| matches!(repair, Fault::CyclePower(_))) {
             if let Fault::CyclePower(node) = &repair {
-                self.local.inject(&Fault::Kill(node.clone()))?;
-                self.plan_repair(Fault::Start(node.clone()));
+                self.kill(std::slice::from_ref(node))?;
             }
-            match repair {
-                Fault::Start(_) => self.plan_repair(repair),
-                // A node with a faulty disk may have exited, and a power loss may have taken the ballast.
-                Fault::Thaw(_) | Fault::Free(_) => drop(self.local.inject(&repair)),
-                _ => self.local.inject(&repair)?,
-            }
+            self.inject(&[repair])?;
         }
-        let starts = std::mem::take(&mut self.repairs);
-        for name in self.names() {
-            let start = Fault::Start(name.clone());
-            if starts.contains(&start) || self.exited().contains(&name) {
-                self.local.inject(&start)?;
-            }
-        }
+        let repairs = self.take_repairs(|repair| !matches!(repair, Fault::Start(_) | Fault::Jump(..)));
+        self.inject(&repairs)?;
+        let mut starts: Vec<Fault> = self.exited().into_iter().map(Fault::Start).collect();
+        starts.extend(self.take_repairs(|repair| matches!(repair, Fault::Start(_))));
+        self.inject(&starts)?;
+        // Only a running node can report its clock.
+        let jumps = std::mem::take(&mut self.repairs);
+        self.inject(&jumps)?;
         Ok(())
+    }
+
+    fn take_repairs(&mut self, is_taken: fn(&Fault) -> bool) -> Vec<Fault> {
+        self.repairs.extract_if(.., |repair| is_taken(repair)).collect()
+    }
+
+    /// Whether a step has ended this node, or has given it a reason to exit.
+    fn may_be_down(&self, node: &str) -> bool {
+        self.is_open(&Fault::Start(node.to_owned())) || self.faulty_disks.contains(node) || self.is_leaving(node)
     }
 
     /// The nodes that are down although no step has stopped them.
@@ -199,8 +259,7 @@ impl Site {
 
     pub(super) fn check_exits(&self) -> Result<(), DrillError> {
         let exited = self.exited();
-        let may_exit = |node: &str| self.faulty_disks.contains(node) || self.is_leaving(node);
-        match self.nodes().iter().find(|node| exited.contains(&node.name) && !may_exit(&node.name)) {
+        match self.nodes().iter().find(|node| exited.contains(&node.name) && !self.may_be_down(&node.name)) {
             Some(node) => Err(DrillError::Violation(format!("{} exited: {}", node.name, last_lines(node, 1)))),
             None => Ok(()),
         }

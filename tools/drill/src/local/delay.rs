@@ -2,23 +2,19 @@
 //! hands the packets to a thread of the drill, which releases them when they are due.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io::ErrorKind;
-use std::os::fd::AsFd;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nfq::{Message, Queue, Verdict};
-use rustix::thread::{LinkNameSpaceType, gettid, move_into_link_name_space};
+use rustix::thread::gettid;
 
 use super::command::run;
+use super::network::enter;
 use crate::FaultError;
 
-/// Where `ip netns` keeps network namespaces.
-const NAMESPACES: &str = "/run/netns";
 /// The number of netfilter's queue; each namespace has its own.
 pub(super) const QUEUE: u16 = 0;
 /// Limit of delayed packets; further ones are lost.
@@ -40,10 +36,10 @@ impl Delay {
     /// The system's error.
     pub(super) fn start(namespace: &str, delay: Duration) -> Result<Self, FaultError> {
         let stopped = Arc::new(AtomicBool::new(false));
-        let (path, until) = (Path::new(NAMESPACES).join(namespace), Arc::clone(&stopped));
+        let (namespace, until) = (namespace.to_owned(), Arc::clone(&stopped));
         let (ready, opened) = std::sync::mpsc::sync_channel(1);
         // Only the calling thread moves into the namespace, so it must be a separate one.
-        let thread = std::thread::spawn(move || match open(&path) {
+        let thread = std::thread::spawn(move || match open(&namespace) {
             Ok(queue) => {
                 let _ = ready.send(Ok(()));
                 hold(queue, delay, &until);
@@ -70,11 +66,11 @@ impl Drop for Delay {
     }
 }
 
-fn open(namespace: &Path) -> std::io::Result<Queue> {
+fn open(namespace: &str) -> std::io::Result<Queue> {
     // Takes precedence over all other programs, so that they do not add to the delay.
     let thread = gettid().as_raw_nonzero().to_string();
     run("chrt", &["--rr", "--pid", "1", &thread]).map_err(std::io::Error::other)?;
-    move_into_link_name_space(File::open(namespace)?.as_fd(), Some(LinkNameSpaceType::Network))?;
+    enter(namespace)?;
     let mut queue = Queue::open()?;
     queue.bind(QUEUE)?;
     // The packets' contents are not needed, and large packets are not to be split.

@@ -5,8 +5,12 @@ mod command;
 mod damage;
 mod delay;
 mod disk;
+mod inject;
+mod logs;
 mod network;
-mod resize;
+mod operations;
+mod probes;
+mod processes;
 mod setup;
 
 use std::collections::BTreeMap;
@@ -14,22 +18,24 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use warren_amqp::uri::Uri;
-use warren_http_client::model::{BalanceView, ClusterView, DrainView, HealthView, MoveRow, QueueRow};
-use warren_http_client::{Client, encode};
-use warren_local_cluster::{ClusterError, Layout, Node, process};
+use warren_http_client::Client;
+use warren_http_client::model::{BalanceView, ClusterView, HealthView, QueueRow};
+use warren_local_cluster::{ClusterError, Layout, Node};
 
+pub(crate) use self::clock::reports_clock;
 pub use self::damage::Damage;
 pub(crate) use self::disk::{Disk, files};
 use self::network::Network;
-pub(crate) use self::setup::Setup;
-use crate::{Cluster, Drill, Fault, FaultError, Plan, Step, Unsupported};
+pub(crate) use self::operations::last_rebalance;
+pub(crate) use self::processes::memory;
+pub(crate) use self::setup::{Facility, Setup};
+use crate::{Cluster, Drill, Evidence, Fault, FaultError, Plan, Step, Unsupported};
 
 /// How long a node may take to stop, and all nodes to serve.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of requests; it is short, since a node may be frozen.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of queries. A node itself waits up to 3 s for an unreachable peer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A cluster on this machine.
@@ -44,8 +50,12 @@ pub struct Local {
     programs: BTreeMap<String, PathBuf>,
     /// The repairs that an existing cluster still needs if the drill ends early.
     repairs: Vec<Fault>,
-    /// The nodes that the drill has started. One that hangs early has no pid file.
-    started: Vec<Child>,
+    /// The last process that the drill has started for each node. One that hangs early has no pid file.
+    started: BTreeMap<String, Child>,
+    /// The length of each node's log before the drill.
+    log_starts: BTreeMap<String, u64>,
+    /// Whether the files of any node have been damaged.
+    has_damaged: bool,
     /// Receives messages about the cleanup, which cannot return errors.
     warn: fn(&str),
 }
@@ -76,6 +86,9 @@ impl Local {
         if (plan.network || plan.disk.is_some()) && !rustix::process::geteuid().is_root() {
             return Err(Unsupported::NeedsRoot);
         }
+        if let Some(size) = plan.disk {
+            Disk::Memory(size.get()).probe().map_err(|error| Unsupported::Probe("mount a disk", error))?;
+        }
         if plan.network {
             let slow = plan.step.iter().any(|step| matches!(step, Step::Slow { .. }));
             let lossy = plan.step.iter().any(|step| matches!(step, Step::Lose { .. }));
@@ -89,7 +102,9 @@ impl Local {
     /// # Errors
     /// The directory contains no valid cluster.
     pub fn open(drill: &Drill, directory: &Path, warn: fn(&str)) -> Result<Self, ClusterError> {
-        Ok(Self::new(Setup::of(drill)?, Layout::inspect(directory)?, warn))
+        let mut local = Self::new(Setup::of(drill)?, Layout::inspect(directory)?, warn);
+        local.skip_logs();
+        Ok(local)
     }
 
     fn new(setup: Setup, layout: Layout, warn: fn(&str)) -> Self {
@@ -101,7 +116,9 @@ impl Local {
             setup,
             programs: BTreeMap::new(),
             repairs: Vec::new(),
-            started: Vec::new(),
+            started: BTreeMap::new(),
+            log_starts: BTreeMap::new(),
+            has_damaged: false,
             warn,
         }
     }
@@ -130,9 +147,9 @@ impl Local {
 
     fn down(&mut self) {
         // Frozen nodes are killed, too. If this fails, removing the directory fails and reports it.
-        self.started.retain_mut(|node| node.kill().is_ok());
+        self.started.retain(|_, node| node.kill().is_ok());
         let deadline = Instant::now() + PROCESS_TIMEOUT;
-        while self.started.iter_mut().any(|node| matches!(node.try_wait(), Ok(None))) && Instant::now() < deadline {
+        while self.started.values_mut().any(|node| matches!(node.try_wait(), Ok(None))) && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
         }
         for mount in &self.disks {
@@ -158,138 +175,17 @@ impl Local {
         self.network.as_mut().ok_or(FaultError::NoNetwork)
     }
 
-    fn signal(&self, name: &str, signal: Signal, action: &'static str) -> Result<(), FaultError> {
-        let node = self.node(name)?;
-        let pid = process::running(node).ok_or_else(|| FaultError::NotRunning(name.to_owned()))?;
-        process::signal(pid, signal, action).map_err(FaultError::from)
-    }
-
-    fn start(&mut self, name: &str) -> Result<(), FaultError> {
-        let node = self.node(name)?;
-        // A process that was just killed may not be gone yet.
-        self.wait_for_exit(name)?;
-        let mut within = match &self.network {
-            Some(network) => network.prefix(self.index_of(name)?),
-            None => Vec::new(),
-        };
-        if self.setup.clocks {
-            within.extend(clock::prefix(&node.directory)?);
+    /// A client for queries. A frozen node would delay each of them until the timeout.
+    fn client(node: &Node) -> Result<Client, FaultError> {
+        if processes::is_frozen(node) {
+            return Err(FaultError::Frozen(node.name.clone()));
         }
-        // The node may outlive the drill, so the drill does not wait for it.
-        let started = process::start_within(&within, self.program(name), node)?;
-        self.started.retain_mut(|node| matches!(node.try_wait(), Ok(None)));
-        self.started.push(started);
-        Ok(())
-    }
-
-    fn wait_for_exit(&self, name: &str) -> Result<(), FaultError> {
-        let node = self.node(name)?;
-        let deadline = Instant::now() + PROCESS_TIMEOUT;
-        while process::running(node).is_some() {
-            if Instant::now() > deadline {
-                return Err(FaultError::StopTimeout(name.to_owned(), PROCESS_TIMEOUT.as_secs()));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(())
-    }
-
-    fn client(node: &Node) -> Client {
-        Client::with_timeout(node.target(), REQUEST_TIMEOUT)
-    }
-
-    fn drain(&self, name: &str) -> Result<(), FaultError> {
-        let client = Self::client(self.node(name)?);
-        let mut view: DrainView = client.put(&drain_path(name), &())?;
-        let deadline = Instant::now() + self.setup.timeout;
-        while view.moving + view.waiting > 0 {
-            if Instant::now() > deadline {
-                return Err(FaultError::DrainTimeout(name.to_owned(), self.setup.timeout.as_secs()));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-            view = client.get(&drain_path(name), &[])?;
-        }
-        Ok(())
-    }
-
-    fn apply(&mut self, fault: &Fault) -> Result<(), FaultError> {
-        match fault {
-            // A node that has already exited, as on a full disk, counts as killed.
-            Fault::Kill(node) if process::running(self.node(node)?).is_none() => Ok(()),
-            Fault::Kill(node) => self.signal(node, Signal::KILL, "kill"),
-            Fault::Stop(node) => {
-                let stopped = process::stop(std::slice::from_ref(self.node(node)?), PROCESS_TIMEOUT, &|| false);
-                match stopped?.as_slice() {
-                    [(_, process::End::Clean)] => Ok(()),
-                    [] => Err(FaultError::NotRunning(node.clone())),
-                    _ => Err(FaultError::StopTimeout(node.clone(), PROCESS_TIMEOUT.as_secs())),
-                }
-            }
-            Fault::Start(node) => self.start(node),
-            Fault::Freeze(node) => self.signal(node, Signal::STOP, "freeze"),
-            Fault::Thaw(node) => self.signal(node, Signal::CONT, "thaw"),
-            Fault::Wipe(node) => {
-                self.wait_for_exit(node)?;
-                disk::wipe(&self.node(node)?.config.node.data)
-            }
-            Fault::Tear(node) => {
-                self.wait_for_exit(node)?;
-                disk::tear(&self.node(node)?.config.node.data)
-            }
-            Fault::Damage(node, damage, seed) => {
-                self.wait_for_exit(node)?;
-                damage.inflict(self.node(node)?, *seed)
-            }
-            Fault::FailDisk(node) => disk::fail(&self.node(node)?.config.node.data),
-            Fault::CyclePower(node) => {
-                self.wait_for_exit(node)?;
-                disk::cycle_power(&self.node(node)?.config.node.data)
-            }
-            Fault::Fill(node) => disk::fill(&self.node(node)?.config.node.data),
-            Fault::Free(node) => disk::free(&self.node(node)?.config.node.data),
-            Fault::Cut(from, to) => {
-                let (from, to) = (self.index_of(from)?, self.index_of(to)?);
-                self.network()?.cut(from, to)
-            }
-            Fault::Heal => self.network()?.heal(),
-            Fault::Slow(node, delay, loss) => {
-                let node = self.index_of(node)?;
-                self.network()?.slow(node, *delay, *loss)
-            }
-            Fault::Lose(node, percent) => {
-                let node = self.index_of(node)?;
-                self.network()?.lose(node, *percent)
-            }
-            Fault::Drain(node) => self.drain(node),
-            Fault::Undrain(node) => {
-                let undrained: Result<DrainView, _> = Self::client(self.node(node)?).delete(&drain_path(node), &[]);
-                undrained.map(drop).map_err(FaultError::from)
-            }
-            Fault::Rebalance => {
-                let moves: Result<Vec<MoveRow>, _> = self.first_client()?.post("/api/queues/rebalance", &());
-                moves.map(drop).map_err(FaultError::from)
-            }
-            Fault::RebalanceReplicas => self.rebalance_replicas(),
-            Fault::Grow(nodes) => self.grow(*nodes),
-            Fault::Shrink(nodes) => self.shrink(*nodes),
-            Fault::Jump(node, seconds) => clock::set(&self.node(node)?.directory, *seconds),
-        }
+        Ok(Client::with_timeout(node.target(), REQUEST_TIMEOUT))
     }
 
     fn view(&self, node: &str) -> Result<ClusterView, FaultError> {
-        Self::client(self.node(node)?).get("/api/nodes", &[]).map_err(FaultError::from)
+        Ok(Self::client(self.node(node)?)?.get("/api/nodes", &[])?)
     }
-}
-
-/// A field of `/proc/PID/status` in bytes, if the node runs.
-pub(crate) fn memory(node: &Node, field: &str) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process::running(node)?.as_raw_pid())).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
-    line.split_whitespace().next()?.parse::<u64>().ok().map(|kibibytes| kibibytes * 1024)
-}
-
-fn drain_path(node: &str) -> String {
-    format!("/api/nodes/{}/drain", encode(node))
 }
 
 impl Drop for Local {
@@ -324,21 +220,27 @@ impl Cluster for Local {
         self.node(node).is_ok_and(|node| node.config.node.votes_only)
     }
 
-    fn inject(&mut self, fault: &Fault) -> Result<(), FaultError> {
-        let repair = fault.repair().filter(|_| self.temporary.is_none());
-        self.repairs.retain(|known| known != fault && Some(known) != repair.as_ref());
-        self.repairs.extend(repair);
-        self.apply(fault)
+    fn inject(&mut self, faults: &[Fault]) -> Vec<Result<Evidence, FaultError>> {
+        for fault in faults {
+            let repair = fault.repair().filter(|_| self.temporary.is_none());
+            self.repairs.retain(|known| known != fault && Some(known) != repair.as_ref());
+            self.repairs.extend(repair);
+        }
+        self.inject_all(faults)
+    }
+
+    fn bugs(&self) -> Vec<String> {
+        self.layout.nodes.iter().chain(&self.layout.removed).filter_map(|node| self.bug(node)).collect()
     }
 
     fn queue(&self, node: &str, queue: &str) -> Result<Option<QueueRow>, FaultError> {
-        let client = Self::client(self.node(node)?);
+        let client = Self::client(self.node(node)?)?;
         let rows: Vec<QueueRow> = client.get("/api/queues", &[("vhost", "/"), ("name", queue)])?;
         Ok(rows.into_iter().find(|row| row.name == queue))
     }
 
     fn accepts_clients(&self, node: &str) -> Result<bool, FaultError> {
-        let client = Self::client(self.node(node)?);
+        let client = Self::client(self.node(node)?)?;
         // `/health/primary` also fails if the node does not serve at all, so this is ruled out
         // first.
         let _: HealthView = client.get("/health", &[])?;

@@ -4,17 +4,28 @@
 //! that no device has.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use toml_edit::{Array, DocumentMut, value};
 use warren_local_cluster::ClusterError;
 
-use super::command::run;
+use super::command::{output, run};
 use super::delay::{self, Delay};
+use super::inject::{Check, check};
+use super::probes::{Arrival, DATAGRAMS, Probe};
+use crate::evidence::Observation;
 use crate::{FaultError, Unsupported};
 
+/// Where `ip netns` keeps network namespaces.
+const NAMESPACES: &str = "/run/netns";
+/// How long a probe waits, in addition to the injected delays, before it is repeated.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A hardware address that no device has.
 const UNUSED_MAC: &str = "02:00:00:00:00:ff";
 /// All nodes use the same ports, since each has its own address.
@@ -47,6 +58,8 @@ pub(super) struct Network {
     cut: BTreeSet<(usize, usize)>,
     /// Nodes whose packets are dropped or delayed, and the thread that delays them.
     impaired: Vec<(usize, Option<Delay>)>,
+    /// The longest delay that has been injected.
+    max_delay: Duration,
 }
 
 impl Network {
@@ -74,6 +87,7 @@ impl Network {
             addresses: addresses.collect(),
             cut: BTreeSet::new(),
             impaired: Vec::new(),
+            max_delay: Duration::ZERO,
         }
     }
 
@@ -137,7 +151,7 @@ impl Network {
     }
 
     /// Drops all packets from the first node to the second.
-    pub(super) fn cut(&mut self, from: usize, to: usize) -> Result<(), FaultError> {
+    pub(super) fn cut(&mut self, from: usize, to: usize) -> Result<Check, FaultError> {
         let to_address = self.address(to);
         let namespace = self.namespace(from);
         run(
@@ -157,38 +171,80 @@ impl Network {
             ],
         )?;
         self.cut.insert((from, to));
-        Ok(())
+        Ok(check(move |local| {
+            let Some(Arrival { count, .. }) = local.network()?.send_probe(Some(from), to)? else { return Ok(lost()) };
+            let state = format!("{count} of {DATAGRAMS} datagrams arrive, and one from outside does");
+            Ok(Observation::of(count == 0, state))
+        }))
     }
 
     /// Delays packets to a node by this time, and drops this percentage of them.
-    pub(super) fn slow(&mut self, node: usize, delay: Duration, loss: u32) -> Result<(), FaultError> {
-        self.lose(node, loss)?;
-        let delay = delay_packets(&self.namespace(node), delay)?;
-        self.impaired.push((node, Some(delay)));
-        Ok(())
-    }
-
-    /// Drops this percentage of the packets to a node.
-    pub(super) fn lose(&mut self, node: usize, percent: u32) -> Result<(), FaultError> {
-        if percent > 0 {
-            drop_packets(&self.namespace(node), percent)?;
+    pub(super) fn impair(&mut self, node: usize, delay: Option<Duration>, loss: u32) -> Result<Check, FaultError> {
+        let namespace = self.namespace(node);
+        if loss > 0 {
+            drop_packets(&namespace, loss)?;
             self.impaired.push((node, None));
         }
-        Ok(())
+        if let Some(delay) = delay {
+            self.impaired.push((node, Some(delay_packets(&namespace, delay)?)));
+            self.max_delay = self.max_delay.max(delay);
+        }
+        Ok(check(move |local| {
+            // The probe also gives the rules packets to count.
+            let arrival = local.network()?.send_probe(None, node)?;
+            let rules = list_rules(&namespace)?;
+            let (dropped, held) = (packets(&rules, "DROP"), packets(&rules, "NFQUEUE"));
+            let (mut is_effect, mut state) = (loss == 0 || dropped > 0, format!("packets dropped: {dropped}"));
+            if let Some(delay) = delay {
+                let Some(Arrival { latency, .. }) = arrival else { return Ok(lost()) };
+                is_effect &= held > 0 && latency >= delay;
+                state = format!("a datagram takes {} ms; {state}, delayed: {held}", latency.as_millis());
+            }
+            Ok(Observation::of(is_effect, state))
+        }))
     }
 
     /// Ends all cuts, delays and losses.
-    pub(super) fn heal(&mut self) -> Result<(), FaultError> {
+    pub(super) fn heal(&mut self) -> Result<Check, FaultError> {
+        let mut paths = BTreeSet::new();
         for (from, to) in std::mem::take(&mut self.cut) {
             let address = self.address(to);
             run("ip", &["-n", &self.namespace(from), "neigh", "del", &address, "dev", "eth0"])?;
+            paths.insert((Some(from), to));
         }
         for (node, delay) in std::mem::take(&mut self.impaired) {
             run("ip", &["netns", "exec", &self.namespace(node), "iptables", "--flush", "INPUT"])?;
             drop(delay);
+            paths.insert((None, node));
         }
-        Ok(())
+        let repaired = paths.len();
+        Ok(check(move |local| {
+            while let Some(&(from, to)) = paths.first() {
+                if local.network()?.send_probe(from, to)?.is_none_or(|arrival| arrival.count < DATAGRAMS) {
+                    break;
+                }
+                paths.pop_first();
+            }
+            let state = format!("all datagrams arrive on {} of {repaired} repaired paths", repaired - paths.len());
+            Ok(Observation::of(paths.is_empty(), state))
+        }))
     }
+
+    /// Sends a probe to a node, from another node or from outside.
+    fn send_probe(&self, from: Option<usize>, to: usize) -> Result<Option<Arrival>, FaultError> {
+        let bind = |node: Option<usize>| {
+            let Some(node) = node else { return Probe::bind(host(self.subnet, HOST_OCTET)) };
+            let (namespace, address) = (self.namespace(node), node_address(self.subnet, node));
+            let thread = std::thread::spawn(move || enter(&namespace).and_then(|()| Probe::bind(address)));
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        };
+        let send = || bind(from)?.send(&bind(Some(to))?, &bind(None)?, self.max_delay + PROBE_TIMEOUT);
+        send().map_err(|error| FaultError::Observation("probe the network", error))
+    }
+}
+
+fn lost() -> Observation {
+    Observation::Pending("no datagram from outside reaches the node".to_owned())
 }
 
 impl Drop for Network {
@@ -202,6 +258,23 @@ impl Drop for Network {
             let _ = run("ip", &["link", "del", &self.bridge()]);
         }
     }
+}
+
+/// Moves the calling thread into a network namespace.
+pub(super) fn enter(namespace: &str) -> io::Result<()> {
+    let file = File::open(Path::new(NAMESPACES).join(namespace))?;
+    Ok(move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?)
+}
+
+/// The rules for packets that arrive in a namespace, with their counters.
+fn list_rules(namespace: &str) -> Result<String, FaultError> {
+    output("ip", &["netns", "exec", namespace, "iptables", "--list", "INPUT", "--numeric", "--verbose", "--exact"])
+}
+
+/// The number of packets that the newest rule with this target has matched.
+fn packets(rules: &str, target: &str) -> u64 {
+    let rule = rules.lines().rfind(|rule| rule.split_whitespace().nth(2) == Some(target));
+    rule.and_then(|rule| rule.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }
 
 /// Adds a rule for packets that arrive in a namespace.
@@ -228,7 +301,7 @@ fn delay_packets(namespace: &str, delay: Duration) -> Result<Delay, FaultError> 
 pub(super) fn listen(file: &Path, own: IpAddr, all: &[IpAddr]) -> Result<(), FaultError> {
     let text = std::fs::read_to_string(file).map_err(ClusterError::file("read", file))?;
     let mut config: DocumentMut =
-        text.parse().map_err(|error: toml_edit::TomlError| FaultError::file(file)(std::io::Error::other(error)))?;
+        text.parse().map_err(|error: toml_edit::TomlError| FaultError::file(file)(io::Error::other(error)))?;
     for (section, port) in [("amqp", AMQP), ("http", HTTP), ("peer", PEER), ("membership", MEMBERSHIP)] {
         config[section]["listen"] = value(SocketAddr::new(own, port).to_string());
     }
@@ -241,4 +314,19 @@ pub(super) fn listen(file: &Path, own: IpAddr, all: &[IpAddr]) -> Result<(), Fau
     let seeds: Array = all.iter().map(|address| SocketAddr::new(*address, MEMBERSHIP).to_string()).collect();
     config["cluster"]["seeds"] = value(seeds);
     Ok(std::fs::write(file, config.to_string()).map_err(ClusterError::file("write", file))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_rule_counts() {
+        let rules = "Chain INPUT (policy ACCEPT 9 packets, 90 bytes)
+            pkts bytes target  prot opt in  out source    destination
+               7   700 DROP    0    --  !lo *   0.0.0.0/0 0.0.0.0/0   statistic mode random probability 0.02
+             120  9000 NFQUEUE 0    --  !lo *   0.0.0.0/0 0.0.0.0/0   NFQUEUE num 0
+               0     0 DROP    0    --  !lo *   0.0.0.0/0 0.0.0.0/0   statistic mode random probability 0.5";
+        assert_eq!((packets(rules, "NFQUEUE"), packets(rules, "DROP"), packets("", "DROP")), (120, 0, 0));
+    }
 }

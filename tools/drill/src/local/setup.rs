@@ -8,7 +8,7 @@ use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, proc
 
 use super::network::{self, Network};
 use super::{Disk, Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock, jumps};
-use crate::{Drill, DrillError, FaultError};
+use crate::{Drill, DrillError, Fault, FaultError};
 
 /// The description of a temporary cluster.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct Setup {
     pub(crate) clocks: bool,
     pub(crate) all_protocols: bool,
     pub(crate) program: PathBuf,
-    /// How long a drain, a rebalance or a change of the number of nodes may take.
+    /// How long a fault or an operation may take to show its effect.
     pub(crate) timeout: Duration,
     pub(crate) interrupts: Interrupts,
 }
@@ -49,21 +49,31 @@ impl Setup {
         })
     }
 
-    /// Removes the namespaces, disk images and clocks that this machine cannot provide, and reports each to `warn`.
-    pub(crate) fn fit_to_machine(&mut self, warn: fn(&str)) {
+    /// Removes the namespaces, disk images and clocks that this machine cannot provide, and returns the reasons.
+    pub(crate) fn fit_to_machine(&mut self) -> Vec<(Facility, String)> {
+        let mut missing = Vec::new();
         if let Err(error) = Network::probe(false, false) {
             self.namespaces = 0;
-            warn(&format!("partitions are skipped: {error}"));
+            missing.push((Facility::Network, error.to_string()));
         }
-        if let Err(error) = Disk::probe() {
+        if let Some(Err(error)) = self.disk.map(Disk::probe) {
             self.disk = None;
-            warn(&format!("power loss and full or failed disks are skipped: {error}"));
+            missing.push((Facility::Disks, error.to_string()));
         }
         if let Err(error) = clock::library() {
             self.clocks = false;
-            warn(&format!("clock jumps are skipped: {error}"));
+            missing.push((Facility::Clocks, error.to_string()));
         }
+        missing
     }
+}
+
+/// A part of the nodes' environment that some faults need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Facility {
+    Network,
+    Disks,
+    Clocks,
 }
 
 impl Local {
@@ -92,7 +102,7 @@ impl Local {
         local.wait_until("is ready", |node| local.view(&node.name).map(drop))?;
         if local.setup.policy.is_some() {
             local.wait_until("has applied the policies", |node| {
-                let view: PoliciesView = Self::client(node).get("/api/policies", &[])?;
+                let view: PoliciesView = Self::client(node)?.get("/api/policies", &[])?;
                 if view.policies.is_empty() { Err(FaultError::NoPolicies) } else { Ok(()) }
             })?;
         }
@@ -131,7 +141,8 @@ impl Local {
             }
         }
         let names: Vec<String> = self.layout.nodes.iter().skip(old).map(|node| node.name.clone()).collect();
-        names.iter().try_for_each(|name| self.start(name))?;
+        let starts: Vec<Fault> = names.iter().cloned().map(Fault::Start).collect();
+        self.inject_all(&starts).into_iter().try_for_each(|started| started.map(drop))?;
         Ok(names)
     }
 

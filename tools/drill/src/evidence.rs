@@ -1,0 +1,106 @@
+//! Evidence that a fault took effect. A drill whose faults do nothing would always pass.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use warren_local_cluster::Interrupts;
+
+use crate::FaultError;
+
+/// The first pause between two observations. It doubles, so a fast effect adds little to the measured times.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
+/// The observed effect of a fault, a repair or an operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Evidence {
+    /// The fault, repair or operation.
+    pub fault: String,
+    /// Its effect.
+    pub observed: String,
+}
+
+impl fmt::Display for Evidence {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}: {}", self.fault, self.observed)
+    }
+}
+
+/// One observation, with a description of the observed state.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Observation {
+    /// The expected effect.
+    Effect(String),
+    /// Another state, which may still change.
+    Pending(String),
+    /// Another state, which is final.
+    Missing(String),
+}
+
+impl Observation {
+    /// An observation of a state that may still change.
+    pub(crate) const fn of(is_effect: bool, state: String) -> Self {
+        if is_effect { Self::Effect(state) } else { Self::Pending(state) }
+    }
+
+    /// An observation of a final state.
+    pub(crate) const fn of_final(is_effect: bool, state: String) -> Self {
+        if is_effect { Self::Effect(state) } else { Self::Missing(state) }
+    }
+}
+
+impl Evidence {
+    /// Repeats `observe` until it returns the effect. A request that fails is repeated, because a node may be busy.
+    pub(crate) fn collect(
+        fault: &dyn fmt::Display,
+        timeout: Duration,
+        interrupts: &Interrupts,
+        mut observe: impl FnMut() -> Result<Observation, FaultError>,
+    ) -> Result<Self, FaultError> {
+        let (fault, deadline, mut pause) = (fault.to_string(), Instant::now() + timeout, FIRST_PAUSE);
+        loop {
+            let state = match observe() {
+                Ok(Observation::Effect(observed)) => return Ok(Self { fault, observed }),
+                Ok(Observation::Missing(observed)) => return Err(FaultError::NoEffect { fault, observed }),
+                Ok(Observation::Pending(state)) => state,
+                Err(FaultError::Request(error)) => error.to_string(),
+                Err(error) => return Err(error),
+            };
+            if interrupts.count() > 0 {
+                return Err(FaultError::Interrupted);
+            }
+            if Instant::now() > deadline {
+                let observed = format!("after {} s, {state}", timeout.as_secs());
+                return Err(FaultError::NoEffect { fault, observed });
+            }
+            std::thread::sleep(pause);
+            pause = MAX_PAUSE.min(pause * 2);
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn collect(timeout: Duration, mut observe: impl FnMut() -> Observation) -> Result<Evidence, FaultError> {
+        Evidence::collect(&"freeze a", timeout, &Interrupts::default(), || Ok(observe()))
+    }
+
+    #[test]
+    fn a_late_effect_is_evidence() {
+        let mut states = ["runs", "runs", "is stopped"].into_iter();
+        let observe = || states.next().map(|state| Observation::of(state != "runs", format!("it {state}"))).unwrap();
+        assert_eq!(collect(Duration::from_hours(1), observe).unwrap().to_string(), "freeze a: it is stopped");
+    }
+
+    #[test]
+    fn a_missing_effect_names_the_fault_and_the_state() {
+        let error = collect(Duration::ZERO, || Observation::of(false, "it runs".into())).unwrap_err();
+        assert_eq!(error.to_string(), "'freeze a' had no effect: after 0 s, it runs");
+        let error = collect(Duration::from_hours(1), || Observation::of_final(false, "it runs".into())).unwrap_err();
+        assert_eq!(error.to_string(), "'freeze a' had no effect: it runs");
+    }
+}
