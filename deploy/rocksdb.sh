@@ -12,8 +12,8 @@ cd "${script%/*}/.."
 # If the linker misses a symbol of RocksDB, Warren has begun to use one of these.
 unused='^tools/|^test_util/transaction|^utilities/(agg_merge|backup|blob_db|cache_dump|checkpoint|convenience|copy_engine'
 unused+='|debug|env_mirror|fault_injection|leveldb_options|option_change|persistent_cache|secondary_index|simulator_cache'
-unused+='|sorted_run_builder|transactions/(lock|optimistic|pessimistic|transaction_|write_)|ttl)|^env/fs_on_demand'
-unused+='|^db/(repair|experimental|db_impl/(compacted_db_impl|db_impl_follower))\.cc'
+unused+='|sorted_run_builder|transactions/(lock|optimistic|pessimistic|transaction_|write_))|^env/fs_on_demand'
+unused+='|^db/(repair|experimental|db_impl/db_impl_follower)\.cc'
 unused+='|^table/(adaptive/|external_table|sst_file_(dumper|reader))'
 
 # Writes, the memtable, flushes, compactions and iterators.
