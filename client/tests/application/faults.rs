@@ -12,6 +12,8 @@ use warren_client::inbox::Inbox;
 use warren_client::outbox::{Outbox, Retries, Row, Status, Store};
 use warren_client::{Broker, Delivery, Message, Running, SendError, Sqlite, Topology};
 
+use crate::broker;
+
 /// How long a test waits for something to happen, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 

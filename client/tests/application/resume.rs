@@ -13,6 +13,8 @@ use tokio::time::{sleep, timeout};
 use warren_client::outbox::Outbox;
 use warren_client::{Broker, Message, Sqlite, Topology};
 
+use crate::broker;
+
 /// How long a test waits for something to happen, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const DELAY: Duration = Duration::from_millis(200);

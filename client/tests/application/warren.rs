@@ -7,6 +7,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use warren_client::{Broker, Decision, Delivery, Message, Notice, Outcome, Running, Topology};
 
+use crate::broker;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn listen(broker: &Broker, queue: &str) -> (Running, mpsc::UnboundedReceiver<Delivery>) {
