@@ -1,10 +1,10 @@
 #!/bin/bash
-# Builds, checks and tests the Spring starter and samples, with Spring Boot 3 and 4.
+# Builds, checks and tests the Spring starter and samples, with Spring Boot 3.
 #
 # Usage: test.sh WARREN SHOP [--soak]
 #
 # SHOP is the program of client/examples/shop.rs, built with the features postgres and mysql.
-# --soak repeats the process kills, and runs every test with both versions of Spring Boot.
+# --soak repeats the process kills, runs every test with Spring Boot 4 too, and builds the application of docs/spring.md.
 set -euo pipefail
 if (($# < 2 || $# > 3)) || [[ ${3:---soak} != --soak ]]; then
     echo "usage: $0 WARREN SHOP [--soak]" >&2
@@ -18,13 +18,14 @@ repository=$(mktemp -d "${TMPDIR:-/tmp}/warren-maven.XXXXXX")
 trap 'rm -rf "$repository"' EXIT
 
 maven=(mvn --batch-mode --quiet -Dsurefire.failIfNoSpecifiedTests=false)
-boot4=(--activate-profiles boot-4)
-if (($# == 3)); then
-    maven+=(-Drounds=10)
-else
-    # These tests cover SQL dialects and the broker's failover, which do not depend on Spring's version.
-    boot4+=('-Dtest=*Test,!TogetherTest,!MariaDbTest,!SqliteTest,!*#aMessageWithoutConfirm*,!*#oneInstanceRelays')
+if (($# == 2)); then
+    "${maven[@]}" verify
+    echo "test result: ok. Spring AMQP, Spring Cloud Stream and the starter work with Spring Boot 3"
+    exit
 fi
+
+maven+=(-Drounds=10)
+boot4=(--activate-profiles boot-4)
 for java in /usr/lib/jvm/*-2[1-9]-*/bin/java; do
     if [[ -x $java ]]; then
         boot4+=("-Djvm=$java")

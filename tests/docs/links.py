@@ -95,7 +95,7 @@ def line_of(match: re.Match[str]) -> int:
 
 def main() -> int:
     table = runpy.run_path(str(ROOT / "tests/suites/table.py"))
-    repository = Repository(ROOT, {*table["SUITES"], *table["GROUPS"]})
+    repository = Repository(ROOT, {*table["SUITES"], *table["GROUPS"], "slice"})
     problems = list(repository.problems())
     print(*problems, f"pages checked: {len(repository.pages)}, broken references: {len(problems)}", sep="\n")
     return 1 if problems else 0

@@ -42,6 +42,7 @@ class Settings:
     deadline: int | None = None
     # The binary of the profile `dist`, for benchmarks.
     dist_warren: str = ""
+    is_slice: bool = False
 
 
 def print_suites() -> None:
@@ -93,9 +94,12 @@ def install(suites: list[Suite]) -> None:
 
 def environment_of(suite: Suite, settings: Settings) -> dict[str, str]:
     """The variables that a suite gets in addition to the runner's."""
-    binaries = {"build": settings.warren, "dist-build": settings.dist_warren}
-    checks = {"WARREN_CHECK_INVARIANTS": "0" if suite in table.BENCHMARKS else "1"}
-    return checks | suite.environment | {"WARREN": binaries[name] for name in suite.after if name in binaries}
+    environment = {"WARREN_CHECK_INVARIANTS": "0" if suite in table.BENCHMARKS else "1"} | suite.environment
+    if "build" in suite.after:
+        environment["WARREN"] = settings.warren
+    elif "dist-build" in suite.after:
+        environment["WARREN"] = settings.dist_warren
+    return environment | (suite.in_slice if settings.is_slice else {})
 
 
 def names_of(run: Unittest) -> list[str]:
@@ -167,7 +171,7 @@ def print_plan(selected: dict[str, list[str]], settings: Settings) -> None:
     for job in plan(selected, settings):
         suite = SUITES[job.name]
         facts = [f"lane {job.lane}", *(f"after {name}" for name in job.after), *(f"needs {need}" for need in suite.needs.split()),
-                 *(f"{name}={value}" for name, value in suite.environment.items())]
+                 *(f"{name}={value}" for name, value in job.environment.items())]
         print(f"== {job.name}: {', '.join(facts)}", *selected.get(job.name, suite.commands), sep="\n")
 
 
@@ -202,6 +206,7 @@ def run(names: list[str], settings: Settings) -> bool:
     if settings.deadline is None:
         settings = dataclasses.replace(settings, deadline=max(DEADLINES.get(name, DEFAULT_DEADLINE) for name in names))
     if "slice" in names:
+        settings = dataclasses.replace(settings, is_slice=True)
         print(f"== slice {slice_number()} of make soak: {' '.join(members_of('slice'))}", flush=True)
     selected = {suite.name: commands for suite in resolve(names) if (commands := commands_of(suite, settings))}
     if not selected:

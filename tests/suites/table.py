@@ -35,6 +35,8 @@ class Suite:
     after: tuple[str, ...] = ("build",)
     # A lane of scheduler.py.
     lane: str = "timed"
+    # The variables that shorten a suite of `make soak` when it runs in a slice.
+    in_slice: dict[str, str] = dataclasses.field(default_factory=dict)
 
 
 def python(script: str) -> str:
@@ -76,13 +78,12 @@ def simulate(seeds: str) -> str:
 
 # The scheduler runs each test binary that this suite compiles as a job of its own.
 RUST_TESTS = cargo("rust-tests", "Rust unit tests, simulations and clusters of processes", COMPILE_TESTS, needs="python rust")
-SPRING = Suite("spring", "The Spring starter and Spring AMQP with Spring Boot 3 and 4", "java",
+SPRING = Suite("spring", "The Spring starter and Spring AMQP with Spring Boot 3", "java",
                ['client/spring/test.sh "$WARREN" "$CARGO_TARGET_DIR/debug/examples/shop" ${SOAK:+--soak}'], after=WITH_PROGRAMS)
 DELIVERY = Suite("delivery", "Each committed row has one effect while processes are killed (TIME=10s, SEED=1)", "delivery", [
     DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits',
     DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits --database mariadb',
-    DELIVERY_DRILL + " --time 3s --database sqlite",
-    'tests/delivery-drill/new-project.sh "$WARREN"'], after=WITH_PROGRAMS)
+    DELIVERY_DRILL + " --time 3s --database sqlite"], after=WITH_PROGRAMS)
 KAFKA_MIGRATION = Suite("kafka-migration", "warren migrate from Kafka 4.1 under load, while it and a node are killed", "python kafka",
                         [Unittest("kafka.migration")])
 FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
@@ -135,15 +136,11 @@ TEST = [
     Suite("chaos", "One seed of the chaos drill, and the schedules of past failures", "drills", [
         f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,stomp,amqp10,stream,kafka,mqtt",
         f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done']),
-    Suite("packages", "Install, upgrade and remove the Debian packages on bare Debian systems", "deb packages",
-          ["tests/packages/build_and_install.sh"]),
     Suite("authorization", "Every route and protocol operation with every tag and permission, in own and foreign vhosts", "python",
           [python("authorization/protocols/run.py"), python("authorization/run.py")]),
     DELIVERY,
     Suite("authentication", "The LDAP and HTTP backends, and a comparison with RabbitMQ 4.2's recording", "python ldap",
           [python("authentication/compare.py"), Unittest("authentication.test_backends")]),
-    Suite("drop-in", "Build both images without a container engine, and run setups written for RabbitMQ's image", "python packages",
-          [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests/drop_in/test_*.py']),
     Suite("drill", "A selection of failure drills", "drills", [
         '"$WARREN" drill kill-leader kill-partitioned freeze-leader rolling-restart slow-mirror full-disk clock-jump --before 1s',
         '"$WARREN" drill kill-leader --before 1s --policy deploy/primary-backup.toml',
@@ -173,23 +170,33 @@ TEST = [
           [Unittest("conversions.matrix conversions.mqtt_routes")], TWO_THREADS),
     Suite("modes", "Every feature in every mode, every change of mode, and links under faults", "python proton",
           [Unittest("modes.table modes.changes modes.faults", interpreter_options="-W ignore::ResourceWarning")], TWO_THREADS),
-    Suite("clients", "Third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools (OPTIONS=names)", "build clients",
-          ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
-    FUZZ,
     Suite("alerts", "The Prometheus configuration and alert rules", "promtool",
           ["promtool check config deploy/monitoring/prometheus.yml", "promtool test rules tests/alerts/outages.yml"], after=()),
 ]
 
 SOAK = [
-    cargo("soak-simulations", "The simulations with many seeds",
-          f"WARREN_SEEDS=10000 {CARGO_TEST} --lib -- sim::", simulate("20000")),
+    Suite("packages", "Build the files of a release; install, upgrade and remove the packages on bare Debian systems", "deb packages",
+          ["tests/packages/build_and_install.sh"]),
+    Suite("drop-in", "Build both images without a container engine, and run setups written for RabbitMQ's image", "python packages",
+          [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests/drop_in/test_*.py']),
+    Suite("clients", "Third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools (OPTIONS=names)", "build clients",
+          ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
+    Suite("new-project", "The first program of docs/applications.md, in a project outside the repository", "build",
+          ['tests/delivery-drill/new-project.sh "$WARREN"']),
+    dataclasses.replace(cargo("soak-simulations", "The simulations with many seeds (SEEDS=20000)",
+                              f"WARREN_SEEDS=$((${{SEEDS:-20000}} / 2)) {CARGO_TEST} --lib -- sim::", simulate("${SEEDS:-20000}")),
+                        in_slice={"SEEDS": "2000"}),
+    cargo("soak-busy", "Membership keeps its leader beside eight busy threads",
+          f"{CARGO_TEST} --test cluster -- --ignored a_busy_machine"),
     cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
     Suite("soak-joining", "Clusters that scripts build, restart and reset, as processes and in containers", "python packages",
           [Unittest("ctl.joining"), "tests/drop_in/in_namespaces.sh tests.drop_in.joining"]),
     Suite("soak-installers", "Clusters in the patterns of kolla-ansible, openstack-helm and Bitnami's chart", "python packages",
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests.drop_in.installers']),
-    Suite("soak-chaos", "The chaos drill with 20 seeds, and with upgrades (FROM=release or commit)", "drills",
-          ['"$WARREN" drill chaos --seeds 20', f'earlier={EARLIER}; "$WARREN" drill chaos --seeds 3 --upgrade-from "$earlier"']),
+    Suite("soak-chaos", "The chaos drill with many seeds, and with upgrades (SEEDS=20, FROM=release or commit)", "drills",
+          ['"$WARREN" drill chaos --seeds "${SEEDS:-20}"',
+           f'earlier={EARLIER}; "$WARREN" drill chaos --seeds $(((${{SEEDS:-20}} + 6) / 7)) --upgrade-from "$earlier"'],
+          in_slice={"SEEDS": "2"}),
     Suite("jms", "Qpid JMS against the recording of Artemis, and under Spring while nodes are killed", "python java",
           [python("jms/run.py cases"), python("jms/run.py spring")], TWO_THREADS),
     Suite("kafka-exactly-once", "Kafka Streams, the Java client's transactions, and Kafka's tools for groups", "python kafka",
@@ -207,16 +214,31 @@ SOAK = [
     Suite("soak-shared-log", "The suite shared-log with more seeds, and with streams of release 0.3.0", "python",
           ['SEEDS=100-124 ROUNDS=2 "$PYTHON" -m tests.suites.unit tests.shared_log.test_model',
            'earlier=$(tests/upgrade/earlier.sh 0.3.0); BEFORE=$earlier "$PYTHON" -m tests.suites.unit tests.shared_log.upgrade'], TWO_THREADS),
-    dataclasses.replace(SPRING, name="soak-spring", purpose="The suite spring with repeated kills", environment={"SOAK": "1"}),
-    dataclasses.replace(DELIVERY, name="soak-delivery", purpose="The suite delivery for 5 minutes per database", environment={"TIME": "5m"}),
-    dataclasses.replace(FUZZ, name="soak-fuzz", purpose="The suite fuzz for 5 minutes per target", environment={"TIME": "5m"}),
+    dataclasses.replace(SPRING, name="soak-spring", purpose="The suite spring with repeated kills, with Spring Boot 4, and from a new project", environment={"SOAK": "1"}),
+    dataclasses.replace(DELIVERY, name="soak-delivery", purpose="The suite delivery for 5 minutes per database", environment={"TIME": "5m"},
+                        in_slice={"TIME": "1m"}),
+    dataclasses.replace(FUZZ, name="soak-fuzz", purpose="The suite fuzz for 5 minutes per target", environment={"TIME": "5m"},
+                        in_slice={"TIME": "20s"}),
     cargo("docs", "Build the API documentation; warnings are errors",
           'RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" '
           "deploy/cargo.sh doc --locked --workspace --no-deps --document-private-items"),
     cargo("deny", "Licences, duplicates and sources of the Rust dependencies (installs cargo-deny)", "deploy/deny.sh"),
 ]
 
+# CI runs one of these after `make test`, and they take turns by the day. Their number is not seven, so that all fall on weekdays.
+SLICES = [
+    ("clients", "new-project", "soak-fuzz"),
+    ("packages", "drop-in"),
+    ("soak-spring", "soak-delivery", "jms"),
+    ("kafka-exactly-once", "soak-kafka-migration", "kafka-mirror-maker"),
+    ("upgrade", "soak-shared-log", "soak-chaos"),
+    ("soak-simulations", "soak-store", "soak-busy"),
+    ("soak-joining", "soak-installers", "deny"),
+    ("kafka-drill", "mqtt-drill", "docs"),
+]
+
 ON_REQUEST = [
+    FUZZ,
     Suite("links", "The links, anchors, paths and Make targets in the documentation", "", [LINKS], after=()),
     cargo("unit", "The Rust unit tests", f"{CARGO_TEST} --lib --bins -- {RUST_ARGUMENTS}"),
     Suite("system", "The Rust tests against clusters of processes", "build", [f"{CARGO_TEST} --test cluster -- {RUST_ARGUMENTS}"]),

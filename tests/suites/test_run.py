@@ -6,7 +6,9 @@ import io
 import json
 import os
 import pathlib
+import re
 import subprocess
+import sys
 import tempfile
 import unittest
 from unittest import mock
@@ -33,29 +35,54 @@ class Scheduler(unittest.TestCase):
         passed, output = outcome(jobs, slots=1)
         self.assertFalse(passed)
         self.assertEqual([job.result for job in jobs], ["FAILED", "not run", "passed"])
-        self.assertTrue(output.endswith("the cause\n== FAILED: bad\n"), output)
+        self.assertTrue(output.endswith("the cause\n== FAILED: bad, dependent (not run)\n1 passed, 2 failed, 0 skipped\n"), output)
 
     def test_a_killed_job_fails(self):
         self.assertFalse(outcome([shell("killed", "kill -9 $$")])[0])
+
+    def test_a_job_fails_at_its_deadline_even_if_it_exits_cleanly(self):
+        flag = self.directory / "flag"
+        job = shell("late", f"trap 'exit 0' INT; touch {flag}; sleep 600")
+        # On a busy machine, the deadline may come before the trap.
+        while not flag.exists():
+            job.result, job.deadline = "not run", 1
+            passed, output = outcome([job])
+        self.assertFalse(passed)
+        self.assertIn("missed its deadline of 1 s", output)
+
+    def test_a_detached_process_does_not_outlive_its_job(self):
+        job = shell("careless", "setsid sleep 600 & echo $!")
+        self.assertTrue(outcome([job])[0])
+        self.assertFalse(pathlib.Path(f"/proc/{int(job.output)}").exists())
+
+    def test_skipped_tests_are_counted_and_named(self):
+        (self.directory / "cases.py").write_text(
+            "import unittest\nclass Case(unittest.TestCase):\n    def test_it(self): self.skipTest('no root')\n")
+        unit = f"PYTHONPATH={scheduler.ROOT}:{self.directory} {sys.executable} -m tests.suites.unit cases"
+        jobs = [shell("a", "echo 'SKIPPED: images: no namespaces'"), shell("b", "echo 'test slow ... ignored, takes hours'"), shell("c", unit)]
+        passed, output = outcome(jobs)
+        self.assertTrue(passed)
+        self.assertEqual(output.splitlines()[-5:], ["== skipped:", "a: images: no namespaces", "b: slow: takes hours",
+                                                    "c: cases.Case.test_it: no root", "3 passed, 0 failed, 3 skipped"])
 
     def test_a_waiting_job_holds_no_slot(self):
         flag = self.directory / "flag"
         compiler = shell("compiler", f"timeout 60 bash -c 'until [[ -e {flag} ]]; do sleep 0.01; done'", lane="cargo")
         self.assertTrue(outcome([compiler, shell("first", "true", "compiler"), shell("second", f"touch {flag}")], 1)[0])
 
-    def test_lanes_have_their_own_ports_and_priority(self):
-        jobs = [shell(name, "echo $WARREN_PORT_RANGE") for name in "ab"] + [shell("c", "nice", lane="compute")]
+    def test_timed_jobs_have_their_own_ports(self):
+        jobs = [shell(name, "echo $WARREN_PORT_RANGE") for name in "ab"]
         self.assertTrue(outcome(jobs)[0])
-        self.assertEqual({job.output for job in jobs}, {"20000-25999\n", "26000-31999\n", "19\n"})
+        self.assertEqual({job.output for job in jobs}, {"20000-25999\n", "26000-31999\n"})
 
     def test_each_test_binary_runs_in_its_crate_with_cargos_environment(self):
         binary = self.directory / "binary"
-        binary.write_text('#!/bin/sh\necho "$(pwd -P) $WARREN ${PROPTEST_RNG_SEED:+seeded} $*"; exit 101\n')
+        binary.write_text('#!/bin/sh\necho "$(pwd -P) $WARREN $WARREN_CHECK_INVARIANTS ${PROPTEST_RNG_SEED:+seeded} $*"; exit 101\n')
         binary.chmod(0o755)
         message = {"reason": "compiler-artifact", "manifest_path": str(scheduler.ROOT / "client/Cargo.toml"),
                    "target": {"kind": ["lib"]}, "executable": str(binary)}
         messages = "\n".join(json.dumps(message | {"profile": {"test": test}}) for test in (True, False))
-        for output, expected in [(messages, [f"{scheduler.ROOT}/client path seeded pattern\n"]), ("", [])]:
+        for output, expected in [(messages, [f"{scheduler.ROOT}/client path 1 seeded pattern\n"]), ("", [])]:
             _, compiler = run.plan({"rust-tests": []}, run.Settings("path", "pattern"))
             compiler.command = ["echo", output]
             jobs = [shell("build", "true"), compiler]
@@ -77,8 +104,8 @@ class Selection(unittest.TestCase):
         self.log = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())) / "log"
         self.log.touch()
         note = lambda text: f'echo {text} "$@" >>{self.log}'
-        suites = [table.Suite("build", "", "", [f"echo built >>{self.log}"], after=()),
-                  table.Suite("good", "", "", [note("one $WARREN"), note("two $SIZE")], {"SIZE": "3"}),
+        suites = [table.Suite("build", "", "", [f"echo built >>{self.log}"], after=(), lane="release"),
+                  table.Suite("good", "", "", [note("one $WARREN"), note("two $SIZE")], {"SIZE": "3"}, in_slice={"SIZE": "1"}),
                   table.Suite("bad", "", "", ["false && true", note("three")], after=())]
         self.enterContext(mock.patch.dict(table.SUITES, {suite.name: suite for suite in suites}))
         self.enterContext(mock.patch.object(table, "BUILDS", suites[:1]))
@@ -91,15 +118,26 @@ class Selection(unittest.TestCase):
     def test_commands_run_after_the_build_with_their_environment(self):
         self.assertEqual(self.outcome("good"), (True, ["built", "one binary", "two 3"]))
 
-    def test_a_failed_command_stops_the_run(self):
-        self.assertEqual(self.outcome("bad", "good"), (False, []))
+    def test_a_failed_command_stops_its_suite_and_fails_the_run(self):
+        self.assertEqual(self.outcome("bad", "good"), (False, ["built", "one binary", "two 3"]))
+
+    def test_a_slice_runs_its_suites_shortened(self):
+        self.enterContext(mock.patch.object(table, "SLICES", [("bad",), ("good",)]))
+        self.enterContext(mock.patch.dict(os.environ, SLICE="1"))
+        self.assertEqual(self.outcome("slice"), (True, ["built", "one binary", "two 1"]))
+
+    def test_the_date_of_the_commit_selects_the_slice(self):
+        self.enterContext(mock.patch.dict(os.environ, SLICE=""))
+        days = range(len(table.SLICES))
+        with mock.patch.object(subprocess, "check_output", side_effect=[str(day * 86_400 + 5) for day in days]):
+            self.assertEqual([run.slice_number() for _ in days], list(days))
 
     def test_the_filter_selects_the_command_that_gets_the_options(self):
         self.assertEqual(self.outcome("good", filter="echo two", options=["--fast"]), (True, ["built", "two 3 --fast"]))
 
     def test_the_filter_selects_unittest_cases_by_id(self):
         [command] = run.commands_of(table.SUITES["runner"], run.Settings("binary", "Scheduler.test_a_killed"))
-        self.assertEqual(command, '"$PYTHON" -m unittest tests.suites.test_run.Scheduler.test_a_killed_job_fails "$@"')
+        self.assertEqual(command, '"$PYTHON" -m tests.suites.unit tests.suites.test_run.Scheduler.test_a_killed_job_fails "$@"')
 
     def test_an_empty_selection_is_an_error(self):
         self.assertRaisesRegex(run.UsageError, "try kafka", self.outcome, "kafak")
@@ -117,3 +155,10 @@ class Table(unittest.TestCase):
         # The commands for these directories find the modules themselves.
         paths = [path for path in scheduler.ROOT.glob("tests/*/test_*.py") if path.parent.name not in ("docs", "drop_in")]
         self.assertEqual({f"tests.{path.parent.name}.{path.stem}" for path in paths} - modules, set())
+
+    def test_each_long_suite_is_in_one_slice(self):
+        self.assertCountEqual([name for part in table.SLICES for name in part], [suite.name for suite in table.SOAK])
+
+    def test_contributing_assigns_each_long_suite_to_a_directory(self):
+        section = (scheduler.ROOT / "CONTRIBUTING.md").read_text().partition("### Run the long tests")[2].partition("\n#")[0]
+        self.assertEqual({suite.name for suite in table.SOAK} - set(re.findall(r"`([\w-]+)`", section)), set())

@@ -19,7 +19,9 @@ if [[ ! -x $cache/warren-$commit ]]; then
     git archive "$commit" | tar --extract --touch --directory "$cache/source"
     # It has to be linked with the RocksDB that its own lock file names.
     cp deploy/{cargo,rocksdb,rustc}.sh "$cache/source/deploy"
-    CARGO_TARGET_DIR=$cache/target "$cache/source/deploy/cargo.sh" build --release --locked --workspace --bin warren >&2
+    # Of all levels that optimize, this one compiles fastest.
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_TARGET_DIR=$cache/target \
+        "$cache/source/deploy/cargo.sh" build --release --locked --workspace --bin warren >&2
     mv "$cache/target/release/warren" "$cache/warren-$commit"
 fi
 echo "$cache/warren-$commit"

@@ -298,6 +298,7 @@ async fn a_node_that_missed_too_much_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an otherwise idle machine: run `make soak-busy`"]
 async fn a_busy_machine_does_not_change_the_raft_leader() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.raft_leader().await;
