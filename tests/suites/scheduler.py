@@ -143,7 +143,7 @@ def run(jobs: list[Job], timed_slots: int) -> None:
                 job.result, job.output = "FAILED", job.output + "no jobs were derived from the output\n"
             elif job.result == "passed":
                 jobs += [dataclasses.replace(binary, deadline=job.deadline) for binary in derived]
-        print(f"== {job.name} {job.result}\n{job.output}", flush=True)
+        print(f"== {job.name} {job.result} after {job.seconds:.0f} s, with {job.cpu_seconds:.0f} s of CPU time\n{job.output}", flush=True)
 
 
 def report(jobs: list[Job]) -> bool:
