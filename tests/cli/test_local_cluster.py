@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import shutil
 import socket
 import subprocess
@@ -9,6 +10,7 @@ import tempfile
 import tomllib
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from tests.support.cluster import WARREN, Cluster, Node, eventually, free_port
 from tests.support.processes import check_no_panic
@@ -37,6 +39,13 @@ class LocalCluster(unittest.TestCase):
     def up(self, data, *arguments):
         """Returns the listeners of each node, by name."""
         return {node["name"]: node["listeners"] for node in self.succeed(data, "up", "--detach", *arguments)["nodes"]}
+
+    def test_nodes_inherit_the_switch_for_invariant_checks(self):
+        for value in "01":
+            with mock.patch.dict(os.environ, WARREN_CHECK_INVARIANTS=value), Cluster(nodes=1) as cluster:
+                [node] = cluster.nodes
+                eventually("serving", lambda: ": serving" in node.log())
+                self.assertEqual("checks all invariants" in node.log(), value == "1")
 
     def test_a_cluster_on_free_ports_grows_and_shrinks(self):
         cluster = self.enterContext(Cluster("amqp.channel-max=77", "stomp.listen=127.0.0.1:0", nodes=2))

@@ -50,7 +50,7 @@ impl Cluster {
     }
 }
 
-/// The first panic of each node of the cluster in this folder, with the lines that follow it.
+/// The first panic of each node of the cluster in this directory, with the lines that follow it.
 #[must_use]
 pub fn panics(folder: &Path) -> Vec<String> {
     let first = |number| {
