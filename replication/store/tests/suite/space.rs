@@ -34,8 +34,13 @@ fn start(data: &Path) -> Arc<Database> {
 
 /// Appends this many MiB of incompressible entries to each queue, in turns.
 fn fill(store: &Database, queues: std::ops::Range<u64>, mib: u64) {
+    fill_part(store, queues, 0..mib);
+}
+
+/// Like [`fill`], for logs that already have `mib.start` MiB.
+fn fill_part(store: &Database, queues: std::ops::Range<u64>, mib: std::ops::Range<u64>) {
     let noise: Vec<Bytes> = (0..64).map(|_| (0..MIB / PER_MIB).map(|_| rand::random::<u8>()).collect()).collect();
-    for first in (1..=mib * PER_MIB).step_by(noise.len()) {
+    for first in (mib.start * PER_MIB + 1..=mib.end * PER_MIB).step_by(noise.len()) {
         let append = |queue| (QueueId(queue), Some(Write::Append { first: Index(first), entries: noise.clone() }));
         store.write(&queues.clone().map(append).collect::<Vec<_>>()).unwrap();
     }
@@ -113,8 +118,9 @@ fn tables_without_live_entries_are_deleted_from_a_full_disk() {
         let store = start(&data);
         let db = store.rocksdb();
         let log = db.cf_handle("log").unwrap();
-        for (queue, mib) in [(1, 16), (2, 24), (3, 24)] {
-            fill(&store, queue..queue + 1, mib);
+        // The part that will be released gets its own tables, however automatic compactions have merged the flushes.
+        for (queue, mib) in [(1, 0..15), (1, 15..16), (2, 0..24), (3, 0..24)] {
+            fill_part(&store, queue..queue + 1, mib);
             let keys = [queue, queue + 1].map(|queue| (u128::from(queue) << 64).to_be_bytes());
             db.compact_range_cf(log, Some(keys[0]), Some(keys[1]));
         }
