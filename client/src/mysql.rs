@@ -76,8 +76,33 @@ impl MySql {
             query.push(" and outbox = ").push_bind(key(outbox)?);
         }
         query.push(" order by number limit ").push_bind(most);
-        rows(&query.build().persistent(false).fetch_all(&self.pool).await?)
+        let mut connection = self.pool.acquire().await?;
+        let found = rows(&query.build().persistent(false).fetch_all(&mut *connection).await?)?;
+        durable(&mut connection, found).await
     }
+}
+
+/// Returns the rows once their transactions are on disk.
+///
+/// InnoDB makes a commit visible before it flushes its log, and recovery rolls such a transaction back. The log is
+/// sequential, so a later commit on the connection that read the rows proves that theirs are durable. Only a transaction
+/// that changes a row is logged, so this one changes a row and restores it.
+async fn durable(connection: &mut MySqlConnection, mut rows: Vec<Row>) -> Result<Vec<Row>, DatabaseError> {
+    const TOUCH: &str = "update warren_outbox set attempts = attempts ^ 1 where number = ?";
+    while let Some(row) = rows.last() {
+        let mut transaction = connection.begin().await?;
+        let mut is_changed = false;
+        for _ in 0..2 {
+            is_changed = sqlx::query(TOUCH).bind(row.number).execute(&mut *transaction).await?.rows_affected() > 0;
+        }
+        transaction.commit().await?;
+        if is_changed {
+            break;
+        }
+        // Another process has sent the row meanwhile.
+        rows.pop();
+    }
+    Ok(rows)
 }
 
 /// A name or message ID for a key column. MySQL would truncate a longer one, and different keys would
@@ -167,7 +192,9 @@ impl outbox::Store for MySql {
             "select * from warren_outbox where outbox = ? and status = 0 and next_attempt <= ? \
              order by next_attempt limit ?",
         );
-        rows(&due.bind(key(outbox)?).bind(now).bind(most).fetch_all(&self.pool).await?)
+        let mut connection = self.pool.acquire().await?;
+        let found = rows(&due.bind(key(outbox)?).bind(now).bind(most).fetch_all(&mut *connection).await?)?;
+        durable(&mut connection, found).await
     }
 
     async fn settle(&self, confirmed: &[i64], failed: &[Failed]) -> Result<(), DatabaseError> {

@@ -88,8 +88,31 @@ final class OutboxTable {
         .list();
   }
 
-  /** The rows that are due, the longest waiting first. */
+  /**
+   * The rows that are due, the longest waiting first.
+   *
+   * <p>InnoDB makes a commit visible before it flushes its log, and recovery rolls such a
+   * transaction back. The log is sequential, so the rows are durable once the transaction that read
+   * them has committed a change of its own.
+   */
   List<OutboxRow> due(int most) {
+    if (!database.isMySql()) {
+      return selectDue(most);
+    }
+    return database.write(
+        () -> {
+          List<OutboxRow> rows = selectDue(most);
+          return !rows.isEmpty() && touch(rows.get(0)) && touch(rows.get(0)) ? rows : List.of();
+        });
+  }
+
+  /** Changes a row in a way that a second call undoes. Returns false if the row is gone. */
+  private boolean touch(OutboxRow row) {
+    String update = "update warren_outbox set attempts = attempts ^ 1 where number = ?";
+    return database.sql(update).param(row.number()).update() > 0;
+  }
+
+  private List<OutboxRow> selectDue(int most) {
     return database
         .sql(
             "select * from warren_outbox where outbox = ? and status = 0 and next_attempt <= ?"
