@@ -113,7 +113,6 @@ impl Logs {
         let is_framed = sync && (writer.count_commit() && bytes <= SMALL_COMMIT || large >= MIN_COMMIT);
         let uses_segments = self.uses_segments();
         self.raise_format(writer, (is_framed || staged > 0) && uses_segments)?;
-        self.written.fetch_add((bytes + writes.len() * PER_WRITE) as u64, Relaxed);
         let frame = if is_framed && uses_segments { self.next_frame(writer)? } else { None };
         if frame.is_some() && bytes <= SMALL_FRAME {
             self.segments.small_frames.fetch_add(1, Relaxed);
@@ -123,7 +122,10 @@ impl Logs {
         for (queue, write) in writes {
             builder.add(*queue, write.as_ref())?;
         }
-        self.apply(writer, builder, sync).inspect_err(|_| writer.has_failed = true)
+        self.apply(writer, builder, sync).inspect_err(|_| writer.has_failed = true)?;
+        // Only now, because the sweeper examines the logs once for each value of this counter.
+        self.written.fetch_add((bytes + writes.len() * PER_WRITE) as u64, Relaxed);
+        Ok(())
     }
 
     /// The location for the entries of the next frame; `None` if no segment can be opened now.
