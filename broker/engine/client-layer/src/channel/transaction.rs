@@ -1,6 +1,6 @@
 //! Transactions. Publishes are checked and routed when they arrive, but nothing is sent before the commit. The commit
-//! sends the publishes and then the dispositions, and completes when all queues have confirmed. As in RabbitMQ, a crash
-//! during a commit may leave its effects in only some of the queues.
+//! sends the publishes, and the dispositions once all queues have confirmed those. As in RabbitMQ, a failed commit may
+//! leave publishes in some of the queues. It never removes the messages that they were made from.
 
 use std::collections::VecDeque;
 
@@ -78,7 +78,7 @@ impl Transaction {
 pub(super) struct Commit {
     /// The publishes that have yet to be sent.
     publishes: VecDeque<Routed>,
-    /// The dispositions to send after the last publish; `None` once they are sent.
+    /// The dispositions to send after the last confirm; `None` once they are sent.
     dispositions: Option<Vec<(u64, UnackedDelivery, Disposition)>>,
     /// Whether a queue has rejected a publish.
     pub(super) is_rejected: bool,
@@ -134,7 +134,13 @@ impl Channel {
             }
             self.send(ctx, sink, routed);
         }
-        let dispositions = if commit.publishes.is_empty() { commit.dispositions.take() } else { None };
+        let is_answered = commit.publishes.is_empty() && self.confirms.waiting() == 0;
+        if is_answered && commit.is_rejected {
+            // The deliveries stay unacknowledged, so that closing the channel requeues them.
+            self.unacked.restore(commit.dispositions.into_iter().flatten().map(|(tag, delivery, _)| (tag, delivery)));
+            return Err(ChannelError::PartialCommit);
+        }
+        let dispositions = commit.dispositions.take_if(|_| is_answered);
         let has_settled = dispositions.is_some();
         if let Some(dispositions) = dispositions {
             let requeued = dispositions.iter().filter(|(_, _, disposition)| *disposition == Disposition::Requeue);
@@ -144,12 +150,10 @@ impl Channel {
             }
             commit.barrier = Barrier::of(ctx, self.number, queues);
         }
-        if !commit.publishes.is_empty() || self.confirms.waiting() > 0 || !commit.barrier.is_done() {
-            self.pending = Some(Pending::Commit(commit));
-        } else if commit.is_rejected {
-            return Err(ChannelError::PartialCommit);
-        } else {
+        if is_answered && commit.barrier.is_done() {
             sink.reply(Reply::Done);
+        } else {
+            self.pending = Some(Pending::Commit(commit));
         }
         if has_settled {
             self.release_parked(ctx, sink);
