@@ -71,6 +71,19 @@ class OutdatedNode(unittest.TestCase):
         channel.tx_commit()
         self.assert_stored()
 
+    def test_requests_find_a_queue_that_was_declared_again(self):
+        self.current.queue_declare(self.queue, durable=True)
+        requests = [lambda: self.channel.queue_declare(self.queue, passive=True).method.message_count,
+                    lambda: len(self.channel.basic_get(self.queue, auto_ack=True)[2]),
+                    lambda: self.channel.queue_purge(self.queue).method.message_count]
+        for request in requests:
+            with self.missed():
+                self.current.queue_delete(self.queue)
+                self.current.queue_declare(self.queue, durable=True)
+                self.current.basic_publish("", self.queue, b"1")
+                eventually("stored", lambda: self.current.queue_declare(self.queue, passive=True).method.message_count)
+            self.assertEqual(request(), 1)
+
     def test_an_mqtt_publish_follows_a_missed_binding(self):
         client = Mqtt(self.outdated.listener("mqtt"))
         self.addCleanup(client.close)

@@ -124,6 +124,10 @@ impl Channel {
         let consuming = Consuming { queue: &queue_name, arguments: &parsed, no_ack, prefetch, shares_prefetch };
         let Granted { queue, priority, reading, is_browser, selector, site, cancel_on_failover } =
             ctx.operate(|operations| operations.consume(consuming))?;
+        // A stream serves its readers without a lease.
+        if reading.is_none() {
+            ctx.await_current_names()?;
+        }
         let mut retained = Retained::default();
         retained.set(ctx, CONSUMER_SIZE + 2 * arguments.as_bytes().len())?;
         let wants = |argument| arguments.get(argument).is_some_and(|value| value.as_bool() == Some(true));

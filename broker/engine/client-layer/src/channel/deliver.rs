@@ -32,6 +32,7 @@ impl Channel {
     /// The queue does not exist, is a stream, or may not be read.
     pub fn get(&mut self, ctx: &mut Context, name: &str, no_ack: bool) -> Result<(), ChannelError> {
         let queue = ctx.operate(|operations| operations.queue_to_take_from(name, "basic.get"))?;
+        ctx.await_current_names()?;
         let request = ctx.clients.next_request_id();
         self.queues.insert(queue, true, |queue| ctx.queue_exists(queue));
         if !no_ack {

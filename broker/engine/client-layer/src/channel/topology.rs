@@ -134,6 +134,7 @@ impl Channel {
         let request = Box::new(request);
         if request.passive {
             let queue = ctx.operate(|operations| operations.queue(&request.name, None))?;
+            ctx.await_current_names()?;
             self.count_messages(ctx, queue, AfterCount::Declared { name: request.name.clone(), request });
             return Ok(());
         }
@@ -186,6 +187,7 @@ impl Channel {
             }
             found => found?,
         };
+        ctx.await_current_names()?;
         let Delete { if_unused, if_empty, count_messages, .. } = request;
         let deletion = Deletion { queue, request };
         if if_unused || if_empty {
@@ -204,6 +206,7 @@ impl Channel {
     /// The queue does not exist, is a stream, or may not be read.
     pub fn purge_queue(&mut self, ctx: &mut Context, name: &str) -> Result<(), ChannelError> {
         let queue = ctx.operate(|operations| operations.queue_to_take_from(name, "queue.purge"))?;
+        ctx.await_current_names()?;
         let request = ctx.clients.next_request_id();
         self.pending = Some(Pending::Purge { request, queue: name.to_owned() });
         ctx.batch.push(queue, Local::Purge { connection: ctx.info.id, channel: self.number, request });

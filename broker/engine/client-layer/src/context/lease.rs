@@ -57,6 +57,12 @@ impl Context {
         if self.has_lease() { Ok(()) } else { Err(no_lease()) }
     }
 
+    /// Has the current operation repeated after the next lease, because it is about to address a queue by an ID that may
+    /// belong to a deleted namesake. After the wait has timed out, the operation proceeds and waits at the queue.
+    pub(crate) fn await_current_names(&self) -> Result<(), ChannelError> {
+        if self.repeat_with_lease() { Err(no_lease()) } else { Ok(()) }
+    }
+
     /// Takes the wait that the current operation has requested, if any.
     pub(crate) fn take_lease_wait(&mut self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let lapse = self.lapse.as_ref().filter(|lapse| lapse.is_awaited.swap(false, Relaxed))?;
