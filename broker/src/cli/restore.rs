@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use warren_backup_files::{QueueOutcome, Restore, Scope, Source};
+use warren_backup_files::{Originals, QueueOutcome, Restore, Scope, Source, Unread};
 use warren_replication::plural;
 
 use super::backup::{bar, moment};
@@ -29,7 +29,7 @@ pub(super) struct Args {
     /// Restore messages only, without queues, users, policies or other definitions.
     #[arg(long)]
     messages_only: bool,
-    /// Also restore messages that an earlier run has already restored.
+    /// Also restore messages that an earlier run has already restored, or that their queue still has.
     #[arg(long)]
     again: bool,
     /// Number of queues to restore in parallel.
@@ -48,6 +48,9 @@ struct Told {
     /// The partitions of the selected topic that the cluster has not lost.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<String>,
+    /// The queues that the cluster could not read completely when the backup was taken.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unread: Vec<Unread>,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
@@ -56,22 +59,34 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
     let client = (!args.check).then(|| Client::new(&args.target));
     let number = if args.again { rand::random() } else { manifest.number };
-    let restore = Restore { source: &source, client: client.as_ref(), number };
+    let mut restore = Restore { source: &source, client: client.as_ref(), number, originals: Originals::new() };
     let mut told = Told { skipped: restore.select(&mut manifest.queues, &scope)?, ..Told::default() };
-    if scope.queue.is_some() && manifest.queues.is_empty() && told.skipped.is_empty() {
+    told.unread = restore.select_unread(manifest.unread, &scope);
+    if scope.queue.is_some() && manifest.queues.is_empty() && told.skipped.is_empty() && told.unread.is_empty() {
         return Err(CliError::Failed(format!("{} does not contain {scope}", args.from.display())));
     }
+    restore.find_originals(&manifest.queues, &scope)?;
     if let Some(client) = client.as_ref().filter(|_| !args.messages_only) {
         told.definitions = restore.restore_definitions(client, &scope)?;
     }
     let bar = bar();
     told.queues = restore.run(&manifest.queues, args.jobs, &|messages| bar.inc(messages));
     bar.finish_and_clear();
-    let is_whole = told.queues.iter().all(|back| back.problem().is_none());
+    let is_whole =
+        told.queues.iter().all(|back| back.problem().is_none()) && told.unread.iter().all(|it| it.earlier.is_some());
     output::show(&told, |told| {
         told.definitions.iter().try_for_each(|says| output::say(says))?;
         if !told.skipped.is_empty() {
             output::say(&format!("these streams still exist and are left unchanged: {}", told.skipped.join(", ")))?;
+        }
+        for Unread { vhost, name, why, earlier } in &told.unread {
+            let lack = earlier.map_or_else(
+                || "the backup lacks messages of it".to_owned(),
+                |time| format!("the backup has its messages from {}", moment(time)),
+            );
+            output::say(&format!(
+                "queue '{name}' in vhost '{vhost}': {lack}, because it was not read completely: {why}"
+            ))?;
         }
         tell(args, &told.queues)
     })?;
@@ -94,6 +109,14 @@ fn tell(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
         if let Some(says) = back.problem() {
             output::say(&format!("queue '{}' in vhost '{}': {says}", back.name, back.vhost))?;
         }
+        if back.is_original && back.restored > 0 {
+            output::say(&format!(
+                "warning: queue '{}' in vhost '{}' has existed since the backup, and got back {} that had left it",
+                back.name,
+                back.vhost,
+                plural(back.restored, "message")
+            ))?;
+        }
         if back.is_rewound {
             output::say(&format!(
                 "warning: stream '{}' in vhost '{}' has messages that are not from the backup, \
@@ -110,12 +133,14 @@ fn tell(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
     }
     let sum = |of: fn(&QueueOutcome) -> u64| done.iter().map(of).sum::<u64>();
     let all = sum(|back| back.messages);
+    let present = Some(sum(|back| back.present)).filter(|count| *count > 0);
+    let present = present.map(|count| format!("; {count} still in their original queues")).unwrap_or_default();
     output::say(&match args.check {
         true => {
             format!("{} contains {} in {}", args.from.display(), plural(all, "message"), plural(done.len(), "queue"))
         }
         false => format!(
-            "restored {} of {}; {} already restored",
+            "restored {} of {}; {} already restored{present}",
             sum(|back| back.restored),
             plural(all, "message"),
             sum(|back| back.known)

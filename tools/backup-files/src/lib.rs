@@ -3,15 +3,21 @@
 //! - `manifest`: the list of queues and files; `definitions`: selects the definitions in a scope
 //! - `storage`: a directory or a tar archive; `parts`: splits a queue's messages into files
 //! - `save`, `restore`: the transfer from and to a cluster; `topics`: keeps partitions in their places
+//! - `records`: reads messages; `lock`: one backup at a time; `earlier`: fills gaps from the previous backup
+//! - `originals`: finds the messages that a restore must skip
 //! - `positions`: keeps restored groups from skipping messages
 //! - `subscriptions`: adapts the JMS subscriptions of earlier releases
 //!
 //! The manifest is written last and completes a backup. Until then, the directory holds the previous one.
 
 mod definitions;
+mod earlier;
+mod lock;
 mod manifest;
+mod originals;
 mod parts;
 mod positions;
+mod records;
 mod restore;
 mod save;
 mod storage;
@@ -22,9 +28,10 @@ use std::path::PathBuf;
 
 use warren_http_client::ClientError;
 
-pub use manifest::{Manifest, SavedFile, SavedQueue, Scope};
+pub use manifest::{Manifest, SavedFile, SavedQueue, Scope, Unread};
+pub use originals::Originals;
 pub use restore::{QueueOutcome, Restore};
-pub use save::{Summary, Unread, save};
+pub use save::{Summary, save};
 pub use storage::{Source, Target, is_archive};
 
 /// Why a backup or restore failed as a whole.
@@ -36,6 +43,9 @@ pub enum BackupError {
     /// The cluster's response ended early or is corrupt.
     #[error("the backup is incomplete; any previous backup is unchanged: {0}")]
     Broken(String),
+    /// The queues of the backup still exist, and could not be compared with it.
+    #[error("nothing was restored, because the messages that the queues still have are not known: {0}")]
+    NotCompared(String),
     /// The cluster has topics whose partitions are other streams than in the backup.
     #[error("nothing was restored: {}; delete these topics in the cluster, or restore into another one", .0.join("; "))]
     Misplaced(Vec<String>),

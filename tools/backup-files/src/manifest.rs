@@ -22,6 +22,22 @@ pub struct Manifest {
     pub time: u64,
     /// The queues, by virtual host and name. A partitioned queue has an entry for each partition, in order.
     pub queues: Vec<SavedQueue>,
+    /// The queues that the cluster could not read completely. Releases up to 0.4.0 did not record them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unread: Vec<Unread>,
+}
+
+/// A queue that could not be read completely.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unread {
+    /// Its virtual host.
+    pub vhost: String,
+    /// Its name.
+    pub name: String,
+    /// The reason.
+    pub why: String,
+    /// The time of the previous backup, if messages of the queue were kept from it.
+    pub earlier: Option<u64>,
 }
 
 /// Groups the entries of a manifest by queue.
@@ -66,7 +82,7 @@ impl std::fmt::Display for Scope {
 }
 
 /// A queue, or one of its partitions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedQueue {
     /// Its virtual host.
     pub vhost: String,
@@ -92,6 +108,11 @@ pub struct SavedQueue {
 }
 
 impl SavedQueue {
+    /// The files with its messages and states.
+    pub(super) fn all_files(&self) -> impl Iterator<Item = &SavedFile> {
+        self.files.iter().chain(&self.state).chain(&self.saved_state)
+    }
+
     /// How many messages its files have.
     #[must_use]
     pub fn messages(&self) -> u64 {

@@ -6,7 +6,9 @@ use std::ops::Range;
 
 use sha2::{Digest, Sha256};
 
+use super::BackupError;
 use super::manifest::SavedFile;
+use super::storage::Target;
 
 /// The average size of a file in bytes.
 const AVERAGE: u64 = 8 << 20;
@@ -39,6 +41,50 @@ impl Part {
         let sha256 = sha256(&self.bytes);
         let name = format!("{}/{queue}/{first:020}-{}.messages", super::storage::QUEUES, &sha256[..16]);
         Some(SavedFile { name, sha256, numbers: self.numbers.clone() })
+    }
+}
+
+/// Stores the messages of one queue, in order.
+#[derive(Debug)]
+pub(super) struct Writer {
+    queue: u64,
+    part: Part,
+    files: Vec<SavedFile>,
+}
+
+impl Writer {
+    pub(super) fn new(queue: u64) -> Self {
+        Self { queue, part: Part::default(), files: Vec::new() }
+    }
+
+    /// Adds the record of a message, or of a batch with several offsets.
+    pub(super) fn add(&mut self, offsets: Range<u64>, record: &[u8], target: &mut Target) -> Result<(), BackupError> {
+        if self.part.ends_before(offsets.start, record.len()) {
+            self.flush(target)?;
+        }
+        self.part.add(offsets, record);
+        Ok(())
+    }
+
+    /// Adds a file that the target already has.
+    pub(super) fn keep(&mut self, file: SavedFile, target: &mut Target) -> Result<(), BackupError> {
+        self.flush(target)?;
+        self.files.push(file);
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self, target: &mut Target) -> Result<Vec<SavedFile>, BackupError> {
+        self.flush(target)?;
+        Ok(self.files)
+    }
+
+    fn flush(&mut self, target: &mut Target) -> Result<(), BackupError> {
+        let part = std::mem::take(&mut self.part);
+        if let Some(file) = part.file(self.queue) {
+            target.put(&file.name, &part.bytes)?;
+            self.files.push(file);
+        }
+        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use bytes::{Buf, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::Value;
-use warren_broker::backup::{Record, decode, take};
+use warren_broker::backup::{Record, decode};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_http_client::model::{Imported, QueueRow, Restored, StandbyView};
 use warren_http_client::{Client, ClientError, encode};
@@ -15,12 +15,13 @@ use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
 
 use super::definitions::{lacking, within};
-use super::manifest::{SavedFile, SavedQueue, Scope, by_queue};
+use super::manifest::{SavedFile, SavedQueue, Scope, Unread, by_queue};
+use super::originals::{self, Originals};
 use super::parts::sha256;
 use super::positions::{self, Bounds};
 use super::save::numbers;
 use super::storage::Source;
-use super::{BackupError, topics};
+use super::{BackupError, records, topics};
 
 /// The approximate size of one request in bytes.
 const REQUEST: usize = 256 << 20;
@@ -34,6 +35,8 @@ pub struct Restore<'a> {
     /// The number of the cluster that the messages were saved from. The cluster skips messages
     /// that it has already restored under the same number.
     pub number: u64,
+    /// The messages to skip; see [`Restore::find_originals`].
+    pub originals: Originals,
 }
 
 /// The result of restoring one queue.
@@ -49,6 +52,11 @@ pub struct QueueOutcome {
     pub restored: u64,
     /// Messages that an earlier run had restored.
     pub known: u64,
+    /// Messages that were skipped, because the queue that they were saved from still has them.
+    pub present: u64,
+    /// Whether the target is the queue that the messages were saved from.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_original: bool,
     /// The offset of the first message that was published after the backup; for partitions, their sum.
     pub next: u64,
     /// When the queue was backed up, in milliseconds since 1970.
@@ -84,6 +92,8 @@ impl QueueOutcome {
         self.messages += other.messages;
         self.restored += other.restored;
         self.known += other.known;
+        self.present += other.present;
+        self.is_original |= other.is_original;
         self.next += other.next;
         self.time = self.time.min(other.time);
         self.missing.extend(other.missing);
@@ -129,6 +139,37 @@ impl Restore<'_> {
             })?;
         let existing: BTreeSet<u64> = existing.into_iter().map(|row| row.id).collect();
         Ok(queues.extract_if(.., |queue| existing.contains(&queue.id)).map(|queue| queue.name).collect())
+    }
+
+    /// Those of the backup's unread queues that are in this scope.
+    #[must_use]
+    pub fn select_unread(&self, mut unread: Vec<Unread>, scope: &Scope) -> Vec<Unread> {
+        let definitions = if unread.is_empty() { Value::Null } else { self.source.definitions().unwrap_or_default() };
+        let topic = scope.vhost.as_ref().zip(scope.queue.as_ref());
+        let partitions = topic.map(|(vhost, name)| topics::streams_of(&definitions, vhost, name)).unwrap_or_default();
+        let is_partition = |it: &Unread| scope.vhost.as_ref() == Some(&it.vhost) && partitions.contains(&*it.name);
+        unread.retain(|it| scope.has(&it.vhost, &it.name) || is_partition(it));
+        unread
+    }
+
+    /// If the cluster is the one that the backup was taken from, reads its queues and notes the messages that they still
+    /// have.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub fn find_originals(&mut self, queues: &[SavedQueue], scope: &Scope) -> Result<(), BackupError> {
+        let Some(client) = self.client.filter(|_| queues.iter().any(|queue| queue.messages() > 0)) else {
+            return Ok(());
+        };
+        if client.get::<StandbyView>("/api/standby", &[])?.site.number == self.number {
+            self.originals = match originals::find(client, self.source, queues, scope) {
+                // The virtual host or the queue was deleted.
+                Err(BackupError::Client(ClientError::Refused { status: 404, .. })) => Originals::new(),
+                Err(BackupError::Broken(why)) => return Err(BackupError::NotCompared(why)),
+                other => other?,
+            };
+        }
+        Ok(())
     }
 
     /// Creates the definitions in this scope that the cluster lacks; existing ones stay unchanged. Returns
@@ -218,7 +259,17 @@ impl Restore<'_> {
             missing,
             ..QueueOutcome::default()
         };
+        let present = self.originals.get(&queue.id);
+        let mut absent: RangeSet =
+            files.iter().flat_map(|file| &file.numbers).map(|(first, last)| *first..last + 1).collect();
+        present.iter().flat_map(|present| present.iter()).for_each(|range| absent.remove(range));
+        (outcome.is_original, outcome.present) = (present.is_some(), outcome.messages - absent.len());
+        if outcome.present > 0 && absent.is_empty() {
+            // The queue's own states, keys and positions are newer than those of the backup.
+            return outcome;
+        }
         let mut bytes = RequestBody {
+            wanted: (outcome.present > 0).then_some(absent),
             source: self.source,
             files: files.iter(),
             current: Bytes::new(),
@@ -318,6 +369,8 @@ struct RequestBody<'a> {
     source: &'a Source,
     files: std::slice::Iter<'a, SavedFile>,
     current: Bytes,
+    /// The numbers of the messages to send, unless these are all.
+    wanted: Option<RangeSet>,
     /// Bytes in this request.
     sent: usize,
     /// The numbers of messages that could not be read.
@@ -338,24 +391,15 @@ impl RequestBody<'_> {
     /// The messages of a file. Of a damaged file, only the intact ones.
     fn load(&mut self, file: &SavedFile) -> Bytes {
         let bytes = self.source.read(&file.name).unwrap_or_default();
-        if sha256(&bytes) == file.sha256 {
+        if self.wanted.is_none() && sha256(&bytes) == file.sha256 {
             return bytes.into();
         }
-        let (mut buffer, mut intact, mut missing) = (BytesMut::from(&bytes[..]), BytesMut::new(), file.set());
-        loop {
-            match take(&mut buffer) {
-                Ok(Some(record)) => {
-                    if let Ok(Record::Message(saved)) = decode(record.clone())
-                        && missing.contains(saved.offset.0)
-                    {
-                        missing.remove(saved.offsets());
-                        intact.extend_from_slice(&record);
-                    }
-                }
-                Ok(None) => break,
-                // The next one may be intact.
-                Err(_) => {}
+        let (mut intact, mut missing) = (BytesMut::new(), file.set());
+        for (saved, record) in records::messages(&bytes) {
+            if missing.contains(saved.offset.0) && self.wanted.as_ref().is_none_or(|it| it.contains(saved.offset.0)) {
+                intact.extend_from_slice(&record);
             }
+            missing.remove(saved.offsets());
         }
         missing.iter().for_each(|range| self.missing.insert(range));
         intact.freeze()
@@ -419,7 +463,7 @@ mod tests {
             saved_state: None,
         };
         let source = Source::open(directory.path()).unwrap();
-        let restore = Restore { source: &source, client: None, number: 1 };
+        let restore = Restore { source: &source, client: None, number: 1, originals: Originals::new() };
         let check = || restore.run(std::slice::from_ref(&queue), 3, &|_| {}).remove(0);
         assert_eq!((check().missing, check().messages), (vec![(35, 36)], 8));
         let damaged = directory.path().join(&queue.files[0].name);

@@ -1,23 +1,19 @@
 //! Streams a cluster's messages into files.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 
-use bytes::{Bytes, BytesMut};
 use serde::Serialize;
-use warren_broker::backup::{Note, Record, TRY_AGAIN, decode, take};
+use warren_broker::backup::{Note, Record, TRY_AGAIN, decode};
 use warren_http_client::Client;
-use warren_http_client::model::{BackupPlan, PlannedQueue};
+use warren_http_client::model::PlannedQueue;
 use warren_replication::plural;
 
 use super::BackupError;
 use super::definitions::within;
-use super::manifest::{FORMAT, Manifest, SavedFile, SavedQueue, Scope, by_queue};
-use super::parts::{Part, state_file};
+use super::manifest::{FORMAT, Manifest, SavedFile, SavedQueue, Scope, Unread, by_queue};
+use super::parts::{Writer, state_file};
+use super::records::{self, broken};
 use super::storage::Target;
-
-/// How many bytes are read at a time.
-const READ_SIZE: usize = 256 << 10;
 
 /// The result of a backup.
 #[derive(Debug, Default, Serialize)]
@@ -44,19 +40,6 @@ impl Summary {
     }
 }
 
-/// A queue that could not be read completely.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Unread {
-    /// Its virtual host.
-    pub vhost: String,
-    /// Its name.
-    pub name: String,
-    /// The reason.
-    pub why: String,
-    /// The time of the previous backup, if the queue's messages were kept from it.
-    pub earlier: Option<u64>,
-}
-
 /// Why the cluster did not return a queue's messages.
 #[derive(Debug, thiserror::Error)]
 enum ReadError {
@@ -67,30 +50,15 @@ enum ReadError {
     NoAnswer,
 }
 
-/// A queue that is being read.
-#[derive(Default)]
-struct OpenQueue {
-    part: Part,
-    files: Vec<SavedFile>,
-}
-
 /// Takes a backup. `progress` receives the number of messages saved so far.
 ///
 /// # Errors
 /// The cluster or the files fail. The previous backup in the target stays intact.
 pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn(u64)) -> Result<Summary, BackupError> {
-    let vhost = scope.vhost.iter().map(|vhost| ("vhost", vhost.as_str()));
-    let query: Vec<_> = vhost.chain(scope.queue.iter().map(|queue| ("queue", queue.as_str()))).collect();
-    let bytes = client.stream("/api/backup", &query)?;
-    let mut records = Records { bytes, chunk: vec![0; READ_SIZE], buffer: BytesMut::new() };
-    let plan = match decode(records.next()?) {
-        Ok(Record::Note(Note::Plan(plan))) => serde_json::from_value::<BackupPlan>(plan).ok(),
-        _ => None,
-    };
-    let plan = plan.ok_or_else(|| broken("unexpected response; the node may run another version"))?;
-    target.check_cluster(&plan.cluster, plan.number)?;
+    let (plan, mut records) = records::request(client, &scope)?;
+    let earlier = target.take_earlier(&plan.cluster, plan.number)?;
 
-    let mut open: BTreeMap<u64, OpenQueue> = BTreeMap::new();
+    let mut open: BTreeMap<u64, Writer> = BTreeMap::new();
     let mut ended: BTreeMap<u64, Result<SavedQueue, ReadError>> = BTreeMap::new();
     let planned: BTreeMap<u64, &PlannedQueue> = plan.queues.iter().map(|queue| (queue.id, queue)).collect();
     let (mut current, mut messages) = (0, 0);
@@ -101,17 +69,13 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
             // The queue was just deleted, or its leader may lack messages.
             Record::Message(_) if planned.get(&current).is_none_or(|queue| queue.unreadable.is_some()) => {}
             Record::Message(saved) => {
-                let OpenQueue { part, files } = open.entry(current).or_default();
-                if part.ends_before(saved.offset.0, record.len()) {
-                    files.extend(store(&mut target, current, std::mem::take(part))?);
-                }
-                part.add(saved.offsets(), &record);
+                let writer = open.entry(current).or_insert_with(|| Writer::new(current));
+                writer.add(saved.offsets(), &record, &mut target)?;
                 messages += saved.message.span();
                 progress(messages);
             }
             Record::Note(Note::Read { next, missing, state, saved_state }) => {
-                let OpenQueue { part, mut files } = open.remove(&current).unwrap_or_default();
-                files.extend(store(&mut target, current, part)?);
+                let files = open.remove(&current).map_or(Ok(Vec::new()), |writer| writer.finish(&mut target))?;
                 let state = store_state(&mut target, current, &state)?;
                 let saved_state = store_state(&mut target, current, &saved_state)?;
                 if let Some(PlannedQueue { id, vhost, name, .. }) = planned.get(&current) {
@@ -143,7 +107,6 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     }
 
     let mut summary = Summary { time: plan.time, ..Summary::default() };
-    let before = target.before.take().unwrap_or_default();
     let mut queues = Vec::with_capacity(plan.queues.len());
     for PlannedQueue { id, vhost, name, node, unreadable } in &plan.queues {
         let read = match unreadable {
@@ -152,19 +115,20 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
         };
         let unread = |why, earlier| Unread { vhost: vhost.clone(), name: name.clone(), why, earlier };
         match read {
-            Ok(queue) => {
+            Ok(mut queue) => {
                 if !queue.missing.is_empty() {
                     let node = node.as_deref().unwrap_or("its leader");
                     let why = format!("damaged on the disk of {node}: {}", numbers(&queue.missing));
-                    summary.unread.push(unread(why, None));
+                    let kept = earlier.as_ref().map(|earlier| earlier.complete(&mut queue, &mut target)).transpose()?;
+                    summary.unread.push(unread(why, kept.flatten()));
                 }
                 queues.push(queue);
             }
             // The messages of the previous backup are better than none.
             Err(why) => {
-                let earlier = before.queues.iter().find(|queue| queue.id == *id);
-                summary.unread.push(unread(why.to_string(), earlier.map(|queue| queue.time)));
-                queues.extend(earlier.cloned());
+                let kept = earlier.as_ref().map(|earlier| earlier.keep(*id, &mut target)).transpose()?.flatten();
+                summary.unread.push(unread(why.to_string(), kept.as_ref().map(|queue| queue.time)));
+                queues.extend(kept);
             }
         }
     }
@@ -174,27 +138,15 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     [summary.written, summary.unchanged] = target.files;
     let (cluster, number, time) = (plan.cluster, plan.number, plan.time);
     let definitions = within(plan.definitions, &scope);
-    let manifest = Manifest { format: FORMAT, cluster, number, scope, time, queues };
+    let manifest = Manifest { format: FORMAT, cluster, number, scope, time, queues, unread: summary.unread.clone() };
     target.finish(&manifest, &definitions)?;
     Ok(summary)
-}
-
-fn store(target: &mut Target, queue: u64, part: Part) -> Result<Option<SavedFile>, BackupError> {
-    let file = part.file(queue);
-    if let Some(file) = &file {
-        target.put(&file.name, &part.bytes)?;
-    }
-    Ok(file)
 }
 
 fn store_state(target: &mut Target, queue: u64, records: &[u8]) -> Result<Option<SavedFile>, BackupError> {
     let file = state_file(queue, records);
     file.iter().try_for_each(|file| target.put(&file.name, records))?;
     Ok(file)
-}
-
-fn broken(why: &str) -> BackupError {
-    BackupError::Broken(why.to_owned())
 }
 
 /// Formats offsets, such as `3 messages (7, 10–11)`.
@@ -207,28 +159,6 @@ pub(super) fn numbers(ranges: &[(u64, u64)]) -> String {
     });
     let more = if ranges.len() > NAMED { ", …" } else { "" };
     format!("{} ({}{more})", plural(count, "message"), named.collect::<Vec<_>>().join(", "))
-}
-
-/// The records of the cluster's response.
-struct Records<R> {
-    bytes: R,
-    chunk: Vec<u8>,
-    buffer: BytesMut,
-}
-
-impl<R: Read> Records<R> {
-    fn next(&mut self) -> Result<Bytes, BackupError> {
-        loop {
-            if let Some(record) = take(&mut self.buffer).map_err(|error| broken(&error.to_string()))? {
-                return Ok(record);
-            }
-            match self.bytes.read(&mut self.chunk) {
-                Ok(0) => return Err(broken("the node stopped responding")),
-                Ok(length) => self.buffer.extend_from_slice(&self.chunk[..length]),
-                Err(error) => return Err(broken(&error.to_string())),
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use super::BackupError;
-use super::manifest::{FORMAT, Manifest, Scope};
+use super::earlier::Earlier;
+use super::lock::Lock;
+use super::manifest::{FORMAT, Manifest, SavedQueue, Scope};
 
 /// The manifest.
 pub(super) const MANIFEST: &str = "backup.json";
@@ -19,6 +21,8 @@ const DEFINITIONS: &str = "definitions.json";
 pub(super) const QUEUES: &str = "queues";
 /// The extension of a file that is being written.
 const UNFINISHED: &str = "part";
+/// The extension of the lock file, which is named after the archive or the manifest.
+const LOCK: &str = "lock";
 
 fn file_error(path: &Path, reason: impl std::fmt::Display) -> BackupError {
     BackupError::File { path: path.to_owned(), reason: reason.to_string() }
@@ -35,56 +39,87 @@ pub struct Target {
     path: PathBuf,
     /// Set if the destination is an archive.
     archive: Option<tar::Builder<BufWriter<File>>>,
-    /// The previous backup.
-    pub(super) before: Option<Manifest>,
+    /// The previous backup of the same scope.
+    earlier: Option<Earlier>,
+    /// Whether the destination is an archive with a backup that cannot fill the gaps of the new one.
+    has_unrelated: bool,
     /// How many files are new, and how many are unchanged.
     pub(super) files: [u64; 2],
+    _lock: Lock,
 }
 
 impl Target {
     /// Opens a directory or a new file for a backup. A directory may have an earlier backup of the same scope.
     ///
     /// # Errors
-    /// It cannot be written, or contains other files.
+    /// It cannot be written, contains other files, or is in use by another backup.
     pub fn open(path: &Path, scope: &Scope) -> Result<Self, BackupError> {
-        let mut target = Self { path: path.to_owned(), archive: None, before: None, files: [0; 2] };
+        let failed = |error: io::Error| file_error(path, error);
+        if !is_archive(path) {
+            prepare_directory(path)?;
+        }
+        let locked = if is_archive(path) { path.to_owned() } else { path.join(MANIFEST) };
+        let _lock = Lock::take(locked.with_added_extension(LOCK)).map_err(failed)?;
+        let mut target =
+            Self { path: path.to_owned(), archive: None, earlier: None, has_unrelated: false, files: [0; 2], _lock };
+        let read = || Source::open(path).and_then(|source| Ok(Earlier { manifest: source.manifest()?, source }));
         if is_archive(path) {
-            let file = create(&target.unfinished()).map_err(|error| file_error(path, error))?;
-            target.archive = Some(tar::Builder::new(BufWriter::new(file)));
-            return Ok(target);
-        }
-        fs::create_dir_all(path.join(QUEUES)).map_err(|error| file_error(path, error))?;
-        let known = [MANIFEST, DEFINITIONS, QUEUES].map(|name| path.join(name));
-        for entry in fs::read_dir(path).map_err(|error| file_error(path, error))? {
-            let found = entry.map_err(|error| file_error(path, error))?.path();
-            if !known.contains(&found) && !known.contains(&found.with_extension("")) {
-                let name = found.file_name().unwrap_or_default().display().to_string();
-                return Err(file_error(path, format!("not a backup directory: it contains {name}")));
+            // Any other file with this name is replaced.
+            target.earlier = read().ok();
+            target.has_unrelated = target.earlier.take_if(|earlier| earlier.manifest.scope != *scope).is_some();
+            target.archive = Some(tar::Builder::new(BufWriter::new(create(&target.unfinished()).map_err(failed)?)));
+        } else if locked.exists() {
+            let before = &target.earlier.insert(read()?).manifest.scope;
+            if before != scope {
+                return Err(file_error(
+                    path,
+                    format!("contains a backup of {before}: use another directory for {scope}"),
+                ));
             }
-        }
-        if path.join(MANIFEST).exists() {
-            let before = Source::open(path)?.manifest()?;
-            if before.scope != *scope {
-                let reason = format!("contains a backup of {}: use another directory for {scope}", before.scope);
-                return Err(file_error(path, reason));
-            }
-            target.before = Some(before);
         }
         Ok(target)
     }
 
-    /// Checks that an earlier backup here is of the same cluster.
-    pub(super) fn check_cluster(&self, name: &str, number: u64) -> Result<(), BackupError> {
-        match &self.before {
-            Some(before) if before.number != number => {
+    /// Returns the previous backup if it is of this cluster.
+    ///
+    /// # Errors
+    /// The directory has a backup of another cluster.
+    pub(super) fn take_earlier(&mut self, name: &str, number: u64) -> Result<Option<Earlier>, BackupError> {
+        match self.earlier.take_if(|earlier| earlier.manifest.number != number) {
+            Some(other) if self.archive.is_none() => {
                 let reason = format!(
                     "contains a backup of another cluster, '{}'. Keep it, and use another directory for '{name}'",
-                    before.cluster
+                    other.manifest.cluster
                 );
                 Err(file_error(&self.path, reason))
             }
-            _ => Ok(()),
+            other => {
+                self.has_unrelated |= other.is_some();
+                Ok(self.earlier.take())
+            }
         }
+    }
+
+    /// Adds a file of the previous backup. If that lacks the file, so does the new one, and a restore reports it.
+    pub(super) fn keep(&mut self, previous: &Source, name: &str) -> Result<(), BackupError> {
+        if self.archive.is_none() {
+            return Ok(());
+        }
+        match previous.read(name) {
+            Ok(bytes) => self.put(name, &bytes),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(file_error(&self.path, error)),
+        }
+    }
+
+    /// Reads a file that was added to this backup.
+    pub(super) fn read_back(&mut self, name: &str) -> Result<Vec<u8>, BackupError> {
+        let mut path = self.path.clone();
+        if let Some(archive) = &mut self.archive {
+            archive.get_mut().flush().map_err(|error| file_error(&path, error))?;
+            path = self.unfinished();
+        }
+        Source::open(&path)?.read(name).map_err(|error| file_error(&path, error))
     }
 
     /// Where an archive is written until it is complete.
@@ -120,23 +155,33 @@ impl Target {
         let text = |value: serde_json::Result<Vec<u8>>| value.map_err(|error| file_error(&self.path, error));
         let (definitions, list) =
             (text(serde_json::to_vec_pretty(definitions))?, text(serde_json::to_vec_pretty(manifest))?);
-        self.put(DEFINITIONS, &definitions)?;
-        let failed = |error: io::Error| file_error(&self.path, error);
-        if self.archive.is_none() {
-            // Everything that the manifest names has to be on disk before it.
-            sync(&self.path).map_err(failed)?;
+        if self.has_unrelated && !manifest.unread.is_empty() {
+            return Err(BackupError::Broken("some queues could not be read".to_owned()));
         }
-        self.put(MANIFEST, &list)?;
+        let files = [(DEFINITIONS, definitions), (MANIFEST, list)];
+        if self.archive.is_some() {
+            files.iter().try_for_each(|(name, bytes)| self.put(name, bytes))?;
+        }
         let failed = |error: io::Error| file_error(&self.path, error);
         if let Some(archive) = self.archive.take() {
             let file = archive.into_inner().and_then(|file| file.into_inner().map_err(io::IntoInnerError::into_error));
-            file.and_then(|file| file.sync_all()).map_err(failed)?;
-            return fs::rename(self.unfinished(), &self.path).map_err(failed);
+            let file = file.and_then(|file| file.sync_all().map(|()| file)).map_err(failed)?;
+            fs::rename(self.unfinished(), &self.path).map_err(failed)?;
+            return rustix::fs::syncfs(file).map_err(|error| failed(error.into()));
+        }
+        // Both files, and all that the manifest names, are on disk before either replaces its predecessor.
+        let files = files.map(|(name, bytes)| (self.path.join(name), bytes));
+        for (path, bytes) in &files {
+            create(&path.with_added_extension(UNFINISHED))
+                .and_then(|mut file| file.write_all(bytes))
+                .map_err(failed)?;
         }
         sync(&self.path).map_err(failed)?;
-        let named =
-            manifest.queues.iter().flat_map(|queue| queue.files.iter().chain(&queue.state).chain(&queue.saved_state));
-        let named = named.map(|file| self.path.join(&file.name));
+        for (path, _) in &files {
+            fs::rename(path.with_added_extension(UNFINISHED), path).map_err(failed)?;
+        }
+        sync(&self.path).map_err(failed)?;
+        let named = manifest.queues.iter().flat_map(SavedQueue::all_files).map(|file| self.path.join(&file.name));
         sweep(&self.path.join(QUEUES), &named.collect()).map_err(failed)
     }
 }
@@ -148,6 +193,20 @@ impl Drop for Target {
             let _ = fs::remove_file(self.unfinished());
         }
     }
+}
+
+/// Creates a backup directory, or checks that an existing one has no other files.
+fn prepare_directory(path: &Path) -> Result<(), BackupError> {
+    fs::create_dir_all(path.join(QUEUES)).map_err(|error| file_error(path, error))?;
+    let known = [MANIFEST, DEFINITIONS, QUEUES].map(|name| path.join(name));
+    for entry in fs::read_dir(path).map_err(|error| file_error(path, error))? {
+        let found = entry.map_err(|error| file_error(path, error))?.path();
+        if !known.contains(&found) && !known.contains(&found.with_extension("")) {
+            let name = found.file_name().unwrap_or_default().display().to_string();
+            return Err(file_error(path, format!("not a backup directory: it contains {name}")));
+        }
+    }
+    Ok(())
 }
 
 /// Creates a file that only its owner can read: it has messages, and hashes of passwords.
@@ -180,12 +239,15 @@ fn sweep(queues: &Path, named: &BTreeSet<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
+/// The position and length of each file in an archive.
+type Listing = BTreeMap<String, (u64, u64)>;
+
 /// A backup to read.
 #[derive(Debug)]
 pub struct Source {
     path: PathBuf,
-    /// For an archive: the position and length of each file.
-    archive: Option<BTreeMap<String, (u64, u64)>>,
+    /// An archive stays open, because the next backup may replace it.
+    archive: Option<(File, Listing)>,
 }
 
 impl Source {
@@ -197,19 +259,19 @@ impl Source {
         let mut source = Self { path: path.to_owned(), archive: None };
         if !path.is_dir() {
             let file = File::open(path).map_err(|error| file_error(path, error))?;
-            let listed = list(file);
-            source.archive = Some(listed.map_err(|error| file_error(path, format!("not a backup: {error}")))?);
+            let listing = list(&file).map_err(|error| file_error(path, format!("not a backup: {error}")))?;
+            source.archive = Some((file, listing));
         }
         Ok(source)
     }
 
     pub(super) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        let Some(archive) = &self.archive else { return fs::read(self.path.join(name)) };
-        let (start, length) = *archive.get(name).ok_or(ErrorKind::NotFound)?;
-        let mut file = File::open(&self.path)?;
-        file.seek(SeekFrom::Start(start))?;
-        let mut bytes = Vec::new();
-        file.take(length).read_to_end(&mut bytes)?;
+        let Some((file, listing)) = &self.archive else { return fs::read(self.path.join(name)) };
+        let (start, length) = *listing.get(name).ok_or(ErrorKind::NotFound)?;
+        // A truncated archive still has a part of the file.
+        let length = length.min(file.metadata()?.len().saturating_sub(start));
+        let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+        file.read_exact_at(&mut bytes, start)?;
         Ok(bytes)
     }
 
@@ -250,7 +312,7 @@ impl Source {
     }
 }
 
-fn list(file: File) -> io::Result<BTreeMap<String, (u64, u64)>> {
+fn list(file: &File) -> io::Result<Listing> {
     let mut files = BTreeMap::new();
     for entry in tar::Archive::new(file).entries_with_seek()? {
         let entry = entry?;
@@ -262,7 +324,7 @@ fn list(file: File) -> io::Result<BTreeMap<String, (u64, u64)>> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::super::manifest::{SavedFile, SavedQueue};
+    use super::super::manifest::SavedFile;
     use super::super::parts::Part;
     use super::*;
 
@@ -333,6 +395,31 @@ mod tests {
     }
 
     #[test]
+    fn a_destination_takes_one_backup_at_a_time() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["directory", "archive.tar"] {
+            let open = || Target::open(&directory.path().join(name), &Scope::default());
+            let first = open().unwrap();
+            assert!(open().err().unwrap().to_string().ends_with("another backup is writing to it"), "{name}");
+            drop(first);
+            assert!(open().is_ok(), "{name}");
+        }
+    }
+
+    #[test]
+    fn an_incomplete_backup_does_not_replace_the_archive_of_another_cluster() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("all.tar");
+        write(&path, &["a"]);
+        let mut target = Target::open(&path, &Scope::default()).unwrap();
+        assert!(target.take_earlier("new", 8).unwrap().is_none());
+        let (vhost, name, why) = Default::default();
+        let unread = vec![crate::Unread { vhost, name, why, earlier: None }];
+        assert!(target.finish(&Manifest { number: 8, unread, ..Manifest::default() }, &Value::Null).is_err());
+        assert_eq!(Source::open(&path).unwrap().manifest().unwrap().number, 7);
+    }
+
+    #[test]
     fn other_files_and_other_backups_are_not_overwritten() {
         let directory = tempfile::tempdir().unwrap();
         let open = |scope: &Scope| Target::open(directory.path(), scope).err().map(|error| error.to_string());
@@ -344,8 +431,8 @@ mod tests {
         assert!(
             open(&scope).unwrap().ends_with("contains a backup of everything: use another directory for vhost '/'")
         );
-        let target = Target::open(directory.path(), &Scope::default()).unwrap();
-        assert!(target.check_cluster("new", 7).is_ok() && target.check_cluster("new", 8).is_err());
+        let earlier = |number| Target::open(directory.path(), &Scope::default()).unwrap().take_earlier("new", number);
+        assert!(earlier(7).unwrap().is_some() && earlier(8).is_err());
         let manifest = directory.path().join(MANIFEST);
         fs::write(&manifest, r#"{"format": 2}"#).unwrap();
         assert!(open(&Scope::default()).unwrap().contains("a newer version of Warren"));

@@ -35,7 +35,7 @@ fn name_of(row: &Value) -> Option<(&str, &str)> {
     row["vhost"].as_str().zip(row["name"].as_str())
 }
 
-fn streams(definitions: &Value) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn streams(definitions: &Value) -> impl Iterator<Item = (&str, &str)> {
     let is_stream = |row: &&Value| row["arguments"]["x-queue-type"] == "stream" || row["type"] == "stream";
     rows(definitions, "queues").filter(is_stream).filter_map(name_of)
 }
