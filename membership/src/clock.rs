@@ -1,11 +1,13 @@
 //! Clocks. The protocol uses `CLOCK_BOOTTIME`, which keeps running while the machine is suspended, so that no lease
-//! outlives a suspension (§6.7). Message ages use the wall clock (§3).
+//! outlives a suspension (§6.7). Message ages use the cluster's time (§6.12), which is the system clock unless the other
+//! nodes contradict that.
 
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
-use warren_replication::types::Moment;
+use warren_replication::types::{Clock, Moment};
 
 /// The current time on the protocol's clock.
 #[must_use]
@@ -15,11 +17,48 @@ pub fn now() -> Moment {
     Moment(micros)
 }
 
-/// The wall clock, in milliseconds since 1970. Use it only for the age of messages.
+/// The cluster's time minus [`now`], in microseconds; 0 until a node has set it. A jump of the system clock thus has no
+/// effect before the other nodes have been asked.
+static ORIGIN: AtomicI64 = AtomicI64::new(0);
+/// See [`Clock::is_disputed`].
+static IS_DISPUTED: AtomicBool = AtomicBool::new(false);
+
+/// The protocol's clock and the cluster's time. A process that is no node gets its system clock.
+#[must_use]
+pub fn read() -> Clock {
+    let now = now();
+    let wall = match ORIGIN.load(Relaxed) {
+        0 => system(),
+        origin => now.0.saturating_add_signed(origin) / 1_000,
+    };
+    Clock { now, wall, is_disputed: IS_DISPUTED.load(Relaxed) }
+}
+
+/// The cluster's time, in milliseconds since 1970. Use it for all ages and deadlines that are stored.
 #[must_use]
 pub fn wall() -> u64 {
-    let time = since_epoch();
-    time.as_secs() * 1_000 + u64::from(time.subsec_millis())
+    read().wall
+}
+
+/// This machine's wall clock, in milliseconds since 1970.
+pub(crate) fn system() -> u64 {
+    micros(since_epoch()) / 1_000
+}
+
+/// This machine's wall clock minus [`now`], in microseconds. It changes only when that clock is set.
+pub(crate) fn system_origin() -> i64 {
+    // The thread may be preempted between two readings, so the closest of a few pairs counts.
+    let measure = |_| {
+        let (before, wall) = (now(), micros(since_epoch()));
+        (now().micros_since(before), wall.cast_signed() - before.0.cast_signed())
+    };
+    (0..3).map(measure).min().map_or(0, |(_, origin)| origin)
+}
+
+/// Sets the cluster's time, as its difference from [`now`] in microseconds.
+pub(crate) fn set_origin(origin: i64, is_disputed: bool) {
+    IS_DISPUTED.store(is_disputed, Relaxed);
+    ORIGIN.store(origin, Relaxed);
 }
 
 /// Reads the wall clock through the C library. `rustix` would call the vDSO directly, where `libfaketime` cannot

@@ -12,7 +12,9 @@ use warren_replication::types::{Moment, NodeId, Process};
 use warren_store::Database;
 
 use crate::clock;
+use crate::cluster_time::Clocks;
 use crate::config::MembershipConfig;
+use crate::forks::Forks;
 use crate::form::Promise;
 use crate::gossip::{Gossip, Roster};
 use crate::lease::rounds::Rounds;
@@ -63,7 +65,9 @@ pub(crate) struct Core {
     /// The reason why this process has not joined its cluster yet.
     pub(crate) waiting: Waiting,
     /// Set when a voter with a longer catalog log has rejected this node's vote request.
-    pub(crate) log_is_behind: Arc<AtomicBool>,
+    pub(crate) log_is_behind: AtomicBool,
+    pub(crate) forks: Forks,
+    pub(crate) clocks: Clocks,
     /// The processes in gossip. Unlike [`Core::gossip`], it is set before the disk has been checked.
     pub(crate) roster: OnceLock<watch::Receiver<Arc<Roster>>>,
     raft: OnceLock<Raft>,
@@ -107,7 +111,9 @@ impl Core {
             since: Instant::now(),
             promise: Mutex::default(),
             waiting: Waiting::default(),
-            log_is_behind: Arc::default(),
+            log_is_behind: AtomicBool::new(false),
+            forks: Forks::default(),
+            clocks: Clocks::default(),
             roster: OnceLock::new(),
             raft: OnceLock::new(),
             gossip: OnceLock::new(),

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use chitchat::transport::Transport;
 use chitchat::{
@@ -26,7 +26,7 @@ use warren_store::ClusterId;
 
 use crate::config::{MembershipConfig, Timing};
 use crate::usage::Usage;
-use crate::watermarks::{Watermark, Watermarks};
+use crate::watermarks::{Start, Watermark, Watermarks};
 
 const RECORD: &str = "node";
 const LOAD: &str = "load";
@@ -77,6 +77,9 @@ pub(crate) struct Record {
     /// The last sequence number in the store when the process started. Version 0.1.0 does not send it.
     #[serde(default)]
     pub(crate) found: Option<u64>,
+    /// The starts of its disk since the last registration, ending with this one. Releases up to 0.4.0 send none.
+    #[serde(default)]
+    pub(crate) starts: Vec<Start>,
     /// See [`MembershipConfig::joins_only`].
     #[serde(default)]
     pub(crate) joins_only: bool,
@@ -117,6 +120,15 @@ pub(crate) struct Announcement {
     pub(crate) links: BTreeSet<NodeId>,
 }
 
+impl Announcement {
+    /// See [`Record::starts`].
+    fn starts(&self) -> Vec<Start> {
+        let Record { boot, found, starts, .. } = &self.record;
+        let only = found.map(|found| Start { boot: Boot(*boot), started: self.started, found });
+        if starts.is_empty() { only.into_iter().collect() } else { starts.clone() }
+    }
+}
+
 /// The processes that are alive according to gossip, always including this one. A node ID may appear several times: the
 /// death of an earlier process takes time to detect, and nodes of other clusters may have the same name.
 pub(crate) type Roster = BTreeMap<Process, Announcement>;
@@ -147,7 +159,7 @@ impl Gossip {
         transport: &dyn Transport,
         protocol_version: ProtocolVersion,
     ) -> anyhow::Result<Self> {
-        let started = unix_millis();
+        let started = record.starts.last().map_or_else(crate::clock::system, |start| start.started);
         let chitchat = ChitchatConfig {
             // Unique to the process, even if the node has a new disk and its boot number restarts at 1. It increases
             // with every start unless the clock is set back.
@@ -310,6 +322,18 @@ impl Gossip {
         watermarks
     }
 
+    /// Whether any node of the cluster remembers a newer state of this process's disk than it had at one of its starts.
+    pub(crate) async fn knows_newer_disk(&self) -> bool {
+        let own = self.own.lock().clone();
+        let is_newer = |state: &NodeState| {
+            let record = state.get(RECORD).and_then(from_json::<Record>);
+            let remembered = state.get(REMEMBERED).and_then(from_json::<Watermarks>);
+            record.is_some_and(|record| record.cluster == own.cluster)
+                && remembered.is_some_and(|it| it.is_rollback(own.process().member(), &own.starts))
+        };
+        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().any(is_newer)).await
+    }
+
     /// Publishes the last known watermarks of the nodes that are down.
     pub(crate) async fn set_remembered(&self, watermarks: &Watermarks) {
         self.set(REMEMBERED, to_json(watermarks)).await;
@@ -356,9 +380,7 @@ impl Gossip {
     pub(crate) fn outdated(&self, cluster: Option<ClusterId>, remembered: &Watermarks) -> Vec<(String, bool)> {
         let roster = self.roster.borrow();
         let ours = roster.values().filter(|seen| seen.record.cluster() == cluster);
-        let outdated = ours.filter(|seen| {
-            seen.record.found.is_some_and(|found| remembered.is_rollback(seen.record.process(), seen.started, found))
-        });
+        let outdated = ours.filter(|seen| remembered.is_rollback(seen.record.process().member(), &seen.starts()));
         outdated.map(|seen| (seen.record.name.clone(), seen.record.in_doubt)).collect()
     }
 
@@ -459,11 +481,6 @@ fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
 
 fn from_json<T: for<'a> Deserialize<'a>>(text: &str) -> Option<T> {
     serde_json::from_str(text).ok()
-}
-
-fn unix_millis() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

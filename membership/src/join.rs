@@ -14,6 +14,7 @@ use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::ClusterId;
 
 use crate::MembershipError;
+use crate::cluster_time;
 use crate::controller::voters_wanted;
 use crate::core::Core;
 use crate::form;
@@ -30,6 +31,8 @@ use crate::waiting::without_majority;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of gossip rounds within which two live nodes discover each other.
 const DISCOVERY_ROUNDS: u32 = 6;
+/// The pause before a starting node asks the others for their clocks again.
+const COMPARISON_RETRY: Duration = Duration::from_millis(20);
 /// The timeout for a join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -201,8 +204,15 @@ pub(crate) async fn adopt_cluster(core: &Arc<Core>, cluster: ClusterId) -> Resul
 async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(), MembershipError> {
     let is_founder = is_only_member(core).await;
     loop {
-        let deadline = Instant::now() + Duration::from_secs(1);
-        match propose_with_retries(core, registration(core, damaged, is_founder), deadline).await {
+        // The registration lets this node lead queues, and so expire their messages.
+        let registered = if cluster_time::compare(core).await {
+            let deadline = Instant::now() + Duration::from_secs(1);
+            propose_with_retries(core, registration(core, damaged, is_founder), deadline).await
+        } else {
+            tokio::time::sleep(COMPARISON_RETRY).await;
+            Err(ProposeError::Unavailable("no other node responds".to_owned()))
+        };
+        match registered {
             Ok(answered) => {
                 match (answered.outcomes.into_iter().find_map(Result::err), core.gossip()) {
                     (Some(Refusal::OldDisk(why)), Some(gossip)) => {
@@ -227,6 +237,8 @@ async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(),
         }
     }
     core.catalog.until_current().await;
+    tokio::spawn(cluster_time::run(core.clone()));
+    rollback::forget_earlier_starts(core).await;
     Ok(())
 }
 

@@ -6,7 +6,8 @@
 //!   catalog leader. `balancer.rs`: moves of replicas.
 //! * `start.rs`: startup. `form.rs`: forming a new cluster. `join.rs`: joining and registration. `waiting.rs`: the
 //!   reason why a node cannot serve yet. `leave.rs`: graceful shutdown. `resign.rs`: leaving permanently.
-//! * `rollback.rs`, `watermarks.rs`: detection of rolled-back disks (§5.5).
+//! * `rollback.rs`, `watermarks.rs`: detection of rolled-back disks (§5.5). `forks.rs`: nodes with another history.
+//! * `clock.rs`: the clocks. `cluster_time.rs`: compares the wall clock with those of the other nodes (§6.12).
 //! * `raft_leader.rs`: the requests that the Raft leader handles; `service.rs` and `peers.rs` are their gRPC server and
 //!   clients.
 //! * `endpoints.rs`: the addresses that nodes advertise to clients.
@@ -22,11 +23,13 @@ pub mod config;
 pub mod invariant_checks;
 
 mod balancer;
+mod cluster_time;
 mod controller;
 mod core;
 mod discovery;
 mod elections;
 mod endpoints;
+mod forks;
 mod form;
 mod gossip;
 mod join;
@@ -348,6 +351,12 @@ impl Membership {
     #[must_use]
     pub fn expired_lease(&self) -> Option<Moment> {
         Some(*self.inner.core.lease.borrow()).filter(|until| *until <= clock::now())
+    }
+
+    /// The alarm for a system clock that the other nodes contradict (§6.12).
+    #[must_use]
+    pub fn clock_alarm(&self) -> watch::Receiver<Option<String>> {
+        self.inner.core.clocks.alarm()
     }
 
     /// The registered processes that seem alive, always including this one.

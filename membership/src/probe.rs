@@ -54,9 +54,9 @@ pub struct NodeInfo {
 /// The node does not respond, or rejects the secret.
 pub async fn probe(address: &str, trust: &Trust) -> Result<Option<NodeInfo>, ProbeError> {
     let mut client = connect(address, trust).ok_or(ProbeError::InvalidAddress)?;
-    let sent_at = clock::wall();
+    let sent_at = clock::system();
     let answer = timeout(TIMEOUT, client.greet(Nothing {})).await.map_err(|_| ProbeError::Timeout)?;
-    let received_at = clock::wall();
+    let received_at = clock::system();
     match answer {
         Ok(greeting) => {
             let greeting = greeting.into_inner();

@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use warren_catalog::{Command, Outcome, ProposalId, Refusal};
-use warren_peer::catalog::{ForgetRequest, Payload};
+use warren_peer::catalog::ForgetRequest;
 use warren_replication::types::NodeId;
 
 use crate::core::Core;
+use crate::forks::Call;
 use crate::raft::{Batch, LogId, Outcomes};
 use crate::raft_leader::{Denied, stopped};
 
@@ -185,9 +186,7 @@ async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result
 impl Core {
     async fn send_to_leader(&self, leader: NodeId, commands: &[Command]) -> Result<BatchResponse, Denied> {
         let body = postcard::to_stdvec(commands).map_err(|error| Denied::Refused(error.to_string()))?;
-        let mut client = self.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
-        let payload = Payload { header: Some(self.peers.header(leader)), body: body.into(), index: 0 };
-        let answer = client.propose(payload).await.map_err(Denied::from)?.into_inner();
+        let answer = self.call(leader, Call::Propose, body).await?;
         let outcomes = postcard::from_bytes(&answer.body).map_err(|error| Denied::Unavailable(error.to_string()))?;
         Ok(BatchResponse { outcomes, index: answer.index })
     }

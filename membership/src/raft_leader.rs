@@ -275,6 +275,9 @@ impl Core {
         if live.iter().any(|process| process.node == node) {
             return Err(Denied::Refused("the node is running; stop it first".to_owned()));
         }
+        if !force {
+            self.catalog.state().check_running_copies(node, &live).map_err(Denied::Refused)?;
+        }
         let forget = Command::Forget { node, live, force };
         let disk = self.catalog.state().node(node).map(|node| node.process.member());
         if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now()))) {

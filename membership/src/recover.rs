@@ -14,6 +14,7 @@ use warren_store::{ClusterId, Database, LogStore};
 
 use crate::MembershipError;
 use crate::join::random_cluster_id;
+use crate::raft::history::History;
 use crate::raft::log::{self, Log};
 use crate::raft::snapshots::{self, Snapshots, pack, unpack};
 use crate::raft::{LogId, SnapshotMeta, StorageError, StoredMembership};
@@ -68,7 +69,8 @@ impl Recovery {
             last_membership: StoredMembership::new(Some(last), membership),
             snapshot_id: last.to_string(),
         };
-        let mut rows = Vec::from(snapshots::rows(&meta, pack(&state).map_err(failed)?).map_err(failed)?);
+        let data = pack(&state, &History::after(Some(last))).map_err(failed)?;
+        let mut rows = Vec::from(snapshots::rows(&meta, data).map_err(failed)?);
         // The snapshot replaces the whole log.
         rows.push(log::purged(&last).map_err(failed)?);
         Ok(database.begin_alone(cluster, &rows)?)
@@ -87,8 +89,8 @@ pub fn stored_catalog(database: &Arc<Database>) -> Result<State, MembershipError
 /// newer state.
 fn read(database: &Arc<Database>) -> Result<(State, Option<LogId>), StorageError> {
     let snapshot = Snapshots::open(database.clone())?.last()?;
-    let (meta, mut state) = match snapshot {
-        Some((meta, data)) => (meta, unpack(&data)?),
+    let (mut state, meta) = match snapshot {
+        Some((meta, data)) => (unpack(&meta, &data)?.0, meta),
         None => Default::default(),
     };
     let mut last = meta.last_log_id;

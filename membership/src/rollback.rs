@@ -3,7 +3,8 @@
 //!
 //! Every node gossips its *watermark*, the sequence number up to which its store is durable. The other nodes persist
 //! it, so it survives both the node's death and their own restarts. A starting process checks its disk against them
-//! before it participates in anything, including catalog elections.
+//! before it participates in anything, including catalog elections. The nodes with the evidence may start later, so it
+//! keeps checking until it has registered.
 //!
 //! A rolled-back disk is treated as a new disk: it gets a new incarnation and joins like a replacement. This happens
 //! only while the other nodes have a majority without this node, and no other process is running on the original disk.
@@ -20,6 +21,7 @@ use tokio::time::{Instant, timeout};
 use crate::config::TICK;
 use crate::core::Core;
 use crate::gossip::Gossip;
+use crate::raft::history::History;
 use crate::raft::watermarks;
 use crate::watermarks::Watermarks;
 use crate::{MembershipError, clock};
@@ -30,6 +32,8 @@ const DISCOVERY_ROUNDS: u32 = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The other nodes' watermarks are stored once in this many ticks. This node publishes its own at every tick.
 const STORE_TICKS: u64 = 2;
+/// The reason for a reset that another node's watermark has caused.
+pub(crate) const NEWER_STATE: &str = "another node has seen a newer state of it";
 
 /// Checks the disk for a rollback, before this node serves any request. `remembered` holds the other nodes' watermarks
 /// as stored on this disk.
@@ -50,6 +54,7 @@ pub(crate) async fn check_disk(core: &Core, gossip: &Gossip, remembered: &Waterm
     }
     let (last, watermark) = gossip.watermarks(core.peers.cluster()).await.of(core.process.member()).unwrap_or_default();
     match core.database.check_age(watermark) {
+        Ok(()) if gossip.knows_newer_disk().await => reset_disk(core, gossip, NEWER_STATE).await,
         // The other nodes know neither this boot nor a later one.
         Ok(()) if last < core.process.boot => {
             await_newer_disks(core, gossip, remembered).await;
@@ -57,6 +62,31 @@ pub(crate) async fn check_disk(core: &Core, gossip: &Gossip, remembered: &Waterm
         }
         Ok(()) => reset_disk(core, gossip, "the other nodes have seen a later start of this node").await,
         Err(error) => reset_disk(core, gossip, &error.to_string()).await,
+    }
+}
+
+/// Returns if a node that appears before this process has registered knows that its disk was rolled back. Without that, a
+/// restored node that starts first would block the intact ones.
+pub(crate) async fn detect_late(core: &Core) -> &Gossip {
+    if let Some(gossip) = core.gossip() {
+        let mut roster = gossip.roster();
+        while !core.catalog.is_current() {
+            if gossip.knows_newer_disk().await {
+                return gossip;
+            }
+            let _ = timeout(POLL_INTERVAL, roster.changed()).await;
+        }
+    }
+    std::future::pending().await
+}
+
+/// A majority has accepted this disk. From here on, the catalog's history shows whether that majority was rolled back.
+pub(crate) async fn forget_earlier_starts(core: &Core) {
+    let database = core.database.clone();
+    // Not awaited, because the disk may stall. The starts of an intact disk prove nothing against it.
+    tokio::task::spawn_blocking(move || drop(watermarks::clear_starts(&database)));
+    if let Some(gossip) = core.gossip() {
+        gossip.update_record(|record| record.starts.retain(|start| start.boot == core.process.boot)).await;
     }
 }
 
@@ -104,6 +134,10 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
     gossip.update_record(|record| record.in_doubt = true).await;
     // Gossip takes a while to notice that a process was killed.
     let grace_end = Instant::now() + core.config.timing.detector() * 3;
+    // The disk keeps its queue logs, whose IDs and epochs have another meaning in another history.
+    let history = crate::runtime::unblocked(|| History::stored(&core.database).map_err(|error| error.to_string()));
+    let history =
+        history.inspect_err(|error| tracing::warn!(error, "cannot read the catalog's history")).unwrap_or_default();
     loop {
         let copied = gossip.roster().borrow().keys().any(|process| {
             let original = process.member() == core.process.member();
@@ -114,16 +148,15 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
                 "this data directory is a copy of one that another running process uses ({why})"
             )));
         }
-        let others = gossip.others_of(core.peers.cluster(), core.node()).len();
-        let all = cluster_size(core, gossip).await;
+        let (others, all) = (count_sharing(core, gossip, &history).await, cluster_size(core, gossip).await);
         if !copied && others * 2 > all {
             break;
         }
         if core.waiting.is_due() {
             core.waiting.set_reason(format!(
                 "this node's data directory was rolled back ({why}): it rejoins as if its disk were new once \
-                 a majority of the other nodes is up ({others} up, {all} in total). If their data is also \
-                 lost or outdated, run `warren recover` on the node with the newest data"
+                 a majority of the other nodes is up ({others} up, {all} in total). Nodes with another history \
+                 do not count. If their data is also lost or outdated, run `warren recover` on the node with the newest data"
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -138,13 +171,27 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
     Err(MembershipError::DiskReset)
 }
 
-/// Publishes this node's watermark and stores those of the other nodes, until membership stops.
-pub(crate) async fn exchange_watermarks(core: Arc<Core>) {
+/// The number of other nodes that are sure of their disks, and whose catalogs continue this history.
+async fn count_sharing(core: &Core, gossip: &Gossip, history: &History) -> usize {
+    let mut count = 0;
+    for node in gossip.others_of(core.peers.cluster(), core.node()) {
+        gossip.last_record(node).inspect(|record| core.peers.set_gossiped_address(node, record.catalog));
+        count += usize::from(core.shares_history(node, history).await);
+    }
+    count
+}
+
+/// Publishes this node's watermark and stores those of the other nodes, until membership stops. `remembered` holds
+/// those that were stored when this process started.
+pub(crate) async fn exchange_watermarks(core: Arc<Core>, remembered: Watermarks) {
     let mut published = 0;
     let mut stored = Watermarks::default();
     for tick in 1_u64.. {
         if let Some(gossip) = core.gossip() {
-            if tick.is_multiple_of(STORE_TICKS) {
+            // A rolled-back node must find the evidence before its own watermark replaces it.
+            let has_evidence =
+                || gossip.outdated(core.peers.cluster(), &remembered).iter().any(|(_, in_doubt)| !in_doubt);
+            if tick.is_multiple_of(STORE_TICKS) && (core.catalog.is_current() || !has_evidence()) {
                 stored = store_watermarks(&core, gossip, &stored).await;
                 if core.catalog.is_current() {
                     let nodes = core.catalog.state().nodes().len();

@@ -62,10 +62,18 @@ impl Service {
         self.core.raft().ok_or_else(|| Status::unavailable("starting"))
     }
 
-    fn payload<Q: DeserializeOwned>(&self, request: Request<Payload>) -> Result<Q, Status> {
+    /// Decodes a request from a node with the same history. `term` returns the term of a Raft request.
+    fn payload<Q: DeserializeOwned>(
+        &self,
+        request: Request<Payload>,
+        term: fn(&Q) -> Option<u64>,
+    ) -> Result<Q, Status> {
         let payload = request.into_inner();
         self.check(payload.header)?;
-        postcard::from_bytes(&payload.body).map_err(|error| Status::invalid_argument(error.to_string()))
+        let decoded =
+            postcard::from_bytes(&payload.body).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        self.core.check_history(&payload, term(&decoded))?;
+        Ok(decoded)
     }
 }
 
@@ -98,7 +106,7 @@ fn from_wire(process: Option<WireProcess>) -> Result<(Process, Option<Header>), 
 #[tonic::async_trait]
 impl Catalog for Service {
     async fn append_entries(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let rpc: AppendEntriesRequest<TypeConfig> = self.payload(request)?;
+        let rpc = self.payload(request, |rpc: &AppendEntriesRequest<TypeConfig>| Some(rpc.vote.leader_id.term))?;
         let contact = self.core.liveness.begin_contact();
         let answered = self.raft()?.append_entries(rpc).await.map_err(failed)?;
         if !matches!(answered, AppendEntriesResponse::HigherVote(_)) {
@@ -108,7 +116,7 @@ impl Catalog for Service {
     }
 
     async fn vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let rpc: VoteRequest<u64> = self.payload(request)?;
+        let rpc = self.payload(request, |rpc: &VoteRequest<u64>| Some(rpc.vote.leader_id.term))?;
         if !crate::join::has_own_membership(&self.core).await {
             return Err(Status::unavailable("this node has a new disk, and has not caught up yet"));
         }
@@ -128,7 +136,7 @@ impl Catalog for Service {
     }
 
     async fn install_snapshot(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let rpc: InstallSnapshotRequest<TypeConfig> = self.payload(request)?;
+        let rpc = self.payload(request, |rpc: &InstallSnapshotRequest<TypeConfig>| Some(rpc.vote.leader_id.term))?;
         let answered: SnapshotAnswer = match self.raft()?.install_snapshot(rpc).await {
             Ok(installed) => Ok(installed),
             Err(openraft::error::RaftError::APIError(mismatch)) => Err(mismatch),
@@ -138,7 +146,7 @@ impl Catalog for Service {
     }
 
     async fn propose(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
-        let commands: Vec<Command> = self.payload(request)?;
+        let commands: Vec<Command> = self.payload(request, |_| None)?;
         let written = self.core.write(commands).await?;
         let mut answer = answer(&written.outcomes)?;
         answer.get_mut().index = written.log_id.index;
@@ -204,6 +212,11 @@ impl Catalog for Service {
         Ok(Response::new(Nothing {}))
     }
 
+    async fn history(&self, request: Request<WireProcess>) -> Result<Response<Payload>, Status> {
+        self.check(request.into_inner().header)?;
+        answer(&*self.core.catalog.history.lock())
+    }
+
     async fn may_form(&self, request: Request<WireProcess>) -> Result<Response<Nothing>, Status> {
         let (process, header) = from_wire(Some(request.into_inner()))?;
         self.addressed(header)?;
@@ -216,7 +229,8 @@ impl Catalog for Service {
         Ok(Response::new(Greeting {
             name: config.node_name.clone(),
             cluster: config.cluster_name.clone(),
-            clock: clock::wall(),
+            clock: clock::system(),
+            agreed_clock: self.core.clocks.agreed().unwrap_or(0),
             peer: config.peer_address.to_string(),
             public_name: config.public_name.clone(),
             cluster_id: self.core.peers.cluster().map_or(0, |cluster| cluster.0),

@@ -21,7 +21,10 @@ use crate::raft::network::Network;
 use crate::raft::{Raft, TypeConfig};
 use crate::service::Service;
 use crate::transport::{PLAIN, Sealed};
-use crate::{MembershipError, Observer, balancer, controller, discovery, elections, join, liveness, raft, rollback};
+use crate::watermarks::Start;
+use crate::{
+    MembershipError, Observer, balancer, clock, controller, discovery, elections, join, liveness, raft, rollback,
+};
 
 /// How many ports to try until one is free for both TCP and UDP.
 const PORT_TRIES: usize = 32;
@@ -87,6 +90,7 @@ pub(crate) async fn run(
     tokio::spawn(keeper::report(core.clone()));
     tokio::select! {
         joined = join::join(&core, damaged) => joined?,
+        gossip = rollback::detect_late(&core) => return rollback::reset_disk(&core, gossip, rollback::NEWER_STATE).await,
         reason = failed(&core) => return Err(MembershipError::Catalog(reason)),
     }
     tokio::spawn(keeper::keep(core));
@@ -100,8 +104,12 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
         .map_err(|error| MembershipError::Listen { address: listen, error })?;
     let remembered =
         raft::watermarks::load(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
+    let start = Start { boot: core.process.boot, started: clock::system(), found: core.database.found() };
+    let starts =
+        crate::runtime::unblocked(|| raft::watermarks::add_start(&core.database, start).map_err(|it| it.to_string()))
+            .map_err(MembershipError::Catalog)?;
     let transport = Sealed { socket, trust: core.config.trust.clone() };
-    let gossip = Gossip::start(&core.config, listen, record(core), &remembered, &transport, PLAIN).await;
+    let gossip = Gossip::start(&core.config, listen, record(core, starts), &remembered, &transport, PLAIN).await;
     // The port must close when gossip stops.
     drop(transport);
     let gossip = gossip.map_err(MembershipError::Gossip)?;
@@ -129,7 +137,7 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     let seeking = core.clone();
     tokio::spawn(async move { Some(discovery::contact_seeds(&seeking, seeking.gossip()?).await) });
     tokio::spawn(liveness::run(core.clone()));
-    tokio::spawn(rollback::exchange_watermarks(core.clone()));
+    tokio::spawn(rollback::exchange_watermarks(core.clone(), remembered));
     tokio::spawn(elections::run(core.clone(), led));
     Ok(())
 }
@@ -137,14 +145,14 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
 /// Starts Raft. Also returns whether this node was the leader when it stopped.
 async fn start_raft(core: &Arc<Core>) -> Result<(Raft, bool), Box<dyn std::error::Error + Send + Sync>> {
     let config = raft::config(&core.config.cluster_name, &core.config.timing)?;
-    let network = Network { peers: core.peers.clone(), log_is_behind: core.log_is_behind.clone() };
+    let network = Network(core.clone());
     let machine = crate::runtime::unblocked(|| Machine::load(core.clone()).map_err(Box::new))?;
     let mut log = Log::new(core.database.clone()).with_purge_limit(machine.covered());
     let led = log.end_term_of(core.node()).await?;
     Ok((openraft::Raft::<TypeConfig>::new(core.node().0, config, network, log, machine).await?, led))
 }
 
-fn record(core: &Core) -> Record {
+fn record(core: &Core, starts: Vec<Start>) -> Record {
     Record {
         name: core.config.node_name.clone(),
         node: core.process.node.0,
@@ -162,6 +170,7 @@ fn record(core: &Core) -> Record {
         leaving: false,
         in_doubt: core.peers.cluster().is_some(),
         found: Some(core.database.found()),
+        starts,
         joins_only: core.config.joins_only,
         former_peers: if core.peers.cluster().is_some() { Vec::new() } else { core.config.former_peers.clone() },
     }
@@ -172,6 +181,7 @@ pub(crate) async fn failed(core: &Core) -> String {
     tokio::select! {
         reason = raft_failed(core) => reason,
         reason = gossip_ended(core) => reason,
+        reason = core.forks.outvoted() => reason,
     }
 }
 

@@ -2,6 +2,8 @@
 //! durable. Every node stores the others' watermarks, and gossips those of nodes that are down. A disk that was
 //! restored from a copy is thus detected even after all nodes were down.
 
+use std::cmp::Ordering;
+
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{Boot, Member, NodeId, Process};
 
@@ -19,6 +21,16 @@ pub(crate) struct Watermark {
     pub(crate) started: u64,
     /// The sequence number up to which the store was durable.
     pub(crate) sequence: u64,
+}
+
+/// One start of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Start {
+    pub(crate) boot: Boot,
+    /// As in [`Watermark::started`].
+    pub(crate) started: u64,
+    /// The last sequence number that it found in its store.
+    pub(crate) found: u64,
 }
 
 impl Watermarks {
@@ -54,14 +66,16 @@ impl Watermarks {
         known.map(|known| (known.process.boot, known.sequence))
     }
 
-    /// Whether a process started with an older state of its disk than is known here. `found` is the last
-    /// sequence number that it found in its store.
-    pub(crate) fn is_rollback(&self, process: Process, started: u64, found: u64) -> bool {
-        let known = self.0.iter().find(|known| known.process.member() == process.member());
-        known.is_some_and(|known| {
-            let same = known.process.boot == process.boot && (known.started == started || known.started == 0);
-            !same && (found < known.sequence || process.boot < known.process.boot)
-        })
+    /// Whether a disk had an older state than is known here at any of these starts, of which the last is the current
+    /// one. The earlier ones matter because each start raises the boot and the sequence number.
+    pub(crate) fn is_rollback(&self, disk: Member, starts: &[Start]) -> bool {
+        let Some(known) = self.0.iter().find(|known| known.process.member() == disk) else { return false };
+        let contradicts = |start: &Start| match start.boot.cmp(&known.process.boot) {
+            Ordering::Less => Some(start) == starts.last(),
+            Ordering::Equal => ![0, start.started].contains(&known.started),
+            Ordering::Greater => start.found < known.sequence,
+        };
+        starts.iter().any(contradicts)
     }
 
     /// Keeps only the entries of these nodes.
@@ -101,15 +115,18 @@ mod tests {
     #[test]
     fn a_restored_disk_is_detected_by_its_state_at_startup() {
         let process = |boot| Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(boot) };
+        let (disk, start) = (process(1).member(), |boot, started, found| Start { boot: Boot(boot), started, found });
         let mut watermarks = Watermarks::default();
-        assert!(!watermarks.is_rollback(process(1), 10, 0), "no watermark");
+        assert!(!watermarks.is_rollback(disk, &[start(1, 10, 0)]), "no watermark");
         watermarks.note(Watermark { process: process(3), started: 30, sequence: 500 });
-        assert!(!watermarks.is_rollback(process(3), 30, 100), "this process reported the watermark");
-        assert!(!watermarks.is_rollback(process(4), 40, 500), "the store is complete");
-        assert!(watermarks.is_rollback(process(4), 40, 499));
-        assert!(watermarks.is_rollback(process(3), 40, 100), "another process reuses the boot number");
-        assert!(watermarks.is_rollback(process(2), 40, 900), "an earlier boot number is reused");
+        assert!(!watermarks.is_rollback(disk, &[start(3, 30, 100)]), "this process reported the watermark");
+        assert!(!watermarks.is_rollback(disk, &[start(4, 40, 500)]), "the store is complete");
+        assert!(watermarks.is_rollback(disk, &[start(4, 40, 499)]));
+        assert!(watermarks.is_rollback(disk, &[start(3, 40, 100)]), "another process reuses the boot number");
+        assert!(watermarks.is_rollback(disk, &[start(2, 40, 900)]), "an earlier boot number is reused");
+        assert!(watermarks.is_rollback(disk, &[start(3, 40, 490), start(4, 50, 500)]), "a restart hides nothing");
+        assert!(!watermarks.is_rollback(disk, &[start(2, 20, 90), start(3, 30, 100), start(4, 40, 500)]));
         watermarks.registered(process(4));
-        assert!(!watermarks.is_rollback(process(4), 40, 100), "only the registration is known");
+        assert!(!watermarks.is_rollback(disk, &[start(4, 40, 100)]), "only the registration is known");
     }
 }

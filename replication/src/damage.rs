@@ -59,6 +59,11 @@ impl Damaged {
         self.lost.get_or_insert(from);
     }
 
+    /// Gives up an intact log that must be copied again (§4.14). Like an unsynced tail, that raises no alarm.
+    pub(crate) fn mark_outdated(&mut self) {
+        self.mark_unsynced(Index(0));
+    }
+
     /// Accepts the loss of the log's tail, because this process won an unclean election with the log that it has.
     /// Entries that may have followed are reported as missing (§6.3).
     pub(crate) fn accept_loss(&mut self, last: Index) {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use warren_ranges::PackedSet;
 
 use crate::codec::{Malformed, Reader, Writer};
+use crate::types::MAX_CLOCK_SKEW;
 
 /// A hash of the value that identifies a message.
 pub type Key = u128;
@@ -24,6 +25,14 @@ pub const fn pack(key: Key) -> PackedKey {
 
 const fn unpack((high, low): PackedKey) -> Key {
     (high as u128) << 64 | low as u128
+}
+
+/// Whether a key with this expiry was stamped by a clock that ran ahead, and must not reject messages. `log_time` is the
+/// highest timestamp in the log, and all values are in milliseconds.
+#[must_use]
+pub const fn is_postdated(until: u64, window: u64, now: u64, log_time: u64) -> bool {
+    let latest = now.saturating_add(MAX_CLOCK_SKEW);
+    log_time > latest && until > latest.saturating_add(window)
 }
 
 /// Keys with their expiry times. Each takes about 55 bytes.
@@ -64,6 +73,11 @@ impl Keys {
     /// All keys with their expiry times, by ascending key.
     pub fn iter(&self) -> impl Iterator<Item = (Key, u64)> {
         self.until.iter().map(|(key, until)| (unpack(key), until))
+    }
+
+    /// All keys with their expiry times, from the one that expires last.
+    pub fn latest_first(&self) -> impl Iterator<Item = (Key, u64)> {
+        self.by_expiry.iter().rev().map(|(until, key)| (unpack(key), until))
     }
 
     /// The number of keys.

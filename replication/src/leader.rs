@@ -203,8 +203,14 @@ impl Leader {
                 );
             }
             Proposal::Block(published) => self.publish_block(published, state, out),
-            Proposal::Settle { offsets, reason } => self.builder.settle(offsets, reason),
-            Proposal::SettleRanges { ranges, reason } => self.builder.settle_ranges(ranges, reason),
+            Proposal::Settle { offsets, exit } => {
+                self.counters.exits[exit] += offsets.len() as u64;
+                self.builder.settle(offsets, exit.in_log());
+            }
+            Proposal::SettleRanges { ranges, exit } => {
+                self.counters.exits[exit] += counting::live_within(&ranges, self.next_offset(state), state);
+                self.builder.settle_ranges(ranges, exit.in_log());
+            }
             Proposal::Return { offsets } => self.builder.add_returns(offsets),
             Proposal::Reserve { site, offsets } => {
                 let first = self.next_reservation;
@@ -213,7 +219,11 @@ impl Leader {
             }
             Proposal::Reclaim { offsets } => self.builder.reclaim(&offsets),
             Proposal::Note(note) => self.note(note),
-            Proposal::Keys { keys, most } => self.builder.keys(keys, most),
+            Proposal::Keys { mut keys, most } => {
+                // The proposer sees only committed keys, and must not end one that a new message has just renewed.
+                keys.retain(|(key, until)| *until > 0 || !self.keys.contains(*key));
+                self.builder.keys(keys, most);
+            }
             // The watermark never decreases, so this record has no effect.
             Proposal::Flush => self.builder.flush(),
             Proposal::Watermark(offset) => self.builder.watermark(offset),

@@ -13,6 +13,7 @@ pub mod counters;
 mod damage;
 mod disk;
 mod entry_builder;
+pub mod exit;
 mod invariants;
 mod isr;
 pub mod keys;

@@ -429,7 +429,7 @@ mod tests {
         let transaction = warren_message::Transactional { producer: 1, epoch: 1, part: warren_message::Part::Data };
         producers.record(b"p", (Some(&producer), Some(transaction)), 3, Offset(90));
         [
-            Note::Counters(Box::new(Counters { stored: 9, engine: [5; 16], ..Counters::default() })),
+            Note::Counters(Box::new(Counters { stored: 9, engine: [5; 5], ..Counters::default() })),
             Note::Purges(vec![Purge { from, request: 4, messages: 300 }]),
             Note::Producer { name: "p".into(), state: producers.get(b"p").cloned() },
             Note::Producer { name: "q".into(), state: None },

@@ -129,6 +129,11 @@ impl Replica {
         self.state.format_3 = is_allowed;
     }
 
+    /// Sets whether the queue is a stream.
+    pub fn set_stream(&mut self, is_stream: bool) {
+        self.state.is_stream = is_stream;
+    }
+
     /// On a leader: the current counters, and the last ones in the log.
     #[must_use]
     pub fn counters(&self) -> Option<(&Counters, &Counters)> {
@@ -165,7 +170,7 @@ impl Replica {
     }
 
     fn set_clock(&mut self, clock: Clock) -> Moment {
-        self.state.wall = clock.wall;
+        (self.state.wall, self.state.is_clock_disputed) = (clock.wall, clock.is_disputed);
         clock.now
     }
 
@@ -179,6 +184,10 @@ impl Replica {
         let before = self.state.assignment.replace(Arc::clone(&assignment));
         if assignment.epoch == assignment.unclean && assignment.leader == Some(self.state.me) {
             self.state.damaged.accept_loss(self.state.log.last().index);
+        }
+        let member = self.state.me.member();
+        if assignment.counts(&member) || !assignment.keeps(member) {
+            self.state.copying_since = None;
         }
         self.state.adopt_durability(now, out);
         if before.is_some_and(|before| before.durability != assignment.durability) {
@@ -223,6 +232,12 @@ impl Replica {
                 self.on_leader_message(now, from, (epoch, version), out, |mirror, state, out| {
                     if state.misses_committed(version, prev, commit) {
                         state.damaged.mark_lost(state.log.last().index.next());
+                        return state.report_damage(now, out);
+                    }
+                    if state.log.last().index == Index(0) {
+                        state.copying_since = Some(state.known);
+                    } else if state.log.holds(prev) && state.may_miss_tombstones(&append.entries, commit) {
+                        state.damaged.mark_outdated();
                         return state.report_damage(now, out);
                     }
                     mirror.on_append(state, now, from.node, append, out);

@@ -12,11 +12,11 @@ use crate::disk::Disk;
 use crate::log::{Log, Pending};
 use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
-use crate::record::Entry;
+use crate::record::{self, Entry};
 use crate::recovery::Recovery;
 use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
-use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
+use crate::types::{Assignment, Boot, Clock, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
 
 /// An idle or short queue takes a checkpoint after this fraction (1/32) of the usual bytes or entries. Each checkpoint
 /// leaves a range tombstone in the store, so a slow queue must not take one per message.
@@ -36,6 +36,12 @@ pub(crate) struct ReplicaState {
     pub(crate) format_3: bool,
     /// The wall clock at the time of the current event.
     pub(crate) wall: u64,
+    /// See [`Clock::is_disputed`].
+    pub(crate) is_clock_disputed: bool,
+    /// Whether the queue is a stream, whose compacted entries may lack tombstones (§4.14).
+    pub(crate) is_stream: bool,
+    /// The epoch in which this replica began to copy its leader's log from the start, until it has caught up.
+    pub(crate) copying_since: Option<Epoch>,
     /// The highest epoch that this replica has seen (§5.1).
     pub(crate) known: Epoch,
     /// The epoch last written to the store.
@@ -71,6 +77,9 @@ impl ReplicaState {
             settings,
             format_3: false,
             wall: 0,
+            is_clock_disputed: false,
+            is_stream: false,
+            copying_since: None,
             known: recovery.epoch.max(recovery.log.last().epoch),
             stored_epoch: recovery.epoch,
             led: Epoch(0),
@@ -86,6 +95,25 @@ impl ReplicaState {
             received: recovery.received,
             received_write: 0,
         }
+    }
+
+    /// The queue's time at the current event, in milliseconds since 1970.
+    pub(crate) fn time(&self) -> u64 {
+        Clock { wall: self.wall, is_disputed: self.is_clock_disputed, ..Clock::default() }.after(self.log.time())
+    }
+
+    /// Whether these entries of the leader may lack the tombstone of a record that this log still has (§4.14 †). The
+    /// replicas keep tombstones for members of the sets, and a copy that began under this leader has no older records.
+    pub(crate) fn may_miss_tombstones(&self, entries: &[Bytes], commit: Index) -> bool {
+        let is_outside = |assignment: &Assignment| !assignment.counts(&self.me.member());
+        let is_missed = |entry: &Bytes| {
+            record::is_compacted(entry).unwrap_or(false)
+                && record::position(entry).is_ok_and(|at| at.index <= commit && !self.log.holds(at))
+        };
+        self.is_stream
+            && self.copying_since != Some(self.known)
+            && self.assignment.as_deref().is_some_and(is_outside)
+            && entries.iter().any(is_missed)
     }
 
     /// Whether a write counts as durable as soon as the store has accepted it (§5.7).
@@ -186,6 +214,7 @@ impl ReplicaState {
         out: &mut Vec<Action>,
     ) {
         (self.log, self.queue_state) = checkpoint.open();
+        self.copying_since = Some(self.known);
         self.compaction = Compaction::default();
         self.damaged = Damaged::default();
         self.disk.truncate(Index(0));

@@ -18,8 +18,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_message::{Message, RemoteQueue, Sender};
 
+use crate::exit::Exit;
 use crate::keys::Key;
-use crate::message::{MirrorMessage, SettleReason};
+use crate::message::MirrorMessage;
 use crate::notes::Note;
 use crate::types::{Assignment, Boot, Confirm, Damage, Index, LogEnd, Member, NodeId, Offset, Process, Session};
 
@@ -84,14 +85,14 @@ pub enum Proposal {
         /// Ascending.
         offsets: Vec<Offset>,
         /// The reason.
-        reason: SettleReason,
+        exit: Exit,
     },
     /// Settles whole ranges of offsets, however many messages they hold.
     SettleRanges {
         /// Ascending.
         ranges: Vec<Range<u64>>,
         /// The reason.
-        reason: SettleReason,
+        exit: Exit,
     },
     /// Returns messages to their places in the queue.
     Return {

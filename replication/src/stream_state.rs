@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::message::SettleReason;
+use crate::exit::Exit;
 use crate::notes::{Note, Notes};
 use crate::producers::ProducerState;
 use crate::queue_state::QueueState;
@@ -147,7 +147,7 @@ impl StreamState {
             && now.first() == Some(deleted.start)
             && now.len() - live.min(now.len()) == deleted.end - deleted.start
         {
-            proposals.push(Proposal::SettleRanges { ranges: vec![deleted], reason: SettleReason::Purged });
+            proposals.push(Proposal::SettleRanges { ranges: vec![deleted], exit: Exit::Purged });
         }
         let missing = notes.into_iter().filter_map(|note| match note {
             Note::Producer { name, state: Some(saved) } => {

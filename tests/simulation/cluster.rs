@@ -12,7 +12,7 @@ use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Boot, Clock, Incarnation, Moment, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{
-    Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueStatus, ToChannel, Transfers,
+    Deferral, Effects, Input, Local, Obstacle, Progress, QueueStatus, ToChannel, Transfers, exit_of,
 };
 use warren_shard::{Settings, Shard};
 
@@ -377,7 +377,7 @@ impl<C: Clients> Cluster<C> {
         for input in mailbox.iter().filter(|input| self.is_tracing && !is_routine(input)) {
             println!("{:>11} {} <- {:.400}", self.now, process.node, format!("{input:?}"));
         }
-        let clock = Clock { now: Moment(self.now), wall: 1_700_000_000_000 + self.now / MS };
+        let clock = Clock::new(Moment(self.now), 1_700_000_000_000 + self.now / MS);
         shard.turn(clock, mailbox.drain(..), &mut effects);
         if effects.leased && std::mem::take(loses_lease) {
             shard.lease_lost(clock.now, &mut effects);
@@ -438,10 +438,12 @@ impl<C: Clients> Cluster<C> {
         let delay = self.rng.between(50, 2 * MS);
         // As the mover does, this drops dead letters if the queue no longer has a dead-letter exchange.
         let input = if self.catalog.rules[&QUEUE].dead_letter.is_none() {
-            for why in transfers.iter().filter_map(|transfer| Discard::of(transfer.reason)) {
-                self.after(delay, Event::Input(process, Input::Discarded(QUEUE, why, 1)));
+            for run in transfers.chunk_by(|one, other| one.reason == other.reason) {
+                let (reason, offsets) = (run[0].reason, run.iter().map(|transfer| transfer.offset).collect());
+                let input = Input::Transferred(QUEUE, epoch, offsets, reason.is_death().then(|| exit_of(reason)));
+                self.after(delay, Event::Input(process, input));
             }
-            Input::Transferred(QUEUE, epoch, offsets.collect())
+            return;
         } else if self.target.is_full {
             let obstacles = vec![Obstacle::Queue(QueueId(2))];
             let deferral = |offset| Deferral { offset, obstacles: obstacles.clone(), progress: Progress::default() };
@@ -452,7 +454,7 @@ impl<C: Clients> Cluster<C> {
                     self.target.new.insert((transfer.message.routing_key.clone(), transfer.reason));
                 }
             }
-            Input::Transferred(QUEUE, epoch, offsets.collect())
+            Input::Transferred(QUEUE, epoch, offsets.collect(), None)
         };
         self.after(delay, Event::Input(process, input));
     }

@@ -6,6 +6,7 @@ use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_history::Rng;
 use warren_message::{GROUP_HEADER, GroupKey, Message};
 use warren_queue::{DeadLetter, Deduplicate, Kind, Overflow, Retry, Rules};
+use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 
 const TENANT: &str = "tenant";
@@ -114,6 +115,18 @@ pub(crate) fn wait(rules: &Rules, message: &Message) -> Option<u64> {
 pub(crate) fn value(rules: &Rules, message: &Message) -> Option<i64> {
     rules.deduplicate?;
     parsed(message)?.headers()?.get("x-deduplication-header")?.as_i64()
+}
+
+/// Whether these rules or a client's request can cause this exit. [`allow`] sees only the coarser reason in the log.
+pub(crate) fn authorize(rules: &Rules, exit: Exit) -> bool {
+    let has_limit = rules.max_length.is_some() || rules.max_bytes.is_some();
+    match exit {
+        Exit::MaxLength => has_limit && rules.overflow == Overflow::DropHead && rules.dead_letter.is_none(),
+        Exit::DeliveryLimit => rules.delivery_limit.is_some() && rules.dead_letter.is_none(),
+        Exit::Duplicate => rules.deduplicate.is_some(),
+        Exit::Obsolete | Exit::Repeated => true,
+        _ => allow(rules, exit.in_log()),
+    }
 }
 
 /// Whether a message may leave the queue for this reason.

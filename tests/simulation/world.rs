@@ -357,7 +357,7 @@ impl World {
                 self.mail(node, Input::Read { request, entries });
             }
             Event::Client(client) => self.client(client),
-            Event::Moved { queue, epoch, offsets } => self.mail(node, Input::Transferred(queue, epoch, offsets)),
+            Event::Moved { queue, epoch, offsets } => self.mail(node, Input::Transferred(queue, epoch, offsets, None)),
             Event::Deferred { queue, epoch, offsets } => {
                 let deferrals = offsets.into_iter().map(turns::deferral).collect();
                 self.mail(node, Input::Deferred(queue, epoch, deferrals));

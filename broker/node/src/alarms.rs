@@ -2,7 +2,7 @@
 //! takes in the other nodes' alarms. An alarm on one live node holds back the publishers of all
 //! nodes, since their messages go everywhere. It clears automatically. Only reading from publishing
 //! connections stops: mirrors, consumers and acknowledgements continue, as the alarm could not clear
-//! otherwise. (`lag.rs`, `file_limit.rs`, `incidents.rs`, the standby service and the watcher of the policy
+//! otherwise. (`lag.rs`, `file_limit.rs`, `incidents.rs`, membership, the standby service and the watcher of the policy
 //! file have alarms that are reported with these, but do not hold back publishers.)
 
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ pub(super) async fn watch(
     membership: Membership,
     mut limits: watch::Receiver<AlarmConfig>,
     data: PathBuf,
-    others: [watch::Receiver<Option<String>>; 6],
+    others: [watch::Receiver<Option<String>>; 7],
     blocked: watch::Sender<Option<Arc<str>>>,
     measured: watch::Sender<Resources>,
 ) {

@@ -382,7 +382,7 @@ async fn serve(
         membership.clone(),
         thresholds,
         data,
-        [has_incidents, is_stalled, lagging, policy_file, files, unguarded],
+        [has_incidents, is_stalled, lagging, policy_file, files, unguarded, membership.clock_alarm()],
         blocked,
         measured,
     ));

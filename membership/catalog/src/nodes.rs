@@ -269,6 +269,31 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    /// Refuses the removal of a node if the other copies of one of its queues are all on nodes that are down. The sets
+    /// still list those copies, but their disks may be lost. This is no part of [`Command::Forget`](crate::Command),
+    /// because all releases must apply that in the same way.
+    ///
+    /// # Errors
+    /// The reason, with one such queue and the nodes to start.
+    pub fn check_running_copies(&self, node: NodeId, live: &[Process]) -> Result<(), String> {
+        let hosted = self.index.hosted.get(&node).into_iter().flatten();
+        for queue in hosted.filter(|id| !self.is_last_copy(**id, node)).filter_map(|id| self.queue(*id)) {
+            let Assignment { isr, eligible, trailing, .. } = &*queue.assignment;
+            let (own, others): (Vec<&Member>, Vec<_>) =
+                isr.iter().chain(eligible).chain(trailing).partition(|member| member.node == node);
+            let is_running = |member: &&Member| live.iter().any(|process| process.member() == **member);
+            if !own.is_empty() && !others.is_empty() && !others.iter().any(is_running) {
+                let names: Vec<&str> = others.iter().filter_map(|it| Some(&*self.nodes.get(&it.node)?.name)).collect();
+                return Err(format!(
+                    "no running node has another in-sync replica of queue '{}'; start {} first",
+                    queue.name,
+                    names.join(" or ")
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether no other node has an in-sync, eligible or trailing copy. False for queues that are
     /// deleted with the node's process anyway.
     fn is_last_copy(&self, id: QueueId, node: NodeId) -> bool {

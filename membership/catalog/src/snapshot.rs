@@ -44,22 +44,33 @@ pub fn encode(state: &State) -> Result<Vec<u8>, SnapshotError> {
 /// # Errors
 /// If the format is unknown or the data is corrupt.
 pub fn decode(data: &[u8]) -> Result<State, SnapshotError> {
-    let state = match data.split_first() {
-        Some((&FORMAT_1, state)) => postcard::from_bytes::<State>(state)?,
+    decode_prefix(data).map(|(state, _)| state)
+}
+
+/// Like [`decode`], but also returns the bytes after the state, which releases up to 0.4.0 ignore.
+///
+/// # Errors
+/// As [`decode`].
+pub fn decode_prefix(data: &[u8]) -> Result<(State, &[u8]), SnapshotError> {
+    let (state, rest) = match data.split_first() {
+        Some((&FORMAT_1, state)) => postcard::take_from_bytes::<State>(state)?,
         Some((&FORMAT_2, both)) => {
-            let (state, since_one): (State, _) = postcard::from_bytes(both)?;
-            state.with(since_one)
+            let ((state, since_one), rest): ((State, _), _) = postcard::take_from_bytes(both)?;
+            (state.with(since_one), rest)
         }
         Some((&FORMAT_3, all)) => {
-            let (state, since_one, since_eight): (State, _, _) = postcard::from_bytes(all)?;
-            state.with(since_one).with_eight(since_eight)
+            let ((state, since_one, since_eight), rest): ((State, _, _), _) = postcard::take_from_bytes(all)?;
+            (state.with(since_one).with_eight(since_eight), rest)
         }
         Some((&FORMAT_4, all)) => {
-            let (state, since_one, since_eight, (quotas, reassignments, receipts)): (State, _, _, (_, _, _)) =
-                postcard::from_bytes(all)?;
-            State { reassignments, receipts, ..state.with(since_one).with_eight(since_eight).with_quotas(quotas) }
+            let (parts, rest) = postcard::take_from_bytes(all)?;
+            let (state, since_one, since_eight, (quotas, reassignments, receipts)): (State, _, _, (_, _, _)) = parts;
+            (
+                State { reassignments, receipts, ..state.with(since_one).with_eight(since_eight).with_quotas(quotas) },
+                rest,
+            )
         }
         other => return Err(SnapshotError::UnknownFormat(other.map(|(format, _)| *format))),
     };
-    Ok(state.indexed())
+    Ok((state.indexed(), rest))
 }

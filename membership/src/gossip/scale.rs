@@ -57,6 +57,7 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
         leaving: false,
         in_doubt: false,
         found: Some(1 << 30),
+        starts: Vec::new(),
         joins_only: false,
         former_peers: Vec::new(),
     };

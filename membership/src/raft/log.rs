@@ -80,6 +80,11 @@ impl Log {
         Ok(led.is_some())
     }
 
+    /// The last log ID that this disk shows as committed.
+    pub(crate) fn stored_committed(&self) -> Result<Option<LogId>, StorageError> {
+        self.get(COMMITTED)
+    }
+
     /// Writes the committed log ID, and repeats until the stored value is the latest.
     fn write_committed(&self) {
         let mut stored = None;

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, RaftTypeConfig, Snapshot};
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use warren_catalog::startup::{Registration, Update};
 use warren_catalog::{Change, State};
 use warren_replication::types::Process;
 
+use super::history::History;
 use super::snapshots::{Snapshots, pack, unpack};
 use super::watched::Watched;
 use super::{Entry, LogId, Outcomes, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
@@ -27,6 +28,7 @@ const WRITER_PRIORITY: Duration = Duration::from_millis(50);
 /// The catalog's state and applied index, shared by the whole node.
 pub(crate) struct Catalog {
     state: RwLock<State>,
+    pub(crate) history: Mutex<History>,
     registration: Registration,
     observer: OnceLock<Arc<dyn Observer>>,
     /// Whether the observer has seen a state with this process's registration.
@@ -41,6 +43,7 @@ impl Catalog {
     pub(crate) fn new(process: Process, nonce: u64) -> Self {
         Self {
             state: RwLock::new(State::default()),
+            history: Mutex::default(),
             registration: Registration { process, nonce },
             observer: OnceLock::new(),
             is_current: watch::channel(false).0,
@@ -115,6 +118,7 @@ impl Catalog {
     /// (§6.7: a change is acknowledged when every lease holder has applied it).
     fn apply(&self, entry: Entry) -> Outcomes {
         let index = entry.log_id.index;
+        self.history.lock().apply(&entry);
         let mut outcomes = Vec::new();
         if let EntryPayload::Normal(batch) = entry.payload {
             let mut changes = Vec::new();
@@ -154,8 +158,8 @@ impl Machine {
     /// If the snapshot cannot be read.
     pub(crate) fn load(core: Arc<Core>) -> Result<Self, StorageError> {
         let snapshots = Arc::new(Snapshots::open(core.database.clone())?);
-        let (meta, state) = match snapshots.last()? {
-            Some((meta, data)) => (meta, unpack(&data)?),
+        let (state, meta) = match snapshots.last()? {
+            Some((meta, data)) => (unpack(&meta, &data)?, meta),
             None => Default::default(),
         };
         let mut machine = Self { core, snapshots, last_applied: None, membership: StoredMembership::default() };
@@ -168,7 +172,8 @@ impl Machine {
         self.snapshots.covered()
     }
 
-    fn adopt(&mut self, meta: SnapshotMeta, state: State) {
+    fn adopt(&mut self, meta: SnapshotMeta, (state, history): (State, History)) {
+        *self.core.catalog.history.lock() = history;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership;
         self.core.catalog.reset(state, meta.last_log_id.map_or(0, |id| id.index));
@@ -201,6 +206,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let last_log_id = self.last_applied;
         Builder {
             state: unblocked(|| self.core.catalog.state().clone()),
+            history: self.core.catalog.history.lock().clone(),
             meta: SnapshotMeta {
                 last_log_id,
                 last_membership: self.membership.clone(),
@@ -222,7 +228,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
         let data = snapshot.into_inner();
-        let state = unblocked(|| unpack(&data))?;
+        let state = unblocked(|| unpack(meta, &data))?;
         self.snapshots.save(meta.clone(), data).await?;
         unblocked(|| self.adopt(meta.clone(), state));
         Ok(())
@@ -237,6 +243,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 /// The state at one index, to be written to a snapshot while the state machine continues.
 pub(crate) struct Builder {
     state: State,
+    history: History,
     meta: SnapshotMeta,
     snapshots: Arc<Snapshots>,
 }
@@ -245,7 +252,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         // Dropping a large state takes long too.
         let state = std::mem::take(&mut self.state);
-        let data = unblocked(move || pack(&state))?;
+        let history = &self.history;
+        let data = unblocked(move || pack(&state, history))?;
         self.snapshots.save(self.meta.clone(), data.clone()).await?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(Cursor::new(data)) })
     }

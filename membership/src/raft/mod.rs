@@ -3,6 +3,7 @@
 //! * [`log`]: the Raft log and vote on disk;
 //! * [`admission`]: the entry from which on the log is about this disk;
 //! * [`machine`]: the catalog's state, applied in log order;
+//! * [`history`]: the marks by which two logs are compared;
 //! * [`snapshots`]: the last snapshot of that state on disk;
 //! * [`network`]: Raft's RPCs to other nodes;
 //! * [`watermarks`]: the stored watermarks of the other nodes' disks;
@@ -13,6 +14,7 @@
 #![allow(clippy::result_large_err)] // openraft's traits prescribe its error types
 
 pub(crate) mod admission;
+pub(crate) mod history;
 pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod network;

@@ -1,7 +1,7 @@
-//! Raft's calls to the other nodes, over the channels of [`Peers`].
+//! Raft's calls to the other nodes, over the channels of [`Peers`](crate::peers::Peers).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, Unreachable};
@@ -13,46 +13,35 @@ use openraft::raft::{
 use openraft::{AnyError, BasicNode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use warren_peer::catalog::Payload;
 use warren_replication::types::NodeId;
 
 use super::TypeConfig;
-use crate::peers::Peers;
+use crate::core::Core;
+use crate::forks::Call;
 
 /// The retry delay for an unreachable node.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Creates a [`Connection`] to each node.
-pub(crate) struct Network {
-    pub(crate) peers: Arc<Peers>,
-    /// Set when a voter with a longer log rejects this node's vote request.
-    pub(crate) log_is_behind: Arc<AtomicBool>,
-}
+pub(crate) struct Network(pub(crate) Arc<Core>);
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
         let target = NodeId(target);
-        self.peers.set_joined_address(target, &node.addr);
-        Connection { peers: self.peers.clone(), log_is_behind: self.log_is_behind.clone(), target }
+        self.0.peers.set_joined_address(target, &node.addr);
+        Connection { core: self.0.clone(), target }
     }
 }
 
 /// Raft's connection to one node.
 pub(crate) struct Connection {
-    peers: Arc<Peers>,
-    log_is_behind: Arc<AtomicBool>,
+    core: Arc<Core>,
     target: NodeId,
 }
 
 type Failed<E> = RPCError<u64, BasicNode, E>;
-
-enum Call {
-    Append,
-    Vote,
-    Snapshot,
-}
 
 impl Connection {
     async fn call<Q: Serialize, A: DeserializeOwned, E: std::error::Error>(
@@ -64,14 +53,7 @@ impl Connection {
             RPCError::Unreachable(Unreachable::new(&AnyError::error(error.to_string())))
         };
         let body = postcard::to_stdvec(request).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        let mut client = self.peers.client(self.target).map_err(|error| unreachable(&error))?;
-        let payload = Payload { header: Some(self.peers.header(self.target)), body: body.into(), index: 0 };
-        let response = match call {
-            Call::Append => client.append_entries(payload).await,
-            Call::Vote => client.vote(payload).await,
-            Call::Snapshot => client.install_snapshot(payload).await,
-        };
-        let response = response.map_err(|status| unreachable(&status))?.into_inner();
+        let response = self.core.call(self.target, call, body).await.map_err(|status| unreachable(&status))?;
         postcard::from_bytes(&response.body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 }
@@ -103,7 +85,7 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> Result<VoteResponse<u64>, Failed<RaftError<u64>>> {
         let response: VoteResponse<u64> = self.call(Call::Vote, &request).await?;
         if response.last_log_id > request.last_log_id {
-            self.log_is_behind.store(true, Ordering::Relaxed);
+            self.core.log_is_behind.store(true, Ordering::Relaxed);
         }
         Ok(response)
     }

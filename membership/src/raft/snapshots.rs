@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use warren_catalog::{State, snapshot};
 use warren_store::Database;
 
+use super::history::History;
 use super::log::{Row, STATE, decode, encode, family, synced};
 use super::{LogId, SnapshotMeta, StorageError};
 
@@ -86,10 +87,17 @@ pub(crate) fn rows(meta: &SnapshotMeta, data: Vec<u8>) -> Result<[Row; 2], Stora
     Ok([(META, encode(meta)?), (DATA, data)])
 }
 
-pub(crate) fn pack(state: &State) -> Result<Vec<u8>, StorageError> {
-    snapshot::encode(state).map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)).into())
+/// Encodes the state, followed by its history.
+pub(crate) fn pack(state: &State, history: &History) -> Result<Vec<u8>, StorageError> {
+    let mut data =
+        snapshot::encode(state).map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
+    data.extend(encode(history)?);
+    Ok(data)
 }
 
-pub(crate) fn unpack(data: &[u8]) -> Result<State, StorageError> {
-    snapshot::decode(data).map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)).into())
+/// Decodes a snapshot. Those of releases up to 0.4.0 have no history.
+pub(crate) fn unpack(meta: &SnapshotMeta, data: &[u8]) -> Result<(State, History), StorageError> {
+    let (state, rest) =
+        snapshot::decode_prefix(data).map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?;
+    Ok((state, if rest.is_empty() { History::after(meta.last_log_id) } else { decode(rest)? }))
 }

@@ -75,7 +75,8 @@ fn entry(index: u64) -> LogId {
 
 async fn install(machine: &mut Machine, index: u64) {
     let meta = SnapshotMeta { last_log_id: Some(entry(index)), ..SnapshotMeta::default() };
-    let data = Box::new(Cursor::new(pack(&State::default()).unwrap()));
+    let data =
+        Box::new(Cursor::new(pack(&State::default(), &super::history::History::after(meta.last_log_id)).unwrap()));
     machine.install_snapshot(&meta, data).await.unwrap();
 }
 

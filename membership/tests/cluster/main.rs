@@ -195,7 +195,7 @@ async fn a_node_that_has_just_started_refuses_no_vote() {
     let request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
     let body = postcard::to_stdvec(&request).unwrap().into();
     let mut client = CatalogClient::connect(format!("http://{}", voter.address())).await.unwrap();
-    let answer = client.vote(Payload { header, body, index: 0 }).await.unwrap().into_inner();
+    let answer = client.vote(Payload { header, body, ..Payload::default() }).await.unwrap().into_inner();
     assert!(postcard::from_bytes::<VoteResponse<u64>>(&answer.body).unwrap().vote_granted);
 }
 

@@ -8,10 +8,7 @@ use super::Leader;
 use crate::record::{self, Edit};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Terms};
-use crate::types::{Moment, Offset, Session};
-
-/// How far the time of a copied message may be ahead of this node's clock, in milliseconds. All later entries inherit it.
-const MAX_CLOCK_SKEW: u64 = 60_000;
+use crate::types::{MAX_CLOCK_SKEW, Moment, Offset, Session};
 
 /// The offset of a message in the original stream.
 fn offset_of(sender: &Sender) -> Option<u64> {
@@ -96,12 +93,12 @@ impl Leader {
         }
     }
 
-    /// The time of the next entry, which has this many offsets. Expiry and searches depend on it, so it never decreases
-    /// (§3). As an exception, an entry with copied messages may be earlier than preceding entries that have no
+    /// The time of the next entry, which has this many offsets. Expiry and searches depend on it, so it decreases only
+    /// after a clock error (§3). As an exception, an entry with copied messages may be earlier than preceding entries that have no
     /// messages.
     pub(super) fn entry_time(&mut self, copied_time: Option<u64>, offsets: u64, state: &ReplicaState) -> u64 {
         let time = match copied_time {
-            None => state.wall.max(state.log.time()),
+            None => state.time(),
             Some(time) => {
                 let inherited = state.log.marks().marks.back().map_or(0, |mark| mark.time);
                 time.min(state.wall.saturating_add(MAX_CLOCK_SKEW)).max(inherited).max(self.message_time)

@@ -1,16 +1,30 @@
 //! The leader's part of the queue's counters (§6.10).
 
+use std::ops::Range;
+
 use super::Leader;
 use crate::counters::{Counters, EngineCounters};
 use crate::mutation::{self, Mutation};
 use crate::notes::{Note, Notes};
 use crate::record::Record;
 use crate::replica_state::ReplicaState;
+use crate::types::Offset;
 
 /// The number of offsets in the log that are not known to be settled.
 fn unsettled(state: &ReplicaState) -> u64 {
     let pending = state.log.all_pending().map(|pending| u64::from(pending.entry.messages));
     state.queue_state.live().len() + pending.sum::<u64>()
+}
+
+/// The number of messages in these ranges that are live, or are not committed yet. The log ends before `next`.
+pub(super) fn live_within(ranges: &[Range<u64>], next: Offset, state: &ReplicaState) -> u64 {
+    let uncommitted = state.queue_state.next_offset().0..next.0;
+    let within = |range: &Range<u64>| {
+        let live = state.queue_state.live().iter_from(range.start).take_while(|live| live.start < range.end);
+        let overlap = |live: Range<u64>| live.end.min(range.end).saturating_sub(live.start.max(range.start));
+        live.chain([uncommitted.clone()]).map(overlap).sum::<u64>()
+    };
+    ranges.iter().map(within).sum()
 }
 
 /// The last counters in the log, committed or not. If the log has none, counting starts now.

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use warren_message::{Message, MessageState, Origin, Producer, Sender};
 
 use super::Leader;
-use crate::keys::Key;
+use crate::exit::Exit;
+use crate::keys::{self, Key};
 use crate::mutation::{self, Mutation};
 use crate::notes::Note;
 use crate::producers::Verdict;
@@ -135,19 +136,25 @@ impl Leader {
     #[inline]
     fn decide(&mut self, intake: &mut Intake, nth: usize, run: (u64, u64), message: Message, state: &ReplicaState) {
         let Intake { session, floor, ref mut terms, ref mut taken, .. } = *intake;
-        let (span, time) = (message.span(), state.wall.max(state.log.time()));
+        let (span, time) = (message.span(), state.time());
         let keys = terms.keys.get_mut(nth).map(std::mem::take).unwrap_or_default();
         let Sender { origin, producer, history } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
-        // Messages that are restored or moved between sites were accepted before, so their keys are not checked.
+        // Restored and moved messages were accepted before, and their source drops them once they are confirmed.
         let is_moved = session.kind != SessionKind::Restore && history.is_some();
         let is_new = session.kind != SessionKind::Restore && !is_moved;
-        let is_known = |(nth, (key, _)): (usize, &(Key, u64))| match terms.queued.as_ref().filter(|_| nth == 0) {
+        let is_known = |(nth, (key, window)): (usize, &(Key, u64))| match terms.queued.as_ref().filter(|_| nth == 0) {
             Some(queued) => queued.contains(key) || self.keys.contains(*key),
-            None => state.queue_state.keys().holds(*key, time) || self.keys.holds(*key, time),
+            None => {
+                let holds = |until: u64| time < until && !keys::is_postdated(until, *window, time, state.log.time());
+                holds(state.queue_state.keys().until(*key)) || holds(self.keys.until(*key))
+            }
         };
         let is_duplicate = is_new && keys.iter().enumerate().any(is_known);
+        // The mover's messages are routed by an exchange, so the selector of a subscription applies to them.
+        let is_routed = !is_moved || origin.is_some_and(|origin| origin.queue.is_session());
+        let is_unwanted = is_routed && terms.unwanted.contains(&nth);
         let verdict = match &producer {
-            _ if terms.unwanted.contains(&nth) && !is_moved => Verdict::Repeated(None),
+            _ if is_unwanted => Verdict::Repeated(None),
             _ if origin.is_some_and(|origin| self.has_arrived(&origin)) => Verdict::Repeated(None),
             Some(producer) => self.judge(producer, &message),
             None => Verdict::New,
@@ -164,11 +171,12 @@ impl Leader {
         }
         taken.take(run.0, run.1);
         if let Verdict::Repeated(offset) = verdict {
+            self.counters.exits[Exit::Repeated] += if is_unwanted { 0 } else { span };
             return self.builder.duplicate(session, floor, run, offset);
         }
         self.counters.published += span;
         if is_duplicate {
-            self.counters.duplicates += span;
+            self.counters.exits[Exit::Duplicate] += span;
             return self.builder.duplicate(session, floor, run, None);
         }
         for (key, window) in keys {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::bound::Bound;
 use super::state::{Guarantee, InFlight, LATER, Link, NOW, QUEUE, Shared, State, settings};
-use crate::message::{MirrorMessage, SettleReason};
+use crate::exit::Exit;
+use crate::message::MirrorMessage;
 use crate::replica::Replica;
 use crate::sim::catalog::Catalog;
 use crate::sim::disk::Disk;
@@ -210,7 +211,7 @@ impl State {
             Step::Publish { node, messages } => next.publish(*node, *messages),
             Step::Settle { node, offset } => {
                 next.spent.settled += 1;
-                let settle = Proposal::Settle { offsets: vec![Offset(*offset)], reason: SettleReason::Acked };
+                let settle = Proposal::Settle { offsets: vec![Offset(*offset)], exit: Exit::Acknowledged };
                 next.propose(*node, settle);
             }
             Step::Tick(node) => {

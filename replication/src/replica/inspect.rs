@@ -10,6 +10,7 @@ use crate::mutation::{self, Mutation};
 use crate::positions::StoredPosition;
 use crate::producers::Producers;
 use crate::queue_state::QueueState;
+use crate::record::Record;
 use crate::types::{Assignment, Damage, Epoch, Index, Lag, Moment, NodeId, Offset, Position, Version};
 
 /// The state of a mirror, as its leader sees it.
@@ -114,6 +115,21 @@ impl Replica {
     pub fn has_uncommitted(&self) -> bool {
         let gathers = matches!(&self.role, Role::Leader(leader) if leader.is_gathering());
         gathers || self.queue_state().applied() != self.last()
+    }
+
+    /// The number of messages that will be live when the whole log is committed. Its cost grows with the uncommitted part.
+    #[must_use]
+    pub fn messages_in_log(&self) -> u64 {
+        let mut live = self.queue_state().live().clone();
+        for pending in self.state.log.all_pending() {
+            live.insert(pending.entry.offsets());
+            for record in &pending.entry.records {
+                if let Record::Settle { ranges, .. } = record {
+                    ranges.iter().for_each(|(first, last)| live.remove(*first..last.saturating_add(1)));
+                }
+            }
+        }
+        live.len()
     }
 
     /// Whether the log has this entry, or had it before its base. Then all entries before it are

@@ -91,7 +91,7 @@ impl Node {
     }
 
     fn settle(&mut self, offsets: std::ops::Range<u64>) {
-        self.propose(Proposal::Settle { offsets: offsets.map(Offset).collect(), reason: SettleReason::Acked });
+        self.propose(Proposal::Settle { offsets: offsets.map(Offset).collect(), exit: Exit::Acknowledged });
     }
 
     /// Everything reaches the disk, and time passes.
@@ -127,7 +127,7 @@ fn kept_by_one() -> Node {
 fn about_to_read() -> (Node, Action) {
     let mut node = twenty();
     let actions =
-        node.harness.propose(Proposal::Settle { offsets: (1..20).map(Offset).collect(), reason: SettleReason::Acked });
+        node.harness.propose(Proposal::Settle { offsets: (1..20).map(Offset).collect(), exit: Exit::Acknowledged });
     node.write(actions);
     node.disk.sync(u64::MAX);
     // The settle is committed, and the checkpoint that includes it is being written.
@@ -187,7 +187,7 @@ fn messages_settled_during_a_pass_are_compacted_without_more_traffic() {
         node.write(actions);
     };
     for offset in 16..20 {
-        let settle = Proposal::Settle { offsets: vec![Offset(offset)], reason: SettleReason::Acked };
+        let settle = Proposal::Settle { offsets: vec![Offset(offset)], exit: Exit::Acknowledged };
         let actions = node.harness.propose(settle);
         node.write(actions);
         node.disk.sync(u64::MAX);
@@ -270,7 +270,7 @@ fn proposal(node: &mut Node, (what, at, count): (u8, u64, u64)) -> Proposal {
             let floor = sequence.saturating_sub(at).max(1);
             Proposal::Publish { session: session(), floor, prev: sequence - 1, messages, terms: Some(Box::new(terms)) }
         }
-        4..8 => Proposal::Settle { offsets, reason: SettleReason::Acked },
+        4..8 => Proposal::Settle { offsets, exit: Exit::Acknowledged },
         8 => Proposal::Return { offsets: offsets.iter().map(counts).collect() },
         9 => Proposal::Reserve { site, offsets },
         10 => Proposal::Reclaim { offsets },

@@ -7,16 +7,16 @@ use crate::entry_builder::MAX_PAUSE;
 #[test]
 fn acknowledgements_wait_to_share_an_entry() {
     let appended = |actions: &[Action]| actions.iter().any(|action| matches!(action, Action::Write(_)));
-    let settle = |reason| Proposal::Settle { offsets: vec![Offset(0)], reason };
+    let settle = |exit| Proposal::Settle { offsets: vec![Offset(0)], exit };
     let mut harness = Harness::leader(&[A], 1);
     assert!(appended(&harness.propose(publish(1, 0, &[1, 2]))));
-    assert!(!appended(&harness.propose(settle(SettleReason::Acked))));
+    assert!(!appended(&harness.propose(settle(Exit::Acknowledged))));
     assert!(!harness.replica.is_quiet(), "the driver's ticks seal it");
     assert!(appended(&harness.propose(publish(1, 2, &[3]))), "the acknowledgement shares this entry");
-    assert!(!appended(&harness.propose(settle(SettleReason::Acked))));
+    assert!(!appended(&harness.propose(settle(Exit::Acknowledged))));
     harness.now = harness.now.plus_micros(Settings::default().gather_delay);
     assert!(appended(&harness.seal()), "waited long enough");
-    assert!(appended(&harness.propose(settle(SettleReason::Purged))), "a client waits for this one");
+    assert!(appended(&harness.propose(settle(Exit::Purged))), "a client waits for this one");
 }
 
 /// §4.1: proposals that arrive while an entry is in flight share the next entry, if the commit is expected soon.
@@ -78,7 +78,7 @@ fn a_publisher_that_awaits_each_confirm_is_not_delayed() {
     harness.persist();
     assert!(!appended(&harness.propose(publish(4, 4, &[5]))));
     assert_eq!(harness.replica.due(), Some(sealed.plus_micros(MAX_PAUSE)), "the pause is capped");
-    let purge = Proposal::Settle { offsets: vec![Offset(0)], reason: SettleReason::Purged };
+    let purge = Proposal::Settle { offsets: vec![Offset(0)], exit: Exit::Purged };
     assert!(appended(&harness.propose(purge)), "a client waits for this one");
 }
 
@@ -395,7 +395,7 @@ fn a_short_queue_takes_early_checkpoints() {
             actions.extend(harness.persist());
             if is_consumed {
                 let offsets = vec![Offset(sequence - 1)];
-                actions.extend(harness.propose(Proposal::Settle { offsets, reason: SettleReason::Acked }));
+                actions.extend(harness.propose(Proposal::Settle { offsets, exit: Exit::Acknowledged }));
             }
         }
         actions.iter().filter(|action| matches!(action, Action::Write(Write::Checkpoint { .. }))).count()

@@ -107,7 +107,7 @@ fn install_in(epoch: u64) -> MirrorMessage {
     leader.step(assigned(1, 1, process(A), &[A], 1));
     leader.propose(publish(1, 0, &[1, 2]));
     leader.persist();
-    leader.propose(Proposal::Settle { offsets: vec![Offset(0), Offset(1)], reason: SettleReason::Acked });
+    leader.propose(Proposal::Settle { offsets: vec![Offset(0), Offset(1)], exit: Exit::Acknowledged });
     leader.persist();
     leader.propose(publish(3, 2, &[3]));
     leader.persist();
@@ -206,4 +206,27 @@ fn a_rebuild_from_a_log_that_an_unclean_election_dropped_is_repeated() {
     };
     assert!(actions.iter().any(left_behind), "{actions:?}");
     assert_eq!(mirror.replica.last(), at(1, complete_at));
+}
+
+/// §4.14 †: a compacted entry may lack the tombstone of a record that an outdated replica still has.
+#[test]
+fn an_outdated_stream_is_copied_again_instead_of_receiving_compacted_entries() {
+    let compacted = || vec![record::edit(&entry(1, 2, 1, &[2]), |_, _| record::Edit::Remove).unwrap().unwrap()];
+    let gives_up = |is_stream: bool, isr: &[u64], is_restarted: bool| {
+        let mut recovery = Recovery::new(QueueId(1), Epoch(1), None).unwrap();
+        if is_restarted {
+            recovery.push(Index(1), entry(1, 1, 0, &[1])).unwrap();
+        }
+        let mut mirror = Harness::new(recovery);
+        mirror.replica.set_stream(is_stream);
+        mirror.step(assigned(1, 1, process(B), isr, 1));
+        mirror.append(1, at(0, 0), 2, vec![entry(1, 1, 0, &[1])]);
+        mirror.append(1, at(1, 1), 2, compacted());
+        assert_eq!(mirror.replica.last() == at(1, 1), mirror.replica.damage().is_some());
+        mirror.replica.damage().is_some_and(|damage| damage.lost && damage.entry == Index(0))
+    };
+    assert!(gives_up(true, &[B], true));
+    assert!(!gives_up(true, &[B], false), "this copy began under the same leader");
+    assert!(!gives_up(true, &[A, B], true), "the replicas keep tombstones for a member");
+    assert!(!gives_up(false, &[B], true), "a queue's compaction removes only settled messages");
 }

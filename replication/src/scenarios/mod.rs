@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::exit::Exit;
 use crate::message::{Anew, MirrorMessage, SettleReason};
 use crate::record::{self, Entry, Layout, Record, push_run};
 use crate::replica::MirrorState;
@@ -118,7 +119,7 @@ impl Harness {
 
     fn collect(&mut self, take: impl FnOnce(&mut Replica, Clock, &mut Vec<Action>)) -> Vec<Action> {
         let mut out = Vec::new();
-        take(&mut self.replica, Clock { now: self.now, wall: self.wall }, &mut out);
+        take(&mut self.replica, Clock::new(self.now, self.wall), &mut out);
         self.writes += out.iter().filter(|action| matches!(action, Action::Write(_))).count() as u64;
         out
     }

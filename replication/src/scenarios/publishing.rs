@@ -165,7 +165,7 @@ fn a_duplicate_key_is_confirmed_but_not_stored() {
     let output = leader.persist();
     assert_eq!(committed(&output).iter().map(|output| output.confirmed.len()).sum::<usize>(), 3, "all are confirmed");
     assert_eq!(leader.replica.queue_state().live().len(), 2, "one was a duplicate");
-    leader.propose(Proposal::Settle { offsets: vec![Offset(0)], reason: SettleReason::Purged });
+    leader.propose(Proposal::Settle { offsets: vec![Offset(0)], exit: Exit::Purged });
     leader.persist();
     publish_key(&mut leader, 7);
     leader.persist();
@@ -286,7 +286,7 @@ fn a_stored_log_leads_to_the_same_state() {
     let mut log = vec![Entry::encode(Layout::Table, at(1, 1), Offset(0), 0, &[Record::Watermark(Offset(0))], &[])];
     for proposal in [
         publish(1, 0, &[1, 2, 3]),
-        Proposal::Settle { offsets: vec![Offset(1)], reason: SettleReason::Acked },
+        Proposal::Settle { offsets: vec![Offset(1)], exit: Exit::Acknowledged },
         Proposal::Return { offsets: vec![(Offset(0), 1)] },
         publish(1, 3, &[4]),
     ] {

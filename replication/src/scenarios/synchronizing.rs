@@ -50,7 +50,7 @@ fn transfers(actions: &[Action], node: u64) -> usize {
 }
 
 fn settle(offsets: &[u64]) -> Proposal {
-    Proposal::Settle { offsets: offsets.iter().copied().map(Offset).collect(), reason: SettleReason::Purged }
+    Proposal::Settle { offsets: offsets.iter().copied().map(Offset).collect(), exit: Exit::Purged }
 }
 
 fn state(harness: &Harness, node: u64) -> MirrorState {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use warren_queue::Reason;
+use warren_replication::exit::Exit;
 use warren_shard::step::{QueueStatus, Totals};
 
 use super::clients::{Client, Seen};
@@ -76,8 +77,10 @@ impl From<QueueStatus> for Statistics {
     fn from(status: QueueStatus) -> Self {
         let QueueStatus { state: (state, _), ready, unacked, deferred, bytes, consumers, head_timestamp, .. } = status;
         let sole_consumer = status.sole_consumer.map(|consumer| consumer.tag);
-        let Totals { published, settled, acked, discarded, .. } = status.totals;
-        let counters = Totals { published, settled, acked, discarded, ..Totals::default() };
+        let Totals { published, settled, mut exits, .. } = status.totals;
+        // Only a failure makes a sender repeat a message.
+        exits[Exit::Repeated] = 0;
+        let counters = Totals { published, settled, exits, ..Totals::default() };
         Self { state, ready, unacked, deferred, bytes, consumers, sole_consumer, head_timestamp, counters }
     }
 }

@@ -10,6 +10,7 @@ use warren_replication::types::QueueId;
 use super::{Event, MS, World};
 use crate::clients::{self, Client};
 use crate::history::Role;
+use crate::rules;
 use crate::sites::SITES;
 use crate::violation::{Kind, Violation};
 
@@ -95,6 +96,15 @@ impl World {
                     "{queue:?} is not empty: {live:?}, watermark {:?}",
                     leader.queue_state().watermark()
                 ));
+            }
+            let rules = &self.catalog.rules[queue];
+            // Before storage format 3, each leader counts from zero.
+            if let Some((counters, _)) = leader.counters().filter(|_| rules.format_3) {
+                let removed: u64 = counters.exits.taken().filter(|(exit, _)| exit.was_stored()).map(|it| it.1).sum();
+                if removed != counters.stored || counters.exits.taken().any(|(exit, _)| !rules::authorize(rules, exit))
+                {
+                    return Err(violation!(RuleBroken, "{queue:?} is empty, and has counted {counters:?}"));
+                }
             }
         }
         Ok(())

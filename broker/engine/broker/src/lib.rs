@@ -67,3 +67,5 @@ pub mod traces;
 pub mod transfer;
 pub mod update;
 pub mod vhosts;
+
+pub use warren_membership::clock;

@@ -1,5 +1,5 @@
 //! Moves dead letters from a parking queue back to the queues in which they died, or to another queue. A message leaves
-//! the parking queue only after its new queue has confirmed it. So it is briefly in both, and stays in both if the node
+//! the parking queue only after its new queue has stored it. So it is briefly in both, and stays in both if the node
 //! crashes at that time.
 
 use std::collections::BTreeMap;
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
 use warren_catalog::{State, Verb};
+use warren_convert::amqp091;
 use warren_message::Message;
 use warren_replication::message::SettleReason;
 use warren_replication::types::QueueId;
@@ -18,6 +19,7 @@ use crate::local_channel::{Gone, LocalChannel, Outcome};
 use crate::operations::{Access, OperationError};
 use crate::ports::Broker;
 use crate::routing::copies;
+use crate::transfer;
 
 /// The maximum number of messages in flight, and their approximate maximum size in bytes.
 const MAX_MESSAGES: usize = 256;
@@ -84,7 +86,7 @@ impl Redrive {
 fn is_history_header(header: &[u8]) -> bool {
     first_death::is_claimed_by(header)
         || header == b"x-delivery-count"
-        || header == warren_convert::amqp091::counts::HEADER.as_bytes()
+        || header == amqp091::counts::HEADER.as_bytes()
         || header.starts_with(b"x-first-death-")
         || header.starts_with(b"x-last-death-")
 }
@@ -120,6 +122,8 @@ enum Obstacle {
     NoQueue(String),
     #[error("it is already in queue '{0}'")]
     AlreadyThere(String),
+    #[error("queue '{0}' could drop it as a duplicate until all nodes are upgraded")]
+    NotUpgraded(String),
 }
 
 /// Finds the queue for a message, and the message to publish there.
@@ -137,7 +141,16 @@ fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueI
     if queue == redrive.from {
         return Err(Obstacle::AlreadyThere(name.to_string()));
     }
-    Ok((queue, restored(message, origin)))
+    let mut message = restored(message, origin.clone());
+    let mut envelope = amqp091::envelope(&message.properties);
+    if catalog.reads_format_4() {
+        // Neither a deduplication key nor a selector may keep the queue from storing it.
+        envelope.annotations.sender.history = Some(transfer::moved_now());
+        message.envelope = envelope.encode();
+    } else if envelope.annotations.deduplication_value.is_some() {
+        return Err(Obstacle::NotUpgraded(name.to_string()));
+    }
+    Ok((queue, message))
 }
 
 /// Runs a redrive. It processes at most as many messages as the queue held at the start.

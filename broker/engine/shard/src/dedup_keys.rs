@@ -27,6 +27,11 @@ pub(crate) fn max_keys(rules: &Rules) -> u32 {
     exchanges.into_values().chain(own).fold(0, u32::saturating_add)
 }
 
+/// The longest time for which these rules keep a key, in milliseconds.
+pub(crate) fn max_window(rules: &Rules) -> u64 {
+    rules.once.iter().map(|once| once.known).chain(rules.deduplicate).map(|known| known.window).max().unwrap_or(0)
+}
+
 /// The message's key for the queue itself, if the queue deduplicates.
 pub(crate) fn queue_key(rules: &Rules, annotations: &Annotations) -> Option<Key> {
     rules.deduplicate.and(annotations.deduplication_value.as_ref()).map(|value| hash(value.iter()))

@@ -172,7 +172,7 @@ impl Shard {
     /// If the turn leaves a replica with [inconsistent positions](Replica::check_positions).
     pub fn turn(&mut self, clock: Clock, inputs: impl IntoIterator<Item = Input>, effects: &mut Effects) {
         let now = clock.now;
-        (self.cluster.now, self.cluster.wall) = (now, clock.wall);
+        (self.cluster.now, self.cluster.wall, self.cluster.is_clock_disputed) = (now, clock.wall, clock.is_disputed);
         self.send_to_partitions(effects);
         for input in inputs {
             self.input(input, effects);
@@ -336,14 +336,11 @@ impl Shard {
             Input::Taken(ticket) => self.persisted(ticket, &[], |shard| &mut shard.to_store, effects),
             Input::PersistedExcept(ticket, late) => self.persisted(ticket, &late, |shard| &mut shard.to_disk, effects),
             Input::TakenExcept(ticket, late) => self.persisted(ticket, &late, |shard| &mut shard.to_store, effects),
-            Input::Transferred(queue, epoch, offsets) => {
-                self.with_existing(queue, effects, |local, turn| local.transferred(epoch, offsets, turn))
+            Input::Transferred(queue, epoch, offsets, dropped) => {
+                self.with_existing(queue, effects, |local, turn| local.transferred(epoch, offsets, dropped, turn))
             }
             Input::Deferred(queue, epoch, deferrals) => {
                 self.with_existing(queue, effects, |local, turn| local.deferred(epoch, deferrals, turn))
-            }
-            Input::Discarded(queue, why, messages) => {
-                self.with_existing(queue, effects, |local, _| local.discarded(why, messages))
             }
             Input::Follow(queue, update) => {
                 self.with_existing(queue, effects, |local, turn| local.follow(*update, turn))

@@ -4,7 +4,7 @@
 use warren_message::{Message, RemoteQueue};
 use warren_queue::Rules;
 use warren_ranges::RangeSet;
-use warren_replication::message::SettleReason;
+use warren_replication::exit::Exit;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::saved_state::SavedState;
@@ -104,7 +104,7 @@ impl Update {
     /// Proposes the changes that the copy lacks.
     pub(crate) fn propose(self, me: Process, rules: &Rules, log: &mut Log<'_>) {
         let Self { source, messages, settled, state, saved } = self;
-        log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), reason: SettleReason::Dropped });
+        log.propose(Proposal::SettleRanges { ranges: settled.iter().collect(), exit: Exit::Obsolete });
         let end = log.replica.next_offset();
         let new = &messages[messages.partition_point(|(offset, ..)| *offset < end)..];
         for run in new.chunk_by(|(before, _, message), (after, ..)| before.0 + message.span() == after.0) {

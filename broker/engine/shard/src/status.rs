@@ -41,7 +41,10 @@ impl Summary {
             (None, Some(leader)) => (leader.queue().map(Queue::counts), leader.common().inherited_totals),
             (None, None) => (None, Totals::default()),
         };
-        let live = replica.map_or(0, |replica| replica.queue_state().live().len());
+        // A restarted leader cannot commit its log while mirrors are missing, and its queue must not look empty.
+        let is_inheriting = counts.is_none() && local.is_leading();
+        let live =
+            replica.map_or(0, |it| if is_inheriting { it.messages_in_log() } else { it.queue_state().live().len() });
         let sites = leader.zip(replica).map(|(leader, replica)| leader.site_statuses(replica.queue_state()));
         Self {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),

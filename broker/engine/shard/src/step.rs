@@ -16,6 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Reason, Rules};
 use warren_queue_messages::{ConsumerKey, QueueMessage};
+use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
 use warren_replication::types::{
@@ -25,8 +26,8 @@ use warren_replication::types::{
 use crate::standby::Update;
 pub use alarm::{AlarmKind, IncidentKind};
 pub use channel::{Local, ToChannel};
-pub use status::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
-pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers};
+pub use status::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
+pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers, exit_of};
 pub use warren_queue::{GroupSummary, TopGroups};
 
 /// The part of a queue's entry in the applied catalog that a shard needs.
@@ -77,13 +78,11 @@ pub enum Input {
     PersistedExcept(u64, Vec<QueueId>),
     /// The same for [`Input::Taken`].
     TakenExcept(u64, Vec<QueueId>),
-    /// These [`Transfer`]s are done: all target queues have confirmed the messages, or there were
-    /// no targets. Meant for the leader of this epoch.
-    Transferred(QueueId, Epoch, Vec<Offset>),
+    /// These [`Transfer`]s are done: all target queues have confirmed the messages, or the mover has dropped them for
+    /// the given reason. Meant for the leader of this epoch.
+    Transferred(QueueId, Epoch, Vec<Offset>, Option<Exit>),
     /// These [`Transfer`]s cannot be completed now. The leader of this epoch retries them later.
     Deferred(QueueId, Epoch, Vec<Deferral>),
-    /// The mover has dropped this many of the queue's messages. They are also reported as [`Input::Transferred`].
-    Discarded(QueueId, Discard, u64),
     /// Answer to a [`ReadRequest`].
     Read {
         /// [`ReadRequest::request`].

@@ -1,7 +1,6 @@
 //! Applies a topic's configuration to a batch from a producer: its limits, its codec and its type of timestamps.
 
 use std::str::FromStr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use warren_broker::heavy;
 use warren_broker::operations::Partition;
@@ -47,7 +46,7 @@ pub(crate) async fn admit(
 ) -> Result<Admitted, Failure> {
     let arguments = &*partition.arguments;
     check_size(arguments, &batch)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+    let now = warren_broker::clock::wall().cast_signed();
     let log_append_time = (text(arguments, "x-kafka-message.timestamp.type") == Some("LogAppendTime")).then_some(now);
     let check = |summary: Summary| match log_append_time {
         _ if summary.lacks_key && streams::is_compacted(arguments) => {

@@ -6,7 +6,7 @@
 //! (`Database::moment`). If all nodes respond within that time, there was an instant at which all were holding.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -80,7 +80,7 @@ impl Backups {
     ) -> Result<mpsc::Receiver<Bytes>, BackupError> {
         let Selection { mut plan, epochs, shares } = select(&*self.cluster, &scope)?;
         let sources = snapshot(self, peers, &shares).await?;
-        plan.time = now();
+        plan.time = warren_membership::clock::wall();
         // A leader that has lost its queue without knowing may lack what its successor has confirmed.
         tokio::time::timeout(CATCH_UP_TIMEOUT, self.cluster.catch_up()).await.map_err(|_| BackupError::NoMajority)?;
         {
@@ -295,8 +295,4 @@ fn note(note: Note) -> Bytes {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn now() -> u64 {
-    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

@@ -11,9 +11,10 @@ use warren_catalog::balance::{Weight, Weights};
 use warren_http_client::model::{Count, QueueStats, Rates};
 use warren_membership::Membership;
 use warren_policy::QueueType;
+use warren_replication::exit::{Exit, Exits};
 use warren_replication::types::{Process, QueueId};
 use warren_service::{Cluster, Queues};
-use warren_shard::step::{Discard, QueueStatus, Totals};
+use warren_shard::step::{QueueStatus, Totals};
 
 use crate::history::{self, Samples, Series, Span};
 use crate::node_metrics::{self, NodeMetrics};
@@ -48,8 +49,8 @@ fn type_of(cluster: &dyn Cluster, queue: QueueId) -> QueueType {
 }
 
 fn counters(totals: &Totals) -> [u64; COUNTERS] {
-    let Totals { published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, acked, .. } = *totals;
-    [published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, acked]
+    let Totals { published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, exits, .. } = *totals;
+    [published, delivered, settled, delivered_no_ack, got, got_nothing, redelivered, exits[Exit::Acknowledged]]
 }
 
 /// The counters at the last reading, and samples of them.
@@ -68,7 +69,7 @@ struct Readings {
     sampled: u64,
     /// Totals of all queues of each type since this process started. They never fall.
     totals: [[u64; COUNTERS]; TYPES],
-    discarded: [u64; Discard::ALL.len()],
+    exits: Exits,
     /// Samples of busy queues: ready and unacknowledged messages, then the counters.
     series: BTreeMap<QueueId, Series>,
     /// The node's metrics at the last reading, and samples of them.
@@ -86,7 +87,7 @@ struct Reading {
     /// Its counters, and their rates.
     totals: [u64; COUNTERS],
     rates: [f64; COUNTERS],
-    discarded: [u64; Discard::ALL.len()],
+    exits: Exits,
     /// Ready and unacknowledged messages, and how fast these numbers change.
     lengths: [u64; 2],
     growth: [f64; 2],
@@ -171,9 +172,9 @@ impl Sampler {
             let fresh: [u64; COUNTERS] = std::array::from_fn(|nth| increase(totals[nth], last[nth], inherited[nth]));
             let rate = |change: f64| if before.is_some() && seconds > 0.0 { change / seconds } else { 0.0 };
             let before = before.unwrap_or_default();
-            let discarded = status.totals.discarded;
-            for (nth, total) in readings.discarded.iter_mut().enumerate() {
-                *total += increase(discarded[nth], before.discarded[nth], status.inherited.discarded[nth]);
+            let exits = status.totals.exits;
+            for (exit, count) in exits.taken() {
+                readings.exits[exit] += increase(count, before.exits[exit], status.inherited.exits[exit]);
             }
             let mut busy = before.busy;
             if fresh.iter().any(|count| *count > 0) {
@@ -183,7 +184,7 @@ impl Sampler {
             }
             let rates = fresh.map(|count| rate(count as f64));
             let growth = std::array::from_fn(|nth| rate(lengths[nth] as f64 - before.lengths[nth] as f64));
-            queues.insert(status.queue, Reading { totals, rates, discarded, lengths, growth, busy });
+            queues.insert(status.queue, Reading { totals, rates, exits, lengths, growth, busy });
         }
         readings.queues = queues;
         readings.at = Some(now);
@@ -309,8 +310,8 @@ impl Sampler {
     }
 
     /// Messages that queues led here have dropped since this process started, by reason.
-    pub(crate) fn discarded(&self) -> [u64; Discard::ALL.len()] {
-        self.readings.lock().discarded
+    pub(crate) fn exits(&self) -> Exits {
+        self.readings.lock().exits
     }
 
     /// Samples of a queue that is led here: ready and unacknowledged messages, then counters.

@@ -233,9 +233,12 @@ pub struct LocalQueue {
     /// Message groups that have messages in the queue.
     #[serde(default)]
     pub groups: u64,
-    /// Messages dropped since the leader took over, by reason. Reasons without any are left out.
+    /// Messages dropped since the queue was declared, by reason. Reasons without any are left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub discarded: BTreeMap<String, u64>,
+    /// Like `discarded`, but for all reasons for which messages have left the queue or were not stored again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed: BTreeMap<String, u64>,
     /// Messages that are reserved for other sites.
     pub sites: Vec<SiteShare>,
 }

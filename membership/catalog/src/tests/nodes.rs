@@ -171,6 +171,10 @@ fn the_last_in_sync_node_can_be_forgotten_if_an_eligible_copy_exists() {
         world.change_isr(queue, isr).unwrap();
     }
     assert_eq!(world.shape(queue), "1 [1 2 3] {1} {2}");
+    let refusal = world.state.check_running_copies(NodeId(1), &live(&[3])).unwrap_err();
+    assert_eq!(refusal, "no running node has another in-sync replica of queue 'q'; start b first");
+    assert_eq!(world.state.check_running_copies(NodeId(1), &live(&[2])), Ok(()));
+    assert_eq!(world.state.check_running_copies(NodeId(3), &[]), Ok(()), "its copy is outdated");
     world.ok(forget(1, live(&[2, 3]), false));
     assert_eq!(world.shape(queue), "2 [2 3] {2} {}");
 }

@@ -1,6 +1,6 @@
 //! The world's clients: publishers behind their entry nodes, and consumers.
 
-use super::{MILLI, Offset, Process, Proposal, Scheduled, SettleReason, Verdict, World};
+use super::{Exit, MILLI, Offset, Process, Proposal, Scheduled, Verdict, World};
 use crate::types::{Epoch, Session};
 
 impl World {
@@ -117,8 +117,8 @@ impl World {
             }
             1 => Proposal::Watermark(replica.next_offset()),
             // An offset that was settled long ago or does not exist yet.
-            2 => Proposal::Settle { offsets: vec![Offset(self.rng.below(200))], reason: SettleReason::Acked },
-            _ => Proposal::Settle { offsets: offsets.into_iter().map(Offset).collect(), reason: SettleReason::Acked },
+            2 => Proposal::Settle { offsets: vec![Offset(self.rng.below(200))], exit: Exit::Acknowledged },
+            _ => Proposal::Settle { offsets: offsets.into_iter().map(Offset).collect(), exit: Exit::Acknowledged },
         };
         let mut out = Vec::new();
         replica.propose(now, proposal, &mut out);

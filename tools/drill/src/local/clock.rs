@@ -87,12 +87,12 @@ impl Reading {
     fn compare(&self, seconds: i64) -> Observation {
         let error = Duration::from_millis(self.ahead_ms.abs_diff(seconds.saturating_mul(1000))) + self.round_trip / 2;
         let (ahead, margin) = (self.ahead_ms as f64 / 1000.0, self.round_trip.as_secs_f64() / 2.0);
-        let state = format!("the node reports its queue clock at {ahead:+.2} s (± {margin:.2} s)");
+        let state = format!("the node reports its clock at {ahead:+.2} s (± {margin:.2} s)");
         Observation::of(error < Duration::from_secs(1), state)
     }
 }
 
-/// Asks for the node's greeting, which has the time of `warren_membership::clock::wall`. Queues use the same function.
+/// Asks for the node's greeting, which has the system clock from which the node derives the time of its queues.
 fn read(node: &Node) -> Result<Reading, Box<dyn std::error::Error>> {
     let secret = node.config.cluster.secret_file.as_deref();
     let trust = secret.map_or_else(|| Ok(Trust::everybody()), |file| Trust::read(file, false))?;

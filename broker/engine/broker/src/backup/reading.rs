@@ -223,7 +223,7 @@ fn for_each_live(entry: &Bytes, live: &RangeSet, mut take: impl FnMut(u64, u64, 
 mod tests {
     use std::sync::Arc;
 
-    use warren_replication::message::SettleReason;
+    use warren_replication::exit::Exit;
     use warren_replication::recovery::Recovery;
     use warren_replication::replica::Replica;
     use warren_replication::settings::Settings;
@@ -273,7 +273,7 @@ mod tests {
         /// Runs `act`, and performs the replica's writes until there are none left.
         fn act(&mut self, act: impl FnOnce(&mut Replica, Clock, &mut Vec<Action>)) {
             self.now += 1;
-            let clock = Clock { now: Instant(self.now * 1_000), wall: self.now };
+            let clock = Clock::new(Instant(self.now * 1_000), self.now);
             let mut out = Vec::new();
             act(&mut self.replica, clock, &mut out);
             loop {
@@ -310,7 +310,7 @@ mod tests {
         }
 
         fn settle(&mut self, offset: u64) {
-            self.propose(Proposal::Settle { offsets: vec![Offset(offset)], reason: SettleReason::Acked });
+            self.propose(Proposal::Settle { offsets: vec![Offset(offset)], exit: Exit::Acknowledged });
         }
     }
 

@@ -1,7 +1,6 @@
 //! Validates and authorizes requests to consume, for all protocols.
 
 use std::fmt::Display;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use warren_catalog::partitions::Obstacle;
@@ -199,7 +198,7 @@ impl Operations<'_> {
         if consuming.arguments.contains_key(PRIORITY) {
             return Err(unsupported(PRIORITY, "stream"));
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+        let now = crate::clock::wall();
         let from = requested.map_or(Ok(ReadFrom::Next), |requested| read_from(requested, now)).map_err(
             |InvalidOffset(value)| {
                 OperationError::PreconditionFailed(format!(

@@ -29,9 +29,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use warren_membership::clock::read as clock;
 use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Clock, Damage, Moment, NodeId, Process, QueueId};
+use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage, is_table_damage};
 
@@ -382,10 +383,6 @@ fn shard_of(queue: QueueId, count: usize) -> usize {
 /// The current time, by the clock that leases use.
 fn now() -> Moment {
     warren_membership::clock::now()
-}
-
-fn clock() -> Clock {
-    Clock { now: now(), wall: warren_membership::clock::wall() }
 }
 
 /// Runs a shard until it stops, and calls `panicked` after a panic. Otherwise the shard's queues would hang forever,

@@ -25,6 +25,8 @@ mod task;
 mod tests;
 
 use tokio::sync::mpsc;
+use warren_membership::clock;
+use warren_message::{Envelope, History};
 use warren_queue::DeadLetter;
 use warren_replication::types::QueueId;
 use warren_shard::step::{Input, Transfers};
@@ -47,3 +49,17 @@ pub type ToMover = mpsc::UnboundedSender<Vec<Moves>>;
 
 /// The results of transfers, for the leaders of their source queues.
 pub type Reports = Vec<(QueueId, Input)>;
+
+/// Makes the target store a moved message even if it knows the message's deduplication key, for example from the
+/// message's own earlier stay. The source removes the message on the confirm, so a duplicate's confirm would destroy it.
+/// Requires storage format 4.
+fn exempt_from_deduplication(envelope: &mut Envelope) {
+    if envelope.annotations.deduplication_value.is_some() {
+        envelope.annotations.sender.history = Some(moved_now());
+    }
+}
+
+/// The mark of a message that comes from another queue, and counts as stored now (§4.8).
+pub(crate) fn moved_now() -> Box<History> {
+    Box::new(History { time: clock::wall(), ..History::default() })
+}

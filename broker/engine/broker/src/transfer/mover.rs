@@ -15,10 +15,11 @@ use warren_convert::amqp091::{self, mark};
 use warren_message::{Message, Origin, RemoteQueue};
 use warren_policy::QueueType;
 use warren_queue::{DeadLetter, Reason};
+use warren_replication::exit::Exit;
 use warren_replication::types::{Confirm, Epoch, Offset, QueueId, Session};
-use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers};
+use warren_shard::step::{Deferral, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers, exit_of};
 
-use super::{Moves, Reports, death, notice};
+use super::{Moves, Reports, death, exempt_from_deduplication, notice};
 use crate::batch::Batch;
 use crate::mqtt::Outbox;
 use crate::ports::{Addressed, Routing};
@@ -37,6 +38,8 @@ struct Moving {
     original: Original,
     /// The message itself has arrived, or had no target. The notification for its publisher is now in flight.
     is_notice: bool,
+    /// As in [`Progress::dropped`].
+    dropped: Option<Exit>,
     /// Target queues that have not answered yet.
     waits: SmallVec<[QueueId; 2]>,
     /// As in [`Progress::routed`], with the targets of this attempt.
@@ -109,7 +112,7 @@ struct Source {
 
 /// The message to publish, with at least one target queue. The error holds the reason to discard it, or `None` if it
 /// needed no target.
-type Routed = Result<(Message, Vec<QueueId>), Option<Discard>>;
+type Routed = Result<(Message, Vec<QueueId>), Option<Exit>>;
 
 /// The mover's pending output.
 #[derive(Debug, Default)]
@@ -133,9 +136,8 @@ pub(super) struct Mover {
     moving: FxHashMap<u64, Moving>,
     batch: Batch,
     outbox: Outbox,
-    arrived: FxHashMap<(QueueId, Epoch), Vec<Offset>>,
+    arrived: FxHashMap<(QueueId, Epoch, Option<Exit>), Vec<Offset>>,
     deferred: FxHashMap<(QueueId, Epoch), Vec<Deferral>>,
-    discarded: FxHashMap<(QueueId, Discard), u64>,
     last_warned: FxHashMap<&'static str, Instant>,
 }
 
@@ -152,7 +154,6 @@ impl Mover {
             outbox: Outbox::default(),
             arrived: FxHashMap::default(),
             deferred: FxHashMap::default(),
-            discarded: FxHashMap::default(),
             last_warned: FxHashMap::default(),
         }
     }
@@ -183,6 +184,7 @@ impl Mover {
                     epoch,
                     dead_letter: dead_letter.clone(),
                     is_notice: progress.is_some_and(|progress| progress.is_notice),
+                    dropped: progress.and_then(|progress| progress.dropped),
                     routed: progress.map(|progress| SmallVec::from_slice(&progress.routed)).unwrap_or_default(),
                     transfer,
                     original,
@@ -211,11 +213,11 @@ impl Mover {
 
     /// Takes the output that has accumulated since the last call.
     pub(super) fn take(&mut self) -> Outgoing {
-        let discarded =
-            self.discarded.drain().map(|((queue, why), count)| (queue, Input::Discarded(queue, why, count)));
-        let arrived = self.arrived.drain().map(|((queue, epoch), all)| (queue, Input::Transferred(queue, epoch, all)));
+        let arrived = self.arrived.drain();
+        let arrived =
+            arrived.map(|((queue, epoch, dropped), all)| (queue, Input::Transferred(queue, epoch, all, dropped)));
         let deferred = self.deferred.drain().map(|((queue, epoch), all)| (queue, Input::Deferred(queue, epoch, all)));
-        let reports = discarded.chain(arrived).chain(deferred).collect();
+        let reports = arrived.chain(deferred).collect();
         Outgoing { reports, publishes: self.batch.take(), outbox: std::mem::take(&mut self.outbox) }
     }
 
@@ -249,6 +251,10 @@ impl Mover {
         if let Some(origin) = moving.origin() {
             let mut envelope = amqp091::envelope(&message.properties);
             envelope.annotations.sender.origin = Some(origin);
+            // A delayed message reaches its first queue, whose deduplication applies as to any publish.
+            if !moving.is_notice && moving.transfer.reason.is_death() && catalog.reads_format_4() {
+                exempt_from_deduplication(&mut envelope);
+            }
             message.envelope = envelope.encode();
         }
         if !moving.is_notice {
@@ -264,13 +270,13 @@ impl Mover {
     }
 
     /// Drops a message that has no target, unless its queue keeps such dead letters.
-    fn without_route(&mut self, catalog: &State, now: Instant, mut moving: Moving, why: Option<Discard>) {
+    fn without_route(&mut self, catalog: &State, now: Instant, mut moving: Moving, why: Option<Exit>) {
         if why.is_some() && moving.dead_letter.as_ref().is_some_and(|to| to.at_least_once) {
             // Former targets may be bound again, and not all of them have the message.
             moving.routed.clear();
             moving.obstacles.push(Obstacle::NoRoute);
-        } else if let Some(why) = why.filter(|_| moving.is_last()) {
-            *self.discarded.entry((moving.source, why)).or_default() += 1;
+        } else if why.is_some() && moving.is_last() {
+            moving.dropped = why;
         }
         self.finish(catalog, now, moving);
     }
@@ -286,10 +292,10 @@ impl Mover {
         let (exchange, message) = match (reason, &queue.hidden_queue_of, &moving.dead_letter) {
             (Reason::Due, Some(exchange), _) => (exchange.as_str(), due(message)),
             (_, _, Some(to)) if reason.is_death() => (
-                std::str::from_utf8(&to.exchange).or(Err(Some(Discard::Unroutable)))?,
+                std::str::from_utf8(&to.exchange).or(Err(Some(Exit::Unroutable)))?,
                 death::of(message, &queue.name, *reason, failures, to, seconds(), self.max_properties_size),
             ),
-            _ => return Err(Discard::of(*reason)),
+            _ => return Err(reason.is_death().then(|| exit_of(*reason))),
         };
         let keeps = moving.dead_letter.as_ref().is_some_and(|to| to.at_least_once);
         let metadata = Metadata::parse(&message.properties).unwrap_or_default();
@@ -315,7 +321,7 @@ impl Mover {
         } else if routes.is_none() {
             self.warn_throttled(now, "dead messages are dropped: their exchange does not exist", example);
         }
-        let mut targets = routes.filter(|routes| !routes.is_empty()).ok_or(Some(Discard::Unroutable))?;
+        let mut targets = routes.filter(|routes| !routes.is_empty()).ok_or(Some(Exit::Unroutable))?;
         if !matches!(reason, Reason::Due | Reason::Rejected) {
             let deaths = death::deaths(&metadata);
             targets.retain(|target| {
@@ -330,7 +336,7 @@ impl Mover {
                 false
             });
         }
-        if targets.is_empty() { Err(Some(Discard::Cycle)) } else { Ok((message, targets)) }
+        if targets.is_empty() { Err(Some(Exit::Cycle)) } else { Ok((message, targets)) }
     }
 
     /// The notice for the message's publisher, and its target queue.
@@ -368,13 +374,14 @@ impl Mover {
         }
         let (leader, Transfer { offset, reason, message, .. }) = ((moving.source, moving.epoch), &moving.transfer);
         if !moving.obstacles.is_empty() {
-            let progress = Progress { is_notice: moving.is_notice, routed: moving.routed.as_slice().into() };
+            let Moving { is_notice, dropped, .. } = moving;
+            let progress = Progress { is_notice, routed: moving.routed.as_slice().into(), dropped };
             let deferral = Deferral { offset: *offset, obstacles: moving.obstacles, progress };
             self.deferred.entry(leader).or_default().push(deferral);
         } else if !moving.is_notice && moving.is_last() && *reason != Reason::Due && mark::is_set(&message.properties) {
             self.start(catalog, now, Moving { is_notice: true, routed: SmallVec::new(), ..moving });
         } else {
-            self.arrived.entry(leader).or_default().push(*offset);
+            self.arrived.entry((moving.source, moving.epoch, moving.dropped)).or_default().push(*offset);
         }
     }
 
@@ -409,5 +416,5 @@ fn due(message: &Message) -> Message {
 
 /// Seconds since 1970.
 fn seconds() -> u64 {
-    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    warren_membership::clock::wall() / 1_000
 }

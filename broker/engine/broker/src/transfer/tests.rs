@@ -11,9 +11,10 @@ use warren_catalog::{
 use warren_convert::amqp091::mark;
 use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
+use warren_replication::exit::Exit;
 use warren_replication::types::Confirm;
 use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Session};
-use warren_shard::step::{Deferral, Discard, Input, Local, Obstacle, Resumption, ToChannel, Transfer, Transfers};
+use warren_shard::step::{Deferral, Input, Local, Obstacle, Resumption, ToChannel, Transfer, Transfers};
 
 use super::Moves;
 use super::mover::Mover;
@@ -31,7 +32,7 @@ struct World {
     mover: Mover,
     now: Instant,
     deferred: Vec<Deferral>,
-    discarded: Vec<(Discard, u64)>,
+    discarded: Vec<(Exit, u64)>,
 }
 
 /// A publish that a queue has received: queue, sequence, message.
@@ -105,11 +106,11 @@ impl World {
         let mut arrived = Vec::new();
         for (_, report) in out.reports {
             match report {
-                Input::Transferred(queue, EPOCH, offsets) => {
+                Input::Transferred(queue, EPOCH, offsets, dropped) => {
+                    self.discarded.extend(dropped.map(|exit| (exit, offsets.len() as u64)));
                     arrived.push((queue, offsets.iter().map(|o| o.0).collect()))
                 }
                 Input::Deferred(_, EPOCH, deferrals) => self.deferred.extend(deferrals),
-                Input::Discarded(_, why, count) => self.discarded.push((why, count)),
                 other => panic!("{other:?}"),
             }
         }
@@ -192,8 +193,8 @@ fn an_unroutable_transfer_completes_immediately() {
         world.moves(source, to, vec![dead(1, Reason::Expired)]);
         assert_eq!(world.output(), (vec![], vec![(source, vec![1])]));
     }
-    let unroutable = (Discard::Unroutable, 1);
-    assert_eq!(world.discarded, [unroutable, unroutable, unroutable, (Discard::Expired, 1)]);
+    let unroutable = (Exit::Unroutable, 1);
+    assert_eq!(world.discarded, [unroutable, unroutable, unroutable, (Exit::Expired, 1)]);
 }
 
 #[test]
@@ -318,7 +319,7 @@ fn only_rejected_messages_may_return_to_their_own_queue() {
         let (published, arrived) = world.output();
         assert_eq!((published.is_empty(), arrived.is_empty()), (!is_routed, is_routed), "{reason:?}");
     }
-    assert_eq!(world.discarded, [(Discard::Cycle, 1); 3]);
+    assert_eq!(world.discarded, [(Exit::Cycle, 1); 3]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_queue::Rules;
+use warren_replication::exit::Exit;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
@@ -63,7 +64,7 @@ impl Leader {
         }
         shared.queue.set_watermark(committed.watermark.0);
         retirement.settled(committed.settled, shared, state, budget);
-        retirement.returned(committed.returned, shared, cluster.wall.max(state.time()));
+        retirement.returned(committed.returned, shared, cluster.clock().after(state.time()));
         committed
             .reserved
             .into_iter()
@@ -112,8 +113,8 @@ impl Leader {
     }
 
     /// The mover has completed these transfers.
-    pub(crate) fn transferred(&mut self, offsets: Vec<Offset>, log: &mut Log<'_>) {
-        self.retirement.transferred(offsets, &mut self.shared, log);
+    pub(crate) fn transferred(&mut self, offsets: Vec<Offset>, dropped: Option<Exit>, log: &mut Log<'_>) {
+        self.retirement.transferred(offsets, dropped, &mut self.shared, log);
     }
 
     /// The mover could not complete these transfers.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use warren_message::{History, Message, Origin, Producer, RemoteQueue, Sender};
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::Import;
-use warren_replication::message::SettleReason;
+use warren_replication::exit::Exit;
 use warren_replication::notes::Notes;
 use warren_replication::producers::{ProducerState, Producers};
 use warren_replication::step::{Proposal, Terms};
@@ -83,7 +83,7 @@ pub(super) fn import(from: Process, import: Import, rules: &Rules, log: &mut Log
     // The stream holds only copies, and their originals have been deleted.
     let deleted = bounds(log.queue_state()).first.0..first.0;
     if !deleted.is_empty() {
-        log.propose(Proposal::SettleRanges { ranges: vec![deleted], reason: SettleReason::Purged });
+        log.propose(Proposal::SettleRanges { ranges: vec![deleted], exit: Exit::Obsolete });
     }
 }
 

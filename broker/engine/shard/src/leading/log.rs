@@ -29,9 +29,9 @@ impl Log<'_> {
         }
     }
 
-    /// The wall clock in milliseconds since 1970, but never earlier than the time in the log's entries (§3).
+    /// The queue's time in milliseconds since 1970 (§3).
     pub(crate) fn time(&self) -> u64 {
-        self.clock.wall.max(self.queue_state().time())
+        self.clock.after(self.queue_state().time())
     }
 
     pub(crate) fn queue_state(&self) -> &QueueState {

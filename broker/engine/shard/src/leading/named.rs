@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use warren_message::Producer;
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::{Expected, Import, NamedAnswer, NamedRequest, ProducerInfo, ToEntry, TransactionId};
+use warren_replication::exit::Exit;
 use warren_replication::keys::Key;
-use warren_replication::message::SettleReason;
 use warren_replication::notes::{Note, Notes};
 use warren_replication::positions::{Author, Role, StoredPosition};
 use warren_replication::producers::{MAX_TRANSACTIONS, ProducerState, Verdict};
@@ -209,7 +209,7 @@ fn truncate(before: Offset, state: &QueueState) -> Proposal {
     if removed.is_empty() || before > state.next_offset() {
         return Proposal::Flush;
     }
-    Proposal::SettleRanges { ranges: vec![removed], reason: SettleReason::Purged }
+    Proposal::SettleRanges { ranges: vec![removed], exit: Exit::Purged }
 }
 
 fn answer(query: NamedRequest, state: &QueueState) -> NamedAnswer {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use warren_queue::Kind;
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::Replica;
 use warren_replication::step::Event;
@@ -45,7 +46,10 @@ impl LocalQueue {
                 turn.effects.requests.push((self.queue, CatalogRequest::Witness { epoch, next }));
             }
         }
-        self.copy.iter_mut().for_each(|copy| copy.replica.allow_format_3(self.rules.format_3));
+        if let Some(copy) = &mut self.copy {
+            copy.replica.allow_format_3(self.rules.format_3);
+            copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream { .. }));
+        }
         self.step(Event::Assigned(Arc::clone(&assignment)), turn);
         match (&mut self.leading, &mut self.copy) {
             (Some(Leading::Queue(leader)), Some(copy)) => {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use warren_queue::Rules;
 use warren_queue_messages::{QueueMessage, ToEntry, ToLeader};
+use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::replica::Replica;
@@ -32,7 +33,7 @@ use crate::leading::{Disconnect, Leading, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Summary;
-use crate::step::{AlarmKind, Deferral, Discard, Effects, Local, ToChannel};
+use crate::step::{AlarmKind, Deferral, Effects, Local, ToChannel};
 use crate::stream::Stream;
 use crate::wakeup::Wakeup;
 pub(crate) use idle::Notify;
@@ -411,12 +412,18 @@ impl LocalQueue {
     }
 
     /// The mover has completed these transfers, so their messages can be settled.
-    pub(crate) fn transferred(&mut self, epoch: Epoch, offsets: Vec<Offset>, turn: &mut Turn<'_>) {
+    pub(crate) fn transferred(
+        &mut self,
+        epoch: Epoch,
+        offsets: Vec<Offset>,
+        dropped: Option<Exit>,
+        turn: &mut Turn<'_>,
+    ) {
         if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
             && leader.common().epoch == epoch
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
-            leader.transferred(offsets, &mut log);
+            leader.transferred(offsets, dropped, &mut log);
         }
     }
 
@@ -427,13 +434,6 @@ impl LocalQueue {
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
             leader.deferred(deferrals, &mut log);
-        }
-    }
-
-    /// Counts messages that the mover has dropped.
-    pub(crate) fn discarded(&mut self, why: Discard, messages: u64) {
-        if let Some(leader) = self.leader_mut() {
-            leader.common_mut().totals.discard(why, messages);
         }
     }
 

@@ -1,9 +1,9 @@
 //! A shard's reports about a queue.
 
 use serde::{Deserialize, Serialize};
-use warren_queue::Reason;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::counters::EngineCounters;
+use warren_replication::counters::{Counters, EngineCounters};
+use warren_replication::exit::Exits;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Damage, Lag, NodeId, QueueId};
 
@@ -99,102 +99,24 @@ pub struct Totals {
     pub got_nothing: u64,
     /// Delivered with the redelivered flag.
     pub redelivered: u64,
-    /// Acknowledged by clients.
-    pub acked: u64,
-    /// Dropped without reaching another queue, in the order of [`Discard::ALL`].
-    pub discarded: [u64; Discard::ALL.len()],
+    /// Removed or not stored again, by reason.
+    pub exits: Exits,
 }
 
 impl Totals {
     /// The counters that the replication core does not keep itself. Their order is part of storage format 3.
-    fn logged(&mut self) -> impl Iterator<Item = &mut u64> {
-        let Self { delivered, acked, delivered_no_ack, redelivered, got, got_nothing, discarded, .. } = self;
-        let [expired, max_length, delivery_limit, rejected, unroutable, cycle, _duplicate] = discarded;
-        let discards = [rejected, expired, max_length, delivery_limit, unroutable, cycle];
-        [delivered, acked, delivered_no_ack, redelivered, got, got_nothing].into_iter().chain(discards)
+    pub(crate) const fn to_log(self) -> EngineCounters {
+        [self.delivered, self.delivered_no_ack, self.redelivered, self.got, self.got_nothing]
     }
 
-    pub(crate) fn to_log(mut self) -> EngineCounters {
-        let mut counters = EngineCounters::default();
-        counters.iter_mut().zip(self.logged()).for_each(|(counter, total)| *counter = *total);
-        counters
-    }
-
-    pub(crate) fn from_log(counters: &EngineCounters) -> Self {
-        let mut totals = Self::default();
-        totals.logged().zip(counters).for_each(|(total, counter)| *total = *counter);
-        totals
+    pub(crate) fn from_log(&[delivered, delivered_no_ack, redelivered, got, got_nothing]: &EngineCounters) -> Self {
+        Self { delivered, delivered_no_ack, redelivered, got, got_nothing, ..Self::default() }
     }
 
     /// All counters of a queue that this replica leads.
     pub(crate) fn of(replica: &Replica) -> Self {
-        let Some((counters, _)) = replica.counters() else { return Self::default() };
-        let mut totals =
-            Self { published: counters.published, settled: replica.settled(), ..Self::from_log(&counters.engine) };
-        totals.discard(Discard::Duplicate, counters.duplicates);
-        totals
-    }
-
-    pub(crate) fn discard(&mut self, why: Discard, messages: u64) {
-        self.discarded[why as usize] += messages;
-    }
-}
-
-/// Why the broker dropped a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Discard {
-    /// Its time to live, or a stream's maximum age, was over.
-    Expired,
-    /// The queue or stream exceeded a length limit.
-    MaxLength,
-    /// It was returned more often than the delivery limit allows.
-    DeliveryLimit,
-    /// A client rejected it without requeue.
-    Rejected,
-    /// It was a dead letter or a delayed message, and had no route.
-    Unroutable,
-    /// It was a dead letter whose only routes formed a cycle without a rejection.
-    Cycle,
-    /// Its deduplication key was known.
-    Duplicate,
-}
-
-impl Discard {
-    /// All reasons, in the order of declaration.
-    pub const ALL: [Self; 7] = [
-        Self::Expired,
-        Self::MaxLength,
-        Self::DeliveryLimit,
-        Self::Rejected,
-        Self::Unroutable,
-        Self::Cycle,
-        Self::Duplicate,
-    ];
-
-    /// The reason for a message that leaves a queue without a dead-letter exchange; `None` if it is not dead.
-    #[must_use]
-    pub fn of(reason: Reason) -> Option<Self> {
-        match reason {
-            Reason::Expired => Some(Self::Expired),
-            Reason::MaxLength => Some(Self::MaxLength),
-            Reason::DeliveryLimit => Some(Self::DeliveryLimit),
-            Reason::Rejected => Some(Self::Rejected),
-            Reason::Due | Reason::Acknowledged | Reason::Purged | Reason::Waiting => None,
-        }
-    }
-
-    /// The name in metrics and in the HTTP API.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Expired => "expired",
-            Self::MaxLength => "maxlen",
-            Self::DeliveryLimit => "delivery_limit",
-            Self::Rejected => "rejected",
-            Self::Unroutable => "unroutable",
-            Self::Cycle => "cycle",
-            Self::Duplicate => "duplicate",
-        }
+        let Some((&Counters { published, exits, engine, .. }, _)) = replica.counters() else { return Self::default() };
+        Self { published, settled: replica.settled(), exits, ..Self::from_log(&engine) }
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_queue::Reason;
+use warren_replication::exit::Exit;
 use warren_replication::types::{Epoch, Offset, QueueId};
 
 /// A message for the mover: a dead letter, a delayed message that is due, or a message whose publisher has requested a
@@ -36,6 +37,21 @@ pub enum Obstacle {
     NoRoute,
 }
 
+/// The exit of a message that has left its queue for this reason, and goes to no exchange.
+#[must_use]
+pub const fn exit_of(reason: Reason) -> Exit {
+    match reason {
+        // No message is settled for `Waiting`.
+        Reason::Acknowledged | Reason::Waiting => Exit::Acknowledged,
+        Reason::Purged => Exit::Purged,
+        Reason::Rejected => Exit::Rejected,
+        Reason::Expired => Exit::Expired,
+        Reason::MaxLength => Exit::MaxLength,
+        Reason::DeliveryLimit => Exit::DeliveryLimit,
+        Reason::Due => Exit::Moved,
+    }
+}
+
 /// How far a deferred transfer has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
@@ -43,6 +59,8 @@ pub struct Progress {
     pub is_notice: bool,
     /// The queues that have confirmed the message or have it in their backlog.
     pub routed: Arc<[QueueId]>,
+    /// Why the mover has dropped the message, if its notification is left.
+    pub dropped: Option<Exit>,
 }
 
 /// A transfer that the mover hands back to its leader.

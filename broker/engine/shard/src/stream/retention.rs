@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use warren_queue::stream::{Excess, Retention, Span, keep_at_least};
 use warren_queue_messages::Bounds;
-use warren_replication::message::SettleReason;
+use warren_replication::exit::Exit;
 use warren_replication::replica::Replica;
 use warren_replication::step::Proposal;
 use warren_replication::types::{Moment, Offset};
@@ -13,7 +13,6 @@ use super::searches::{Searcher, Target};
 use super::{Stream, bounds, first};
 use crate::cluster::Cluster;
 use crate::leading::Log;
-use crate::step::Discard;
 
 /// How often retention is checked, in microseconds.
 pub(super) const RETENTION_INTERVAL: u64 = 1_000_000;
@@ -118,11 +117,10 @@ impl Stream {
         (self.grown, self.growth) = (false, 0);
         let (from, end) = (first(log.queue_state()), log.queue_state().next_offset());
         if let Some(length) = self.rules.history_length {
-            // These messages were copies, so they do not count as discarded.
             let excess = from.max(self.kept_from)..end.0.saturating_sub(length);
             if !excess.is_empty() {
                 self.kept_from = excess.end;
-                log.propose(Proposal::SettleRanges { ranges: vec![excess], reason: SettleReason::Dropped });
+                log.propose(Proposal::SettleRanges { ranges: vec![excess], exit: Exit::Obsolete });
             }
             return;
         }
@@ -137,10 +135,8 @@ impl Stream {
         let from = from.max(self.kept_from);
         if from < keep {
             self.kept_from = keep;
-            let (live, why) = (log.queue_state().live(), if too_large { Discard::MaxLength } else { Discard::Expired });
-            self.common.totals.discard(why, live.len_below(keep) - live.len_below(from));
-            let reason = if too_large { SettleReason::Dropped } else { SettleReason::Expired };
-            log.propose(Proposal::SettleRanges { ranges: std::iter::once(from..keep).collect(), reason });
+            let exit = if too_large { Exit::MaxLength } else { Exit::Expired };
+            log.propose(Proposal::SettleRanges { ranges: std::iter::once(from..keep).collect(), exit });
         }
     }
 

@@ -40,6 +40,7 @@ export default function queue(vhost, name) {
     show: (/** @type {any} */ { one, groups, bound, explained, down }) => {
       const stats = one.message_stats;
       const discarded = one.messages_discarded ?? {};
+      const removed = one.messages_removed ?? {};
       const isStream = one.type === 'stream';
       return [
         h(
@@ -67,6 +68,9 @@ export default function queue(vhost, name) {
           Boolean(one.message_group_key) && tile('Groups', number(one.message_groups)),
           one.messages_deferred > 0 && tile('Deferred', number(one.messages_deferred)),
           ...Object.keys(discarded).map((reason) => tile(`Discarded: ${reason}`, number(discarded[reason]))),
+          ...Object.keys(removed)
+            .filter((reason) => !(reason in discarded))
+            .map((reason) => tile(`Removed: ${reason}`, number(removed[reason]))),
         ),
         replicaSection(where, name, one, down),
         messages(one, stats, isStream),

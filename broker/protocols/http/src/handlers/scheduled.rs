@@ -2,7 +2,6 @@
 //! found by their `message-id`. Changes go the way of a client's publish (`warren_convert::amqp091::schedule`).
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::Path;
@@ -148,7 +147,7 @@ pub(crate) async fn reschedule(
     Path((vhost, exchange, id)): Single,
     bytes: axum::body::Bytes,
 ) -> ApiResult<StatusCode> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let now = u128::from(warren_membership::clock::wall());
     let pause = match parse_json::<Rescheduling>(&bytes)? {
         Rescheduling { delay: Some(delay), at: None } => delay,
         Rescheduling { delay: None, at: Some(at) } => at.saturating_sub(u64::try_from(now).unwrap_or(u64::MAX)),

@@ -1,5 +1,7 @@
 //! Metrics and charts.
 
+use warren_replication::exit::Exit;
+
 use super::*;
 
 /// Charts of queue lengths and of rates can cover different times.
@@ -27,7 +29,7 @@ async fn metrics_are_public_and_include_queues() {
             published: 9,
             delivered: 4,
             settled: 4,
-            discarded: [0, 2, 0, 0, 0, 0, 0],
+            exits: [(Exit::MaxLength, 2), (Exit::Purged, 2)].into_iter().collect(),
             ..Totals::default()
         },
         ..fake::status(queue)
@@ -45,6 +47,8 @@ async fn metrics_are_public_and_include_queues() {
         "warren_messages_discarded_total{reason=\"maxlen\"} 2",
         "warren_messages_discarded_total{reason=\"cycle\"} 0",
         "warren_queue_messages_discarded_total{vhost=\"/\",queue=\"orders\",reason=\"maxlen\"} 2",
+        "warren_messages_removed_total{reason=\"purged\"} 2",
+        "warren_queue_messages_removed_total{vhost=\"/\",queue=\"orders\",reason=\"purged\"} 2",
         "warren_queue_message_groups{vhost=\"/\",queue=\"orders\"} 4",
         "warren_queue_messages_deferred{vhost=\"/\",queue=\"orders\"} 6",
         "warren_messages_published_total 9",

@@ -1,7 +1,6 @@
 //! The coordinator's access to the catalog and the streams.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use warren_broker::incidents::IncidentKind;
@@ -57,7 +56,7 @@ impl Cluster for Node {
     }
 
     fn now(&self) -> u64 {
-        SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+        warren_broker::clock::wall()
     }
 
     fn coordinator_stream(&self, vhost: &str) -> Option<QueueId> {

@@ -1,7 +1,6 @@
 //! Requests of transactional producers, and the administration of transactions.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use warren_catalog::Verb;
 use warren_coordinator::group::Caller;
@@ -246,7 +245,7 @@ async fn try_list(
         return Ok(Vec::new());
     }
     let all = session.server.coordinator.transactions(&session.access.vhost).await;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+    let now = warren_broker::clock::wall();
     let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
     let (producers, mut listed) = (BTreeSet::from_iter(&request.producer_id_filters), Vec::new());
     for (id, it) in all.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)? {

@@ -4,7 +4,7 @@
 mod backends;
 mod balance;
 mod consumer_groups;
-mod discards;
+mod exits;
 mod groups;
 mod incidents;
 mod mqtt;
@@ -80,7 +80,7 @@ impl Metrics {
             backends::register(own, &*self.cluster);
             balance::register(own, &*self.cluster).await;
             queues(own, self, &statuses, &led);
-            discards::register(own, self, &led);
+            exits::register(own, self, &led);
             groups::register(own, self, &led);
             tables::register(own, self, &led);
             consumer_groups::register(own, self, &led, group_topics).await;

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use warren_message::{Message, ScheduleCommand};
 use warren_queue_messages::ToLeader;
+use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::types::{NodeId, Offset, Session};
@@ -99,7 +100,7 @@ impl Admission {
         let finished = cx.shared.intake.schedule.take_finished();
         if !finished.is_empty() {
             let offsets = finished.into_iter().map(Offset).collect();
-            cx.log.propose(Proposal::Settle { offsets, reason: SettleReason::Purged });
+            cx.log.propose(Proposal::Settle { offsets, exit: Exit::Obsolete });
         }
         // A node that does not support commands could mistake one in the log for a message.
         if self.commands.is_empty() || !cx.shared.rules.reschedules || cx.shared.intake.has_more() {
@@ -157,9 +158,9 @@ fn apply(
             targets.iter().for_each(|target| _ = queue.settle(*target));
             let event = TraceEvent::Leaves(SettleReason::Purged);
             traces.all(targets.iter().copied().map(Offset).map(only), &event);
+            log.propose(Proposal::Settle { offsets: targets.into_iter().map(Offset).collect(), exit: Exit::Purged });
             // The command is settled last, because it applies for as long as it is live.
-            let offsets = targets.into_iter().chain([offset]).map(Offset).collect();
-            log.propose(Proposal::Settle { offsets, reason: SettleReason::Purged });
+            log.propose(Proposal::Settle { offsets: vec![Offset(offset)], exit: Exit::Obsolete });
         }
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Leave, Reason};
 use warren_queue_messages::{Declined, ToEntry};
 use warren_ranges::RangeSet;
+use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::{Note, Notes, Purge};
@@ -22,7 +23,7 @@ use crate::leader::queries::Query;
 use crate::leader::traces::only;
 use crate::leader::{Shared, Takeover};
 use crate::leading::{Log, Outboxes};
-use crate::step::{Discard, TraceEvent};
+use crate::step::TraceEvent;
 
 /// The number of purges whose results the log keeps.
 const RECENT_PURGES: usize = 4;
@@ -51,13 +52,9 @@ fn propose_settle(from: Process, offsets: Vec<Offset>, reason: SettleReason, sha
     if offsets.is_empty() {
         return;
     }
-    match reason {
-        SettleReason::Acked => shared.common.totals.acked += offsets.len() as u64,
-        SettleReason::Rejected => shared.common.totals.discard(Discard::Rejected, offsets.len() as u64),
-        _ => {}
-    }
+    let exit = if reason == SettleReason::Rejected { Exit::Rejected } else { Exit::Acknowledged };
     shared.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
-    let entry = log.propose(Proposal::Settle { offsets, reason });
+    let entry = log.propose(Proposal::Settle { offsets, exit });
     if expedite_settles(shared, log) {
         shared.queries.returning(from, entry);
     }

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Reason, Rules};
 use warren_ranges::RangeSet;
-use warren_replication::message::SettleReason;
+use warren_replication::exit::Exit;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
@@ -34,7 +34,7 @@ use warren_replication::types::{Clock, Offset};
 use super::traces::only;
 use super::{Part, Shared};
 use crate::leading::{Disconnect, Log};
-use crate::step::{Discard, TraceEvent};
+use crate::step::{TraceEvent, exit_of};
 use crate::wakeup::Wakeup;
 use acks::Acks;
 use departed::Departed;
@@ -73,26 +73,8 @@ impl Part for Retirement {
     }
 }
 
-/// The reason in the log for a message that goes to no exchange.
-fn settle_reason(reason: Reason) -> SettleReason {
-    match reason {
-        // No message is settled for `Waiting`.
-        Reason::Acknowledged | Reason::Waiting => SettleReason::Acked,
-        Reason::Purged => SettleReason::Purged,
-        Reason::Rejected => SettleReason::Rejected,
-        Reason::Expired => SettleReason::Expired,
-        Reason::MaxLength | Reason::DeliveryLimit => SettleReason::Dropped,
-        Reason::Due => SettleReason::DeadLettered,
-    }
-}
-
 fn goes_to_exchange(reason: Reason, rules: &Rules) -> bool {
     reason == Reason::Due || reason.is_death() && rules.dead_letter.is_some()
-}
-
-/// Counts dropped messages if they are dead. The mover counts those that it drops.
-fn count_dropped(reason: Reason, messages: u64, shared: &mut Shared) {
-    Discard::of(reason).into_iter().for_each(|why| shared.common.totals.discard(why, messages));
 }
 
 /// Commits the settles that were just proposed without delay if a message group may wait for them, and returns whether
@@ -125,20 +107,18 @@ impl Retirement {
             self.transfers.add(reason, offsets.extract_if(.., |offset| shared.queue.is_watched(*offset)));
         }
         let event =
-            if is_transferred { TraceEvent::MovesOn(reason) } else { TraceEvent::Leaves(settle_reason(reason)) };
+            if is_transferred { TraceEvent::MovesOn(reason) } else { TraceEvent::Leaves(exit_of(reason).in_log()) };
         shared.traces.all(offsets.iter().copied().map(Offset).map(only), &event);
         if is_transferred {
             if mutation::on(Mutation::SettleBeforeArrival) {
                 let offsets = offsets.iter().copied().map(Offset).collect();
-                log.propose(Proposal::Settle { offsets, reason: SettleReason::DeadLettered });
+                log.propose(Proposal::Settle { offsets, exit: Exit::Moved });
             }
             self.transfers.add(reason, offsets);
         } else if !offsets.is_empty() {
-            count_dropped(reason, offsets.len() as u64, shared);
-            shared.common.totals.acked += if reason == Reason::Acknowledged { offsets.len() as u64 } else { 0 };
             offsets.sort_unstable();
             let offsets = offsets.into_iter().map(Offset).collect();
-            log.propose(Proposal::Settle { offsets, reason: settle_reason(reason) });
+            log.propose(Proposal::Settle { offsets, exit: exit_of(reason) });
         }
     }
 
@@ -147,27 +127,28 @@ impl Retirement {
         if shared.queue.has_watched() {
             self.transfers.add(reason, shared.queue.take_watched(&mut offsets).iter().flatten());
         }
-        count_dropped(reason, offsets.len(), shared);
-        let (ranges, reason): (Vec<_>, _) = (offsets.iter().collect(), settle_reason(reason));
-        shared.traces.all(ranges.iter().cloned(), &TraceEvent::Leaves(reason));
-        log.propose(Proposal::SettleRanges { ranges, reason });
+        let (ranges, exit): (Vec<_>, _) = (offsets.iter().collect(), exit_of(reason));
+        shared.traces.all(ranges.iter().cloned(), &TraceEvent::Leaves(exit.in_log()));
+        log.propose(Proposal::SettleRanges { ranges, exit });
     }
 
-    /// Settles messages whose targets have confirmed them and their notifications.
-    pub(super) fn transferred(&mut self, offsets: Vec<Offset>, shared: &mut Shared, log: &mut Log<'_>) {
-        let mut settled: BTreeMap<SettleReason, Vec<Offset>> = BTreeMap::new();
+    /// Settles messages whose targets have confirmed them and their notifications, or that the mover has `dropped`.
+    pub(super) fn transferred(
+        &mut self,
+        offsets: Vec<Offset>,
+        dropped: Option<Exit>,
+        shared: &mut Shared,
+        log: &mut Log<'_>,
+    ) {
+        let mut settled: BTreeMap<Exit, Vec<Offset>> = BTreeMap::new();
         for offset in offsets {
             let Some(reason) = self.transfers.arrived(offset.0).filter(|it| *it != Reason::Waiting) else { continue };
-            shared.common.totals.acked += u64::from(reason == Reason::Acknowledged);
-            let is_moved = goes_to_exchange(reason, &shared.rules);
-            settled
-                .entry(if is_moved { SettleReason::DeadLettered } else { settle_reason(reason) })
-                .or_default()
-                .push(offset);
+            let exit = dropped.unwrap_or(if reason.is_death() { Exit::Moved } else { exit_of(reason) });
+            settled.entry(exit).or_default().push(offset);
         }
-        for (reason, offsets) in settled {
-            shared.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(reason));
-            log.propose(Proposal::Settle { offsets, reason });
+        for (exit, offsets) in settled {
+            shared.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(exit.in_log()));
+            log.propose(Proposal::Settle { offsets, exit });
             expedite_settles(shared, log);
         }
     }
@@ -185,7 +166,7 @@ impl Retirement {
     pub(super) fn settle_bodiless(&mut self, log: &mut Log<'_>) {
         if !self.bodiless.is_empty() {
             let ranges = std::mem::take(&mut self.bodiless);
-            log.propose(Proposal::SettleRanges { ranges, reason: SettleReason::Acked });
+            log.propose(Proposal::SettleRanges { ranges, exit: Exit::Obsolete });
         }
     }
 }

@@ -145,7 +145,7 @@ fn a_withdrawn_get_is_neither_overtaken_nor_counted() {
 #[test]
 fn a_late_message_of_the_mover_does_not_bring_a_deleted_queue_back() {
     let mut node = Node::new();
-    node.turn([Input::Deleted(QUEUE), Input::Transferred(QUEUE, Epoch(1), vec![Offset(0)])]);
+    node.turn([Input::Deleted(QUEUE), Input::Transferred(QUEUE, Epoch(1), vec![Offset(0)], None)]);
     assert_eq!(
         node.request([Local::Get(key(2)), count(3)]),
         [ToChannel::Gone { request: 2 }, ToChannel::Gone { request: 3 }]

@@ -109,10 +109,10 @@ fn rejected_messages_are_settled_after_their_transfer() {
     // There is another leader, to which the client side repeats the rejection.
     node.elect();
     assert_eq!(node.moved(), moves(Reason::Rejected, &["a"]));
-    node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a])]);
+    node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a], None)]);
     node.run_until_idle();
     assert_eq!(node.live(), 2, "of an earlier epoch");
-    node.turn([Input::Transferred(QUEUE, Epoch(2), vec![a])]);
+    node.turn([Input::Transferred(QUEUE, Epoch(2), vec![a], None)]);
     node.run_until_idle();
     assert_eq!((node.ready(), node.live()), (1, 1));
 }
@@ -136,7 +136,7 @@ fn transfers_are_bounded_and_arrive_in_order() {
     assert_eq!(node.moved.len(), 4, "as many as the settings say");
     let first = node.moved.iter().map(|moved| moved.offset).collect();
     node.mover = true;
-    node.turn([Input::Transferred(QUEUE, Epoch(1), first)]);
+    node.turn([Input::Transferred(QUEUE, Epoch(1), first, None)]);
     node.run_until_idle();
     assert_eq!(node.moved(), moves(Reason::Expired, &bodies));
     assert_eq!(node.live(), 0);
@@ -193,12 +193,20 @@ fn discarded_messages_are_counted_by_reason() {
     };
     let mut node = Node::new(rules.clone());
     die(&mut node);
-    let dead = [(Discard::Expired, 1), (Discard::MaxLength, 2), (Discard::DeliveryLimit, 1), (Discard::Rejected, 1)];
-    assert_eq!(node.discarded(), [&dead[..], &[(Discard::Duplicate, 3)]].concat());
+    let dead = [(Exit::Expired, 1), (Exit::MaxLength, 2), (Exit::DeliveryLimit, 1), (Exit::Rejected, 1)];
+    assert_eq!(node.discarded(), [&dead[..], &[(Exit::Duplicate, 3)]].concat());
     let mut node = Node::dead_lettering(rules);
+    node.mover = false;
     die(&mut node);
-    node.turn([Input::Discarded(QUEUE, Discard::Cycle, 2)]);
-    assert_eq!(node.discarded(), [(Discard::Cycle, 2), (Discard::Duplicate, 3)]);
+    let dead: Vec<Offset> = node.moved.iter().map(|moved| moved.offset).collect();
+    let (dropped, arrived) = dead.split_at(2);
+    node.turn([
+        Input::Transferred(QUEUE, Epoch(1), dropped.to_vec(), Some(Exit::Cycle)),
+        Input::Transferred(QUEUE, Epoch(1), arrived.to_vec(), None),
+    ]);
+    let exits = node.status().totals.exits;
+    assert_eq!((exits[Exit::Moved], exits[Exit::Purged]), (2, 1), "the mover's window holds four");
+    assert_eq!(node.discarded(), [(Exit::Cycle, 2), (Exit::Duplicate, 3)]);
 }
 
 #[test]

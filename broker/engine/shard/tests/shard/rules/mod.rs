@@ -1,6 +1,7 @@
 //! The rules of a queue on a leader with one replica: expiry, dead letters, length limits and priorities.
 
 mod backlog;
+mod clocks;
 mod consumers;
 mod copies;
 mod deliveries;
@@ -16,13 +17,14 @@ use warren_convert::amqp091::mark;
 use warren_message::Message;
 use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Share};
+use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::step::Write;
 use warren_replication::types::{Clock, Epoch, Moment, Offset, QueueId, Session};
 use warren_shard::step::{
-    CatalogRequest, Deferral, Discard, Effects, Input, Local, Obstacle, Progress, QueueStatus, ReadRequest, ToChannel,
+    CatalogRequest, Deferral, Effects, Input, Local, Obstacle, Progress, QueueStatus, ReadRequest, ToChannel,
     TraceEvent, Transfers,
 };
 use warren_shard::{Settings, Shard};
@@ -45,6 +47,8 @@ struct Node {
     epoch: u64,
     version: u64,
     now: Moment,
+    /// How far the wall clock is ahead, in milliseconds.
+    clock_error: u64,
     log: Vec<Bytes>,
     ticket: u64,
     reads: Vec<ReadRequest>,
@@ -88,6 +92,7 @@ impl Node {
             epoch: 0,
             version: 0,
             now: Moment(1_000_000),
+            clock_error: 0,
             log: Vec::new(),
             ticket: 0,
             reads: Vec::new(),
@@ -137,7 +142,7 @@ impl Node {
 
     fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let mut effects = Effects::default();
-        self.shard.turn(Clock { now: self.now, wall: self.wall() }, inputs, &mut effects);
+        self.shard.turn(Clock::new(self.now, self.wall()), inputs, &mut effects);
         self.ticket = self.ticket.max(effects.ticket);
         for (_, write) in effects.writes {
             if let Some(Write::Append { entries, .. }) = write {
@@ -168,13 +173,13 @@ impl Node {
                 at,
             }));
             if self.mover {
-                self.turn([Input::Transferred(QUEUE, epoch, offsets), Input::Deferred(QUEUE, epoch, deferrals)]);
+                self.turn([Input::Transferred(QUEUE, epoch, offsets, None), Input::Deferred(QUEUE, epoch, deferrals)]);
             }
         }
     }
 
     fn wall(&self) -> u64 {
-        self.now.0 / 1_000
+        self.now.0 / 1_000 + self.clock_error
     }
 
     fn run_until_idle(&mut self) {
@@ -285,8 +290,8 @@ impl Node {
     }
 
     /// The counters of discarded messages that are not 0.
-    fn discarded(&mut self) -> Vec<(Discard, u64)> {
-        Discard::ALL.into_iter().zip(self.status().totals.discarded).filter(|(_, count)| *count > 0).collect()
+    fn discarded(&mut self) -> Vec<(Exit, u64)> {
+        self.status().totals.exits.taken().filter(|(exit, _)| exit.is_discard()).collect()
     }
 
     fn live(&self) -> u64 {

@@ -159,7 +159,7 @@ fn a_watched_message_is_settled_after_its_notification() {
     // There is another leader, to which the client side repeats the acknowledgement.
     node.elect();
     assert_eq!((node.moved(), node.body()), (moves(Reason::Acknowledged, &["a"]), "-".to_owned()));
-    node.turn([Input::Transferred(QUEUE, Epoch(2), vec![a])]);
+    node.turn([Input::Transferred(QUEUE, Epoch(2), vec![a], None)]);
     node.run_until_idle();
     assert_eq!(node.live(), 0);
 }
@@ -226,10 +226,10 @@ fn the_final_notification_follows_the_waiting_notification() {
     let a = node.get().unwrap().0;
     node.request(Local::Settle(vec![a], SettleReason::Acked));
     assert_eq!((node.moved(), node.live()), (vec![], 1));
-    node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a])]);
+    node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a], None)]);
     node.run_until_idle();
     assert_eq!((node.moved(), node.live()), (moves(Reason::Acknowledged, &["a"]), 1));
-    node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a])]);
+    node.turn([Input::Transferred(QUEUE, Epoch(1), vec![a], None)]);
     node.run_until_idle();
     assert_eq!(node.live(), 0);
 }

@@ -68,6 +68,9 @@ pub(super) fn combine_reports<'a>(mut reports: impl Iterator<Item = &'a LocalQue
         whole.deferred += report.deferred;
         whole.groups += report.groups;
         whole.head_timestamp = whole.head_timestamp.into_iter().chain(report.head_timestamp).min();
+        for (reason, count) in &report.removed {
+            *whole.removed.entry(reason.clone()).or_default() += count;
+        }
         for (reason, count) in &report.discarded {
             *whole.discarded.entry(reason.clone()).or_default() += count;
         }

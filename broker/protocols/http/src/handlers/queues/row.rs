@@ -7,10 +7,11 @@ use warren_http_client::model::{
     LagRow, LaggingRow, LocalQueue, LocalQueues, QueueRow, SiteShare, SoleConsumerRow, UncleanRow,
 };
 use warren_policy::{Placement, Replicas};
+use warren_replication::exit::Exit;
 use warren_replication::types::{Damage, Lag, Member, NodeId, QueueId};
 use warren_service::PeerError;
 use warren_service::node_name;
-use warren_shard::step::{Discard, Lagging, QueueStatus, SiteStatus, SoleConsumer};
+use warren_shard::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer};
 
 use crate::peers::Responses;
 use crate::state::Api;
@@ -23,7 +24,7 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> Loca
     });
     let max_lag = catalog.queue(status.queue).and_then(|queue| queue.assignment.max_lag);
     let trailing = status.lags.iter().map(|(node, lag)| (node_name(catalog, *node), lag_row(lag, max_lag.as_ref())));
-    let discarded = Discard::ALL.into_iter().zip(status.totals.discarded).filter(|(_, count)| *count > 0);
+    let (exits, named) = (status.totals.exits, |(exit, count): (Exit, u64)| (exit.as_str().to_owned(), count));
     LocalQueue {
         trailing: trailing.collect(),
         state: status.state.0.to_owned(),
@@ -43,7 +44,8 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> Loca
         head_timestamp: status.head_timestamp,
         deferred: status.deferred,
         groups: status.groups,
-        discarded: discarded.map(|(why, count)| (why.as_str().to_owned(), count)).collect(),
+        discarded: exits.taken().filter(|(exit, _)| exit.is_discard()).map(named).collect(),
+        removed: exits.taken().map(named).collect(),
         sites: status.sites.into_iter().map(share).collect(),
     }
 }
