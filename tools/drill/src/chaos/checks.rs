@@ -27,6 +27,9 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_mins(2);
 /// Parts of log lines that indicate a bug unless a disk was faulty.
 const DISK_ERRORS: [&str; 4] = ["restarting the node", "data directory is outdated", "is corrupt", "are damaged"];
 
+/// The reasons for which a message may leave a queue that a flow defines.
+const REQUESTED_EXITS: [&str; 4] = ["acknowledged", "moved", "obsolete", "repeated"];
+
 /// The highest use of each of the [`RESOURCES`] by any node.
 pub(super) type Usage = [u64; 3];
 
@@ -170,6 +173,25 @@ impl Site {
         Ok(())
     }
 
+    /// Checks that messages have left the flows' queues only for reasons that their clients gave. The ledgers cannot see
+    /// the removal of a message that arrives anyway, such as a dead letter that was moved twice.
+    fn check_exits_of_messages(&self, flows: &[Arc<Running>]) -> Result<Result<(), String>, DrillError> {
+        let queues: Vec<Value> = match self.client(0).get("/api/queues", &[]) {
+            Ok(queues) => queues,
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        let declared = flows.iter().flat_map(|running| &running.flow.definitions);
+        let names: Vec<&Value> =
+            declared.filter(|(section, _)| *section == "queues").map(|(_, it)| &it["name"]).collect();
+        for queue in queues.iter().filter(|queue| names.contains(&&queue["name"])) {
+            let mut removed = queue["messages_removed"].as_object().into_iter().flatten();
+            if let Some((reason, count)) = removed.find(|(reason, _)| !REQUESTED_EXITS.contains(&reason.as_str())) {
+                return Err(DrillError::Violation(format!("{} has removed {count} as '{reason}'", queue["name"])));
+            }
+        }
+        Ok(Ok(()))
+    }
+
     /// Deletes the queues that clients can see.
     fn delete_queues(&self) {
         let client = self.client(0);
@@ -234,6 +256,7 @@ impl Run<'_> {
             }
             site.observed_definitions = site.definitions.len();
             chaos.eventually("the state before the next operations", || Ok(site.note_state(is_current)))?;
+            chaos.eventually("the counters of the queues", || site.check_exits_of_messages(&self.flows))?;
             site.faulty_disks.clear();
             (site.damaged, site.is_applying) = (None, false);
         }

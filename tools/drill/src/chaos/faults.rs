@@ -1,13 +1,20 @@
 //! The steps that inject faults. Each returns whether it applied.
 
+use std::time::Duration;
+
 use super::run::Run;
 use super::schedule::{Action, Step};
 use super::site::Site;
 use crate::local::reports_clock;
 use crate::{Damage, DrillError, Evidence, Fault, FaultError};
 
-/// The offsets of a wall clock in seconds. Larger ones would postpone scheduled messages beyond the end of a run.
+/// The offsets of a wall clock in seconds that any number of nodes may have. A majority with a larger one would postpone
+/// scheduled messages beyond the end of a run, or expire messages.
 const JUMPS: [i64; 4] = [-20, -2, 2, 20];
+/// The offsets that one node of a site may have, as long as all nodes compare their clocks.
+const LARGE_JUMPS: [i64; 3] = [-2 * 86_400, 86_400, 30 * 86_400];
+/// How long a rolled-back node runs before the others start, if it starts first.
+const HEAD_START: Duration = Duration::from_secs(3);
 /// Why the clock of a node that awaits its upgrade does not jump.
 const FIXED_CLOCK: &str = "libfaketime cannot move the queue clock of releases up to 0.4.0";
 
@@ -17,7 +24,8 @@ impl Site {
         self.inject(&nodes.iter().cloned().map(Fault::CyclePower).collect::<Vec<_>>())
     }
 
-    pub(super) fn fault(&mut self, step: &Step) -> Result<bool, FaultError> {
+    /// `is_upgraded` is true if all nodes run the build under test.
+    pub(super) fn fault(&mut self, step: &Step, is_upgraded: bool) -> Result<bool, FaultError> {
         let (all, node) = (self.names(), self.node(step.node).name.clone());
         let others: Vec<&String> = all.iter().filter(|other| **other != node).collect();
         let is_awake = !self.is_open(&Fault::Start(node.clone())) && !self.is_open(&Fault::Thaw(node.clone()));
@@ -43,7 +51,10 @@ impl Site {
                 self.inject_until(&[Fault::Cut(node, other)], Fault::Heal)
             }
             Action::JumpClock if is_stable && reports_clock(self.node(step.node)) => {
-                let seconds = JUMPS[step.choice as usize % JUMPS.len()];
+                let is_only = others.iter().all(|other| !self.is_open(&Fault::Jump((*other).clone(), 0)));
+                let large = if is_only && is_upgraded { &LARGE_JUMPS[..] } else { &[] };
+                let jumps = [&JUMPS[..], large].concat();
+                let seconds = jumps[step.choice as usize % jumps.len()];
                 self.inject_until(&[Fault::Jump(node.clone(), seconds)], Fault::Jump(node, 0))
             }
             Action::FillDisk if is_disk_intact => {
@@ -104,7 +115,12 @@ impl Run<'_> {
         };
         if has_applied {
             site.expect_disk_errors(&node);
-            (site.damaged, site.was_damaged) = (Some(node), true);
+            (site.damaged, site.was_damaged) = (Some(node.clone()), true);
+        }
+        if has_applied && damage == Some(Damage::RollBack) && crashed.len() > 1 && step.choice.is_multiple_of(4) {
+            // It finds no node that knows of the rollback.
+            site.start_first(&node)?;
+            self.chaos.pause(HEAD_START)?;
         }
         site.heal()?;
         Ok(has_applied)

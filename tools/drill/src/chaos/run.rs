@@ -92,7 +92,7 @@ impl Chaos {
         Ok(())
     }
 
-    fn pause(&self, time: Duration) -> Result<(), DrillError> {
+    pub(super) fn pause(&self, time: Duration) -> Result<(), DrillError> {
         let end = Instant::now() + time;
         while self.interrupts.count() == 0 {
             match end.checked_duration_since(Instant::now()) {
@@ -133,7 +133,9 @@ impl<'a> Run<'a> {
         };
         let sites = topology.sites().iter().map(site).collect::<Result<_, _>>()?;
 
-        let mut flows: Vec<Flow> = schedule.workloads.iter().flat_map(|workload| workload.flows()).collect();
+        // Earlier releases lose messages under limits.
+        let is_safe = |workload: &&Workload| **workload != Workload::Limits || chaos.upgrade_from.is_none();
+        let mut flows: Vec<Flow> = schedule.workloads.iter().filter(is_safe).flat_map(|it| it.flows()).collect();
         // Earlier releases route by outdated bindings, and a switchover waits for the definitions to stop changing.
         let rebinds = chaos.upgrade_from.is_none() && topology != Topology::Standby;
         flows.extend((rebinds && schedule.workloads.contains(&Workload::Queues)).then(rebound));
@@ -208,7 +210,11 @@ impl<'a> Run<'a> {
             Action::LoseSegments => return self.damage(step, Some(Damage::LoseSegments)),
             Action::RollBack => return self.damage(step, Some(Damage::RollBack)),
             Action::Wipe => return self.damage(step, None),
-            _ => return Ok(self.sites[step.site].fault(step)? || self.operate(step)?),
+            _ => {
+                let site = &mut self.sites[step.site];
+                let is_upgraded = site.nodes().iter().all(|node| site.local.program(&node.name) == self.chaos.program);
+                return Ok(site.fault(step, is_upgraded)? || self.operate(step)?);
+            }
         }
         Ok(true)
     }

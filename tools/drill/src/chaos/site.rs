@@ -144,7 +144,7 @@ impl Site {
             listeners
                 .into_iter()
                 .filter_map(|(listener, address)| {
-                    Some(Endpoint { site, listener, uri: Uri::guest(&address?.to_string()) })
+                    Some(Endpoint { site, listener, uri: Uri::guest(&address?.to_string()), api: node.target() })
                 })
                 .collect::<Vec<_>>()
         };
@@ -212,6 +212,13 @@ impl Site {
             self.plan_repair(Fault::Start(node.clone()));
         }
         Ok(has_applied)
+    }
+
+    /// Starts a node that a step has ended, before the next repair does.
+    pub(super) fn start_first(&mut self, node: &str) -> Result<bool, FaultError> {
+        let start = Fault::Start(node.to_owned());
+        self.repairs.retain(|repair| *repair != start);
+        self.inject(&[start])
     }
 
     /// Ends all faults, and starts the nodes that are down.

@@ -1,10 +1,13 @@
 //! Publishers and consumers over AMQP 0-9-1.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rand::Rng;
-use warren_amqp::{FieldTable, Method, Payload, Properties, PropertiesBuilder, ShortStr, Value, basic, confirm, queue};
+use warren_amqp::{
+    FieldTable, Method, Payload, Properties, PropertiesBuilder, ShortStr, Value, basic, confirm, queue, tx,
+};
 use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Connection as _};
 
 use super::flow::{Client, OPTIONS};
@@ -14,6 +17,8 @@ const PREFETCH: u16 = 32;
 const DIRECT: ShortStr = ShortStr::from_static("amq.direct");
 /// The longest delay of a scheduled message in milliseconds.
 const MAX_DELAY: u64 = 2000;
+/// The time that a slow consumer takes for a message, and the mean number of messages between its disconnections.
+const SLOW: (Duration, u32) = (Duration::from_millis(50), 20);
 
 /// Where a publisher sends: to the queue or the exchange with the flow's name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,6 +35,12 @@ pub(super) enum Mode {
     Reject,
     /// Consumes the flow's dead letters.
     DeadLetters,
+    /// Until the faults have ended, falls behind the publisher and often disconnects, which requeues its messages.
+    Slow,
+    /// The same, for the flow's dead letters.
+    SlowDeadLetters,
+    /// Rejects a third of the messages, without recording them.
+    Unreliable,
     /// Reads a stream from its start.
     Stream,
 }
@@ -73,9 +84,10 @@ async fn send(
 ) -> Result<(), ClientError> {
     let mut unanswered = BTreeMap::new();
     for message in messages {
-        // Every message has a priority, a group and a delay. Each queue ignores those that it does not use.
+        // Every message has a priority, a group, a delay and a deduplication key. Each queue ignores those that it does not use.
         let delay = Value::from(i64::try_from(client.random.random_range(0..MAX_DELAY)).unwrap_or_default());
-        let headers = FieldTable::from([("x-group-id", Value::text(message.key.to_string())), ("x-delay", delay)]);
+        let (group, key) = (Value::text(message.key.to_string()), Value::text(message.sequence.to_string()));
+        let headers = FieldTable::from([("x-group-id", group), ("x-delay", delay), ("x-deduplication-header", key)]);
         let priority = u8::try_from(message.key).ok();
         let properties =
             PropertiesBuilder { delivery_mode: Some(2), priority, headers: Some(headers), ..Default::default() };
@@ -157,17 +169,43 @@ pub(super) async fn rebind(mut client: Client) -> Result<(), ClientError> {
     }
 }
 
-pub(super) async fn consume(client: Client, mode: Mode) -> Result<(), ClientError> {
+/// Moves each message to the flow's second queue, in a transaction with its acknowledgement.
+pub(super) async fn forward(client: Client) -> Result<(), ClientError> {
+    let mut connection = Connection::connect(&client.uri, &OPTIONS).await?;
+    let publish =
+        basic::Publish { routing_key: ShortStr::truncated(&dead_letter_queue(client.name())), ..Default::default() };
+    connection.call(CHANNEL, &tx::Select).await?;
+    connection.call(CHANNEL, &basic::Qos { prefetch_count: 1, ..Default::default() }).await?;
+    connection
+        .call(CHANNEL, &basic::Consume { queue: ShortStr::truncated(client.name()), ..Default::default() })
+        .await?;
+    loop {
+        let ((deliver, properties, body), frame_max) = (next_delivery(&mut connection).await?, connection.frame_max());
+        connection.out.publish(CHANNEL, &publish, &properties, &body.into(), frame_max);
+        connection.out.ack(CHANNEL, deliver.delivery_tag, false);
+        // A failed commit closes the channel.
+        connection.out.arguments(CHANNEL, &tx::Commit);
+    }
+}
+
+pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), ClientError> {
     let mut connection = Connection::connect(&client.uri, &OPTIONS).await?;
     connection.call(CHANNEL, &basic::Qos { prefetch_count: PREFETCH, ..Default::default() }).await?;
-    let queue = if mode == Mode::DeadLetters { dead_letter_queue(client.name()) } else { client.name().to_owned() };
+    let is_second = matches!(mode, Mode::DeadLetters | Mode::SlowDeadLetters);
+    let queue = if is_second { dead_letter_queue(client.name()) } else { client.name().to_owned() };
     let start = (mode == Mode::Stream).then(|| FieldTable::from([("x-stream-offset", Value::from("first"))]));
     let (queue, arguments) = (ShortStr::truncated(&queue), start.unwrap_or_default());
     connection.call(CHANNEL, &basic::Consume { queue, arguments, ..Default::default() }).await?;
     loop {
         let (deliver, properties, body) = next_delivery(&mut connection).await?;
         let delivery_tag = deliver.delivery_tag;
-        if mode == Mode::Reject {
+        if matches!(mode, Mode::Slow | Mode::SlowDeadLetters) && !client.running.is_draining() {
+            tokio::time::sleep(SLOW.0).await;
+            if client.random.random_ratio(1, SLOW.1) {
+                return Err(connection.socket().failed("disconnected on purpose"));
+            }
+        }
+        if mode == Mode::Reject || mode == Mode::Unreliable && client.random.random_ratio(1, 3) {
             connection.out.arguments(CHANNEL, &basic::Reject { delivery_tag, requeue: false });
             continue;
         }

@@ -3,6 +3,7 @@
 mod amqp;
 mod flow;
 mod kafka;
+mod limits;
 mod mqtt;
 mod queues;
 mod stomp_amqp10;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use warren_amqp_client::Uri;
+use warren_http_client::Target;
 
 use self::flow::{Client, Phase, Session};
 pub(super) use self::flow::{Flow, Running};
@@ -40,6 +42,8 @@ pub enum Workload {
     Large,
     /// Priorities, delays, partitions, message groups and dead letters.
     Features,
+    /// Both overflow modes, TTLs, a redrive into a deduplicating queue, and transactions.
+    Limits,
     /// A queue with STOMP clients.
     Stomp,
     /// A queue with AMQP 1.0 clients.
@@ -53,11 +57,12 @@ pub enum Workload {
 }
 
 impl Workload {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Queues,
         Self::Idle,
         Self::Large,
         Self::Features,
+        Self::Limits,
         Self::Stomp,
         Self::Amqp10,
         Self::Stream,
@@ -71,6 +76,7 @@ impl Workload {
             Self::Idle => queues::idle(),
             Self::Large => vec![queues::large()],
             Self::Features => queues::features(),
+            Self::Limits => limits::flows(),
             Self::Stomp => vec![stomp_amqp10::stomp()],
             Self::Amqp10 => vec![stomp_amqp10::amqp10()],
             Self::Stream => [vec![queues::stream()], stream::flows()].concat(),
@@ -87,6 +93,8 @@ pub(super) struct Endpoint {
     /// The listener's section in the configuration.
     pub(super) listener: &'static str,
     pub(super) uri: Uri,
+    /// The node's HTTP API.
+    pub(super) api: Target,
 }
 
 /// The listeners of all nodes that currently exist.
@@ -96,9 +104,11 @@ struct Endpoints(Arc<RwLock<Vec<Endpoint>>>);
 impl Endpoints {
     /// The flow's listener on a random node of a site.
     fn choose(&self, flow: &Flow, site: usize, random: &mut SmallRng) -> Option<Uri> {
-        let all = self.0.read();
-        let endpoint = all.iter().filter(|it| it.site == site && it.listener == flow.listener).choose(random)?;
-        Some(Uri { vhost: flow.vhost.to_owned(), ..endpoint.uri.clone() })
+        Some(Uri { vhost: flow.vhost.to_owned(), ..self.any(flow.listener, site, random)?.uri })
+    }
+
+    fn any(&self, listener: &str, site: usize, random: &mut SmallRng) -> Option<Endpoint> {
+        self.0.read().iter().filter(|it| it.site == site && it.listener == listener).choose(random).cloned()
     }
 }
 

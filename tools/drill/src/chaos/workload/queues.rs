@@ -11,9 +11,9 @@ pub(in crate::chaos) const SECOND_VHOST: &str = "second";
 /// Messages of this size in bytes are stored in segments.
 const LARGE: usize = 256 << 10;
 
-const TO_QUEUE: Session = |client| Box::pin(amqp::publish(client, Target::Queue));
+pub(super) const TO_QUEUE: Session = |client| Box::pin(amqp::publish(client, Target::Queue));
 const TO_EXCHANGE: Session = |client| Box::pin(amqp::publish(client, Target::Exchange));
-const CONSUME: Session = |client| Box::pin(amqp::consume(client, Mode::Acknowledge));
+pub(super) const CONSUME: Session = |client| Box::pin(amqp::consume(client, Mode::Acknowledge));
 const LIVE: Reader = Reader::live(CONSUME);
 
 fn queue(name: &str, arguments: &Value) -> Flow {
