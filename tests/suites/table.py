@@ -101,7 +101,7 @@ TEST = [
     Suite("queues", "Queues, streams, limits, TLS and tenants over AMQP 0-9-1 (MESSAGES=20000)", "python", [
         Unittest("queues.test_amqp"),
         Unittest("queues.test_recent_features resources.test_guards resources.test_hostile queues.test_queues "
-                 "queues.test_resending security.test_tls remote.test_standby security.test_tenants"),
+                 "queues.test_exits queues.test_resending security.test_tls remote.test_standby security.test_tenants"),
         python(f"queues/streams.py {MESSAGES}"),
         Unittest("queues.test_partitions"),
         python("queues/scheduled.py"),
@@ -111,6 +111,7 @@ TEST = [
     Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python", [
         Unittest("queues.test_groups queues.test_selectors"),
         Unittest("replication.outdated_node"),
+        Unittest("replication.stale_evidence"),
         python("replication/forming.py"),
         python("migration/rabbitmq_server.py"),
         python("upgrade/released.py"),
@@ -134,7 +135,7 @@ TEST = [
         ("[[ ! -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || "
          "tests/migration/from_rabbitmq.sh --queues 20 --messages 2000 --kills 1 --after 1.5")], TWO_THREADS),
     Suite("chaos", "One seed of the chaos drill, and the schedules of past failures", "drills", [
-        f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,stomp,amqp10,stream,kafka,mqtt",
+        f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,limits,stomp,amqp10,stream,kafka,mqtt",
         f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done']),
     Suite("authorization", "Every route and protocol operation with every tag and permission, in own and foreign vhosts", "python",
           [python("authorization/protocols/run.py"), python("authorization/run.py")]),

@@ -1,0 +1,114 @@
+"""Nodes with restored disks or wrong clocks destroy nothing (REPLICATION.md §5.5, §6.12)."""
+
+import glob
+import shutil
+import subprocess
+import unittest
+
+from tests.support import amqp
+from tests.support.cluster import Cluster, Node, eventually, in_sync
+
+DAY = 86_400
+FIRST = """[[policy]]
+name = "first"
+pattern = ".*"
+mode = "mirror"
+mirror = { replicas = ["node-1", "node-2", "node-3"], leaders = "first" }
+"""
+
+
+def take_snapshot(node: Node) -> None:
+    shutil.copytree(node.folder / "data", node.folder / "snapshot", ignore=shutil.ignore_patterns("reserve"))
+
+
+def restore_snapshot(node: Node) -> None:
+    shutil.rmtree(node.folder / "data")
+    (node.folder / "snapshot").rename(node.folder / "data")
+
+
+def await_service(*nodes: Node) -> None:
+    for node in nodes:
+        eventually(f"serving: {node.name}", lambda node=node: node.status("GET", "/api/queues") == 200)
+
+
+def fill(node: Node, queue: str, arguments: dict | None = None) -> None:
+    node.declare(queue, arguments)
+    node.publish("", queue, [queue] * 20, confirm=True)
+
+
+class StaleEvidence(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(Cluster())
+        self.nodes = self.cluster.nodes
+
+    def diverge_from_snapshots(self, *restored: Node) -> None:
+        """Stops the cluster with a queue that the restored nodes have forgotten."""
+        self.cluster.kill_all()
+        for node in restored:
+            take_snapshot(node)
+        self.cluster.up()
+        fill(self.nodes[0], "payroll")
+        for node in self.nodes:
+            node.stop()
+        for node in restored:
+            restore_snapshot(node)
+
+    def test_intact_nodes_overrule_a_restored_one_that_starts_first(self):
+        restored, *intact = self.nodes
+        self.diverge_from_snapshots(restored)
+        # Each start raises the counters by which a rollback is detected.
+        for is_last in (False, False, True):
+            start = len(restored.log())
+            self.cluster.run(restored)
+            eventually("waiting for a majority", lambda start=start: "are down or unreachable" in restored.log()[start:])
+            if not is_last:
+                restored.kill()
+        for node in intact:
+            self.cluster.run(node)
+        await_service(*self.nodes)
+        self.assertEqual(eventually("in sync", in_sync(restored, "payroll", 3))["ready"], 20)
+        self.assertIn("data directory is outdated", restored.log())
+
+    def test_a_node_never_joins_another_history(self):
+        *restored, intact = self.nodes
+        self.diverge_from_snapshots(*restored)
+        # After the restarts, no counter shows the rollback.
+        for round_ in range(3):
+            for node in restored:
+                self.cluster.run(node)
+            await_service(*restored)
+            for queue in range(10):
+                fill(restored[0], f"orders-{round_}-{queue}")
+            if round_ < 2:
+                for node in restored:
+                    node.stop()
+        process = intact.run()
+        self.addCleanup(process.kill)
+        eventually("exited", lambda: process.poll() is not None)
+        self.assertIn("another history of this cluster", intact.log())
+        with restored[0].channel() as channel:
+            self.assertEqual([body for _, _, body in amqp.drain(channel, "orders-0-0")], [b"orders-0-0"] * 20)
+        plan = subprocess.run([intact.program, "recover", "--config", intact.folder / "config.toml"], capture_output=True, text=True,
+                              check=False)
+        self.assertIn("payroll", plan.stdout)
+
+    def test_a_wrong_clock_raises_an_alarm_and_expires_nothing(self):
+        leader, wrong, other = self.nodes
+        leader.apply(FIRST)
+        fill(leader, "orders", {"x-message-ttl": 3_600_000})
+        wrong.kill()
+        (clock := wrong.folder / "clock").write_text(f"+{30 * DAY}")
+        library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0]
+        self.cluster.run(wrong, LD_PRELOAD=library, FAKETIME_TIMESTAMP_FILE=str(clock), FAKETIME_CACHE_DURATION="1",
+                         FAKETIME_DONT_FAKE_MONOTONIC="1")
+        eventually("an alarm", lambda: "clock: 30 days ahead" in other.attempt("status").stdout)
+        self.assertNotEqual(other.attempt("status", "--strict").returncode, 0)
+        wrong.publish("", "orders", ["orders"], confirm=True)
+        eventually("in sync", in_sync(other, "orders", 3))
+        leader.kill()
+        eventually("led by the wrong clock", lambda: other.queue("orders")["leader"] == wrong.name)
+        with other.channel() as channel:
+            self.assertEqual(len(amqp.drain(channel, "orders")), 21)
+        clock.with_suffix(".new").write_text("+0")
+        clock.with_suffix(".new").rename(clock)
+        eventually("cleared", lambda: "clock" not in other.attempt("status").stdout)
