@@ -41,7 +41,7 @@ SHOP = pika.PlainCredentials("alice", "a secret")
 PREFETCH = 10
 # The only release with an HTTP dialect of its own.
 FIRST_RELEASE = "0.1.0"
-RELEASES_WITH_BACKUPS = ["0.2.0", "0.3.0"]
+RELEASES_WITH_BACKUPS = ["0.2.0", "0.3.0", "0.4.0"]
 # The data directories of the others contain moved replicas.
 RELEASES_WITHOUT_MOVES = [FIRST_RELEASE, "0.2.0"]
 # What the earlier program asks of upgraded nodes.
