@@ -159,6 +159,13 @@ groups:
         annotations:
           summary: "Standby replication is stalled on {{ $labels.node }}"
           runbook: "`warren status` and `warren standby status` show the cause. A takeover would lose the newer messages."
+      - alert: WarrenClockIsWrong
+        expr: max by (job, node) (warren_node_alarm{alarm="clock"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.node }} disagrees with the other nodes"
+          runbook: "`warren status` shows the difference. Check the time synchronization of that machine."
       - alert: WarrenSwitchoverIsIncomplete
         expr: max by (job) (warren_node_alarm{alarm="stepped-down"}) == 1
         for: 2m

@@ -133,6 +133,20 @@ tests:
               runbook: "`warren status` and `warren standby status` show the cause. A takeover would lose the newer messages."
       - {eval_time: 4m, alertname: WarrenStandbyIsStalled, exp_alerts: []}
 
+  - name: a clock stays wrong
+    interval: 1m
+    input_series:
+      - {series: 'warren_node_alarm{job="warren", instance="a", node="b", alarm="clock"}', values: 1 1 1 1}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: WarrenClockIsWrong, exp_alerts: []}
+      - eval_time: 3m
+        alertname: WarrenClockIsWrong
+        exp_alerts:
+          - exp_labels: {severity: warning, job: warren, node: b}
+            exp_annotations:
+              summary: The clock of b disagrees with the other nodes
+              runbook: "`warren status` shows the difference. Check the time synchronization of that machine."
+
   - name: a site stays stepped down
     interval: 1m
     input_series:
