@@ -210,6 +210,7 @@ impl<'a> Run<'a> {
             Action::LoseSegments => return self.damage(step, Some(Damage::LoseSegments)),
             Action::RollBack => return self.damage(step, Some(Damage::RollBack)),
             Action::Wipe => return self.damage(step, None),
+            Action::RestoreMajority => return self.restore_majority(step),
             _ => {
                 let site = &mut self.sites[step.site];
                 let is_upgraded = site.nodes().iter().all(|node| site.local.program(&node.name) == self.chaos.program);

@@ -74,6 +74,7 @@ pub(super) enum Action {
     LoseSegments,
     RollBack,
     Wipe,
+    RestoreMajority,
 
     Declare,
     Import,
@@ -107,8 +108,15 @@ impl Action {
         Self::FillDisk,
         Self::FailDisk,
     ];
-    const DAMAGE: [Self; 6] =
-        [Self::FlipLogTail, Self::FlipBit, Self::MisplaceBlock, Self::LoseSegments, Self::RollBack, Self::Wipe];
+    const DAMAGE: [Self; 7] = [
+        Self::FlipLogTail,
+        Self::FlipBit,
+        Self::MisplaceBlock,
+        Self::LoseSegments,
+        Self::RollBack,
+        Self::Wipe,
+        Self::RestoreMajority,
+    ];
     const OPERATIONS: [Self; 13] = [
         Self::Declare,
         Self::Import,
@@ -146,6 +154,7 @@ impl Action {
             Self::Join | Self::Decommission => matches!(topology, Topology::ThreeNodes | Topology::FiveNodes),
             Self::Isolate | Self::Cut => topology.sites().len() == 1,
             Self::Upgrade => upgrades,
+            Self::RestoreMajority => topology == Topology::ThreeNodes,
             damage if Self::DAMAGE.contains(&damage) => topology.confirms_on_two_disks(),
             _ => true,
         }

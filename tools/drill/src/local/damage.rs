@@ -42,6 +42,10 @@ pub enum Damage {
     SaveDatabase,
     /// Replaces the database with its copy. The segments stay as they are.
     RollBack,
+    /// Copies the whole data directory aside, for [`Damage::SwapDirectory`].
+    SaveDirectory,
+    /// Exchanges the data directory and its copy, so that a second swap undoes the first.
+    SwapDirectory,
 }
 
 /// A part of a file as it was before the damage. Reading it again shows whether the damage took effect.
@@ -114,10 +118,12 @@ impl Damage {
             Self::LoseSegments => "delete segments",
             Self::SaveDatabase => "copy the database",
             Self::RollBack => "roll back the database",
+            Self::SaveDirectory => "take a snapshot",
+            Self::SwapDirectory => "swap the data and the snapshot",
         }
     }
 
-    /// Damages a data directory. `copy` is the place of the saved database.
+    /// Damages a data directory. `copy` is the place of the saved database or directory.
     pub(super) fn inflict(self, data: &Path, copy: &Path, seed: u64) -> Result<Vec<Sample>, FaultError> {
         let (database, random) = (data.join("db"), &mut SmallRng::seed_from_u64(seed));
         let mut segments = files(&data.join("segments"));
@@ -141,6 +147,14 @@ impl Damage {
             }
             Self::SaveDatabase => vec![replace(copy, &database)?],
             Self::RollBack => vec![replace(&database, copy)?],
+            Self::SaveDirectory => vec![copy_directory(data, copy)?],
+            Self::SwapDirectory => {
+                let next = copy.with_extension("next");
+                copy_directory(data, &next)?;
+                let sample = copy_directory(copy, data)?;
+                fs::remove_dir_all(copy).and_then(|()| fs::rename(&next, copy)).map_err(FaultError::file(copy))?;
+                vec![sample]
+            }
         };
         // Otherwise a later power loss would undo a part of the damage, or add to it.
         File::open(data).and_then(|file| Ok(rustix::fs::syncfs(file)?)).map_err(FaultError::file(data))?;
@@ -208,6 +222,19 @@ fn misplace(segments: &[(PathBuf, u64)], random: &mut SmallRng) -> Result<Option
         }
     }
     Ok(None)
+}
+
+/// Replaces the contents of a data directory, which may be a mount point, with those of another.
+fn copy_directory(from: &Path, to: &Path) -> Result<Sample, FaultError> {
+    let current = Path::new("db").join(CURRENT);
+    let length = fs::metadata(from.join(&current)).map_err(FaultError::file(from))?.len();
+    let sample = Sample::take(&to.join(&current), 0, length)?;
+    fs::create_dir_all(to).map_err(FaultError::file(to))?;
+    wipe(to)?;
+    run("cp", &["--archive", &from.join(".").to_string_lossy(), &to.to_string_lossy()])?;
+    // Its copy would be sparse, and reserve nothing. The node creates it again.
+    let _ = fs::remove_file(to.join("reserve"));
+    Ok(sample)
 }
 
 /// Replaces a database with a copy of another one.

@@ -18,6 +18,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use warren_amqp_client::Uri;
 use warren_http_client::Target;
@@ -115,6 +116,8 @@ impl Endpoints {
 /// The tasks of all clients. Dropping this value disconnects them.
 pub(super) struct Clients {
     endpoints: Endpoints,
+    /// Ends all sessions.
+    disconnected: Arc<Notify>,
     runtime: Handle,
     tasks: JoinSet<()>,
     random: SmallRng,
@@ -123,12 +126,24 @@ pub(super) struct Clients {
 impl Clients {
     pub(super) fn new(runtime: &Handle, seed: u64) -> Self {
         let random = SmallRng::seed_from_u64(seed);
-        Self { endpoints: Endpoints::default(), runtime: runtime.clone(), tasks: JoinSet::new(), random }
+        Self {
+            endpoints: Endpoints::default(),
+            disconnected: Arc::default(),
+            runtime: runtime.clone(),
+            tasks: JoinSet::new(),
+            random,
+        }
     }
 
     /// Sets the listeners for new connections.
     pub(super) fn connect_to(&self, endpoints: Vec<Endpoint>) {
         *self.endpoints.0.write() = endpoints;
+    }
+
+    /// Keeps all clients away until the next [`Self::connect_to`], including those that reconnect within a session.
+    pub(super) fn disconnect(&self) {
+        self.connect_to(Vec::new());
+        self.disconnected.notify_waiters();
     }
 
     /// Starts the flow's publisher and its consumers.
@@ -182,14 +197,19 @@ impl Clients {
         copy: usize,
     ) -> impl Future<Output = ()> + use<> {
         let (running, endpoints) = (Arc::clone(running), self.endpoints.clone());
-        let mut random = SmallRng::from_rng(&mut self.random);
+        let (mut random, disconnected) = (SmallRng::from_rng(&mut self.random), Arc::clone(&self.disconnected));
         async move {
             loop {
+                let disconnected = disconnected.notified();
                 if let Some(uri) = endpoints.choose(&running.flow, site, &mut random) {
                     let (random, endpoints) = (SmallRng::from_rng(&mut random), endpoints.clone());
-                    match session(Client { running: Arc::clone(&running), uri, random, endpoints, site, copy }).await {
-                        Ok(()) => return,
-                        Err(error) => *running.last_error.lock() = Some(error.to_string()),
+                    let client = Client { running: Arc::clone(&running), uri, random, endpoints, site, copy };
+                    tokio::select! {
+                        result = session(client) => match result {
+                            Ok(()) => return,
+                            Err(error) => *running.last_error.lock() = Some(error.to_string()),
+                        },
+                        () = disconnected => {}
                     }
                 }
                 tokio::time::sleep(RECONNECT_DELAY).await;
