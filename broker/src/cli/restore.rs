@@ -59,13 +59,15 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
     let client = (!args.check).then(|| Client::new(&args.target));
     let number = if args.again { rand::random() } else { manifest.number };
-    let mut restore = Restore { source: &source, client: client.as_ref(), number, originals: Originals::new() };
+    let mut restore = Restore { source: &source, client: client.as_ref(), number, originals: Originals::default() };
     let mut told = Told { skipped: restore.select(&mut manifest.queues, &scope)?, ..Told::default() };
     told.unread = restore.select_unread(manifest.unread, &scope);
     if scope.queue.is_some() && manifest.queues.is_empty() && told.skipped.is_empty() && told.unread.is_empty() {
         return Err(CliError::Failed(format!("{} does not contain {scope}", args.from.display())));
     }
-    restore.find_originals(&manifest.queues, &scope)?;
+    if !args.again {
+        restore.find_originals(&manifest.queues, &scope)?;
+    }
     if let Some(client) = client.as_ref().filter(|_| !args.messages_only) {
         told.definitions = restore.restore_definitions(client, &scope)?;
     }

@@ -15,8 +15,14 @@ use super::manifest::{SavedQueue, Scope};
 use super::records::{self, broken, messages_of};
 use super::storage::Source;
 
-/// For each queue of the backup that still exists, by ID: the numbers of the messages that it still has.
-pub type Originals = BTreeMap<u64, RangeSet>;
+/// The queues of a backup that a cluster still has.
+#[derive(Debug, Default)]
+pub struct Originals {
+    /// By queue ID: the numbers of the messages that the queue still has.
+    pub(super) present: BTreeMap<u64, RangeSet>,
+    /// Whether the cluster has the number of the backup's. `warren recover` keeps the queues, but changes that number.
+    pub(super) is_same_cluster: bool,
+}
 
 /// Compares the messages of one queue, in order, with those of the backup.
 struct Comparison<'a> {
@@ -54,10 +60,10 @@ impl Comparison<'_> {
     }
 }
 
-/// Reads the queues in this scope from the cluster that the backup was taken from.
+/// Reads the queues in this scope that have the same ID and name as in the backup, whose cluster had this `number`.
 pub(super) fn find(
     client: &Client,
-    source: &Source,
+    (source, number): (&Source, u64),
     queues: &[SavedQueue],
     scope: &Scope,
 ) -> Result<Originals, BackupError> {
@@ -73,7 +79,7 @@ pub(super) fn find(
         }
     }
     let streams: Vec<(&str, &str)> = super::topics::streams(&plan.definitions).collect();
-    let (mut originals, mut current) = (Originals::new(), 0);
+    let (mut originals, mut current) = (BTreeMap::new(), 0);
     while !open.is_empty() {
         match decode(records.next()?).map_err(|error| broken(&error.to_string()))? {
             Record::Queue(queue) => current = queue.0,
@@ -91,5 +97,5 @@ pub(super) fn find(
     }
     // These queues could not be read. Some of their messages may be doubled, which is better than a gap.
     originals.extend(open.into_iter().map(|(id, comparison)| (id, comparison.present)));
-    Ok(originals)
+    Ok(Originals { present: originals, is_same_cluster: plan.number == number })
 }

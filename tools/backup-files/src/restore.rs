@@ -50,7 +50,7 @@ pub struct QueueOutcome {
     pub messages: u64,
     /// Messages restored in this run.
     pub restored: u64,
-    /// Messages that an earlier run had restored.
+    /// Messages that an earlier run had restored, or that the queue has kept through a recovery.
     pub known: u64,
     /// Messages that were skipped, because the queue that they were saved from still has them.
     pub present: u64,
@@ -152,8 +152,7 @@ impl Restore<'_> {
         unread
     }
 
-    /// If the cluster is the one that the backup was taken from, reads its queues and notes the messages that they still
-    /// have.
+    /// Reads the queues of the cluster, and notes the messages of the backup that they still have.
     ///
     /// # Errors
     /// The cluster does not answer.
@@ -161,14 +160,12 @@ impl Restore<'_> {
         let Some(client) = self.client.filter(|_| queues.iter().any(|queue| queue.messages() > 0)) else {
             return Ok(());
         };
-        if client.get::<StandbyView>("/api/standby", &[])?.site.number == self.number {
-            self.originals = match originals::find(client, self.source, queues, scope) {
-                // The virtual host or the queue was deleted.
-                Err(BackupError::Client(ClientError::Refused { status: 404, .. })) => Originals::new(),
-                Err(BackupError::Broken(why)) => return Err(BackupError::NotCompared(why)),
-                other => other?,
-            };
-        }
+        self.originals = match originals::find(client, (self.source, self.number), queues, scope) {
+            // The virtual host or the queue does not exist.
+            Err(BackupError::Client(ClientError::Refused { status: 404, .. })) => Originals::default(),
+            Err(BackupError::Broken(why)) => return Err(BackupError::NotCompared(why)),
+            other => other?,
+        };
         Ok(())
     }
 
@@ -259,17 +256,23 @@ impl Restore<'_> {
             missing,
             ..QueueOutcome::default()
         };
-        let present = self.originals.get(&queue.id);
+        let present = self.originals.present.get(&queue.id);
         let mut absent: RangeSet =
             files.iter().flat_map(|file| &file.numbers).map(|(first, last)| *first..last + 1).collect();
         present.iter().flat_map(|present| present.iter()).for_each(|range| absent.remove(range));
-        (outcome.is_original, outcome.present) = (present.is_some(), outcome.messages - absent.len());
+        let skipped = outcome.messages - absent.len();
+        if self.originals.is_same_cluster {
+            (outcome.is_original, outcome.present) = (present.is_some(), skipped);
+        } else {
+            // A stream may have them from an interrupted restore, which has yet to restore its state.
+            outcome.known = skipped;
+        }
         if outcome.present > 0 && absent.is_empty() {
             // The queue's own states, keys and positions are newer than those of the backup.
             return outcome;
         }
         let mut bytes = RequestBody {
-            wanted: (outcome.present > 0).then_some(absent),
+            wanted: (skipped > 0).then_some(absent),
             source: self.source,
             files: files.iter(),
             current: Bytes::new(),
@@ -335,7 +338,7 @@ impl Restore<'_> {
             // From here on, new messages get offsets beyond those of the backup, so the check stays valid.
             positions::end_record(queue).map(|record| send(&record)).transpose()?;
             let after = bounds(client, queue)?;
-            is_rewound = !before.is_empty() && outcome.known == 0 || after.exceeds(queue, prefix);
+            is_rewound = !before.is_empty() && outcome.known + outcome.present == 0 || after.exceeds(queue, prefix);
             if is_rewound {
                 records = positions::move_all(&records, after.first_offset).ok_or_else(damaged)?.0.into();
             }
@@ -463,7 +466,7 @@ mod tests {
             saved_state: None,
         };
         let source = Source::open(directory.path()).unwrap();
-        let restore = Restore { source: &source, client: None, number: 1, originals: Originals::new() };
+        let restore = Restore { source: &source, client: None, number: 1, originals: Originals::default() };
         let check = || restore.run(std::slice::from_ref(&queue), 3, &|_| {}).remove(0);
         assert_eq!((check().missing, check().messages), (vec![(35, 36)], 8));
         let damaged = directory.path().join(&queue.files[0].name);

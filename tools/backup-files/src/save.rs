@@ -133,6 +133,8 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
         }
     }
     queues.sort_by(|a, b| (&a.vhost, &a.name, a.id).cmp(&(&b.vhost, &b.name, b.id)));
+    // The partitions of a queue usually fail for the same reason.
+    summary.unread.dedup();
     summary.queues = by_queue(&queues).count();
     summary.messages = queues.iter().map(SavedQueue::messages).sum();
     [summary.written, summary.unchanged] = target.files;
