@@ -2,7 +2,7 @@
 //! outlives a suspension (§6.7). Message ages use the cluster's time (§6.12), which is the system clock unless the other
 //! nodes contradict that.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -20,8 +20,6 @@ pub fn now() -> Moment {
 /// The cluster's time minus [`now`], in microseconds; 0 until a node has set it. A jump of the system clock thus has no
 /// effect before the other nodes have been asked.
 static ORIGIN: AtomicI64 = AtomicI64::new(0);
-/// See [`Clock::is_disputed`].
-static IS_DISPUTED: AtomicBool = AtomicBool::new(false);
 
 /// The protocol's clock and the cluster's time. A process that is no node gets its system clock.
 #[must_use]
@@ -31,7 +29,7 @@ pub fn read() -> Clock {
         0 => system(),
         origin => now.0.saturating_add_signed(origin) / 1_000,
     };
-    Clock { now, wall, is_disputed: IS_DISPUTED.load(Relaxed) }
+    Clock { now, wall }
 }
 
 /// The cluster's time, in milliseconds since 1970. Use it for all ages and deadlines that are stored.
@@ -56,8 +54,7 @@ pub(crate) fn system_origin() -> i64 {
 }
 
 /// Sets the cluster's time, as its difference from [`now`] in microseconds.
-pub(crate) fn set_origin(origin: i64, is_disputed: bool) {
-    IS_DISPUTED.store(is_disputed, Relaxed);
+pub(crate) fn set_origin(origin: i64) {
     ORIGIN.store(origin, Relaxed);
 }
 

@@ -7,7 +7,7 @@
 //! * `start.rs`: startup. `form.rs`: forming a new cluster. `join.rs`: joining and registration. `waiting.rs`: the
 //!   reason why a node cannot serve yet. `leave.rs`: graceful shutdown. `resign.rs`: leaving permanently.
 //! * `rollback.rs`, `watermarks.rs`: detection of rolled-back disks (§5.5). `forks.rs`: nodes with another history.
-//! * `clock.rs`: the clocks. `cluster_time.rs`: compares the wall clock with those of the other nodes (§6.12).
+//! * `clock.rs`: the clocks. `cluster_time/`: compares the wall clock with those of the other nodes (§6.12).
 //! * `raft_leader.rs`: the requests that the Raft leader handles; `service.rs` and `peers.rs` are their gRPC server and
 //!   clients.
 //! * `endpoints.rs`: the addresses that nodes advertise to clients.

@@ -181,22 +181,18 @@ async fn count_sharing(core: &Core, gossip: &Gossip, history: &History) -> usize
     count
 }
 
-/// Publishes this node's watermark and stores those of the other nodes, until membership stops. `remembered` holds
-/// those that were stored when this process started.
-pub(crate) async fn exchange_watermarks(core: Arc<Core>, remembered: Watermarks) {
+/// Publishes this node's watermark and stores those of the other nodes, until membership stops.
+pub(crate) async fn exchange_watermarks(core: Arc<Core>) {
     let mut published = 0;
     let mut stored = Watermarks::default();
     for tick in 1_u64.. {
         if let Some(gossip) = core.gossip() {
-            // A rolled-back node must find the evidence before its own watermark replaces it.
-            let has_evidence =
-                || gossip.outdated(core.peers.cluster(), &remembered).iter().any(|(_, in_doubt)| !in_doubt);
-            if tick.is_multiple_of(STORE_TICKS) && (core.catalog.is_current() || !has_evidence()) {
+            // Until this process has registered, the others may be rolled back, and their watermarks must not replace
+            // the evidence for that.
+            if tick.is_multiple_of(STORE_TICKS) && core.catalog.is_current() {
                 stored = store_watermarks(&core, gossip, &stored).await;
-                if core.catalog.is_current() {
-                    let nodes = core.catalog.state().nodes().len();
-                    gossip.set_size(nodes).await;
-                }
+                let nodes = core.catalog.state().nodes().len();
+                gossip.set_size(nodes).await;
             }
             let durable = core.database.vouched();
             if durable > published {

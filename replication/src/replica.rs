@@ -170,7 +170,7 @@ impl Replica {
     }
 
     fn set_clock(&mut self, clock: Clock) -> Moment {
-        (self.state.wall, self.state.is_clock_disputed) = (clock.wall, clock.is_disputed);
+        self.state.wall = clock.wall;
         clock.now
     }
 

@@ -36,8 +36,6 @@ pub(crate) struct ReplicaState {
     pub(crate) format_3: bool,
     /// The wall clock at the time of the current event.
     pub(crate) wall: u64,
-    /// See [`Clock::is_disputed`].
-    pub(crate) is_clock_disputed: bool,
     /// Whether the queue is a stream, whose compacted entries may lack tombstones (§4.14).
     pub(crate) is_stream: bool,
     /// The epoch in which this replica began to copy its leader's log from the start, until it has caught up.
@@ -77,7 +75,6 @@ impl ReplicaState {
             settings,
             format_3: false,
             wall: 0,
-            is_clock_disputed: false,
             is_stream: false,
             copying_since: None,
             known: recovery.epoch.max(recovery.log.last().epoch),
@@ -99,7 +96,7 @@ impl ReplicaState {
 
     /// The queue's time at the current event, in milliseconds since 1970.
     pub(crate) fn time(&self) -> u64 {
-        Clock { wall: self.wall, is_disputed: self.is_clock_disputed, ..Clock::default() }.after(self.log.time())
+        Clock { wall: self.wall, ..Clock::default() }.after(self.log.time())
     }
 
     /// Whether these entries of the leader may lack the tombstone of a record that this log still has (§4.14 †). The

@@ -346,26 +346,18 @@ pub struct Clock {
     /// The wall clock, in milliseconds since 1970. Entries carry it (§3), and only the age of
     /// messages depends on it.
     pub wall: u64,
-    /// Whether other nodes contradict the wall clock, and no majority decides between them (§6.12).
-    pub is_disputed: bool,
 }
 
 /// How far a log's time may be ahead of the wall clock, in milliseconds. A later time is the result of a clock error.
 pub const MAX_CLOCK_SKEW: u64 = 60_000;
 
 impl Clock {
-    /// An undisputed reading of both clocks.
-    #[must_use]
-    pub const fn new(now: Moment, wall: u64) -> Self {
-        Self { now, wall, is_disputed: false }
-    }
-
     /// The time of a queue whose log has this highest timestamp, in milliseconds since 1970. Small differences between
     /// leaders never set it back. After a clock error it returns to the wall clock, or it would stand still for as
     /// long as the error was large (§6.12).
     #[must_use]
     pub fn after(self, log_time: u64) -> u64 {
-        let was_wrong = log_time > self.wall.saturating_add(MAX_CLOCK_SKEW) && !self.is_disputed;
+        let was_wrong = log_time > self.wall.saturating_add(MAX_CLOCK_SKEW);
         if was_wrong { self.wall } else { self.wall.max(log_time) }
     }
 }
@@ -451,6 +443,21 @@ impl Confirm {
 const KIND_SHIFT: u32 = 61;
 
 impl Session {
+    /// The connection of a node's mover, which no client has.
+    const MOVER: u64 = u64::MAX;
+
+    /// The session in which a process publishes dead letters and due messages (§4.7).
+    #[must_use]
+    pub const fn mover(process: Process) -> Self {
+        Self::new(process, Self::MOVER, 0, 0)
+    }
+
+    /// Whether this is the session of a [mover](Self::mover).
+    #[must_use]
+    pub const fn is_mover(&self) -> bool {
+        self.connection == Self::MOVER
+    }
+
     /// A client's session.
     #[must_use]
     pub const fn new(process: Process, connection: u64, channel: u16, opened: u32) -> Self {

@@ -41,6 +41,17 @@ class Exits(SharedClusterTest):
             self.reject("work")
         self.assertEqual(amqp.get(self.channel, "work")[2], b"job")
 
+    def test_a_full_target_does_not_dead_letter_a_message_that_its_source_keeps(self):
+        self.declare("waiting")
+        self.declare("full", {"x-max-length": 0, "x-overflow": "reject-publish-dlx"} | dead_letters_to("waiting"))
+        self.declare("delay", {"x-message-ttl": 1} | dead_letters_to("full"))
+        for queue in ("waiting", "delay"):
+            self.channel.basic_publish("", queue, queue, PERSISTENT)
+        eventually("deferred", lambda: self.field("delay", "messages_deferred") == 1)
+        self.assertEqual(self.cluster.nodes[0].attempt("queues", "redrive", "waiting", "--to", "full").returncode, 1)
+        self.channel.queue_declare("full", passive=True)
+        self.assertEqual((self.bodies("waiting"), self.field("full", "messages_removed")), ([b"waiting"], {}))
+
     def test_a_failed_commit_keeps_the_messages_that_it_acknowledges(self):
         self.declare("jobs")
         self.declare("results", {"x-max-length": 0, "x-overflow": "reject-publish"})

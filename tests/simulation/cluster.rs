@@ -377,7 +377,7 @@ impl<C: Clients> Cluster<C> {
         for input in mailbox.iter().filter(|input| self.is_tracing && !is_routine(input)) {
             println!("{:>11} {} <- {:.400}", self.now, process.node, format!("{input:?}"));
         }
-        let clock = Clock::new(Moment(self.now), 1_700_000_000_000 + self.now / MS);
+        let clock = Clock { now: Moment(self.now), wall: 1_700_000_000_000 + self.now / MS };
         shard.turn(clock, mailbox.drain(..), &mut effects);
         if effects.leased && std::mem::take(loses_lease) {
             shard.lease_lost(clock.now, &mut effects);

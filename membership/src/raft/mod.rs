@@ -7,6 +7,7 @@
 //! * [`snapshots`]: the last snapshot of that state on disk;
 //! * [`network`]: Raft's RPCs to other nodes;
 //! * [`watermarks`]: the stored watermarks of the other nodes' disks;
+//! * [`settled_time`]: a time that the cluster has reached;
 //! * [`watched`]: the changes made by individual commands;
 //! * [`runtime`]: the minimum timeout of RPCs.
 //!
@@ -19,6 +20,7 @@ pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod runtime;
+pub(crate) mod settled_time;
 pub(crate) mod snapshots;
 #[cfg(test)]
 mod suite;

@@ -151,8 +151,7 @@ impl Leader {
         };
         let is_duplicate = is_new && keys.iter().enumerate().any(is_known);
         // The mover's messages are routed by an exchange, so the selector of a subscription applies to them.
-        let is_routed = !is_moved || origin.is_some_and(|origin| origin.queue.is_session());
-        let is_unwanted = is_routed && terms.unwanted.contains(&nth);
+        let is_unwanted = (!is_moved || session.is_mover()) && terms.unwanted.contains(&nth);
         let verdict = match &producer {
             _ if is_unwanted => Verdict::Repeated(None),
             _ if origin.is_some_and(|origin| self.has_arrived(&origin)) => Verdict::Repeated(None),
@@ -161,7 +160,10 @@ impl Leader {
         };
         let refusal = match verdict {
             Verdict::New if !is_duplicate && terms.misrouted.contains(&nth) => Some(false),
-            Verdict::New if !is_duplicate => terms.refuse(&message),
+            // The source of a move keeps a refused message and retries it, so each dead letter would be another copy.
+            Verdict::New if !is_duplicate => {
+                terms.refuse(&message).map(|keep| keep && !is_moved && !session.is_mover())
+            }
             Verdict::Fenced | Verdict::OutOfOrder | Verdict::NoTransaction => Some(false),
             _ => None,
         };

@@ -28,8 +28,8 @@ use crate::types::{Assignment, Clock, Epoch, Incarnation, Lag, LogEnd, Member, M
 pub(super) const QUEUE: QueueId = QueueId(7);
 
 /// Ordinary steps take no time. A tick comes when all timeouts have expired.
-pub(super) const NOW: Clock = Clock::new(Moment(0), 0);
-pub(super) const LATER: Clock = Clock::new(Moment(WAIT), 0);
+pub(super) const NOW: Clock = Clock { now: Moment(0), wall: 0 };
+pub(super) const LATER: Clock = Clock { now: Moment(WAIT), wall: 0 };
 const WAIT: u64 = 1_000;
 
 /// A part of a state, with its hash.

@@ -119,7 +119,7 @@ impl Harness {
 
     fn collect(&mut self, take: impl FnOnce(&mut Replica, Clock, &mut Vec<Action>)) -> Vec<Action> {
         let mut out = Vec::new();
-        take(&mut self.replica, Clock::new(self.now, self.wall), &mut out);
+        take(&mut self.replica, Clock { now: self.now, wall: self.wall }, &mut out);
         self.writes += out.iter().filter(|action| matches!(action, Action::Write(_))).count() as u64;
         out
     }

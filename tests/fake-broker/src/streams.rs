@@ -62,7 +62,7 @@ impl Streams {
         while !inputs.is_empty() || self.shard.due().is_some() {
             self.now = self.now.plus_micros(100);
             let mut effects = Effects::default();
-            self.shard.turn(Clock::new(self.now, self.now.0 / 1_000), inputs.split_off(0), &mut effects);
+            self.shard.turn(Clock { now: self.now, wall: self.now.0 / 1_000 }, inputs.split_off(0), &mut effects);
             inputs.extend((!effects.writes.is_empty()).then_some(Input::Persisted(effects.ticket)));
             for (queue, write) in effects.writes {
                 if let Some(Write::Append { entries, .. }) = write {

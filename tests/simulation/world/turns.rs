@@ -58,7 +58,7 @@ impl World {
             Some((*queue, replica.assignment()?.epoch))
         };
         up.leading = self.catalog.queues.keys().chain(&self.catalog.deleted).filter_map(led).collect();
-        up.shard.turn(Clock::new(moment, wall), inputs, &mut effects);
+        up.shard.turn(Clock { now: moment, wall }, inputs, &mut effects);
         if let Err(broken) = up.shard.check_invariants() {
             self.oracle.fail(|| violation!(Invariant, "node {}: {broken}", node + 1));
         }

@@ -13,8 +13,6 @@ pub(crate) struct Cluster {
     pub(crate) now: Moment,
     /// The wall clock, in milliseconds since 1970.
     pub(crate) wall: u64,
-    /// See [`Clock::is_disputed`].
-    pub(crate) is_clock_disputed: bool,
     pub(crate) me: Process,
     pub(crate) lease: Moment,
     pub(crate) live: BTreeSet<Process>,
@@ -36,7 +34,6 @@ impl Cluster {
         Self {
             now: Moment(0),
             wall: 0,
-            is_clock_disputed: false,
             me,
             lease: Moment(0),
             live: BTreeSet::new(),
@@ -51,7 +48,7 @@ impl Cluster {
 
     /// The current time.
     pub(crate) fn clock(&self) -> Clock {
-        Clock { now: self.now, wall: self.wall, is_disputed: self.is_clock_disputed }
+        Clock { now: self.now, wall: self.wall }
     }
 
     /// Whether this node may deliver messages now (§6.7).

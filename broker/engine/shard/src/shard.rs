@@ -172,7 +172,7 @@ impl Shard {
     /// If the turn leaves a replica with [inconsistent positions](Replica::check_positions).
     pub fn turn(&mut self, clock: Clock, inputs: impl IntoIterator<Item = Input>, effects: &mut Effects) {
         let now = clock.now;
-        (self.cluster.now, self.cluster.wall, self.cluster.is_clock_disputed) = (now, clock.wall, clock.is_disputed);
+        (self.cluster.now, self.cluster.wall) = (now, clock.wall);
         self.send_to_partitions(effects);
         for input in inputs {
             self.input(input, effects);

@@ -56,7 +56,7 @@ mod tests {
     /// Runs one turn, and then further ones that report its writes as on disk.
     fn turn(shard: &mut Shard, now: u64, inputs: impl IntoIterator<Item = Input>) -> Vec<CatalogRequest> {
         let mut effects = Effects::default();
-        shard.turn(Clock::new(Moment(now), now / 1_000), inputs, &mut effects);
+        shard.turn(Clock { now: Moment(now), wall: now / 1_000 }, inputs, &mut effects);
         let mut requests: Vec<CatalogRequest> = effects.requests.into_iter().map(|(_, request)| request).collect();
         if effects.ticket > 0 {
             requests.extend(turn(shard, now, [Input::Taken(effects.ticket), Input::Persisted(effects.ticket)]));

@@ -26,7 +26,7 @@ impl Wakeup {
     }
 
     /// Adds a deadline in milliseconds since 1970, if there is one.
-    pub(crate) fn or_at_wall(self, deadline: Option<u64>, Clock { now, wall, .. }: Clock) -> Self {
+    pub(crate) fn or_at_wall(self, deadline: Option<u64>, Clock { now, wall }: Clock) -> Self {
         self.or_at(deadline.map(|at| now.plus_micros(at.saturating_sub(wall).min(MAX_WALL_TIMER) * 1_000)))
     }
 }

@@ -15,7 +15,7 @@ impl World {
     /// Wall clocks differ by seconds, and jump.
     pub(super) fn clock(&self, node: usize) -> Clock {
         let skew = 2_000 * node as u64 + self.now / MILLI % 7 * 300;
-        Clock::new(Moment(self.now), 1_000_000 + self.now / MILLI + skew)
+        Clock { now: Moment(self.now), wall: 1_000_000 + self.now / MILLI + skew }
     }
 
     pub(super) fn step(&mut self, node: usize, event: Event) -> Verdict {

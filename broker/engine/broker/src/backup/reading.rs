@@ -273,7 +273,7 @@ mod tests {
         /// Runs `act`, and performs the replica's writes until there are none left.
         fn act(&mut self, act: impl FnOnce(&mut Replica, Clock, &mut Vec<Action>)) {
             self.now += 1;
-            let clock = Clock::new(Instant(self.now * 1_000), self.now);
+            let clock = Clock { now: Instant(self.now * 1_000), wall: self.now };
             let mut out = Vec::new();
             act(&mut self.replica, clock, &mut out);
             loop {

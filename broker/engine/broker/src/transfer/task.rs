@@ -11,8 +11,6 @@ use super::mover::{Mover, Outgoing};
 use super::{Moves, Reports};
 use crate::ports::{QueueAccess, Routing};
 
-/// The mover's connection number on this node. Those of clients count up from 1.
-const CONNECTION: u64 = u64::MAX;
 /// The maximum number of batches per iteration, which limits how long the catalog stays locked.
 const MAX_BATCHES: usize = 64;
 
@@ -38,10 +36,10 @@ async fn move_messages(
     max_properties_size: usize,
     report: impl Fn(Reports) + Send,
 ) {
-    let session = Session::new(me, CONNECTION, 0, 0);
+    let session = Session::mover(me);
     let mut mover = Mover::new(session, Arc::clone(&routing), max_properties_size);
     let (to, mut answers) = mpsc::unbounded_channel();
-    queues.register(CONNECTION, to);
+    queues.register(session.connection, to);
     let (mut moved, mut answered) = (Vec::new(), Vec::new());
     loop {
         tokio::select! {

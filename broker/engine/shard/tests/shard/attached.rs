@@ -41,7 +41,7 @@ fn turn(shard: &mut Shard, inputs: impl IntoIterator<Item = Input>) -> Vec<ToLea
 /// Runs a turn, and returns the messages for the leader and the events for channels.
 fn both(shard: &mut Shard, inputs: impl IntoIterator<Item = Input>) -> (Vec<ToLeader>, Vec<ToChannel>) {
     let mut effects = Effects::default();
-    shard.turn(Clock::new(Moment(1_000_000), 1_000), inputs, &mut effects);
+    shard.turn(Clock { now: Moment(1_000_000), wall: 1_000 }, inputs, &mut effects);
     let replies = effects.replies.into_iter().map(|(_, _, event)| event).collect();
     let messages = effects.messages.into_iter().map(|(_, _, message)| message);
     let sent = messages
@@ -99,7 +99,7 @@ fn an_outdated_return_takes_nothing_from_the_present_holder() {
 #[test]
 fn a_delivery_that_is_withdrawn_for_lack_of_a_lease_is_returned() {
     let (mut shard, mut effects, now) = (node(&[1]), Effects::default(), Moment(1_000_000));
-    shard.turn(Clock::new(now, 1_000), [delivered(1, 0)], &mut effects);
+    shard.turn(Clock { now, wall: 1_000 }, [delivered(1, 0)], &mut effects);
     shard.lease_lost(now, &mut effects);
     assert_eq!(effects.replies, []);
     let sent = turn(&mut shard, [Input::Tick]);
@@ -174,7 +174,7 @@ fn many_queues_start_to_use_a_new_link_in_batches() {
     let mut shard = Shard::new(ME, crate::settings());
     let claims = |shard: &mut Shard, inputs: Vec<Input>| -> Vec<u64> {
         let mut effects = Effects::default();
-        shard.turn(Clock::new(Moment(1_000_000), 1_000), inputs, &mut effects);
+        shard.turn(Clock { now: Moment(1_000_000), wall: 1_000 }, inputs, &mut effects);
         let is_claim = |message: &QueueMessage| matches!(message, QueueMessage::ToLeader(_, ToLeader::Claim { .. }));
         effects.messages.iter().filter(|(_, _, message)| is_claim(message)).map(|(_, queue, _)| queue.0).collect()
     };

@@ -78,7 +78,7 @@ impl Node {
         while !inputs.is_empty() {
             self.now = self.now.plus_micros(1_000);
             let mut effects = Effects::default();
-            let clock = Clock::new(self.now, self.now.0 / 1_000);
+            let clock = Clock { now: self.now, wall: self.now.0 / 1_000 };
             self.shard.turn(clock, std::mem::take(&mut inputs), &mut effects);
             let written = !effects.writes.is_empty();
             for (_, write) in effects.writes {
@@ -188,7 +188,7 @@ impl Node {
 
     fn status(&mut self) -> QueueStatus {
         let mut effects = Effects::default();
-        let clock = Clock::new(self.now, self.now.0 / 1_000);
+        let clock = Clock { now: self.now, wall: self.now.0 / 1_000 };
         let queues = self.shard.queues();
         self.shard.turn(clock, [Input::Status { request: 0, queues }], &mut effects);
         effects.statuses[0].1[0].clone()
@@ -299,7 +299,7 @@ fn a_consumer_that_attaches_during_a_takeover_is_served() {
     let mut node = Node::new(Rules::default(), crate::settings());
     node.publish(2);
     let mut effects = Effects::default();
-    let clock = |now: Moment| Clock::new(now, now.0 / 1_000);
+    let clock = |now: Moment| Clock { now, wall: now.0 / 1_000 };
     node.now = node.now.plus_micros(1_000);
     let epoch = node.elected(2);
     node.shard.turn(clock(node.now), [epoch], &mut effects);

@@ -84,7 +84,7 @@ impl Usage {
 
     /// Proposes a note if the last one is outdated, and returns the entry that holds it.
     pub(super) fn note(&mut self, rules: &Rules, log: &mut Log<'_>) -> Option<Index> {
-        let Clock { now, wall, .. } = log.clock;
+        let Clock { now, wall } = log.clock;
         let expires = rules.expires.filter(|_| self.idle_for(NOTE_AFTER).is_some_and(|at| at <= now));
         let idle = expires.map(|expires| {
             let since = wall.saturating_sub(now.micros_since(self.used).saturating_add(self.idle_before) / 1_000);

@@ -52,7 +52,7 @@ impl Node {
     }
 
     pub(super) fn clock(&self) -> Clock {
-        Clock::new(self.now, self.now.0 / 1_000)
+        Clock { now: self.now, wall: self.now.0 / 1_000 }
     }
 
     pub(super) fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<ToChannel> {

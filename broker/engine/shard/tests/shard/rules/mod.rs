@@ -142,7 +142,7 @@ impl Node {
 
     fn turn(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let mut effects = Effects::default();
-        self.shard.turn(Clock::new(self.now, self.wall()), inputs, &mut effects);
+        self.shard.turn(Clock { now: self.now, wall: self.wall() }, inputs, &mut effects);
         self.ticket = self.ticket.max(effects.ticket);
         for (_, write) in effects.writes {
             if let Some(Write::Append { entries, .. }) = write {
