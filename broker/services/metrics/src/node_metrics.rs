@@ -73,17 +73,23 @@ pub fn index_of(name: &str) -> usize {
     names().position(|known| known == name).unwrap_or(usize::MAX)
 }
 
-/// Whether the catalog has a stream with this ID.
-pub fn is_stream(cluster: &dyn Cluster, queue: QueueId) -> bool {
-    cluster.catalog().queue(queue).is_some_and(|queue| queue.is_stream())
+/// Whether a queue is a stream; `None` if the catalog no longer has it.
+pub fn is_stream(cluster: &dyn Cluster, queue: QueueId) -> Option<bool> {
+    cluster.catalog().queue(queue).map(|queue| queue.is_stream())
 }
 
 /// The present values, in the order of [`index_of`]. `statuses` are those of the queues on this node.
-pub fn measure(stats: &NodeStats, statuses: &[QueueStatus], is_stream: impl Fn(QueueId) -> bool) -> Vec<u64> {
+pub fn measure(stats: &NodeStats, statuses: &[QueueStatus], is_stream: impl Fn(QueueId) -> Option<bool>) -> Vec<u64> {
     let NodeStats { connections, channels, consumers, counters, commits, resources, .. } = stats;
     let led = || statuses.iter().filter(|status| status.leading);
+    // The statuses may be older than a deletion, and the records of a deleted stream must not count as a backlog.
+    let with_messages = led().filter(|status| status.ready > 0);
+    let (ready, retained) = with_messages.fold((0, 0), |(ready, retained), status| match is_stream(status.queue) {
+        Some(is_stream) => (ready + status.ready, retained + if is_stream { status.ready } else { 0 }),
+        None => (ready, retained),
+    });
     let gauges = [
-        led().map(|status| status.ready).sum(),
+        ready,
         led().map(|status| status.unacked).sum(),
         resources.memory_used,
         resources.disk_free,
@@ -101,7 +107,6 @@ pub fn measure(stats: &NodeStats, statuses: &[QueueStatus], is_stream: impl Fn(Q
         counters.queues_deleted,
     ];
     let messages = message_counts(counters).map(|(_, count)| count);
-    let retained = led().filter(|status| status.ready > 0 && is_stream(status.queue)).map(|status| status.ready).sum();
     [&gauges[..], &messages, &churn, &[commits.commits, commits.total, retained]].concat()
 }
 
@@ -155,7 +160,8 @@ mod tests {
         let mut stats = NodeStats { connections: 8, counters, ..NodeStats::default() };
         (stats.commits.commits, stats.commits.total) = (9, 10);
         let stream = QueueStatus { ready: 20, unacked: 0, ..status(QueueId(2)) };
-        let values = measure(&stats, &[led, copy, stream], |id| id == QueueId(2));
+        let deleted = QueueStatus { queue: QueueId(3), ..stream.clone() };
+        let values = measure(&stats, &[led, copy, stream, deleted], |id| (id.0 < 3).then_some(id.0 == 2));
         assert_eq!(values.len(), names().count());
         let metrics = NodeMetrics { values, rates: Vec::new() };
         let known = [
