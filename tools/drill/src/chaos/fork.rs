@@ -36,8 +36,8 @@ impl Run<'_> {
             }
             restored.iter().try_for_each(|name| site.start_first(name).map(drop))?;
             chaos.eventually("the restored nodes", || {
-                // Only a registered node lists the queues.
-                let serves = |nth| site.client(step.node + nth).get::<IgnoredAny>("/api/queues", &[]).map(drop);
+                // Until they have registered, the intact node would make them notice their rollback instead.
+                let serves = |nth| site.client(step.node + nth).get::<IgnoredAny>("/health", &[]).map(drop);
                 Ok(serves(1).and_then(|()| serves(2)).map_err(|error| error.to_string()))
             })?;
         }
