@@ -326,8 +326,8 @@ class ExistingTopics(unittest.TestCase):
         alter(self.site, topic, topic, {0: 4})
         self.site.node.report("backup", self.backup, "--queue", topic)
 
-    def restore(self, topic: str) -> dict:
-        return self.site.node.report("restore", self.backup, "--queue", topic)["queues"][0]
+    def restore(self, topic: str, *options: str) -> dict:
+        return self.site.node.report("restore", self.backup, "--queue", topic, *options)["queues"][0]
 
     def test_a_restored_group_skips_no_record_that_is_not_from_the_backup(self):
         for topic, deleted, new, offset in (("clean", 0, 0, 4), ("cut", 2, 0, 4), ("shifted", 0, 3, 0), ("below", 5, 3, 0)):
@@ -339,9 +339,10 @@ class ExistingTopics(unittest.TestCase):
                 self.assertEqual(self.restore(topic).get("is_rewound", False), new > 0)
                 self.assertEqual(offsets(self.site, topic), {0: offset})
 
-    def test_an_intact_topic_of_one_partition_is_appended_to_and_keeps_its_offsets(self):
+    def test_an_intact_topic_of_one_partition_is_appended_to_on_request_and_keeps_its_offsets(self):
         self.back_up("intact")
-        self.assertEqual(self.restore("intact")["restored"], 5)
+        self.assertEqual(self.restore("intact")["restored"], 0)
+        self.assertEqual(self.restore("intact", "--again")["restored"], 5)
         self.assertEqual((len(self.site.records("intact")), offsets(self.site, "intact")), (10, {0: 4}))
 
     def test_a_topic_that_has_grown_gets_its_first_partition_back(self):
