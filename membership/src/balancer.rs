@@ -56,13 +56,16 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Which nodes are alive, and which have a memory or disk alarm.
+/// Which nodes are alive, and which have a memory or disk alarm or are impaired.
 pub(crate) fn conditions(core: &Core) -> Conditions {
     let roster = core.gossip().map(|gossip| gossip.roster().borrow().clone()).unwrap_or_default();
     let live: BTreeSet<Process> = core.liveness.live_list().into_iter().collect();
     let is_resource_alarm = |alarm: &String| alarm == crate::MEMORY_ALARM || alarm == crate::DISK_ALARM;
-    let alarmed =
-        live.iter().filter(|process| roster.get(process).is_some_and(|seen| seen.alarms.iter().any(is_resource_alarm)));
+    let impaired = &core.health.latest().assessment.impaired;
+    let alarmed = live.iter().filter(|process| {
+        impaired.contains_key(process)
+            || roster.get(process).is_some_and(|seen| seen.alarms.iter().any(is_resource_alarm))
+    });
     Conditions { alarmed: alarmed.map(|process| process.node).collect(), live, ..Conditions::default() }
 }
 
@@ -170,8 +173,7 @@ async fn automatic_start(core: &Core, conditions: &Conditions, stable_for: Durat
 /// Picks an evacuated node that can stop without endangering the catalog's majority. The controller first demotes the
 /// node to a learner. It cannot demote itself, so its own node stops last.
 fn next_dismissal(core: &Core) -> Option<Balance> {
-    let voters: BTreeSet<NodeId> =
-        core.raft()?.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect();
+    let voters = core.voters();
     let others_up =
         voters.iter().filter(|voter| **voter != core.node() && core.liveness.live_process(**voter).is_some());
     let has_majority_without_self = others_up.count() * 2 > voters.len();

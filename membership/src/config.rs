@@ -85,6 +85,10 @@ pub struct Timing {
     pub gossip: Duration,
     /// A node is dead after a silence of this many mean gossip intervals.
     pub phi: f64,
+    /// The latency of this node's disk and connections that never counts as slow (§6.13).
+    pub tolerance: Duration,
+    /// How long a process may be silent before its exclusive and transient queues are deleted.
+    pub absence_grace: Duration,
     /// How long a proposal is retried before it fails.
     pub propose: Duration,
     /// How long a new node waits for the other `expected_size` nodes to register.
@@ -103,6 +107,8 @@ impl Default for Timing {
             silence: Duration::from_millis(1_500),
             gossip: Duration::from_millis(100),
             phi: 20.0,
+            tolerance: Duration::from_millis(40),
+            absence_grace: Duration::from_secs(15),
             propose: Duration::from_secs(10),
             form: Duration::from_secs(30),
             snapshot_entries: 5_000,

@@ -10,21 +10,22 @@ use openraft::ChangeMembers;
 use tokio::time::Instant;
 use warren_catalog::Command;
 use warren_catalog::controller::{View, decide};
+use warren_catalog::health::{Assessment, Impairment};
 use warren_replication::types::{NodeId, Process, QueueId};
 
-use crate::clock;
 use crate::config::TICK;
 use crate::core::Core;
-use crate::gossip::Gossip;
+use crate::health::{Observation, Presence};
 use crate::raft_leader::Denied;
 use crate::runtime::scan;
+use crate::{clock, succession};
 
 /// How long a pass waits for its proposal.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval after a pass that proposed commands, or while replicas are about to offer their logs.
 const BUSY_INTERVAL: Duration = Duration::from_millis(30);
-/// Two live nodes count as disconnected after they have had no link for this long.
-const DISCONNECTED_AFTER: Duration = Duration::from_secs(2);
+/// The pause after an attempt to give way to another catalog leader, in case it has failed.
+const GIVE_WAY_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of entries by which a learner may lag and still be promoted.
 const MAX_LEARNER_LAG: u64 = 64;
 
@@ -35,8 +36,8 @@ struct LeaderState {
     dropped: BTreeSet<Process>,
     /// Queues without a leader, and when this node first observed that.
     down: BTreeMap<QueueId, Instant>,
-    /// Pairs of live nodes without a link, and when this node first observed that.
-    apart: BTreeMap<(NodeId, NodeId), Instant>,
+    /// Processes that gossip has lost, and when this node first observed that.
+    lost: BTreeMap<Process, Instant>,
     /// The names of the dead nodes in the last log message.
     last_logged: String,
 }
@@ -51,6 +52,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     // started may not have received gossip from the others yet.
     let mut seen_alive = BTreeSet::new();
     let mut leadership: Option<LeaderState> = None;
+    let mut gives_way_from = Instant::now();
     loop {
         metrics.borrow_and_update();
         changes.borrow_and_update();
@@ -66,10 +68,18 @@ pub(crate) async fn run(core: Arc<Core>) {
                     since: Instant::now(),
                     dropped: BTreeSet::new(),
                     down: BTreeMap::new(),
-                    apart: BTreeMap::new(),
+                    lost: BTreeMap::new(),
                     last_logged: String::new(),
                 });
             }
+        }
+        let may_give_way = leadership.is_some() && Instant::now() >= gives_way_from;
+        if let Some(successor) = may_give_way.then(|| core.better_leader()).flatten() {
+            let node = core.catalog.state().node(successor).map(|node| node.name.clone());
+            tracing::info!(node, "giving the catalog's leadership to a healthier node");
+            succession::give_way(&core, successor).await;
+            gives_way_from = Instant::now() + GIVE_WAY_INTERVAL;
+            continue;
         }
         let mut is_busy = false;
         if let Some(leadership) = &mut leadership {
@@ -128,25 +138,24 @@ fn names(core: &Core, processes: &[Process]) -> String {
 }
 
 fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Process>) -> View {
-    let confirmed_dead = core.liveness.confirmed_dead();
-    let live: BTreeSet<Process> =
-        core.liveness.live_list().into_iter().filter(|process| !confirmed_dead.contains(process)).collect();
-    let apart = disconnected_pairs(core, leadership, &live);
+    let (confirmed_dead, health, sees_majority) =
+        (core.liveness.confirmed_dead(), core.health.latest(), core.sees_majority());
+    let Assessment { mut impaired, apart, .. } = health.assessment.clone();
+    // The controller is not down, whatever it lacks.
+    impaired.entry(core.process).and_modify(|own| *own = Impairment::CutOff.min(*own));
+    let is_down =
+        |process: &Process| confirmed_dead.contains(process) || impaired.get(process) == Some(&Impairment::Down);
+    let live: BTreeSet<Process> = core.liveness.live_list().into_iter().filter(|process| !is_down(process)).collect();
     let state = core.catalog.state();
-    let absent = state.nodes().map(|node| node.process).filter(|process| !live.contains(process));
+    // If gossip shows no majority although this node leads one, the fault lies with gossip.
+    let absent = state.nodes().map(|node| node.process).filter(|process| sees_majority && !live.contains(process));
     // One detector interval after this node's election, every absent process counts as dead (§6.1). Until then, only
     // those do that a majority found dead, or that this node saw alive and then lost.
     let settled = leadership.since.elapsed() >= core.config.timing.detector();
     let dead: BTreeSet<Process> = absent
-        .filter(|process| {
-            settled || confirmed_dead.contains(process) || (seen_alive.contains(process) && core.liveness.lost(process))
-        })
+        .filter(|process| settled || is_down(process) || (seen_alive.contains(process) && core.liveness.lost(process)))
         .collect();
-    let departed = dead
-        .iter()
-        .filter(|process| core.liveness.lost(process) && !leadership.dropped.contains(process))
-        .copied()
-        .collect();
+    let departed = departed(core, leadership, &dead, &health);
     leadership.down.retain(|id, _| state.queue(*id).is_some_and(|queue| queue.assignment.leader.is_none()));
     for id in state.down() {
         leadership.down.entry(id).or_insert_with(Instant::now);
@@ -155,25 +164,26 @@ fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<P
     let down = leadership.down.iter().map(|(id, since)| (*id, millis(since.elapsed()))).collect();
     let time = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis);
     let readable = core.gossip().map_or(0, |gossip| gossip.readable(state.nodes().map(|node| node.process)));
-    View { live, dead, departed, down, time, readable, apart }
+    View { live, dead, departed, down, time, readable, apart, impaired }
 }
 
-/// Pairs of live nodes that have had no link for [`DISCONNECTED_AFTER`], according to either node.
-fn disconnected_pairs(
+/// The dead processes whose queues are to be deleted now (§6.13). The evidence is that gossip, which any node relays, has
+/// lost them, and that no live node gets an answer. Unless all find the port closed, that must last for a grace period.
+fn departed(
     core: &Core,
     leadership: &mut LeaderState,
-    live: &BTreeSet<Process>,
-) -> BTreeSet<(NodeId, NodeId)> {
-    let roster = core.gossip().map(Gossip::roster).map(|roster| roster.borrow().clone()).unwrap_or_default();
-    let linked = |a: &Process, b: &Process| roster.get(a).is_none_or(|seen| seen.links.contains(&b.node));
-    let pairs = live.iter().flat_map(|a| live.iter().map(move |b| (a, b))).filter(|(a, b)| a.node != b.node);
-    let now: BTreeSet<(NodeId, NodeId)> =
-        pairs.filter(|(a, b)| !linked(a, b) || !linked(b, a)).map(|(a, b)| (a.node, b.node)).collect();
-    leadership.apart.retain(|pair, _| now.contains(pair));
-    for pair in now {
-        leadership.apart.entry(pair).or_insert_with(Instant::now);
-    }
-    leadership.apart.iter().filter(|(_, since)| since.elapsed() >= DISCONNECTED_AFTER).map(|(pair, _)| *pair).collect()
+    dead: &BTreeSet<Process>,
+    health: &Observation,
+) -> BTreeSet<Process> {
+    let lost = dead.iter().filter(|it| core.liveness.lost(it) && health.presence(it.node) != Presence::Answers);
+    let since = |process: &Process| (*process, leadership.lost.get(process).copied().unwrap_or_else(Instant::now));
+    leadership.lost = lost.map(since).collect();
+    leadership.dropped.retain(|process| leadership.lost.contains_key(process));
+    let is_gone = |process: &Process, since: &Instant| {
+        health.presence(process.node) == Presence::Closed || since.elapsed() >= core.config.timing.absence_grace
+    };
+    let gone = leadership.lost.iter().filter(|(process, since)| is_gone(process, since)).map(|(process, _)| *process);
+    gone.filter(|process| !leadership.dropped.contains(process)).collect()
 }
 
 /// The target number of voters: all members of a cluster of up to three, otherwise the largest odd number up to five.

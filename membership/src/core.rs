@@ -17,6 +17,7 @@ use crate::config::MembershipConfig;
 use crate::forks::Forks;
 use crate::form::Promise;
 use crate::gossip::{Gossip, Roster};
+use crate::health::Health;
 use crate::lease::rounds::Rounds;
 use crate::lease::table::LeaseTable;
 use crate::liveness::Liveness;
@@ -54,8 +55,11 @@ pub(crate) struct Core {
     pub(crate) proposals: mpsc::Sender<Proposal>,
     pub(crate) writes: mpsc::Sender<Write>,
     pub(crate) readers: Readers,
-    /// The nodes to which this node has a link.
-    pub(crate) links: Mutex<BTreeSet<NodeId>>,
+    /// The nodes to which this node has a working link; `None` until it begins to connect.
+    pub(crate) links: Mutex<Option<BTreeSet<NodeId>>>,
+    pub(crate) health: Health,
+    /// Whether this leader is silent so that its successor can be elected.
+    pub(crate) is_giving_way: AtomicBool,
     /// Serializes changes of the Raft membership.
     pub(crate) membership_lock: tokio::sync::Mutex<()>,
     /// When this process started.
@@ -107,6 +111,8 @@ impl Core {
             writes,
             readers: Readers::default(),
             links: Mutex::default(),
+            health: Health::default(),
+            is_giving_way: AtomicBool::new(false),
             membership_lock: tokio::sync::Mutex::default(),
             since: Instant::now(),
             promise: Mutex::default(),
@@ -156,6 +162,20 @@ impl Core {
         let metrics = self.raft()?.server_metrics();
         let metrics = metrics.borrow();
         metrics.state.is_leader().then_some(metrics.vote.leader_id.term)
+    }
+
+    /// The voters of the catalog.
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        let voters = |raft: &Raft| raft.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect();
+        self.raft().map(voters).unwrap_or_default()
+    }
+
+    /// Whether gossip shows a majority of the voters as running, registered or not.
+    pub(crate) fn sees_majority(&self) -> bool {
+        let mut present = self.gossip().map(|it| it.others_of(self.peers.cluster(), self.node())).unwrap_or_default();
+        present.insert(self.node());
+        let voters = self.voters();
+        voters.intersection(&present).count() * 2 > voters.len()
     }
 
     /// Whether this process was asked to stop.

@@ -9,7 +9,6 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use warren_replication::types::NodeId;
 use warren_sockets::{family, source_towards, supports};
 
 use crate::clock;
@@ -59,12 +58,9 @@ pub(crate) async fn discover(core: &Core) -> Discovery {
 }
 
 fn has_enough(core: &Core) -> bool {
-    let Some((gossip, raft)) = core.gossip().zip(core.raft()) else { return false };
-    let voters: BTreeSet<NodeId> = raft.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect();
-    if !voters.is_empty() {
-        let mut present = gossip.others_of(core.peers.cluster(), core.node());
-        present.insert(core.node());
-        return voters.intersection(&present).count() * 2 > voters.len();
+    let Some((gossip, _)) = core.gossip().zip(core.raft()) else { return false };
+    if !core.voters().is_empty() {
+        return core.sees_majority();
     }
     let (roster, expected) = (gossip.roster().borrow().clone(), core.config.expected_size);
     match roster.values().filter(|seen| seen.record.cluster().is_some()).count() {

@@ -7,6 +7,8 @@
 //! If the leader's port is closed, all voters campaign immediately. That ends their Raft leases, and does not split the
 //! vote: within a term, a node votes for the candidate with the highest ID.
 //!
+//! An election begins only if a majority [supports](crate::succession) it.
+//!
 //! The timing does not affect safety: Raft alone decides which node is elected. But a new disk must not campaign before
 //! it has caught up with its [admission](crate::raft::admission).
 
@@ -18,10 +20,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use warren_replication::types::NodeId;
 
-use crate::clock;
 use crate::config::{TICK, Timing};
 use crate::core::Core;
 use crate::join::has_own_membership;
+use crate::raft::Raft;
+use crate::{clock, succession};
 
 /// The delay between the campaigns of consecutive voters, which avoids split votes.
 const STAGGER: Duration = Duration::from_millis(60);
@@ -33,6 +36,8 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_TIMEOUT: Duration = Duration::from_secs(3);
 /// The additional delay after a voter has rejected this node because of its shorter log.
 const SHORT_LOG_DELAY: Duration = Duration::from_secs(6);
+/// An impaired node leaves the election to the others for this long.
+const IMPAIRED_DELAY: Duration = Duration::from_secs(1);
 /// The longest interval between two polls while an election may be needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -178,6 +183,17 @@ impl ElectionTimer {
     }
 }
 
+/// Whether a majority supports an election that is due, and no other has begun meanwhile.
+async fn may_campaign(core: &Arc<Core>, timer: &ElectionTimer, observed: &Observation) -> bool {
+    let is_impaired = core.health.latest().assessment.impaired.contains_key(&core.process);
+    if is_impaired && timer.since.is_some_and(|since| since.elapsed() < IMPAIRED_DELAY) {
+        return false;
+    }
+    let vote = |raft: &Raft| raft.server_metrics().borrow().vote;
+    let before = core.raft().map(vote);
+    succession::has_support(core, &observed.voters).await && core.raft().map(vote) == before
+}
+
 /// Starts elections when they are due, until membership stops. `led` is whether this node was the leader when it last
 /// stopped.
 pub(crate) async fn run(core: Arc<Core>, led: bool) {
@@ -186,16 +202,14 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
     let mut live = core.liveness.live();
     let mut timer = ElectionTimer::new(Instant::now(), &core.config.timing, led);
     loop {
-        let mut present =
-            core.gossip().map(|gossip| gossip.others_of(core.peers.cluster(), core.node())).unwrap_or_default();
-        present.insert(core.node());
+        let has_quorum = core.sees_majority();
         let observed = {
             let metrics = metrics.borrow_and_update();
             let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
             Observation {
                 now: Instant::now(),
                 me: core.node(),
-                has_quorum: voters.intersection(&present).count() * 2 > voters.len(),
+                has_quorum,
                 voters,
                 live: live.borrow_and_update().iter().map(|process| process.node).collect(),
                 leader: metrics.current_leader.map(NodeId),
@@ -210,6 +224,10 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
         }
         let until = match timer.poll(&observed) {
             Next::Campaign if !has_own_membership(&core).await => observed.now + POLL_INTERVAL,
+            Next::Campaign if !may_campaign(&core, &timer, &observed).await => {
+                timer.campaigned = None;
+                Instant::now() + POLL_INTERVAL
+            }
             Next::Campaign => {
                 match observed.leader {
                     Some(leader) => {

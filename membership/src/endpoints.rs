@@ -37,12 +37,9 @@ pub struct Endpoint {
 /// lists the nodes that it has lost contact with, because clients forget the nodes that are not listed.
 pub(crate) fn of(core: &Core, listener: &str) -> Vec<Endpoint> {
     let Some(gossip) = core.gossip() else { return Vec::new() };
-    let (roster, live) = (gossip.roster().borrow().clone(), core.liveness.live_list());
+    let (roster, live) = (gossip.roster().borrow().clone(), core.liveness.serving().borrow().clone());
     let present = |node: &Node| roster.get(&node.process).filter(|_| live.contains(&node.process));
-    let voters: Vec<NodeId> = core
-        .raft()
-        .map(|raft| raft.server_metrics().borrow().membership_config.voter_ids().map(NodeId).collect())
-        .unwrap_or_default();
+    let voters = core.voters();
     let state = core.catalog.state();
     let reached = voters.iter().filter_map(|voter| present(state.node(*voter)?)).count();
     let is_cut_off = reached * 2 <= voters.len();

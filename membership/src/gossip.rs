@@ -4,9 +4,12 @@
 //! One key holds a process's static data and its cluster. Load, usage and alarms change often, so they have separate
 //! keys. Only a node's heaviest queues are listed.
 //!
-//! A datagram holds 64 KiB. Chitchat does not split values, and a value that does not fit also blocks all later updates
+//! A message holds 64 KiB. Chitchat does not split values, and a value that does not fit also blocks all later updates
 //! from its node. So this module truncates or splits values that may grow. It also forgets dead processes within
-//! minutes, because every datagram lists them.
+//! minutes, because every message lists them.
+
+mod parts;
+pub(crate) mod transport;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,6 +24,7 @@ use chitchat::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use warren_catalog::balance::Weights;
+use warren_catalog::health::Report;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_store::ClusterId;
 
@@ -33,6 +37,7 @@ const LOAD: &str = "load";
 const ALARMS: &str = "alarms";
 const USAGE: &str = "usage";
 const LINKS: &str = "links";
+const REPORT: &str = "health";
 const WATERMARK: &str = "vouched";
 const REMEMBERED: &str = "remembered";
 const SIZE: &str = "size";
@@ -116,8 +121,8 @@ pub(crate) struct Announcement {
     pub(crate) load: Load,
     pub(crate) alarms: Vec<String>,
     pub(crate) usage: Usage,
-    /// The nodes that it has a link to.
-    pub(crate) links: BTreeSet<NodeId>,
+    /// Its measurements, and the nodes that it has a link to.
+    pub(crate) report: Report,
 }
 
 impl Announcement {
@@ -187,7 +192,7 @@ impl Gossip {
             load: Load::default(),
             alarms: Vec::new(),
             usage: Usage::default(),
-            links: BTreeSet::new(),
+            report: Report::default(),
         };
         let (sender, roster) = watch::channel(Arc::new(Roster::from([(own.record.process(), own)])));
         let last_records = Arc::default();
@@ -296,6 +301,11 @@ impl Gossip {
     /// Publishes the nodes to which this node has a link.
     pub(crate) async fn set_links(&self, links: &BTreeSet<NodeId>) {
         self.set(LINKS, to_json(links)).await;
+    }
+
+    /// Publishes this node's measurements.
+    pub(crate) async fn set_report(&self, report: &Report) {
+        self.set(REPORT, to_json(report)).await;
     }
 
     /// Publishes the sequence number up to which this node's store is durable (§5.5).
@@ -451,7 +461,7 @@ async fn track_roster(
 
 /// Increases whenever a key that [`seen`] reads is set.
 fn roster_version(state: &NodeState) -> u64 {
-    let values = [RECORD, LOAD, ALARMS, LINKS].into_iter().filter_map(|key| state.get_versioned(key));
+    let values = [RECORD, LOAD, ALARMS, LINKS, REPORT].into_iter().filter_map(|key| state.get_versioned(key));
     values.chain(state.iter_prefix(USAGE).map(|(_, value)| value)).map(|value| value.version).sum()
 }
 
@@ -462,7 +472,10 @@ fn seen(id: &ChitchatId, state: &NodeState) -> Option<Announcement> {
         load: state.get(LOAD).and_then(from_json).unwrap_or_default(),
         alarms: state.get(ALARMS).and_then(from_json).unwrap_or_default(),
         usage: usage(state),
-        links: state.get(LINKS).and_then(from_json).unwrap_or_default(),
+        report: Report {
+            links: state.get(LINKS).and_then(from_json),
+            ..state.get(REPORT).and_then(from_json).unwrap_or_default()
+        },
     })
 }
 

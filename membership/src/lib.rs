@@ -4,6 +4,7 @@
 //! * `gossip.rs`, `liveness.rs`: failure detection. `discovery.rs`: nodes that gossip does not show.
 //! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6). `elections.rs`: elections of the
 //!   catalog leader. `balancer.rs`: moves of replicas.
+//! * `health/`: measures disks and connections (§6.13). `succession.rs`: keeps the catalog's leader a healthy node.
 //! * `start.rs`: startup. `form.rs`: forming a new cluster. `join.rs`: joining and registration. `waiting.rs`: the
 //!   reason why a node cannot serve yet. `leave.rs`: graceful shutdown. `resign.rs`: leaving permanently.
 //! * `rollback.rs`, `watermarks.rs`: detection of rolled-back disks (§5.5). `forks.rs`: nodes with another history.
@@ -32,6 +33,7 @@ mod endpoints;
 mod forks;
 mod form;
 mod gossip;
+mod health;
 mod join;
 mod lease;
 mod leave;
@@ -49,7 +51,7 @@ mod rollback;
 mod runtime;
 mod service;
 mod start;
-mod transport;
+mod succession;
 mod usage;
 mod view;
 mod waiting;
@@ -66,6 +68,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use warren_catalog::balance::{Conditions, Weights};
+use warren_catalog::health::Report;
 use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
 use warren_policy::Policy;
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
@@ -359,10 +362,41 @@ impl Membership {
         self.inner.core.clocks.alarm()
     }
 
-    /// The registered processes that seem alive, always including this one.
+    /// The registered processes that seem alive and are not cut off (§6.13), always including this one.
     #[must_use]
     pub fn live(&self) -> watch::Receiver<BTreeSet<Process>> {
-        self.inner.core.liveness.live()
+        self.inner.core.liveness.serving()
+    }
+
+    /// The reason why the other nodes work without this process although it has a lease, as text for operators.
+    #[must_use]
+    pub fn exclusion(&self) -> Option<String> {
+        let core = &self.inner.core;
+        let is_excluded = {
+            let state = core.catalog.state();
+            // A primary that could not be replaced serves its clients alone.
+            state.impairments().get(&core.process).is_some_and(|impairment| !impairment.is_serving())
+                && state.groups().all(|(_, _, primary)| primary != core.node())
+        };
+        is_excluded.then(|| core.own_faults().unwrap_or_else(|| "the other nodes cannot reach this node".to_owned()))
+    }
+
+    /// Whether this node has recently lost its replication links to most live nodes, so that the fault may be its own.
+    #[must_use]
+    pub fn may_be_cut_off(&self) -> bool {
+        self.inner.core.may_be_cut_off()
+    }
+
+    /// Whether a majority may be serving clients without this node. It is not if too many nodes have stopped or lack a lease.
+    #[must_use]
+    pub fn may_serve_elsewhere(&self) -> bool {
+        self.inner.core.may_serve_elsewhere()
+    }
+
+    /// This node's last measurements of its disk and connections.
+    #[must_use]
+    pub fn measurements(&self) -> Report {
+        self.inner.core.own_report()
     }
 
     /// All other registered nodes with the addresses of their peer links.
@@ -500,15 +534,15 @@ impl Membership {
         }
     }
 
-    /// Publishes the nodes to which this node has a link. If some nodes cannot reach a queue's leader, the queue is
-    /// handed over to a replica that more nodes can reach (§6.8).
+    /// Publishes the nodes to which this node has a working replication link (§6.13).
     pub fn set_links(&self, links: BTreeSet<NodeId>) {
         let core = self.inner.core.clone();
-        *core.links.lock() = links;
+        *core.links.lock() = Some(links);
+        core.review_links();
         self.inner.handle.spawn(async move {
             if let Some(gossip) = core.gossip() {
                 // Read the current value, because these tasks may run out of order.
-                let links = core.links.lock().clone();
+                let links = core.links.lock().clone().unwrap_or_default();
                 gossip.set_links(&links).await;
             }
         });

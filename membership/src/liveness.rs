@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use warren_catalog::health::Path;
 use warren_peer::catalog::SuspectReport;
 use warren_replication::types::{NodeId, Process};
 
@@ -34,6 +35,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) struct Liveness {
     me: Process,
     live: watch::Sender<BTreeSet<Process>>,
+    /// The live processes without those that the catalog records as cut off or down.
+    serving: watch::Sender<BTreeSet<Process>>,
     /// Processes that are alive according to gossip, registered or not, suspected or not.
     gossiped: Mutex<BTreeSet<Process>>,
     links: watch::Sender<Vec<(NodeId, SocketAddr)>>,
@@ -62,6 +65,7 @@ impl Liveness {
         Self {
             me,
             live: watch::channel(BTreeSet::from([me])).0,
+            serving: watch::channel(BTreeSet::from([me])).0,
             gossiped: Mutex::default(),
             links: watch::channel(Vec::new()).0,
             suspicions: Mutex::default(),
@@ -75,6 +79,16 @@ impl Liveness {
     /// Registered processes that seem alive, this one always included.
     pub(crate) fn live(&self) -> watch::Receiver<BTreeSet<Process>> {
         self.live.subscribe()
+    }
+
+    /// The live processes that can serve clients, this one always included (§6.13).
+    pub(crate) fn serving(&self) -> watch::Receiver<BTreeSet<Process>> {
+        self.serving.subscribe()
+    }
+
+    /// Makes the controller evaluate its view again.
+    pub(crate) fn notify(&self) {
+        self.changes.send_replace(());
     }
 
     pub(crate) fn live_list(&self) -> Vec<Process> {
@@ -208,9 +222,16 @@ pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
 
 async fn is_port_closed(core: &Core, node: NodeId) -> bool {
     let Some(address) = core.peers.address(node) else { return true };
+    let round_trip = match core.own_report().paths.get(&node) {
+        Some(Path::RoundTrip(micros)) => Duration::from_micros(*micros),
+        None | Some(Path::Refused) => Duration::ZERO,
+        // The process still gossips although this path has been faulty for a while, so a timeout is no evidence.
+        Some(_) if !core.health.latest().assessment.findings.is_empty() => return false,
+        Some(_) => Duration::ZERO,
+    };
     for pause in PROBE_DELAYS {
         tokio::time::sleep(pause).await;
-        match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(&address)).await {
+        match tokio::time::timeout(PROBE_TIMEOUT + round_trip * 2, TcpStream::connect(&address)).await {
             Ok(Ok(_)) => {}
             Ok(Err(_)) | Err(_) => return true,
         }
@@ -286,10 +307,16 @@ fn refresh(core: &Core, roster: &Roster, last_links: &mut BTreeMap<NodeId, Socke
     for suspect in core.liveness.found() {
         seen_live.remove(&suspect);
     }
+    let mut serving = seen_live.clone();
+    for (process, _) in core.catalog.state().impairments().iter().filter(|(_, impairment)| !impairment.is_serving()) {
+        serving.retain(|other| other != process || *other == core.process);
+    }
+    core.liveness.serving.send_if_modified(|current| replace(current, serving));
     let has_changed = core.liveness.live.send_if_modified(|live| replace(live, seen_live));
     core.liveness.links.send_if_modified(|current| replace(current, links));
     if has_changed {
-        core.liveness.changes.send_replace(());
+        core.liveness.notify();
+        core.review_links();
     }
 }
 

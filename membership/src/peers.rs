@@ -16,6 +16,7 @@ use warren_trust::{Trust, dialer};
 /// The message size limit. It exceeds any Raft message: one read of the log, or one entry with a full batch.
 pub(crate) const MAX_MESSAGE: usize = 64 << 20;
 
+/// The shortest timeout for a connection. A longer lease, which is meant for a slower network, raises it.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
@@ -31,6 +32,7 @@ pub(crate) struct NoAddress(pub(crate) NodeId);
 pub(crate) struct Peers {
     me: NodeId,
     trust: Trust,
+    connect_timeout: Duration,
     cluster: AtomicU64,
     entries: Mutex<BTreeMap<NodeId, PeerEntry>>,
 }
@@ -45,8 +47,9 @@ struct PeerEntry {
 }
 
 impl Peers {
-    pub(crate) fn new(me: NodeId, cluster: Option<ClusterId>, trust: Trust) -> Self {
-        Self { me, trust, cluster: AtomicU64::new(cluster.map_or(0, |id| id.0)), entries: Mutex::default() }
+    pub(crate) fn new(me: NodeId, cluster: Option<ClusterId>, trust: Trust, lease: Duration) -> Self {
+        let cluster = AtomicU64::new(cluster.map_or(0, |id| id.0));
+        Self { me, trust, connect_timeout: CONNECT_TIMEOUT.max(lease), cluster, entries: Mutex::default() }
     }
 
     /// The cluster that this node belongs to, if any yet.
@@ -92,6 +95,11 @@ impl Peers {
         }
     }
 
+    /// A client with a connection of its own. See [`Self::client`].
+    pub(crate) fn new_client(&self, node: NodeId) -> Option<Client> {
+        connect(&self.address(node)?, &self.trust, self.connect_timeout)
+    }
+
     /// The client for a node. Must be called on the membership runtime, since the connection of a new
     /// channel lives there.
     ///
@@ -104,7 +112,7 @@ impl Peers {
         match &entry.client {
             Some((at, client)) if *at == address => Ok(client.clone()),
             _ => {
-                let client = connect(&address, &self.trust).ok_or(NoAddress(node))?;
+                let client = connect(&address, &self.trust, self.connect_timeout).ok_or(NoAddress(node))?;
                 entry.client = Some((address, client.clone()));
                 Ok(client)
             }
@@ -113,10 +121,10 @@ impl Peers {
 }
 
 /// A client for an address. It connects when it is first used.
-pub(crate) fn connect(address: &str, trust: &Trust) -> Option<Client> {
+pub(crate) fn connect(address: &str, trust: &Trust, timeout: Duration) -> Option<Client> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
     let channel = endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
+        .connect_timeout(timeout)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true)

@@ -45,6 +45,8 @@ pub struct NodeInfo {
     pub peer: String,
     /// The offset of its clock from the local clock, in milliseconds; positive if it is ahead.
     pub ahead: i64,
+    /// The slow disks and faulty connections that it sees in its cluster, as alarms.
+    pub faults: Vec<String>,
 }
 
 /// Probes the node at this membership address. Returns `None` for an early version that does not
@@ -53,7 +55,7 @@ pub struct NodeInfo {
 /// # Errors
 /// The node does not respond, or rejects the secret.
 pub async fn probe(address: &str, trust: &Trust) -> Result<Option<NodeInfo>, ProbeError> {
-    let mut client = connect(address, trust).ok_or(ProbeError::InvalidAddress)?;
+    let mut client = connect(address, trust, TIMEOUT).ok_or(ProbeError::InvalidAddress)?;
     let sent_at = clock::system();
     let answer = timeout(TIMEOUT, client.greet(Nothing {})).await.map_err(|_| ProbeError::Timeout)?;
     let received_at = clock::system();
@@ -63,9 +65,9 @@ pub async fn probe(address: &str, trust: &Trust) -> Result<Option<NodeInfo>, Pro
             // Assume that the node read its clock halfway through the round trip.
             let local = sent_at.midpoint(received_at);
             let ahead = i64::try_from(greeting.clock).unwrap_or(i64::MAX).saturating_sub_unsigned(local);
-            let Greeting { name, cluster, public_name, cluster_id, peer, .. } = greeting;
+            let Greeting { name, cluster, public_name, cluster_id, peer, faults, .. } = greeting;
             let cluster_id = (cluster_id != 0).then_some(ClusterId(cluster_id));
-            Ok(Some(NodeInfo { name, cluster, public_name, cluster_id, peer, ahead }))
+            Ok(Some(NodeInfo { name, cluster, public_name, cluster_id, peer, ahead, faults }))
         }
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(ProbeError::Request(Box::new(status))),

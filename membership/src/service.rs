@@ -58,6 +58,13 @@ impl Service {
         Ok(header)
     }
 
+    /// Checks a request without a body, and returns its sender.
+    fn sender(&self, request: Request<Payload>) -> Result<NodeId, Status> {
+        let header = request.into_inner().header;
+        self.check(header)?;
+        Ok(NodeId(header.map_or(0, |header| header.from)))
+    }
+
     fn raft(&self) -> Result<&Raft, Status> {
         self.core.raft().ok_or_else(|| Status::unavailable("starting"))
     }
@@ -217,6 +224,28 @@ impl Catalog for Service {
         answer(&*self.core.catalog.history.lock())
     }
 
+    async fn echo(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        let Payload { header, body, .. } = request.into_inner();
+        self.check(header)?;
+        Ok(Response::new(Payload { body, ..Payload::default() }))
+    }
+
+    async fn pre_vote(&self, request: Request<Payload>) -> Result<Response<Nothing>, Status> {
+        match self.core.supports_election(self.sender(request)?).await {
+            true => Ok(Response::new(Nothing {})),
+            false => Err(Status::aborted("the catalog has a leader")),
+        }
+    }
+
+    async fn take_over(&self, request: Request<Payload>) -> Result<Response<Nothing>, Status> {
+        if self.core.leader() != Some(self.sender(request)?) || !crate::join::has_own_membership(&self.core).await {
+            return Err(Status::aborted("this node cannot succeed the caller"));
+        }
+        tracing::info!("the catalog leader gives way to this node: starting an election");
+        self.raft()?.trigger().elect().await.map_err(failed)?;
+        Ok(Response::new(Nothing {}))
+    }
+
     async fn may_form(&self, request: Request<WireProcess>) -> Result<Response<Nothing>, Status> {
         let (process, header) = from_wire(Some(request.into_inner()))?;
         self.addressed(header)?;
@@ -234,6 +263,7 @@ impl Catalog for Service {
             peer: config.peer_address.to_string(),
             public_name: config.public_name.clone(),
             cluster_id: self.core.peers.cluster().map_or(0, |cluster| cluster.0),
+            faults: self.core.health_alarms().into_iter().map(|(_, text)| text).collect(),
         }))
     }
 

@@ -11,6 +11,7 @@ use warren_store::Database;
 
 use crate::config::MembershipConfig;
 use crate::core::{Core, Parts};
+use crate::gossip::transport::{PLAIN, Sealed};
 use crate::gossip::{Gossip, Record};
 use crate::lease::keeper;
 use crate::peers::Peers;
@@ -20,10 +21,10 @@ use crate::raft::machine::Machine;
 use crate::raft::network::Network;
 use crate::raft::{Raft, TypeConfig};
 use crate::service::Service;
-use crate::transport::{PLAIN, Sealed};
 use crate::watermarks::Start;
 use crate::{
-    MembershipError, Observer, balancer, clock, controller, discovery, elections, join, liveness, raft, rollback,
+    MembershipError, Observer, balancer, clock, controller, discovery, elections, health, join, liveness, raft,
+    rollback,
 };
 
 /// How many ports to try until one is free for both TCP and UDP.
@@ -51,7 +52,7 @@ pub(crate) fn prepare(
         address.set_port(listen.port());
     }
     let process = Process { node: database.node(), incarnation: database.incarnation(), boot: database.next_boot()? };
-    let peers = Arc::new(Peers::new(process.node, database.cluster()?, config.trust.clone()));
+    let peers = Arc::new(Peers::new(process.node, database.cluster()?, config.trust.clone(), config.timing.lease));
     let (proposals, proposed) = mpsc::channel(QUEUE_CAPACITY);
     let (writes, written) = mpsc::channel(QUEUE_CAPACITY);
     let core = Core::new(Parts { config, process, address, database, peers, proposals, writes });
@@ -86,6 +87,7 @@ pub(crate) async fn run(
     }
     vote(&core, prepared).await?;
     tokio::spawn(controller::run(core.clone()));
+    tokio::spawn(health::run(core.clone()));
     tokio::spawn(balancer::run(core.clone()));
     tokio::spawn(keeper::report(core.clone()));
     tokio::select! {
@@ -108,7 +110,7 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     let starts =
         crate::runtime::unblocked(|| raft::watermarks::add_start(&core.database, start).map_err(|it| it.to_string()))
             .map_err(MembershipError::Catalog)?;
-    let transport = Sealed { socket, trust: core.config.trust.clone() };
+    let transport = Sealed { socket, trust: core.config.trust.clone(), exchanges: Arc::clone(&core.health.exchanges) };
     let gossip = Gossip::start(&core.config, listen, record(core, starts), &remembered, &transport, PLAIN).await;
     // The port must close when gossip stops.
     drop(transport);

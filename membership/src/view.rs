@@ -41,7 +41,7 @@ pub struct NodeView {
     pub role: RaftRole,
     /// Its load, if it gossips.
     pub load: Load,
-    /// Its alarms, if it gossips.
+    /// The alarms that it gossips, and those for the faults that this node finds in it (§6.13).
     pub alarms: Vec<String>,
 }
 
@@ -107,6 +107,7 @@ pub(crate) fn nodes(core: &Core) -> Vec<NodeView> {
             RaftRole::None
         }
     };
+    let found = core.health_alarms();
     let state = core.catalog.state();
     // A node that was restarted gossips before its new boot is registered.
     let is_back = |node: &warren_catalog::Node| {
@@ -115,6 +116,7 @@ pub(crate) fn nodes(core: &Core) -> Vec<NodeView> {
     };
     let view = |node: &warren_catalog::Node| {
         let seen = roster.get(&node.process);
+        let found = found.iter().filter(|(about, _)| *about == node.id()).map(|(_, text)| text);
         NodeView {
             name: node.name.clone(),
             node: node.id(),
@@ -124,7 +126,7 @@ pub(crate) fn nodes(core: &Core) -> Vec<NodeView> {
             alive: core.liveness.live_process(node.id()) == Some(node.process) || is_back(node),
             role: role(node.id()),
             load: seen.map(|seen| seen.load).unwrap_or_default(),
-            alarms: seen.map(|seen| seen.alarms.clone()).unwrap_or_default(),
+            alarms: seen.iter().flat_map(|seen| &seen.alarms).chain(found).cloned().collect(),
         }
     };
     state.nodes().map(view).collect()

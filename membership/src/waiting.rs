@@ -88,7 +88,7 @@ impl Core {
             return None;
         }
         let majority = || without_majority(self, &self.liveness.live().borrow());
-        self.waiting.reason().or_else(majority).or_else(|| {
+        self.waiting.reason().or_else(majority).or_else(|| self.own_faults()).or_else(|| {
             self.raft()?;
             Some("a catalog leader election is in progress".to_owned())
         })

@@ -134,6 +134,12 @@ impl Replica {
         self.state.is_stream = is_stream;
     }
 
+    /// Sets the mirrors that a leader must not add to the in-sync set, because their nodes are impaired (§6.13). It takes
+    /// effect with the next assignment.
+    pub fn avoid(&mut self, mirrors: Vec<Process>) {
+        self.state.avoided = mirrors.into();
+    }
+
     /// On a leader: the current counters, and the last ones in the log.
     #[must_use]
     pub fn counters(&self) -> Option<(&Counters, &Counters)> {

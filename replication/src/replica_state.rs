@@ -38,6 +38,8 @@ pub(crate) struct ReplicaState {
     pub(crate) wall: u64,
     /// Whether the queue is a stream, whose compacted entries may lack tombstones (§4.14).
     pub(crate) is_stream: bool,
+    /// See [`crate::Replica::avoid`].
+    pub(crate) avoided: Box<[Process]>,
     /// The epoch in which this replica began to copy its leader's log from the start, until it has caught up.
     pub(crate) copying_since: Option<Epoch>,
     /// The highest epoch that this replica has seen (§5.1).
@@ -76,6 +78,7 @@ impl ReplicaState {
             format_3: false,
             wall: 0,
             is_stream: false,
+            avoided: Box::default(),
             copying_since: None,
             known: recovery.epoch.max(recovery.log.last().epoch),
             stored_epoch: recovery.epoch,

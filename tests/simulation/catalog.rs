@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_catalog::balance::{Conditions, next_steps};
 use warren_catalog::controller::{View, decide};
+use warren_catalog::health::Assessment;
 use warren_catalog::startup::Registration;
 use warren_catalog::{
     Addresses, Change, Command, DeclareQueue, Outcome, Owner, PartitionCommand, Queue, Refusal, State, Takeover,
@@ -160,6 +161,7 @@ impl Catalog {
             queue,
             assignment,
             handover,
+            avoided: state.avoided(state.queue(queue)?),
             witnesses,
             generation: *generation,
             auto_delete: self.auto_delete,
@@ -228,7 +230,7 @@ impl Catalog {
     }
 
     /// What the controller decides to do, given the live nodes (§6.1, §6.2, §6.3, §6.6).
-    pub(crate) fn decide(&mut self, live: &BTreeSet<Process>, now: u64) -> Vec<Command> {
+    pub(crate) fn decide(&mut self, live: &BTreeSet<Process>, health: &Assessment, now: u64) -> Vec<Command> {
         let registered = self.state.nodes().map(|node| node.process);
         let dead = registered.filter(|process| !live.contains(process)).collect();
         self.down.retain(|queue, _| self.queues.get(queue).is_some_and(|queue| queue.leader.is_none()));
@@ -237,7 +239,8 @@ impl Catalog {
         }
         let down = self.down.iter().map(|(queue, since)| (*queue, (now - since) / 1_000)).collect();
         // No queue here is deleted when a process ends.
-        decide(&self.state, &View { live: live.clone(), dead, down, ..View::default() })
+        let (impaired, apart) = (health.impaired.clone(), health.apart.clone());
+        decide(&self.state, &View { live: live.clone(), dead, down, impaired, apart, ..View::default() })
     }
 
     /// The balancer's next steps of moves and of rebuilds on other nodes. `rebuild_after` is in milliseconds.

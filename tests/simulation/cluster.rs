@@ -357,7 +357,7 @@ impl<C: Clients> Cluster<C> {
     fn tick(&mut self) {
         let (live, is_idle) = (self.live(), self.now > self.active_at + 700 * MS);
         if !is_idle {
-            self.catalog.decide(&live, self.now).iter().for_each(|command| self.commit(command));
+            self.catalog.decide(&live, &Default::default(), self.now).iter().for_each(|command| self.commit(command));
         }
         for node in 0..NODES {
             self.apply(node);

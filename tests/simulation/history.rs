@@ -17,6 +17,8 @@ pub(crate) struct History {
     pub(crate) joins_at: Option<u64>,
     /// How long a node must be unreachable to count as dead.
     pub(crate) detection: u64,
+    /// The interval of the health model's observations, if it runs.
+    pub(crate) health_period: Option<u64>,
     /// How long a node must be dead before its replicas are rebuilt elsewhere.
     pub(crate) rebuild_after: Option<u64>,
     /// The number of commands between two snapshots of the catalog.
@@ -127,6 +129,11 @@ pub(crate) enum Fault {
         node: NodeId,
         ms: u64,
     },
+    Limp {
+        node: NodeId,
+        limp: Limp,
+        ms: u64,
+    },
     DiskLow(NodeId, bool),
     /// The node restarts with an empty disk.
     ReplaceDisk {
@@ -175,6 +182,17 @@ pub(crate) enum Fault {
     LoseSite(usize),
 }
 
+/// A partial failure of a node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Limp {
+    /// Each sync takes this much longer.
+    Disk(u64),
+    /// Each message to it takes this much longer.
+    Network(u64),
+    /// It has no links, but gossips and gets leases.
+    Replication,
+}
+
 impl History {
     fn policies(&self) -> impl Iterator<Item = &Mode> {
         let later = self.faults.iter().filter_map(|(_, fault)| match fault {
@@ -213,6 +231,7 @@ impl Default for History {
             nodes: 3,
             joins_at: None,
             detection: 300,
+            health_period: None,
             rebuild_after: None,
             snapshot_interval: 1_000,
             freezes_on_retire: false,

@@ -3,7 +3,7 @@
 //! and leaders are moved by plan. An oracle that sees all nodes at once checks the promises of §2
 //! throughout. `differential` compares a disturbed cluster with an undisturbed one, and `partitions` raises
 //! the number of a queue's partitions under faults. `log` checks the producers, transactions, fetches and key
-//! compaction of a stream.
+//! compaction of a stream. `partial` checks the progress during a partial failure.
 //!
 //! `WARREN_SEEDS=n` runs that many seeds, `WARREN_MINUTES=n` runs seeds for that long (both start
 //! at `WARREN_FROM=n`), `WARREN_SEED=n` runs only that seed, and `WARREN_TRACE=1` prints every
@@ -21,6 +21,7 @@ mod history;
 mod log;
 mod net;
 mod oracle;
+mod partial;
 mod partitions;
 mod proof;
 mod rules;

@@ -21,7 +21,7 @@ const ENOUGH: u64 = 500;
 type Count = (&'static str, fn(&World) -> u64);
 
 /// Counts that show that the seeds really test something.
-const SEEN: [Count; 20] = [
+const SEEN: [Count; 21] = [
     ("runs cut short", |world| world.counts.is_cut_short.into()),
     ("turns", |world| world.counts.turns),
     ("confirms", |world| world.oracle.confirms),
@@ -39,6 +39,7 @@ const SEEN: [Count; 20] = [
     ("restarts from a stored catalog", |world| world.counts.restarts),
     ("replicas moved", |world| world.counts.retired),
     ("rebuilds on other nodes", |world| world.counts.evacuations),
+    ("impairments", |world| world.counts.impairments),
     ("corrupt entries", |world| world.counts.corruptions),
     ("lost tails", |world| world.counts.lost_tails),
     ("runs with a restart, a move and damage", |World { counts, .. }| {

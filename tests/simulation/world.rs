@@ -6,6 +6,7 @@ mod boot;
 mod damage;
 mod drain;
 mod faults;
+mod health;
 mod links;
 mod membership;
 mod operator;
@@ -16,6 +17,7 @@ mod turns;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
+use warren_catalog::health::{Assessment, Monitor};
 use warren_history::Rng;
 use warren_policy::Policy;
 use warren_queue_messages::QueueMessage;
@@ -29,7 +31,7 @@ use self::sites::Lost;
 use crate::catalog::Catalog;
 use crate::clients::{Client, Kind};
 use crate::disk::Disk;
-use crate::history::{Fault, History};
+use crate::history::{Fault, History, Limp};
 use crate::net::Net;
 use crate::oracle::Oracle;
 use crate::sites::Reach;
@@ -50,6 +52,8 @@ pub(crate) struct Counts {
     pub(crate) retired: u64,
     /// Moves away from nodes that stayed down.
     pub(crate) evacuations: u64,
+    /// Changes of the catalog that name a slow or cut-off node.
+    pub(crate) impairments: u64,
     pub(crate) corruptions: u64,
     pub(crate) lost_tails: u64,
     /// Whether the run ended early, because its faults exceeded the guarantees.
@@ -115,6 +119,7 @@ enum Event {
     CatchUp,
     Scrub,
     Controller,
+    Health,
     Fault(Fault),
     /// Puts back policies that were in force before.
     PutBack(Vec<Policy>),
@@ -167,6 +172,8 @@ struct Node {
     freezes_after_turn: Option<u64>,
     slow_disk_until: u64,
     slow_catalog_until: u64,
+    /// Its partial failure, and the end of that.
+    limp: Option<(Limp, u64)>,
     /// Nodes that it wrongly takes for dead.
     suspects: BTreeMap<usize, u64>,
 }
@@ -195,6 +202,8 @@ pub(crate) struct World {
     nodes: Vec<Node>,
     net: Net,
     catalog: Catalog,
+    monitor: Monitor,
+    assessment: Assessment,
     clients: Vec<Option<Client>>,
     pub(crate) oracle: Oracle,
     settings: Settings,
@@ -262,6 +271,16 @@ impl World {
         self.agenda.push(Reverse((time, order, node, life, slot)));
     }
 
+    /// Runs the events before this time, in milliseconds, which must precede the end of the faults.
+    pub(crate) fn run_until(&mut self, end: u64) {
+        while self.agenda.peek().is_some_and(|Reverse((time, ..))| *time < end * MS) {
+            let Some(Reverse((time, order, node, life, slot))) = self.agenda.pop() else { return };
+            let Some(event) = self.events[slot].take() else { continue };
+            self.now = time;
+            self.take(node, life, order, event);
+        }
+    }
+
     /// Runs faults, then a calm time until everything is drained, or until something is wrong.
     pub(crate) fn run(&mut self) {
         let faults_until = self.history.duration * MS;
@@ -306,6 +325,7 @@ impl World {
         match event {
             Event::Boot => self.boot(node),
             Event::Controller => self.control(),
+            Event::Health => self.observe_health(),
             Event::Fault(fault) => self.fault(fault),
             Event::Scrub => self.scrub(node),
             Event::PutBack(policies) => {
@@ -409,7 +429,7 @@ impl World {
     // The disk.
 
     fn sync_soon(&mut self, node: usize) {
-        let slow = self.nodes[node].slow_disk_until.saturating_sub(self.now);
+        let slow = self.sync_delay(node);
         let Some(up) = &mut self.nodes[node].up else { return };
         if !std::mem::replace(&mut up.syncing, true) {
             let delay = slow + self.rng.between(200, 4 * MS);

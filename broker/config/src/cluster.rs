@@ -43,6 +43,10 @@ pub struct ClusterConfig {
     pub admit_without_secret: bool,
     /// How long a node may serve consumers without the catalog's renewal (§6.7).
     pub lease: Period,
+    /// The latency of this node's disk and connections that never counts as slow (§6.13).
+    pub latency_tolerance: Period,
+    /// How long a node that cannot serve keeps the connections of its clients (§6.13).
+    pub outage_grace: Period,
     /// The number of catalog changes between two snapshots of the catalog.
     pub snapshot_interval: u64,
     /// Derived settings, which no file or variable sets.
@@ -104,6 +108,8 @@ impl Default for ClusterConfig {
             allow_weak_secret: false,
             admit_without_secret: false,
             lease: Period::millis(600),
+            latency_tolerance: Period::millis(40),
+            outage_grace: Period::secs(10),
             snapshot_interval: 5_000,
             joining: Joining::default(),
         }

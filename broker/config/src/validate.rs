@@ -62,6 +62,12 @@ impl Config {
             "cluster.lease",
             "expected 100ms to 60s",
         );
+        expect(
+            self.cluster.latency_tolerance >= Period::millis(5),
+            "cluster.latency-tolerance",
+            "expected at least 5ms",
+        );
+        expect(self.cluster.outage_grace <= Period::secs(86_400), "cluster.outage-grace", "expected at most 1d");
         expect((1..=1_000).contains(&self.balancing.threshold), "balancing.threshold", "expected 1 to 1000 (percent)");
         expect(
             !(Period::millis(1)..Period::secs(1)).contains(&self.balancing.rebuild_after),

@@ -122,9 +122,15 @@ impl Proposals {
         self.membership.live().borrow().iter().copied().collect()
     }
 
-    /// The command for a request; `None` if this node's catalog shows that it would be refused.
+    fn awaits_verdict(&self) -> bool {
+        self.membership.may_be_cut_off() && self.membership.state().records_impairments()
+    }
+
+    /// The command for a request; `None` if it must wait, or this node's catalog shows that it would be refused.
     fn command(&self, queue: QueueId, request: CatalogRequest) -> Option<Command> {
         Some(match request {
+            // Mirrors that are missing because this node is cut off must stay in sync, so that they can take over (§6.13).
+            CatalogRequest::Isr { from, isr, .. } if !from.isr.is_subset(&isr) && self.awaits_verdict() => return None,
             CatalogRequest::Isr { from, isr, trailing } => {
                 Command::ChangeIsr { queue, epoch: from.epoch, version: from.version, isr, trailing }
             }

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use tokio::net::UnixStream;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
 use warren_catalog::State;
@@ -16,16 +14,11 @@ use warren_client_layer::Clients;
 use warren_client_layer::listener::{self, Handler};
 use warren_links::OwnBroker;
 use warren_membership::{Load, clock};
-use warren_service::Cluster;
 
 use super::handle::Node;
 
 /// How often the node's load is reported.
 const LOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the node checks that it is in contact with its cluster.
-const CONTACT_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the node must be without a lease before it redirects links. An overloaded machine can lose its lease briefly.
-const REDIRECT_AFTER: Duration = Duration::from_secs(3);
 
 /// Connects the links that run on this node to its own broker. Their connections close at `stop`.
 pub(super) struct LocalBroker {
@@ -65,44 +58,6 @@ pub(super) async fn evict(node: Arc<Node>, mut changed: watch::Receiver<()>) {
         let (cluster, here) = (&node.config.cluster.name, node.membership.process().node);
         node.registry
             .close(|_, access| deleted(&catalog, access).or_else(|| access.rejection(&catalog, cluster, here)));
-    }
-}
-
-/// Logs when the node cannot serve clients because other nodes are missing, and why, and when it
-/// serves them again.
-pub(super) async fn log_outages(node: Arc<Node>) {
-    let mut ticks = clock::ticks(CONTACT_INTERVAL);
-    let (mut seen, mut reported): (Option<String>, Option<String>) = (None, None);
-    loop {
-        ticks.tick().await;
-        let outage = node.outage();
-        // An outage that is over at the next check is not worth a line.
-        if outage == seen && outage != reported {
-            match &outage {
-                Some(why) => warn!("node is unavailable: {why}"),
-                None => info!("node is available again"),
-            }
-            reported.clone_from(&outage);
-        }
-        seen = outage;
-    }
-}
-
-/// Closes the connections of other clusters' links while this node has no contact with its own cluster. The links would
-/// receive neither messages nor confirms here, and know the other nodes. Clients keep their connections, because they may
-/// know only this node.
-pub(super) async fn redirect_links(node: Arc<Node>) {
-    let lease = node.membership.lease();
-    let mut ticks = clock::ticks(CONTACT_INTERVAL);
-    let mut last_contact = Instant::now();
-    loop {
-        ticks.tick().await;
-        if lease.borrow().micros_since(clock::now()) > 0 {
-            last_contact = Instant::now();
-        } else if last_contact.elapsed() >= REDIRECT_AFTER {
-            let text = "this node has lost contact with its cluster: connect to another node";
-            node.registry.close(|_, access| access.visitor.map(|_| text.to_owned()));
-        }
     }
 }
 

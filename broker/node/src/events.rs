@@ -80,6 +80,7 @@ impl CatalogEvents {
             queue,
             assignment: Arc::clone(&record.assignment),
             handover: record.handover,
+            avoided: state.avoided(record),
             witnesses: record.witnesses.clone(),
             generation: record.generation,
             auto_delete: record.auto_delete,
@@ -199,7 +200,7 @@ pub(super) struct PeerEvents {
     membership: Membership,
     direct: Arc<Direct>,
     subscribers: Arc<Subscribers>,
-    /// The processes that this node is connected to.
+    /// The processes that this node is connected to, and receives data from.
     linked: Mutex<BTreeSet<Process>>,
 }
 
@@ -245,6 +246,12 @@ impl LinkEvents for PeerEvents {
         self.shards.down(process);
         self.membership.suspect(process);
         self.subscribers.down(process.node);
+    }
+
+    fn stalled(&self, process: Process, is_stalled: bool) {
+        self.update_links(|linked| {
+            _ = if is_stalled { linked.remove(&process) } else { linked.insert(process) };
+        });
     }
 
     fn messages(&self, from: Process, messages: Vec<(QueueId, QueueMessage)>, room: OwnedSemaphorePermit) {

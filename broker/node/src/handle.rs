@@ -23,6 +23,7 @@ use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError,
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
 use warren_catalog::balance::{Conditions, Weights};
+use warren_catalog::health::{Path, Report};
 use warren_catalog::{Command, Outcome, Refusal, State};
 use warren_client_layer::Registry;
 use warren_config::Config;
@@ -32,7 +33,7 @@ use warren_membership::{Membership, ProposeError, RaftRole, Usage, clock};
 use warren_message::RemoteQueue;
 use warren_oauth::Tokens;
 use warren_replication::types::{Moment, NodeId, Process, QueueId};
-use warren_service::{BoxFuture, CertificateExpiry, Cluster, NodeStats};
+use warren_service::{BoxFuture, CertificateExpiry, Cluster, NodeStats, node_name};
 use warren_shard::step::Local;
 use warren_store::{Database, DiskSpace};
 
@@ -91,6 +92,8 @@ pub(super) struct Node {
     pub(super) stage: Mutex<Stage>,
     /// See [`Control::awaits_peers`].
     pub(super) awaits_peers: AtomicBool,
+    /// Why the other nodes work without this one, if they have for a while.
+    pub(super) exclusion: Mutex<Option<String>>,
     /// Why the node's policy file is not in effect, if it is not.
     pub(super) policy_file: watch::Receiver<Option<String>>,
     /// The open connections and the statistics of all protocols.
@@ -296,7 +299,8 @@ impl Cluster for Node {
                 let why = self.membership.waits_for();
                 Some(why.unwrap_or_else(|| format!("{} cannot reach a majority of the nodes", self.name())))
             }
-            Stage::Serving | Stage::Stopping => None,
+            Stage::Serving => self.exclusion.lock().clone(),
+            Stage::Stopping => None,
         }
     }
 
@@ -363,7 +367,14 @@ impl Cluster for Node {
     fn stats(&self) -> NodeStats {
         let protocols = self.registry.counters();
         let counters: Counters = protocols.values().copied().sum();
+        let Report { sync, paths, .. } = self.membership.measurements();
+        let round_trip = |(node, path)| match path {
+            Path::RoundTrip(micros) => Some((node_name(&self.membership.state(), node), Duration::from_micros(micros))),
+            _ => None,
+        };
         NodeStats {
+            sync: sync.map(Duration::from_micros),
+            round_trips: paths.into_iter().filter_map(round_trip).collect(),
             connections: self.registry.connections() as u64,
             max_connections: self.max_connections as u64,
             channels: self.registry.channels(),

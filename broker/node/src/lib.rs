@@ -5,7 +5,7 @@
 //! - `catalog_requests.rs` passes on shards' requests to the catalog
 //! - `handle.rs` is the node as protocols and services see it; `services.rs` starts the services
 //! - `clients.rs` reports on this node's clients to the others, and disconnects those that have
-//!   to go
+//!   to go; `outage.rs` sends them away while the node cannot serve
 //! - `data_directory.rs` opens the data directory; `settings.rs` turns the configuration into the parts'
 //!   settings; `rules.rs` compiles queues' rules
 //! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `file_limit.rs` the number of
@@ -31,6 +31,7 @@ mod lag;
 pub mod lifecycle;
 mod listeners;
 mod log;
+mod outage;
 mod protocols;
 mod readiness;
 mod rules;
@@ -40,6 +41,7 @@ mod settings;
 mod tasks;
 mod usage;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -276,6 +278,7 @@ async fn serve(
         since: Instant::now(),
         stage: Mutex::new(Stage::Starting),
         awaits_peers: false.into(),
+        exclusion: Mutex::default(),
         policy_file: policy_file.clone(),
         registry: Arc::clone(&registry),
         max_connections: client_settings.max_connections,
@@ -349,6 +352,7 @@ async fn serve(
             Arc::clone(node.routes.subscribers()),
         )),
     );
+    membership.set_links(BTreeSet::new());
     let peer_server = tokio::spawn(links.clone().serve(peer, api.for_nodes()));
     links.dial(membership.peers());
     // This is the only place that sets it.
@@ -398,7 +402,6 @@ async fn serve(
     tasks.spawn(clients::report_load(Arc::clone(&node)));
     tasks.spawn(usage::report(Arc::clone(&node)));
     tasks.spawn(clients::evict(Arc::clone(&node), users_changed));
-    tasks.spawn(clients::redirect_links(Arc::clone(&node)));
     tasks.spawn(mqtt.clone().run());
     let links_stop = CancellationToken::new();
     let local = clients::LocalBroker { clients: Arc::clone(&client_layer), amqp, stop: closing };
@@ -421,7 +424,7 @@ async fn serve(
     if let Some(scrubber) = node.scrubber.clone() {
         tasks.spawn(scrubber.run(shards.clone()));
     }
-    tasks.spawn(clients::log_outages(Arc::clone(&node)));
+    tasks.spawn(outage::watch(Arc::clone(&node), Arc::clone(&client_layer)));
     if invariant_checks::is_enabled() {
         info!("{} is set: the node checks all invariants", invariant_checks::VARIABLE);
     }

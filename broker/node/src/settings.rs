@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::net::TcpListener;
 use warren_broker::integrity::ScrubSettings;
@@ -32,6 +33,19 @@ pub(super) fn shards(config: &Config) -> usize {
     }
 }
 
+/// How long the cluster waits before it deletes the queues of a silent node's clients. That node has closed their
+/// connections by then, if it runs: it notices its outage within this margin.
+fn absence_grace(config: &Config) -> Duration {
+    const MARGIN: Duration = Duration::from_secs(5);
+    config.cluster.outage_grace.get() + MARGIN
+}
+
+/// No confirm waits for a witness, so its latency only has to allow for leases.
+fn latency_tolerance(config: &Config) -> Duration {
+    let of_witness = if config.node.votes_only { config.cluster.lease.get() / 4 } else { Duration::ZERO };
+    config.cluster.latency_tolerance.get().max(of_witness)
+}
+
 /// The settings of shards.
 pub(super) fn shard(config: &Config) -> warren_shard::Settings {
     let told = &config.replication;
@@ -49,6 +63,7 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
         drain_timeout: told.drain_timeout.micros(),
         reattach_grace: told.reattach_grace.micros(),
         confirm_timeout: told.confirm_timeout.micros(),
+        absence_grace: warren_membership::clock::micros(absence_grace(config)),
         moved_retention: config.balancing.retain_moved.micros(),
         ..warren_shard::Settings::new(warren_convert::CODEC)
     }
@@ -259,6 +274,8 @@ pub(super) async fn membership(
         trust,
         timing: Timing {
             lease: config.cluster.lease.get(),
+            tolerance: latency_tolerance(config),
+            absence_grace: absence_grace(config),
             snapshot_entries: config.cluster.snapshot_interval,
             ..Timing::default()
         },

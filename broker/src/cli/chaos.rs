@@ -29,6 +29,9 @@ pub(super) struct Args {
     /// Any of queues, idle, large, features, limits, stomp, amqp10, stream, kafka and mqtt. [default: chosen by the seed]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = named::<Workload>)]
     workloads: Vec<Workload>,
+    /// Instead of random steps, inject each partial failure into each role.
+    #[arg(long, requires = "topology", conflicts_with_all = ["seeds", "steps", "replay", "upgrade_from"])]
+    partial_failures: bool,
     /// Run the schedule in this file.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "seeds", "steps", "topology", "workloads"])]
     replay: Option<PathBuf>,
@@ -63,6 +66,9 @@ impl Args {
         let generate = move |nth| {
             Schedule::generate(first.wrapping_add(nth), self.steps as usize, self.topology, &self.workloads, upgrades)
         };
+        if self.partial_failures {
+            return Ok(Box::new(std::iter::once(generate(0).with_all_partial_failures()?)));
+        }
         Ok(Box::new((0..if self.seeds == 0 { u32::MAX } else { self.seeds }).map(generate)))
     }
 }

@@ -98,7 +98,7 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
     if let Err(error) = TcpStream::connect_timeout(&at, TIMEOUT) {
         return vec![unreachable(at, &error, "cluster.seeds")];
     }
-    let NodeInfo { name, cluster, peer, ahead, .. } = match runtime.block_on(probe(&at.to_string(), trust)) {
+    let NodeInfo { name, cluster, peer, ahead, faults, .. } = match runtime.block_on(probe(&at.to_string(), trust)) {
         Ok(Some(info)) => info,
         Ok(None) => {
             let says = format!("the node at {at} accepts this node; it runs an older version that reports no details");
@@ -122,7 +122,9 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
         Err(finding) => finding,
         Ok(()) => Finding::ok(PEERS, format!("{name} at {at} accepts this node")),
     };
-    vec![met, clock(&name, ahead)]
+    let advice = "see \"Slow or partly unreachable nodes\" in the troubleshooting guide";
+    let faults = faults.into_iter().map(|fault| Finding::warning(PEERS, format!("{name} reports {fault}"), advice));
+    [met, clock(&name, ahead)].into_iter().chain(faults).collect()
 }
 
 fn unreachable(at: SocketAddr, error: &Error, option: &str) -> Finding {

@@ -34,7 +34,11 @@ impl State {
             }
             Command::DropOwned { owner } => self.drop_owned(owner, changes),
             Command::DropProcess { process } => {
+                let before = changes.len();
                 self.drop_process(process, changes);
+                if changes.len() > before {
+                    self.count_drop(*process);
+                }
                 Ok(Outcome::Done)
             }
             Command::Bind(bind) => self.bind_within_limit(bind, changes),
@@ -108,6 +112,7 @@ impl State {
             }
             Command::ChangePolicies(change) => self.change_policies(change, changes),
             Command::Identified { id, command } => self.apply_identified(*id, command, changes),
+            Command::SetImpairments(impairments) => Ok(self.set_impairments(impairments, changes)),
         }
     }
 

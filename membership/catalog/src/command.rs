@@ -4,7 +4,7 @@
 //!
 //! The encoding depends on the order of variants and fields, so add new ones only at the end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{Group, Policy};
@@ -562,4 +562,7 @@ pub enum Command {
         /// The command.
         command: Box<Command>,
     },
+    /// Replaces the impairments of all processes (§6.13). If it adds one that is down, an `Elect` must follow. Since
+    /// version 10.
+    SetImpairments(BTreeMap<Process, crate::health::Impairment>),
 }

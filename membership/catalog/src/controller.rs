@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_replication::types::{NodeId, Process, QueueId};
 
+use crate::health::Impairment;
 use crate::{Command, State, next_handovers, next_moves_within_reach, next_reconfiguration, unclean_elections};
 
 /// The maximum number of reconfiguration steps in one batch of commands.
@@ -17,9 +18,10 @@ const MAX_HANDOVERS: usize = 64;
 pub struct View {
     /// Registered processes that seem alive.
     pub live: BTreeSet<Process>,
-    /// Registered processes that gossip has lost, or that a majority of nodes found dead.
+    /// Registered processes that gossip has lost, that a majority of nodes found dead, or that are
+    /// [down](Impairment::Down) for another reason.
     pub dead: BTreeSet<Process>,
-    /// Dead processes that gossip has lost too, and whose exclusive and transient queues still have to be
+    /// Dead processes that have been gone for long enough, and whose exclusive and transient queues still have to be
     /// deleted.
     pub departed: BTreeSet<Process>,
     /// How long each queue has been without a leader, in milliseconds.
@@ -28,8 +30,10 @@ pub struct View {
     pub time: u64,
     /// The highest cluster version that all registered nodes support; 0 if one of them is missing from gossip.
     pub readable: u32,
-    /// Pairs of live nodes that have had no link for a while, each in both orders.
+    /// See [`Assessment::apart`](crate::health::Assessment::apart).
     pub apart: BTreeSet<(NodeId, NodeId)>,
+    /// The live processes that are impaired.
+    pub impaired: BTreeMap<Process, Impairment>,
 }
 
 /// The commands to propose. Pure, so that nodes and the simulator decide alike.
@@ -40,10 +44,17 @@ pub fn decide(state: &State, view: &View) -> Vec<Command> {
     if view.readable > state.version() {
         commands.push(Command::RaiseVersion { to: view.readable });
     }
+    let impairments = impairments(state, view);
+    let is_newly_down =
+        |(process, impairment)| impairment == &Impairment::Down && state.impairments().get(process) != Some(impairment);
+    let has_newly_down = impairments.iter().any(is_newly_down);
+    if impairments != *state.impairments() {
+        commands.push(Command::SetImpairments(impairments));
+    }
     // A process that is neither live nor known to be dead does not trigger an election yet.
     let registered = state.nodes().map(|node| node.process);
     let not_dead: BTreeSet<Process> = registered.filter(|process| !view.dead.contains(process)).collect();
-    if state.needs_election(&not_dead) {
+    if has_newly_down || state.needs_election(&not_dead) {
         commands.push(Command::Elect {
             dead: view.dead.iter().copied().collect(),
             live: view.live.iter().copied().collect(),
@@ -55,6 +66,17 @@ pub fn decide(state: &State, view: &View) -> Vec<Command> {
     let waited = |id| view.down.get(&id).copied().unwrap_or(0);
     commands.extend(unclean_elections(state, &view.live, waited, view.time));
     commands.extend(next_handovers(state, &view.live, MAX_HANDOVERS));
+    commands.extend(state.relieve_leaders(&view.live, MAX_HANDOVERS));
     commands.extend(next_moves_within_reach(state, &view.live, &view.apart, MAX_HANDOVERS));
     commands
+}
+
+/// The impairments that the catalog should record. That of a process that is neither live nor dead stays.
+fn impairments(state: &State, view: &View) -> BTreeMap<Process, Impairment> {
+    let of = |process: Process| match (view.dead.contains(&process), view.live.contains(&process)) {
+        (true, _) => Some((process, Impairment::Down)),
+        (false, true) => Some((process, *view.impaired.get(&process)?)),
+        (false, false) => Some((process, state.impairment(process.node)?)),
+    };
+    state.nodes().filter(|_| state.records_impairments()).filter_map(|node| of(node.process)).collect()
 }

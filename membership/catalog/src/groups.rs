@@ -220,6 +220,7 @@ impl State {
                 let (in_sync, all) = self.in_sync_or_trailing(group, &node.process);
                 settings.fail_back == FailBack::Auto
                     && node.is_willing()
+                    && self.impairment_in(node.id(), group).is_none()
                     && live.contains(&node.process)
                     && in_sync == all
             });

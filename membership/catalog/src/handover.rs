@@ -13,6 +13,8 @@ use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 use super::State;
 use super::balance::{Conditions, Planner, Scope, Weights};
 use super::command::Command;
+use super::health::Impairment;
+use super::impairments::should_yield;
 use super::nodes::Node;
 use super::outcome::{Change, Outcome};
 use super::queues::Queue;
@@ -69,7 +71,7 @@ pub fn next_handovers(state: &State, live: &BTreeSet<Process>, limit: usize) -> 
 }
 
 /// Plans handovers during a partial network partition. Clients on a node that the leader cannot reach have to wait, so
-/// the queue moves to an in-sync member that more nodes can reach. `apart` holds the pairs of nodes without a link. At
+/// the queue moves to an in-sync member that more nodes can reach. `apart` holds the pairs of nodes with a faulty connection. At
 /// most `limit` handovers per leader are planned at a time. Queues of primary-backup groups stay with their primary.
 #[must_use]
 pub fn next_moves_within_reach(
@@ -85,7 +87,8 @@ pub fn next_moves_within_reach(
         let led = led.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
         let (in_progress, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
         let due = due.into_iter().filter(|(_, queue)| queue.plan.group.is_none()).filter_map(|(id, queue)| {
-            let reached = state.handover_candidates(queue, live).filter(|to| !apart.contains(&(process.node, *to)));
+            let is_reached = |to: &NodeId| !apart.contains(&(process.node, *to)) && state.impairment(*to).is_none();
+            let reached = state.handover_candidates(queue, live).filter(is_reached);
             let better = reached.filter(|to| unreachable_count(*to) < unreachable_count(process.node));
             Some((id, queue.assignment.epoch, better.min_by_key(|to| unreachable_count(*to))?))
         });
@@ -140,7 +143,8 @@ impl State {
     /// only.
     pub(super) fn successor(&self, queue: &Queue, live: &BTreeSet<Process>) -> Option<NodeId> {
         let primary = queue.plan.group.as_ref().and_then(|group| self.primaries.get(group));
-        self.handover_candidates(queue, live).find(|node| primary.is_none_or(|primary| primary == node))
+        let candidates = self.handover_candidates(queue, live).filter(|node| primary.is_none_or(|it| it == node));
+        candidates.min_by_key(|node| self.impairment_under(*node, &queue.vhost, &queue.plan))
     }
 
     /// The command that starts a new epoch of a queue; `None` if it has no leader. It is a handover if another replica
@@ -204,14 +208,19 @@ impl State {
     /// Returns moves for the groups whose primary should not lead. The next primary is in sync in
     /// all queues of the group, or else trails within `max-lag` and catches up first (§4.2).
     fn primaries_to_move(&self, live: &BTreeSet<Process>) -> Vec<Command> {
-        let due = self.groups().filter(|(_, _, primary)| !self.is_willing(*primary));
+        let due =
+            self.groups().filter(|(_, _, primary)| !self.is_willing(*primary) || self.impairment(*primary).is_some());
         let due = due.filter(|(group, ..)| self.next_primary(group).is_none());
-        let moves = due.filter_map(|(group, settings, _)| {
-            let named = self.listed_nodes(&settings.nodes);
+        let moves = due.filter_map(|(group, settings, primary)| {
+            let own = self.impairment_in(primary, group);
+            let is_better =
+                |node: &Node| !self.is_willing(primary) || should_yield(own, self.impairment_in(node.id(), group));
+            let named = self.listed_nodes(&settings.nodes).filter(|node| is_better(node));
             let able: Vec<_> = named.filter(|node| node.is_willing() && live.contains(&node.process)).collect();
             let whole = able.iter().find(|node| self.is_in_sync_in_all(group, &node.process));
-            let trails =
-                |node: &&&Node| settings.max_lag.is_some() && self.is_in_sync_or_trailing_in_all(group, &node.process);
+            let can_catch_up =
+                settings.max_lag.is_some() && self.impairment(primary).is_none_or(Impairment::is_serving);
+            let trails = |node: &&&Node| can_catch_up && self.is_in_sync_or_trailing_in_all(group, &node.process);
             let to = whole.or_else(|| able.iter().find(trails))?;
             Some(Command::MovePrimary { group: group.clone(), to: to.id(), live: live.iter().copied().collect() })
         });
@@ -232,7 +241,7 @@ impl State {
         }
         known.drained = drained;
         changes.push(Change::Drained(node));
-        self.update_manual_synchronization(node, changes);
+        self.update_needed_replicas(node, changes);
         if drained {
             self.cancel_handovers_to(node, changes);
         } else {
@@ -251,7 +260,7 @@ impl State {
             known.stopping = true;
             changes.push(Change::Drained(process.node));
             self.cancel_handovers_to(process.node, changes);
-            self.update_manual_synchronization(process.node, changes);
+            self.update_needed_replicas(process.node, changes);
         }
         Ok(Outcome::Done)
     }

@@ -28,6 +28,7 @@
 //! - `groups.rs`: primary-backup groups, whose queues share one primary
 //! - `placement.rs`: chooses the nodes of a queue
 //! - `controller.rs`: the commands that follow from node failures
+//! - `health`: judges nodes by their measurements; `impairments.rs`: relieves the nodes that it finds impaired (§6.13)
 //! - `recovery.rs`: recovery from one disk after a permanent loss of the majority
 //! - `snapshot.rs`: the encoding of the whole state; `startup.rs`: the states that a starting node may act on
 //! - `version.rs`: which features all nodes support
@@ -52,7 +53,9 @@ mod deprecated;
 mod distribution;
 mod groups;
 mod handover;
+pub mod health;
 pub mod history;
+mod impairments;
 mod invariants;
 pub mod jms;
 pub mod kinds;
@@ -160,6 +163,9 @@ pub struct State {
     /// The results of each process's latest proposals. Stored after the rest, like the version.
     #[serde(skip)]
     receipts: BTreeMap<Process, receipts::Receipts>,
+    /// Stored after the rest, like the version.
+    #[serde(skip)]
+    impairments: impairments::Impairments,
 }
 
 impl State {

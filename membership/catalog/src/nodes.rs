@@ -122,6 +122,7 @@ impl State {
         let is_new = joins && self.moves_replicas() && !self.queues.is_empty();
         let was_lost = self.balancing.registered(process.node, is_new);
         if let Some(before) = before {
+            self.impairments.remove(&before);
             self.drop_process(&before, changes);
             if before.member() != process.member() {
                 self.retired.insert(before.member());
@@ -243,6 +244,7 @@ impl State {
         }
         self.nodes.remove(&node);
         self.balancing.forget(node);
+        self.impairments.remove(&process);
         self.retired.insert(process.member());
         self.drop_process(&process, changes);
         let (lost_partitions, lost): (Vec<_>, Vec<_>) = last.iter().partition(|id| self.partitioning(**id).count() > 1);

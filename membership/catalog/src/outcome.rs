@@ -81,6 +81,8 @@ pub enum Change {
     Parameters,
     /// Users, permissions or limits changed.
     Users,
+    /// The impairments of the nodes were replaced.
+    Impairments,
 }
 
 /// A binding that was added or removed.

@@ -120,6 +120,12 @@ impl Policies {
             && matching().is_some_and(|policy| policy.keeps_dead_letters)
     }
 
+    /// Whether the policy with this name sets `slow-replicas = "wait"`.
+    #[must_use]
+    pub fn waits_for_slow_replicas(&self, vhost: &str, name: &str) -> bool {
+        self.iter().any(|policy| policy.waits_for_slow_replicas && policy.vhost == vhost && policy.name == name)
+    }
+
     /// Whether the queue's policy traces its messages.
     #[must_use]
     pub fn traces(&self, queue: &Queue) -> bool {
@@ -256,6 +262,7 @@ impl State {
         changes.push(Change::Policies);
         self.regroup(changes);
         self.replan_all(changes);
+        self.review_slow_replicas(changes);
         self.report_rule_changes(&before, changes);
         Ok(Outcome::Done)
     }

@@ -371,7 +371,9 @@ impl State {
         let plan = self.first_plan(declare);
         let primary = plan.group.as_ref().and_then(|group| self.primaries.get(group)).copied();
         let local = primary.unwrap_or(declare.owner.process.node);
-        let mut target = self.first_target(id, &plan, &declare.live, local);
+        let mut fit = declare.live.clone();
+        fit.retain(|process| self.impairment_under(process.node, &declare.vhost, &plan).is_none());
+        let mut target = self.first_target(id, &plan, &fit, local);
         self.add_drained_hosts(declare, &plan, &mut target);
         self.insert_queue(id, declare, hidden_queue_of, (plan, target), changes)
     }
@@ -440,6 +442,9 @@ impl State {
         self.queues.insert(id, Box::new(queue));
         self.share(id);
         changes.extend([Change::QueueDeclared(id), Change::Queue(id)]);
+        if self.queue(id).is_some_and(|queue| self.has_slow_replica(queue)) {
+            self.amend(id, changes, |_, _| {});
+        }
         Ok(id)
     }
 

@@ -68,6 +68,7 @@ impl State {
         assignment.damaged.retain(|process, _| self.nodes.get(&process.node).is_some_and(|n| n.process == *process));
         queue.forced &= assignment.leader.is_none();
         unclean::update_assignment(queue, &mut assignment, &self.nodes, &self.primaries, &self.moving);
+        self.impairments.update_assignment(queue, &mut assignment, &self.nodes, &self.policies);
         synchronization::update_assignment(queue, &mut assignment, &self.nodes);
         // A planned handover is valid in one epoch only, and its target must be in sync (§6.5).
         let (epoch, isr) = (assignment.epoch, &assignment.isr);
@@ -238,9 +239,12 @@ impl State {
         let candidate = |set: &BTreeSet<Member>| {
             let processes = old.replicas.iter().filter_map(|node| electable.get(node));
             let candidates = processes.filter(|process| set.contains(&process.member()) && old.is_sound(process));
-            let candidates: Vec<&Process> = candidates.collect();
-            // A draining or stopping node may lead if no other can (§6.5).
-            candidates.iter().find(|process| self.is_willing(process.node)).or(candidates.first()).copied().copied()
+            // A node that is impaired, draining or stopping may lead if no other can (§6.5, §6.13).
+            let reluctance = |process: &&Process| {
+                let impairment = self.impairment_under(process.node, &queue.vhost, &queue.plan);
+                (impairment.is_some_and(|it| !it.is_serving()), !self.is_willing(process.node), impairment)
+            };
+            candidates.min_by_key(reluctance).copied()
         };
         // The primary of the queue's group comes first if it is in sync.
         let primary = queue.plan.group.as_ref().and_then(|group| electable.get(self.primaries.get(group)?));

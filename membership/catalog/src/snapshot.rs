@@ -1,6 +1,7 @@
 //! The encoding of a whole catalog, as stored on disk and sent to nodes that are far behind.
 
 use crate::State;
+use crate::impairments::Impairments;
 
 /// This byte, then the state in postcard.
 const FORMAT_1: u8 = 1;
@@ -10,12 +11,14 @@ const FORMAT_2: u8 = 2;
 const FORMAT_3: u8 = 3;
 /// The same, followed by the quotas, reassignments and receipts, which exist since cluster version 9.
 const FORMAT_4: u8 = 4;
+/// The same, followed by the impairments, which exist since cluster version 10.
+const FORMAT_5: u8 = 5;
 
 /// Why a snapshot cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The snapshot is empty, or a newer version wrote it.
-    #[error("a catalog snapshot of layout {0:?}; this version reads {FORMAT_1} to {FORMAT_4}")]
+    #[error("a catalog snapshot of layout {0:?}; this version reads {FORMAT_1} to {FORMAT_5}")]
     UnknownFormat(Option<u8>),
     /// The data does not match its format.
     #[error(transparent)]
@@ -29,6 +32,10 @@ pub enum SnapshotError {
 pub fn encode(state: &State) -> Result<Vec<u8>, SnapshotError> {
     let quotas = state.quotas();
     Ok(match (state.since_one(), state.since_eight()) {
+        (Some(one), eight) if state.impairments != Impairments::default() => {
+            let since_nine = (quotas, &state.reassignments, &state.receipts);
+            postcard::to_stdvec(&(FORMAT_5, state, one, eight.unwrap_or_default(), since_nine, &state.impairments))?
+        }
         (Some(one), eight) if !quotas.is_empty() || !state.reassignments.is_empty() || !state.receipts.is_empty() => {
             let since_nine = (quotas, &state.reassignments, &state.receipts);
             postcard::to_stdvec(&(FORMAT_4, state, one, eight.unwrap_or_default(), since_nine))?
@@ -62,13 +69,13 @@ pub fn decode_prefix(data: &[u8]) -> Result<(State, &[u8]), SnapshotError> {
             let ((state, since_one, since_eight), rest): ((State, _, _), _) = postcard::take_from_bytes(all)?;
             (state.with(since_one).with_eight(since_eight), rest)
         }
-        Some((&FORMAT_4, all)) => {
+        Some((&format @ (FORMAT_4 | FORMAT_5), all)) => {
             let (parts, rest) = postcard::take_from_bytes(all)?;
             let (state, since_one, since_eight, (quotas, reassignments, receipts)): (State, _, _, (_, _, _)) = parts;
-            (
-                State { reassignments, receipts, ..state.with(since_one).with_eight(since_eight).with_quotas(quotas) },
-                rest,
-            )
+            let (impairments, rest) =
+                if format == FORMAT_5 { postcard::take_from_bytes(rest)? } else { (Impairments::default(), rest) };
+            let state = state.with(since_one).with_eight(since_eight).with_quotas(quotas);
+            (State { reassignments, receipts, impairments, ..state }, rest)
         }
         other => return Err(SnapshotError::UnknownFormat(other.map(|(format, _)| *format))),
     };

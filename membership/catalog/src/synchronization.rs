@@ -66,12 +66,13 @@ impl State {
         Ok(Outcome::Planned(u32::try_from(planned).unwrap_or(u32::MAX)))
     }
 
-    /// Re-evaluates the queues on a node whose willingness to lead has changed. Under manual synchronization, that
-    /// decides whether another copy is needed.
-    pub(super) fn update_manual_synchronization(&mut self, node: NodeId, changes: &mut Vec<Change>) {
+    /// Re-evaluates the queues on a node whose willingness to lead has changed. That decides whether they need a replica
+    /// that waits for manual synchronization, or is slow.
+    pub(super) fn update_needed_replicas(&mut self, node: NodeId, changes: &mut Vec<Change>) {
         for id in self.index.hosted.get(&node).cloned().unwrap_or_default() {
-            let manual = |queue: &Queue| queue.plan.synchronization == Synchronization::Manual;
-            if self.queue(id).is_some_and(manual) {
+            let may_need =
+                |queue: &Queue| queue.plan.synchronization == Synchronization::Manual || self.has_slow_replica(queue);
+            if self.queue(id).is_some_and(may_need) {
                 self.amend(id, changes, |_, _| {});
             }
         }

@@ -35,10 +35,15 @@ use super::unclean::Takeover;
 /// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links,
 /// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`,
 /// ActiveMQ's addresses, IDs of proposals, missing partitions of topics, and topology rules.
-pub const VERSION: u32 = 9;
+///
+/// Version 10 adds impaired nodes, and the policy key `slow-replicas`. A data directory with such a catalog has storage
+/// format 5.
+pub const VERSION: u32 = 10;
 
 /// The first version whose nodes can read storage format 4.
 pub const FORMAT_4: u32 = 9;
+/// The first version whose nodes can read storage format 5.
+pub const FORMAT_5: u32 = 10;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
 /// layout of version 0 stays the same.
@@ -155,6 +160,12 @@ impl State {
     #[must_use]
     pub const fn keeps_partition_numbers(&self) -> bool {
         self.version >= 9
+    }
+
+    /// Whether every node knows [`crate::Command::SetImpairments`].
+    #[must_use]
+    pub const fn records_impairments(&self) -> bool {
+        self.version >= FORMAT_5
     }
 
     /// Whether every node knows the commands with [quotas](crate::Quota).

@@ -4,11 +4,14 @@
 //! bound to the loopback address, and exchanges datagrams with a second socket in this process, `tap`. Datagrams read
 //! from `tap` are sealed and sent; received datagrams are unsealed and written to `tap`.
 //!
+//! A message that does not fit into one packet is [split](super::parts).
+//!
 //! The transport also makes a round cheaper, in ways that every release understands: it drops the last message of a
 //! handshake if that is empty, and compresses the list of processes only if the list is long.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Codec};
@@ -17,18 +20,21 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 use warren_trust::{Datagrams, Trust};
 
+use super::parts::{MAX_PART, Parts};
+use crate::health::loss::Exchanges;
+
 /// The result type of chitchat's traits.
 type Outcome<T> = Result<T, anyhow::Error>;
 
 /// An upper bound on the size of a UDP datagram.
 const MAX_DATAGRAM: usize = 1 << 16;
+/// The largest message of chitchat, which is the largest payload of a datagram.
+const MAX_MESSAGE: usize = 65_507;
 /// The timeout for decoding. Decoding is immediate, but chitchat's socket silently drops a malformed message.
 const DECODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The encoding without compression, which gossip must use with this transport.
 pub(crate) const PLAIN: ProtocolVersion = ProtocolVersion::V0;
-/// The largest uncompressed request that still fits into one packet of a typical network, with its seal and headers.
-const MAX_PLAIN: usize = 1_200;
-/// After a longer request, this many are compressed without trying.
+/// After a request that does not fit into one packet, this many are compressed without trying.
 const COMPRESSED_REQUESTS: u32 = 100;
 
 /// Opens gossip's socket.
@@ -36,6 +42,7 @@ pub(crate) struct Sealed {
     /// Bound when the port was chosen, so that no other socket can take it before gossip starts.
     pub(crate) socket: std::net::UdpSocket,
     pub(crate) trust: Trust,
+    pub(crate) exchanges: Arc<Exchanges>,
 }
 
 #[tonic::async_trait]
@@ -46,6 +53,8 @@ impl Transport for Sealed {
             wire: UdpSocket::from_std(self.socket.try_clone()?)?,
             loopback_codec: LoopbackCodec::new().await?,
             datagrams: Datagrams::new(self.trust.clone()),
+            parts: Parts::default(),
+            exchanges: Arc::clone(&self.exchanges),
             buffer: vec![0; MAX_DATAGRAM].into(),
             decoding: None,
             to_compress: 0,
@@ -83,6 +92,8 @@ struct SealedSocket {
     wire: UdpSocket,
     loopback_codec: LoopbackCodec,
     datagrams: Datagrams,
+    parts: Parts,
+    exchanges: Arc<Exchanges>,
     buffer: Box<[u8]>,
     /// The sender of the message that is being decoded, and the deadline for decoding. They are stored because chitchat
     /// may cancel `recv` and call it again.
@@ -104,6 +115,18 @@ impl SealedSocket {
         sent
     }
 
+    async fn encode(&mut self, envelope: ChitchatEnvelope) -> Outcome<Vec<u8>> {
+        self.loopback_codec.codec.send(self.loopback_codec.at, envelope).await?;
+        let length = self.loopback_codec.tap.recv(&mut self.buffer).await?;
+        Ok(self.buffer.get(..length).unwrap_or_default().to_vec())
+    }
+
+    async fn send_message(&mut self, to: SocketAddr, message: &[u8]) -> usize {
+        let sealed = self.parts.split(to, message).into_iter().flat_map(|part| self.datagrams.seal(to, part));
+        let datagrams = sealed.map(|datagram| (to, datagram)).collect();
+        self.send_all(datagrams).await
+    }
+
     /// Waits for a datagram that contains a message, and passes the message to the codec.
     async fn receive(&mut self) -> Outcome<SocketAddr> {
         loop {
@@ -120,7 +143,8 @@ impl SealedSocket {
             if !opened.answers.is_empty() {
                 self.send_all(opened.answers).await;
             }
-            if let Some(message) = opened.payload {
+            let message = opened.payload.and_then(|payload| self.parts.join(from, payload));
+            if let Some(message) = message.filter(|message| message.len() <= MAX_MESSAGE) {
                 self.loopback_codec.tap.send(&message).await?;
                 return Ok(from);
             }
@@ -136,7 +160,8 @@ impl Socket for SealedSocket {
 
     async fn send(&mut self, to: SocketAddr, mut envelope: ChitchatEnvelope) -> Outcome<SendOutcome> {
         // It carries no heartbeat, and no node waits for it.
-        if envelope.message == (ChitchatMessage::Ack { delta: Default::default() }) {
+        let empty = ChitchatMessage::Ack { delta: Default::default() };
+        if envelope.message == empty {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
         let is_request = matches!(envelope.message, ChitchatMessage::Syn { .. });
@@ -145,15 +170,19 @@ impl Socket for SealedSocket {
             envelope.version = ProtocolVersion::V1;
         }
         let is_plain = envelope.version == PLAIN;
-        self.loopback_codec.codec.send(self.loopback_codec.at, envelope).await?;
-        let length = self.loopback_codec.tap.recv(&mut self.buffer).await?;
-        if is_request && is_plain && length > MAX_PLAIN {
-            self.to_compress = COMPRESSED_REQUESTS;
+        let message = self.encode(envelope).await?;
+        if is_request {
+            self.exchanges.requested(to);
+            if is_plain && message.len() > MAX_PART {
+                self.to_compress = COMPRESSED_REQUESTS;
+            }
         }
-        let encoded = self.buffer.get(..length).unwrap_or_default().to_vec();
-        let sealed = self.datagrams.seal(to, encoded);
-        let num_bytes_sent = self.send_all(sealed.into_iter().map(|datagram| (to, datagram)).collect()).await;
-        Ok(SendOutcome { num_bytes_sent })
+        if self.parts.needs_fragments(to, &message) {
+            // If the network drops the fragments, this still tells the peer that this node reads parts.
+            let announcement = self.encode(ChitchatEnvelope { version: PLAIN, message: empty }).await?;
+            self.send_message(to, &announcement).await;
+        }
+        Ok(SendOutcome { num_bytes_sent: self.send_message(to, &message).await })
     }
 
     async fn recv(&mut self) -> Outcome<RecvOutcome> {
@@ -170,6 +199,9 @@ impl Socket for SealedSocket {
                     let received = received?;
                     if received.from_addr == self.loopback_codec.at {
                         self.decoding = None;
+                        if matches!(received.envelope.message, ChitchatMessage::SynAck { .. }) {
+                            self.exchanges.responded(from);
+                        }
                         return Ok(RecvOutcome { from_addr: from, ..received });
                     }
                 }
@@ -195,11 +227,17 @@ mod tests {
     #[tokio::test]
     async fn empty_acknowledgements_are_dropped_and_only_long_requests_are_compressed() {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let transport = || Sealed { socket: std::net::UdpSocket::bind(any).unwrap(), trust: Trust::everybody() };
+        let transport = || Sealed {
+            socket: std::net::UdpSocket::bind(any).unwrap(),
+            trust: Trust::everybody(),
+            exchanges: Arc::default(),
+        };
         let (mut one, mut other) = (transport().open(any).await.unwrap(), transport().open(any).await.unwrap());
         let (to, plain) = (other.local_addr().unwrap(), |message| ChitchatEnvelope { version: PLAIN, message });
+        other.send(one.local_addr().unwrap(), bad_cluster()).await.unwrap();
+        one.recv().await.unwrap();
         one.send(to, plain(ChitchatMessage::Ack { delta: Default::default() })).await.unwrap();
-        for (length, version) in [(1, PLAIN), (MAX_PLAIN, PLAIN), (MAX_PLAIN, ProtocolVersion::V1)] {
+        for (length, version) in [(1, PLAIN), (MAX_PART, PLAIN), (MAX_PART, ProtocolVersion::V1)] {
             let request = || ChitchatMessage::Syn { cluster_id: "x".repeat(length), digest: Default::default() };
             one.send(to, plain(request())).await.unwrap();
             assert_eq!(other.recv().await.unwrap().envelope, ChitchatEnvelope { version, message: request() });
@@ -212,7 +250,11 @@ mod tests {
         std::fs::write(secret.path(), warren_trust::draw().unwrap()).unwrap();
         for trust in [Trust::everybody(), Trust::read(secret.path(), false).unwrap()] {
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
-            let transport = || Sealed { socket: std::net::UdpSocket::bind(any).unwrap(), trust: trust.clone() };
+            let transport = || Sealed {
+                socket: std::net::UdpSocket::bind(any).unwrap(),
+                trust: trust.clone(),
+                exchanges: Arc::default(),
+            };
             let mut one = transport().open(any).await.unwrap();
             let mut other = transport().open(any).await.unwrap();
             let (at_one, at_other) = (one.local_addr().unwrap(), other.local_addr().unwrap());

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use warren_peer::catalog::{AppliedReport, LeaseRequest};
 use warren_replication::types::Moment;
 
@@ -19,37 +19,42 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Renews the lease until it is released.
 pub(crate) async fn keep(core: Arc<Core>) {
-    let (lease, period) = (core.config.timing.lease, core.config.timing.renewal());
+    let period = core.config.timing.renewal();
     let mut lease_released = core.lease_released.subscribe();
     loop {
         // All nodes renew at the same tick, so that their requests share a round.
-        let until_tick = period - clock::since_tick(period);
-        let requested_at = clock::now();
-        let granted = timeout(lease / 2, obtain(&core)).await;
-        let pause = match granted {
-            Ok(Ok(())) => {
-                let until = requested_at.plus_micros(clock::micros(lease));
-                core.lease.send_if_modified(|current| {
-                    // Checked while `lease` is locked, so that a released lease is never extended.
-                    let longer = until > *current && !*core.lease_released.borrow();
-                    if longer {
-                        *current = until;
-                    }
-                    longer
-                });
-                clock::until(requested_at.plus_micros(clock::micros(until_tick)))
+        let next_tick = Instant::now() + (period - clock::since_tick(period));
+        // A request that takes longer than the period continues beside the next one.
+        let renewal = timeout_at(next_tick, tokio::spawn(renew(core.clone())));
+        let pause = async {
+            match renewal.await {
+                Ok(Ok(Err(error))) => {
+                    tracing::debug!(%error, "no lease yet");
+                    sleep(RETRY_DELAY).await;
+                }
+                _ => sleep_until(next_tick).await,
             }
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "no lease yet");
-                RETRY_DELAY
-            }
-            Err(_) => Duration::ZERO,
         };
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = pause => {}
             _ = lease_released.wait_for(|lease_released| *lease_released) => return,
         }
     }
+}
+
+async fn renew(core: Arc<Core>) -> Result<(), Denied> {
+    let lease = core.config.timing.lease;
+    let until = clock::now().plus_micros(clock::micros(lease));
+    timeout(lease, obtain(&core)).await.map_err(|_| Denied::Unavailable("no response".to_owned()))??;
+    core.lease.send_if_modified(|current| {
+        // Checked while `lease` is locked, so that a released lease is never extended.
+        let longer = until > *current && !*core.lease_released.borrow();
+        if longer {
+            *current = until;
+        }
+        longer
+    });
+    Ok(())
 }
 
 /// Requests a lease from the leader, and waits until it is valid.

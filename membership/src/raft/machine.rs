@@ -10,6 +10,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, RaftTypeConfig, 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use warren_catalog::startup::{Registration, Update};
+use warren_catalog::version::FORMAT_5;
 use warren_catalog::{Change, State};
 use warren_replication::types::Process;
 
@@ -66,7 +67,7 @@ impl Catalog {
         self.applied.subscribe()
     }
 
-    /// Subscribes to the registration and removal of nodes.
+    /// Subscribes to the registration, impairment and removal of nodes.
     pub(crate) fn nodes(&self) -> watch::Receiver<()> {
         self.nodes.subscribe()
     }
@@ -134,7 +135,10 @@ impl Catalog {
             self.checks.run(|| state.check_invariants());
             self.notify(&state, Some(&changes));
             drop(state);
-            if changes.iter().any(|change| matches!(change, Change::Node(..) | Change::NodeForgotten(_))) {
+            if changes
+                .iter()
+                .any(|change| matches!(change, Change::Node(..) | Change::NodeForgotten(_) | Change::Impairments))
+            {
                 self.nodes.send_replace(());
             }
         }
@@ -149,6 +153,7 @@ pub(crate) struct Machine {
     snapshots: Arc<Snapshots>,
     last_applied: Option<LogId>,
     membership: StoredMembership,
+    is_format_5: bool,
 }
 
 impl Machine {
@@ -162,7 +167,8 @@ impl Machine {
             Some((meta, data)) => (unpack(&meta, &data)?, meta),
             None => Default::default(),
         };
-        let mut machine = Self { core, snapshots, last_applied: None, membership: StoredMembership::default() };
+        let mut machine =
+            Self { core, snapshots, last_applied: None, membership: StoredMembership::default(), is_format_5: false };
         machine.adopt(meta, state);
         Ok(machine)
     }
@@ -170,6 +176,16 @@ impl Machine {
     /// The last entry that the snapshot on disk covers.
     pub(crate) fn covered(&self) -> watch::Receiver<Option<LogId>> {
         self.snapshots.covered()
+    }
+
+    /// Makes earlier releases refuse the data directory, once they could not read its catalog.
+    fn mark_format(&mut self) -> Result<(), StorageError> {
+        if !self.is_format_5 && self.core.catalog.state().version() >= FORMAT_5 {
+            unblocked(|| self.core.database.mark_format_5())
+                .map_err(|error| openraft::StorageIOError::write_state_machine(openraft::AnyError::new(&error)))?;
+            self.is_format_5 = true;
+        }
+        Ok(())
     }
 
     fn adopt(&mut self, meta: SnapshotMeta, (state, history): (State, History)) {
@@ -199,7 +215,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
             }
             self.core.catalog.apply(entry)
         });
-        Ok(unblocked(|| applied.collect()))
+        let outcomes = unblocked(|| applied.collect());
+        self.mark_format()?;
+        Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -231,7 +249,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let state = unblocked(|| unpack(meta, &data))?;
         self.snapshots.save(meta.clone(), data).await?;
         unblocked(|| self.adopt(meta.clone(), state));
-        Ok(())
+        self.mark_format()
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {

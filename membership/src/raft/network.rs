@@ -64,6 +64,9 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed<RaftError<u64>>> {
+        if self.core.is_giving_way.load(Ordering::Relaxed) {
+            return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("this leader is giving way"))));
+        }
         self.call(Call::Append, &request).await
     }
 

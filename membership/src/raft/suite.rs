@@ -56,7 +56,7 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
             process,
             address,
             database: database.clone(),
-            peers: Arc::new(Peers::new(process.node, None, Trust::everybody())),
+            peers: Arc::new(Peers::new(process.node, None, Trust::everybody(), Timing::default().lease)),
             proposals: mpsc::channel(1).0,
             writes: mpsc::channel(1).0,
         });

@@ -61,7 +61,7 @@ impl Encoder {
         (turn, attachments)
     }
 
-    /// Call this about once per second, so that later turns free the expired entries.
+    /// Call this once or twice per second, so that later turns free the expired entries.
     pub fn tick(&mut self) {
         self.recent.tick();
     }

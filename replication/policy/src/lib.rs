@@ -74,6 +74,8 @@ pub struct Policy {
     pub keeps_dead_letters: bool,
     /// Whether it sets `mirror.min-in-sync = 1` itself. RabbitMQ's `ha-mode` implies the same value, but only for classic queues.
     pub allows_single_copy: bool,
+    /// `slow-replicas` is `wait`: slow nodes keep their roles, and confirms wait for them (§6.13).
+    pub waits_for_slow_replicas: bool,
     /// Message groups and partitions.
     pub distribution: Distribution,
 }

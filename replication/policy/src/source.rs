@@ -153,6 +153,9 @@ pub struct MirrorSource {
     /// `automatic` (default) or `manual`.
     #[serde(default)]
     pub synchronization: SynchronizationSource,
+    /// `bypass` (default) or `wait`.
+    #[serde(default)]
+    pub slow_replicas: SlowReplicasSource,
 }
 
 /// `primary-backup = { … }`.
@@ -185,6 +188,9 @@ pub struct PrimaryBackupSource {
     /// `automatic` (default) or `manual`.
     #[serde(default)]
     pub synchronization: SynchronizationSource,
+    /// `bypass` (default) or `wait`.
+    #[serde(default)]
+    pub slow_replicas: SlowReplicasSource,
     /// `manual` (default) or `auto`.
     #[serde(default)]
     pub fail_back: FailBackSource,
@@ -251,6 +257,17 @@ impl From<SynchronizationSource> for Synchronization {
             SynchronizationSource::Manual => Self::Manual,
         }
     }
+}
+
+/// `slow-replicas`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SlowReplicasSource {
+    /// A replica on a slow node leaves the in-sync set while `min-in-sync` allows it.
+    #[default]
+    Bypass,
+    /// It stays, and confirms wait for it.
+    Wait,
 }
 
 /// `durability`.

@@ -48,6 +48,8 @@ enum Further {
     Distribution(Distribution),
     /// Since version 9 of the catalog.
     AllowsSingleCopy,
+    /// Since version 10 of the catalog.
+    WaitsForSlowReplicas,
 }
 
 impl From<Policy> for Stored {
@@ -62,6 +64,7 @@ impl From<Policy> for Stored {
             policy.keeps_dead_letters.then_some(Further::KeepsDeadLetters),
             (!policy.distribution.is_empty()).then_some(Further::Distribution(policy.distribution)),
             policy.allows_single_copy.then_some(Further::AllowsSingleCopy),
+            policy.waits_for_slow_replicas.then_some(Further::WaitsForSlowReplicas),
         ];
         let further: Vec<Further> = further.into_iter().flatten().collect();
         let link = match policy.link {
@@ -119,6 +122,7 @@ impl From<Stored> for Policy {
                 Further::DelayedRetry(pauses) => policy.delayed_retry = pauses,
                 Further::KeepsDeadLetters => policy.keeps_dead_letters = true,
                 Further::AllowsSingleCopy => policy.allows_single_copy = true,
+                Further::WaitsForSlowReplicas => policy.waits_for_slow_replicas = true,
                 Further::Distribution(distribution) => policy.distribution = distribution,
             }
         }
@@ -143,6 +147,7 @@ impl Policy {
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
+            _ if self.waits_for_slow_replicas => 10,
             _ if self.allows_single_copy => 9,
             _ if self.keeps_dead_letters || !self.distribution.is_empty() || self.operator && self.mode.is_some() => 8,
             _ if !self.delayed_retry.is_empty() => 4,

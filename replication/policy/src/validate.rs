@@ -10,7 +10,7 @@ use super::prepared::{self, Prepared, PreparedSource};
 use super::sites::{MultiActiveSource, Scope, Sites};
 use super::source::{
     ApplyToSource, ClientsSource, FailBackSource, LagSource, LeadersSource, MirrorSource, ModeSource, PolicySource,
-    PrimaryBackupSource, PromoteSource, ReplicationSource, UNCLEAN_AFTER,
+    PrimaryBackupSource, PromoteSource, ReplicationSource, SlowReplicasSource, UNCLEAN_AFTER,
 };
 use super::{Clients, FailBack, Leaders, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas};
 
@@ -67,6 +67,14 @@ impl TryFrom<PolicySource> for Policy {
             return invalid(key, "cannot be combined with `definition`: move the key into the definition");
         }
         let is_definition_empty = source.definition.as_ref().is_none_or(Definition::is_empty);
+        let slow_replicas = [
+            source.mirror.as_ref().map(|it| it.slow_replicas),
+            source.primary_backup.as_ref().map(|it| it.slow_replicas),
+        ];
+        let waits_for_slow_replicas = slow_replicas.contains(&Some(SlowReplicasSource::Wait));
+        if waits_for_slow_replicas && source.operator {
+            return invalid("mirror.slow-replicas", "cannot be set by an operator policy");
+        }
         let meaning = match source.definition {
             Some(_) if own => {
                 return invalid(
@@ -131,6 +139,7 @@ impl TryFrom<PolicySource> for Policy {
             matches!(&meaning.mode, Some(Mode::Mirror(mirror)) if mirror.min_in_sync == MinInSync::Count(1));
         Ok(Self {
             allows_single_copy: is_single && !has_definition && !source.operator,
+            waits_for_slow_replicas,
             name: source.name,
             vhost: source.vhost,
             pattern: source.pattern,

@@ -36,7 +36,8 @@ impl Leader {
             wanted.trailing.retain(|m| !gone(m) && (m.node != mirror.node || !stuck));
             let Some(member) = member else { continue };
             let dismissed = self.in_sync.is_dismissed(mirror.process);
-            if dismissed || !mirror.linked || assignment.isr.contains(&member) {
+            let is_avoided = mirror.process.is_some_and(|process| state.avoided.contains(&process));
+            if dismissed || is_avoided || !mirror.linked || assignment.isr.contains(&member) {
                 continue;
             }
             if !assignment.replicas.contains(&mirror.node) || mirror.is_suspended(state) {

@@ -4,6 +4,7 @@
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 
@@ -14,9 +15,11 @@ use rocksdb::{
 };
 use warren_replication::types::{Boot, Incarnation, NodeId};
 
+use crate::LogStore;
 use crate::error::{StoreError, is_table_damage};
-use crate::identity::{self, ClusterId, FORMAT_4, Identity};
+use crate::identity::{self, ClusterId, FORMAT_4, FORMAT_5, Identity};
 use crate::logs::{Logs, load_extents};
+use crate::probe::DiskProbe;
 use crate::segments::{self, Reclaimer, Segments};
 use crate::sweeper::Sweeper;
 use crate::vouched::SyncedSequence;
@@ -89,6 +92,8 @@ pub struct Database {
     found: u64,
     /// The number in the file `vouched` at the time of opening. The reclaimer may raise the file's number at any time.
     found_vouched: u64,
+    /// See [`SyncedSequence::confirmed`].
+    confirmed: Arc<AtomicU64>,
     /// Whether a segment file was missing at the time of opening.
     pub(crate) lacks_segments: bool,
     /// The earlier boots that are known to have shut down cleanly.
@@ -149,7 +154,7 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
     let mut db = rebuild::open_database(data, &tuning, open)?;
     let found = db.latest_sequence_number();
     let vouched = SyncedSequence::open(&data.join("vouched"))?;
-    let found_vouched = vouched.sequence();
+    let (found_vouched, confirmed) = (vouched.sequence(), vouched.confirmed());
     let directory = data.join("segments");
     let was_used = found_vouched > 0 || files::list(&directory)?.iter().any(|file| files::has_extension(file, "seg"));
     let identity = identity::establish(&db, data, &options.node, was_used)?;
@@ -193,6 +198,7 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
         identity,
         found,
         found_vouched,
+        confirmed,
         clean,
         boot: OnceLock::new(),
     }))
@@ -291,7 +297,24 @@ impl Database {
     /// sent to other nodes, so that they can detect if this disk is restored from a copy (§5.5).
     #[must_use]
     pub fn vouched(&self) -> u64 {
-        self.logs.vouched.lock().confirmed()
+        self.confirmed.load(Relaxed)
+    }
+
+    /// Makes releases that cannot read storage format 5 refuse the directory.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn mark_format_5(&self) -> Result<(), StoreError> {
+        self.allow_format_4();
+        self.logs.mark_format(&mut self.logs.writer.lock(), FORMAT_5)
+    }
+
+    /// Creates a probe for the latency of this directory's disk.
+    ///
+    /// # Errors
+    /// If its file cannot be created.
+    pub fn probe(&self) -> std::io::Result<DiskProbe> {
+        DiskProbe::new(&self.logs.data)
     }
 
     /// Checks that the database has all acknowledged writes (§5.5), according to the file `vouched` and to `announced`,

@@ -23,6 +23,7 @@ mod lock;
 mod logs;
 mod manifest;
 mod memory;
+mod probe;
 mod rebuild;
 mod reserve;
 mod segments;
@@ -40,6 +41,7 @@ pub use group_commit::{COMMIT_BOUNDS, CommitStats, Done, GroupCommit, Submission
 pub use identity::{ClusterId, node_id};
 pub use lock::DirectoryLock;
 pub use memory::MemoryStore;
+pub use probe::DiskProbe;
 pub use reserve::{DiskSpace, make_room};
 pub use snapshot::{QueueSnapshot, StoreSnapshot};
 

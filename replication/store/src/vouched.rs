@@ -13,11 +13,15 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crate::error::StoreError;
 
 const INTERVAL: Duration = Duration::from_millis(250);
+/// On a slow disk, the interval is this multiple of a write's duration, so that few commits wait for a second sync.
+const SLOW_INTERVAL: u32 = 4;
 
 /// The file. It contains the sequence number and its complement, 8 bytes each, big-endian.
 pub(crate) struct SyncedSequence {
@@ -25,9 +29,11 @@ pub(crate) struct SyncedSequence {
     file: File,
     /// The number in the file.
     sequence: u64,
-    written: Option<Instant>,
+    /// When the next write is due.
+    due: Option<Instant>,
     /// The latest sequence number that is known to be synced.
     latest: u64,
+    confirmed: Arc<AtomicU64>,
 }
 
 impl SyncedSequence {
@@ -49,7 +55,7 @@ impl SyncedSequence {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
             Err(error) => return Err(fail(error)),
         };
-        Ok(Self { path: path.to_owned(), file, sequence, written: None, latest: 0 })
+        Ok(Self { path: path.to_owned(), file, sequence, due: None, latest: 0, confirmed: Arc::default() })
     }
 
     /// The number in the file. A database that ends before it has lost acknowledged writes.
@@ -57,9 +63,14 @@ impl SyncedSequence {
         self.sequence
     }
 
-    /// The number in the file, capped at what this process has synced. The cap applies to a rolled-back database.
-    pub(crate) fn confirmed(&self) -> u64 {
-        self.sequence.min(self.latest)
+    /// The number in the file, capped at what this process has synced. The cap applies to a rolled-back database. It can be
+    /// read while a write waits for the disk.
+    pub(crate) fn confirmed(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.confirmed)
+    }
+
+    fn publish(&self) {
+        self.confirmed.store(self.sequence.min(self.latest), Relaxed);
     }
 
     /// Records that all writes up to `sequence` are on disk, but updates the file at most once per [`INTERVAL`].
@@ -68,7 +79,8 @@ impl SyncedSequence {
     /// received a higher number since.
     pub(crate) fn record(&mut self, sequence: u64) -> Result<(), StoreError> {
         self.latest = self.latest.max(sequence);
-        if self.written.is_some_and(|written| written.elapsed() < INTERVAL) {
+        self.publish();
+        if self.due.is_some_and(|due| Instant::now() < due) {
             return Ok(());
         }
         self.write(self.latest)
@@ -95,13 +107,15 @@ impl SyncedSequence {
     }
 
     fn put(&mut self, sequence: u64) -> Result<(), StoreError> {
+        let began = Instant::now();
         let bytes = ((u128::from(sequence) << 64) | u128::from(!sequence)).to_be_bytes();
         self.file
             .write_all_at(&bytes, 0)
             .and_then(|()| self.file.sync_data())
             .map_err(|source| StoreError::File { path: self.path.clone(), source })?;
         self.sequence = sequence;
-        self.written = Some(Instant::now());
+        self.due = Some(Instant::now() + INTERVAL.max(began.elapsed() * SLOW_INTERVAL));
+        self.publish();
         Ok(())
     }
 }

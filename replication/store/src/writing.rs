@@ -77,6 +77,11 @@ impl Logs {
             (false, true) => FORMAT_WITH_SEGMENTS,
             (false, false) => return Ok(()),
         };
+        self.mark_format(writer, format)
+    }
+
+    /// Marks the directory with a format, unless it has that or a later one.
+    pub(crate) fn mark_format(&self, writer: &mut Writer, format: u64) -> Result<(), StoreError> {
         if writer.format < format {
             identity::set_format(&self.db, format).inspect_err(|_| writer.has_failed = true)?;
             writer.format = format;

@@ -52,7 +52,16 @@ impl Streams {
         });
         let rules = Arc::new(Rules { kind: Kind::Stream { max_age: None }, format_3: true, ..Rules::default() });
         let witnesses = BTreeMap::new();
-        let info = QueueInfo { queue, assignment, handover: None, witnesses, generation: 0, auto_delete: false, rules };
+        let info = QueueInfo {
+            queue,
+            assignment,
+            handover: None,
+            avoided: Vec::new(),
+            witnesses,
+            generation: 0,
+            auto_delete: false,
+            rules,
+        };
         self.run(Input::Queue(info));
     }
 

@@ -5,7 +5,7 @@ use warren_policy::Mode;
 use warren_replication::types::{NodeId, QueueId};
 
 use super::{Family, policies};
-use crate::history::{Fault, History};
+use crate::history::{Fault, History, Limp};
 use crate::sites::SITES;
 
 struct Timeline<'a> {
@@ -19,6 +19,7 @@ struct Timeline<'a> {
 pub(super) fn timeline(history: &History, family: Family, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let mut timeline = Timeline { history, family, rng, policy: history.policy.clone(), faults: Vec::new() };
     timeline.repeat(900, Timeline::failure);
+    timeline.repeat(3_000, Timeline::partial_failure);
     timeline.repeat(1_200, Timeline::change_of_leader);
     timeline.repeat(2_000, Timeline::operation);
     // An unclean election may leave a single complete replica, and damage to that could not be repaired.
@@ -82,6 +83,12 @@ impl Timeline<'_> {
             _ => Fault::DeleteQueue(self.queue()),
         };
         self.faults.push((time, fault));
+    }
+
+    fn partial_failure(&mut self, time: u64) {
+        let (node, delay, ms) = (self.node(time), self.rng.between(50, 300), self.rng.between(200, 2_500));
+        let limp = self.rng.one_of([Limp::Disk(delay), Limp::Network(delay), Limp::Replication]);
+        self.faults.push((time, Fault::Limp { node, limp, ms }));
     }
 
     fn change_of_leader(&mut self, time: u64) {

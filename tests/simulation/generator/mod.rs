@@ -44,6 +44,8 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
         nodes,
         joins_at,
         detection: rng.one_of([150, 300, 500]),
+        // Shorter than in reality, so that the model acts within a run.
+        health_period: rng.one_of([None, Some(20), Some(20), Some(70)]),
         rebuild_after: rng.one_of([None, None, Some(200), Some(1_000)]),
         snapshot_interval: rng.one_of([3, 10, 30, 1_000]),
         freezes_on_retire: rng.percent(80),

@@ -34,6 +34,7 @@ impl World {
             }
             Fault::SlowCatalog { node, ms } => self.nodes[index(node)].slow_catalog_until = now + ms * MS,
             Fault::SlowDisk { node, ms } => self.nodes[index(node)].slow_disk_until = now + ms * MS,
+            Fault::Limp { node, limp, ms } => self.begin_to_limp(index(node), limp, ms * MS),
             Fault::DiskLow(node, is_low) => self.mail(index(node), Input::DiskLow(is_low)),
             Fault::ReplaceDisk { node, ms } => self.renew_disk(node, ms * MS, |disk| *disk = Disk::default()),
             Fault::RollBack { node, entries, ms } => self.renew_disk(node, ms * MS, |disk| disk.shorten_all(entries)),
@@ -152,6 +153,7 @@ impl World {
             let it = &mut self.nodes[node];
             it.slow_disk_until = 0;
             it.slow_catalog_until = 0;
+            it.limp = None;
             it.freezes_after_turn = None;
             it.suspects.clear();
         }

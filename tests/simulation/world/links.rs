@@ -9,7 +9,8 @@ impl World {
     pub(super) fn connect(&mut self, a: usize, b: usize) {
         let now = self.now;
         let ready = |node: &Node| node.up.is_some() && node.frozen_until <= now;
-        let good = ready(&self.nodes[a]) && ready(&self.nodes[b]) && self.net.flows_both(a, b, now);
+        let is_open = self.net.flows_both(a, b, now) && !self.blocks_links(a) && !self.blocks_links(b);
+        let good = ready(&self.nodes[a]) && ready(&self.nodes[b]) && is_open;
         let (link, _) = self.net.link(a, b);
         if link.whole || link.up != [false, false] {
             return;

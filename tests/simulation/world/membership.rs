@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use warren_catalog::Command;
 use warren_catalog::balance::Balance;
+use warren_catalog::health::Impairment;
 use warren_history::violation;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::recovery::Recovery;
@@ -147,19 +148,29 @@ impl World {
         }
     }
 
+    /// The node that acts as the controller.
+    pub(super) fn controller(&self) -> Option<usize> {
+        let able = |node: &usize| {
+            self.nodes[*node].up.as_ref().is_some_and(|up| up.applied == self.catalog.log.len())
+                && self.nodes[*node].frozen_until <= self.now
+                && self.has_majority(*node)
+        };
+        (0..self.nodes.len()).find(able)
+    }
+
     pub(super) fn control(&mut self) {
         self.at(70 * MS, 0, Event::Controller);
         let now = self.now;
-        let able = |node: &usize| {
-            self.nodes[*node].up.as_ref().is_some_and(|up| up.applied == self.catalog.log.len())
-                && self.nodes[*node].frozen_until <= now
-                && self.has_majority(*node)
-        };
-        let Some(node) = (0..self.nodes.len()).find(able) else { return };
+        let Some(node) = self.controller() else { return };
         self.look_after_sites();
-        let Some(live) = self.nodes[node].up.as_ref().map(|up| up.live.clone()) else { return };
-        for command in self.catalog.decide(&live, now) {
+        let Some(mut live) = self.nodes[node].up.as_ref().map(|up| up.live.clone()) else { return };
+        live.retain(|process| self.assessment.impaired.get(process) != Some(&Impairment::Down));
+        for command in self.catalog.decide(&live, &self.assessment, now) {
             let is_committed = self.commit(&command);
+            if let Command::SetImpairments(given) = &command {
+                let is_partial = |it: &Impairment| !matches!(it, Impairment::Recovering | Impairment::Down);
+                self.counts.impairments += u64::from(given.values().any(is_partial));
+            }
             if let Command::Retire { queue, .. } = command {
                 self.counts.retired += u64::from(is_committed);
                 self.sleep_at_a_bad_moment(queue);

@@ -83,6 +83,7 @@ impl World {
                 freezes_after_turn: None,
                 slow_disk_until: 0,
                 slow_catalog_until: 0,
+                limp: None,
                 suspects: BTreeMap::new(),
             })
             .collect();
@@ -97,6 +98,8 @@ impl World {
             nodes,
             net: Net::new(count),
             catalog: Catalog::new(history.snapshot_interval),
+            monitor: Default::default(),
+            assessment: Default::default(),
             clients: Vec::new(),
             oracle: Oracle::default(),
             settings: settings(history),
@@ -133,6 +136,7 @@ impl World {
             self.at(MS, a, Event::Connect { peer: b });
         }
         self.at(50 * MS, 0, Event::Controller);
+        self.observe_health();
         for (time, fault) in self.history.faults.clone() {
             self.at(time * MS, 0, Event::Fault(fault));
         }

@@ -204,6 +204,7 @@ impl World {
         for (to, messages) in batches {
             let flows = self.net.flows(node, to, self.now);
             let delay = if self.rng.percent(3) { self.rng.between(MS, 60 * MS) } else { self.rng.between(50, MS) };
+            let delay = delay + self.network_delay(to);
             let lost = mutation::on(Mutation::SilentLoss) && self.rng.percent(2);
             let broken = !self.calm && self.rng.below(3_000) == 0;
             let told = self.nodes[node].up.as_ref().and_then(|up| up.links.get(&to).copied());

@@ -6,6 +6,7 @@ use std::sync::atomic::{
 };
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use warren_broker::operations::Access;
 use warren_broker::ports::Broker;
@@ -24,6 +25,7 @@ pub struct Clients {
     last_request_id: AtomicU64,
     sockets: Arc<Semaphore>,
     maintenance: AtomicBool,
+    outage: Mutex<Option<String>>,
 }
 
 impl Clients {
@@ -41,6 +43,7 @@ impl Clients {
             last_request_id,
             sockets,
             maintenance: false.into(),
+            outage: Mutex::default(),
         })
     }
 
@@ -68,8 +71,18 @@ impl Clients {
         self.maintenance.load(SeqCst)
     }
 
+    /// Sets the reason for which new connections of clients are refused during an outage, or ends that.
+    pub fn set_outage(&self, reason: Option<String>) {
+        *self.outage.lock() = reason;
+    }
+
+    /// The reason why this node refuses a new connection.
+    pub(crate) fn refusal(&self, access: &Access) -> Option<String> {
+        self.maintenance_refusal(access).or_else(|| self.outage.lock().clone().filter(|_| !access.is_link()))
+    }
+
     /// The reason for a client that maintenance mode rejects.
-    pub(crate) fn maintenance_refusal(&self, access: &Access) -> Option<String> {
+    fn maintenance_refusal(&self, access: &Access) -> Option<String> {
         let is_rejected = self.is_under_maintenance() && !access.is_link();
         is_rejected.then(|| "this node is in maintenance mode: connect to another node".to_owned())
     }

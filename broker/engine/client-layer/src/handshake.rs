@@ -220,7 +220,7 @@ impl Handshake {
             let catalog = broker.catalog();
             access.check_vhost(&catalog).map_err(OpenError::AccessRefused)?;
             let rejection = access.rejection(&catalog, &settings.cluster_name, node);
-            if let Some(reason) = rejection.or_else(|| self.clients.maintenance_refusal(&access)) {
+            if let Some(reason) = rejection.or_else(|| self.clients.refusal(&access)) {
                 return Err(OpenError::Redirected(reason));
             }
         }

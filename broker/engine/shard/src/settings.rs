@@ -28,6 +28,8 @@ pub struct Settings {
     pub drain_timeout: u64,
     /// How long a new leader waits for the claims of live nodes (§6.8).
     pub reattach_grace: u64,
+    /// How long the consumers of a missing process keep their queue from deleting itself (§6.13).
+    pub absence_grace: u64,
     /// The time from a change of a queue's clients to the review of its recipients (§6.7). It bounds the notes
     /// that short-lived consumers and gets cause.
     pub review_delay: u64,
@@ -84,6 +86,7 @@ impl Settings {
             lease: 600_000,
             drain_timeout: 5_000_000,
             reattach_grace: 2_000_000,
+            absence_grace: 15_000_000,
             review_delay: 1_000_000,
             confirm_timeout: 30_000_000,
             resend_after: 3_000_000,

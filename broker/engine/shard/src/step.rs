@@ -39,6 +39,8 @@ pub struct QueueInfo {
     pub assignment: Arc<Assignment>,
     /// The node to which its leader is to hand it over (§6.5).
     pub handover: Option<NodeId>,
+    /// The mirrors that must stay out of its in-sync set (§6.13).
+    pub avoided: Vec<Process>,
     /// Takeovers after which messages may be missing, by the epoch that each began, with the
     /// members that had the whole log before (§6.3).
     pub witnesses: BTreeMap<Epoch, BTreeSet<Member>>,

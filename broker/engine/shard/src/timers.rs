@@ -84,6 +84,7 @@ mod tests {
                 queue,
                 assignment,
                 handover: None,
+                avoided: Vec::new(),
                 witnesses: std::collections::BTreeMap::new(),
                 generation: 0,
                 auto_delete: false,

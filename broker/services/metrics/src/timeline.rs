@@ -179,9 +179,12 @@ fn of_node(was: &NodeRow, is: &NodeRow, events: &mut Vec<(&'static str, String)>
     if was.drained != is.drained {
         events.push(("node", format!("{name} {}", if is.drained { "is drained" } else { "is no longer drained" })));
     }
-    let raised = is.alarms.iter().filter(|alarm| !was.alarms.contains(alarm));
+    // The details after an alarm's name change while it lasts.
+    let has =
+        |node: &NodeRow, alarm: &str| node.alarms.iter().any(|it| it.split(':').next() == alarm.split(':').next());
+    let raised = is.alarms.iter().filter(|alarm| !has(was, alarm));
     events.extend(raised.map(|alarm| ("alarm", format!("{name}: alarm raised: {alarm}"))));
-    let over = was.alarms.iter().filter(|alarm| !is.alarms.contains(alarm));
+    let over = was.alarms.iter().filter(|alarm| !has(is, alarm));
     events.extend(over.map(|alarm| ("alarm", format!("{name}: alarm cleared: {alarm}"))));
 }
 

@@ -51,6 +51,7 @@ fn definition(policy: &Policy) -> Vec<String> {
         }
         None => {}
     }
+    definition.extend(policy.waits_for_slow_replicas.then(|| "waits for slow replicas".to_owned()));
     definition.extend(policy.link.as_ref().map(Link::explain));
     definition.extend(policy.limits.listed().iter().map(|(key, value)| format!("{key} {value}")));
     definition.extend(policy.keeps_dead_letters.then(|| "dead-letter-strategy at-least-once".to_owned()));

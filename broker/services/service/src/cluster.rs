@@ -88,6 +88,10 @@ pub struct NodeStats {
     pub lease_left: u64,
     /// Nodes to which a peer link is up.
     pub links_up: u64,
+    /// How long the disk takes for a small write and its sync, if it was measured.
+    pub sync: Option<Duration>,
+    /// The round-trip time to each node that answers, by its name.
+    pub round_trips: Vec<(String, Duration)>,
     /// Counters of client activity since the node started.
     pub counters: Counters,
     /// The same counters for each protocol, by its label in metrics.

@@ -8,6 +8,7 @@ mod deduplication;
 mod deletion;
 mod groups;
 mod handover;
+mod impairments;
 mod jms;
 mod mqtt;
 mod nodes;

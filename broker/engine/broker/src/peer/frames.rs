@@ -31,6 +31,9 @@ const MAX_HANDSHAKE_BYTES: usize = 4 << 10;
 /// The maximum capacity that the write buffer retains, in bytes.
 const MAX_RETAINED_BYTES: usize = 2 << 20;
 
+/// A stream is stalled after this many checks without data.
+const STALL_CHECKS: u32 = 2;
+
 /// Detects a silent peer.
 #[derive(Default)]
 struct Watchdog {
@@ -42,12 +45,16 @@ struct Watchdog {
 
 impl Watchdog {
     /// Returns when the peer has been silent for the keep-alive timeout. It counts checks instead of elapsed time, so
-    /// that a process that was suspended does not blame its peer.
-    async fn expired(&self, config: &LinkConfig) -> io::Error {
+    /// that a process that was suspended does not blame its peer. It reports when a shorter silence begins and ends.
+    async fn expired(&self, config: &LinkConfig, report_stall: impl Fn(bool)) -> io::Error {
         let (mut checks, mut silent) = (keep_alives(config), 0);
         while config.keep_alive * silent < config.keep_alive_timeout {
             checks.tick().await;
+            let was_stalled = silent >= STALL_CHECKS;
             silent = if self.is_silent.swap(true, Relaxed) && self.is_listening.load(Relaxed) { silent + 1 } else { 0 };
+            if was_stalled != (silent >= STALL_CHECKS) {
+                report_stall(!was_stalled);
+            }
         }
         io::Error::new(io::ErrorKind::TimedOut, format!("silent for {:?}", config.keep_alive_timeout))
     }
@@ -172,7 +179,7 @@ pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallib
         tokio::select! {
             ended = sending => ended,
             ended = receiving => ended,
-            error = watchdog.expired(config) => Err(error.into()),
+            error = watchdog.expired(config, |_| {}) => Err(error.into()),
         }
     };
     outgoing.run(welcome, waiting, transport).await
@@ -238,6 +245,7 @@ pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
         let first = timeout(config.handshake, first).await.map_err(|_| Status::deadline_exceeded("no hello"))??;
         let (mut incoming, welcome) = Incoming::admit(links.clone(), first)?;
         writer.send(LinkAnswer { accepts_attachments: true, ..welcome }).await?;
+        let report_stall = incoming.stall_reporter();
         let receiving = async {
             let mut joiner = Joiner::default();
             loop {
@@ -261,7 +269,7 @@ pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
         tokio::select! {
             ended = receiving => ended,
             ended = sending => ended,
-            error = watchdog.expired(config) => Err::<Infallible, Status>(error.into()),
+            error = watchdog.expired(config, report_stall) => Err::<Infallible, Status>(error.into()),
         }
     };
     let Err(status) =

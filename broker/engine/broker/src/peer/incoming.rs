@@ -38,6 +38,12 @@ impl Incoming {
         Ok((Self { links, from, stream, changed, window, decoder: Decoder::default() }, welcome))
     }
 
+    /// Returns a function that reports whether the stream is stalled.
+    pub(super) fn stall_reporter(&self) -> impl Fn(bool) + use<> {
+        let (links, from, stream) = (Arc::clone(&self.links), self.from, self.stream);
+        move |is_stalled| links.peers.stalled(from, stream, is_stalled)
+    }
+
     /// Passes a turn's messages to the shards. Waits while the link is not up or the window is full. Nothing is read
     /// meanwhile, which applies backpressure to the peer.
     pub(super) async fn take(&mut self, mut turn: Turn, attachments: Vec<Bytes>) -> Result<(), Status> {

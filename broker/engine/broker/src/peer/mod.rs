@@ -90,7 +90,7 @@ impl LinkConfig {
             window: 16 << 20,
             handshake: Duration::from_secs(3),
             backoff: (Duration::from_millis(50), Duration::from_secs(1)),
-            keep_alive: Duration::from_secs(1),
+            keep_alive: Duration::from_millis(500),
             keep_alive_timeout: Duration::from_secs(3),
         }
     }
@@ -103,6 +103,9 @@ pub trait LinkEvents: Send + Sync + 'static {
 
     /// The link is down. Its handle discards further messages.
     fn down(&self, process: Process);
+
+    /// The link is up, but nothing has arrived for two keep-alive intervals; or that has ended.
+    fn stalled(&self, _process: Process, _is_stalled: bool) {}
 
     /// Messages have arrived, in order. `permit` is their share of the peer's window, and must be dropped once they are
     /// processed.

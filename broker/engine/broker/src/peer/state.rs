@@ -128,6 +128,14 @@ impl Peers {
         Ok(Taken::Yes)
     }
 
+    /// Reports that a peer's stream has become silent, or no longer is.
+    pub(super) fn stalled(&self, from: Process, stream: u64, is_stalled: bool) {
+        let peers = self.peers.lock();
+        if peers.get(&from.node).is_some_and(|peer| peer.incoming == Some(stream) && peer.up.is_some()) {
+            self.events.stalled(from, is_stalled);
+        }
+    }
+
     /// Passes on direct replies, and publications for direct subscribers. Neither needs the lock.
     pub(super) fn direct(&self, from: Process, replies: Vec<DirectMessage>, traffic: Vec<Notice>) {
         if !replies.is_empty() {

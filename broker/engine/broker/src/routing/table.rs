@@ -275,9 +275,12 @@ impl Table {
             | Change::Policies
             | Change::Parameters
             | Change::Users => true,
-            Change::Queue(_) | Change::Node(..) | Change::NodeForgotten(_) | Change::Drained(_) | Change::Primaries => {
-                false
-            }
+            Change::Queue(_)
+            | Change::Node(..)
+            | Change::NodeForgotten(_)
+            | Change::Drained(_)
+            | Change::Primaries
+            | Change::Impairments => false,
         }
     }
 
@@ -349,6 +352,7 @@ impl Table {
             | Change::Node(..)
             | Change::NodeForgotten(_)
             | Change::Drained(_)
+            | Change::Impairments
             | Change::Primaries
             | Change::Users => {}
         }

@@ -103,6 +103,7 @@ impl CatalogState {
                 queue: QUEUE,
                 assignment: assignment.clone(),
                 handover: None,
+                avoided: Vec::new(),
                 witnesses: BTreeMap::new(),
                 generation: 0,
                 auto_delete: false,

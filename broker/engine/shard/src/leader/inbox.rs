@@ -107,7 +107,7 @@ impl Leader {
                 takeover.fence.claimed(from);
                 retirement.departed.claimed(from);
                 shared.queries.forget(|process| process == from);
-                lifecycle.consumer_left(dispatch.claim(from, consumers, &held, shared, log, cluster));
+                lifecycle.claimed(from, dispatch.claim(from, consumers, &held, shared, log, cluster));
                 declined.iter().for_each(|declined| retirement.decline(from, declined, shared, log));
             }
             ToLeader::Decline(declined) => retirement.decline(from, &declined, shared, log),

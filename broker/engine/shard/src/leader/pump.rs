@@ -74,13 +74,14 @@ impl Leader {
         }
         retirement.propose_postponed(shared, log);
         if takeover.complete(shared, log) {
-            lifecycle.took_over();
+            lifecycle.took_over(takeover.fence.silent(cluster), &shared.rules, cluster);
         }
         // The notes of a standby site's queue follow those of the active site until the site takes over.
         if !shared.rules.standby {
             takeover.apply_notes(retirement, shared, log);
         }
-        lifecycle.consumer_left(retirement.return_orphans(shared, log, cluster));
+        let lost = retirement.return_orphans(shared, log, cluster);
+        lifecycle.consumers_lost(lost, &shared.rules, cluster);
         if shared.rules.standby {
             retirement.note_transfers(&shared.rules, log);
             shared.common.limits.exempt_all(&shared.rules, log);
@@ -111,7 +112,7 @@ impl Leader {
         }
         lifecycle.note_usage(shared, log);
         admission.expire_keys(&shared.rules, log);
-        lifecycle.request(retirement, shared, cluster.now).or_else(|| admission.resizing.request(shared, log))
+        lifecycle.request(retirement, shared, cluster).or_else(|| admission.resizing.request(shared, log))
     }
 
     /// All proposals of the turn are in entries up to `last`. Returns the turn's traces.

@@ -16,7 +16,7 @@ use crate::step::{CatalogRequest, QueueInfo, Transfers};
 impl LocalQueue {
     /// The applied catalog has changed the queue.
     pub(crate) fn assigned(&mut self, info: QueueInfo, turn: &mut Turn<'_>) {
-        let QueueInfo { assignment, handover, witnesses, generation, auto_delete, rules, .. } = info;
+        let QueueInfo { assignment, handover, avoided, witnesses, generation, auto_delete, rules, .. } = info;
         self.generation = generation;
         self.auto_delete = auto_delete && !rules.standby;
         let has_grown = rules.partition.count > self.rules.partition.count;
@@ -48,6 +48,7 @@ impl LocalQueue {
         }
         if let Some(copy) = &mut self.copy {
             copy.replica.allow_format_3(self.rules.format_3);
+            copy.replica.avoid(avoided);
             copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream { .. }));
         }
         self.step(Event::Assigned(Arc::clone(&assignment)), turn);

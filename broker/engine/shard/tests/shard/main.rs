@@ -31,7 +31,16 @@ fn queue_info(leader: Process, epoch: u64, version: u64, rules: &Rules) -> Queue
         ..Assignment::default()
     });
     let (witnesses, rules) = (Default::default(), Arc::new(rules.clone()));
-    QueueInfo { queue: QUEUE, assignment, handover: None, witnesses, generation: 0, auto_delete: false, rules }
+    QueueInfo {
+        queue: QUEUE,
+        assignment,
+        handover: None,
+        avoided: Vec::new(),
+        witnesses,
+        generation: 0,
+        auto_delete: false,
+        rules,
+    }
 }
 
 fn settings() -> warren_shard::Settings {

@@ -9,6 +9,16 @@ import { may } from './who.js';
 /** @typedef {import('./dom.js').Child} Child */
 /** @typedef {{level: 'bad' | 'warn' | 'note', summary: Child, advice: Child}} Finding */
 
+/** The alarms of the health model, each with what it says about its node. */
+const IMPAIRMENTS = new Map([
+  ['slow-disk', 'has a slow disk'],
+  ['slow-network', 'has a slow connection'],
+  ['unreachable', 'has a broken connection'],
+  ['no-lease', 'has no lease'],
+  ['cut-off', 'is cut off'],
+  ['recovering', 'is recovering'],
+]);
+
 /** The cluster as seen by the responding node. Every user can request this. */
 export const cluster = () => ask('GET', 'nodes', { headers: { accept: 'application/vnd.warren+json' } });
 
@@ -117,6 +127,8 @@ function findings(view, unwell, broken, site) {
           'Publishers are throttled by backup lag',
           `${more ? `${more}. ` : ''}Check the load on the backup node, or raise max-lag in the policy.`,
         );
+      else if (IMPAIRMENTS.has(kind))
+        warn(`${node.name} ${IMPAIRMENTS.get(kind)}`, `${more}. Healthier nodes take over its queues where they can.`);
       // A site that has stepped down has one finding for all its nodes.
       else if (kind !== 'stepped-down') warn(`Alarm on ${node.name}: ${alarm}`, 'See the node’s log for details.');
     }

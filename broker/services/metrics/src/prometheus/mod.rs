@@ -14,7 +14,7 @@ mod scrub;
 mod tables;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, text::encode};
@@ -143,6 +143,8 @@ fn node(registry: &mut Registry, service: &Metrics) {
         counters,
         lease_left,
         links_up,
+        sync,
+        round_trips,
         commits,
         resources,
         spilled,
@@ -158,6 +160,7 @@ fn node(registry: &mut Registry, service: &Metrics) {
     gauge(registry, "channels", "Open channels", channels);
     clients(registry, &counters);
     gauge(registry, "links_up", "Number of connected peer nodes", links_up);
+    latencies(registry, sync, round_trips);
     let lease = Gauge::<f64, AtomicU64>::default();
     lease.set(lease_left as f64 / 1e6);
     registry.register_with_unit(
@@ -235,6 +238,20 @@ fn node(registry: &mut Registry, service: &Metrics) {
         "Unclean takeovers, after which confirmed messages may be missing",
         ConstCounter::new(unclean),
     );
+}
+
+/// The measurements by which the cluster finds slow nodes.
+fn latencies(registry: &mut Registry, sync: Option<Duration>, round_trips: Vec<(String, Duration)>) {
+    if let Some(sync) = sync {
+        let gauge = Gauge::<f64, AtomicU64>::default();
+        gauge.set(sync.as_secs_f64());
+        registry.register_with_unit("disk_sync", "Recent duration of a small write and its sync", Unit::Seconds, gauge);
+    }
+    let gauges = Family::<Vec<(&str, String)>, Gauge<f64, AtomicU64>>::default();
+    for (peer, time) in round_trips {
+        gauges.get_or_create(&vec![("peer", peer)]).set(time.as_secs_f64());
+    }
+    registry.register_with_unit("peer_round_trip", "Recent round-trip time to another node", Unit::Seconds, gauges);
 }
 
 /// Counters of this node's clients, regardless of which nodes lead their queues.

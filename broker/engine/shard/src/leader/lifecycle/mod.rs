@@ -9,6 +9,7 @@
 //! The queue reopens when its catalog entry changes, which invalidates all earlier deletions. If the deletion does not
 //! happen, the leader requests such a change itself.
 
+mod suspects;
 mod usage;
 
 use std::sync::Arc;
@@ -18,12 +19,14 @@ use warren_queue::{Queue, Rules};
 use warren_queue_messages::{Closing, ConsumerKey};
 use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::{Clock, Index, Moment, Version};
+use warren_replication::types::{Clock, Index, Moment, Process, Version};
 
 use super::{Part, Retirement, Shared};
+use crate::cluster::Cluster;
 use crate::leading::{Disconnect, Log};
 use crate::step::CatalogRequest;
 use crate::wakeup::Wakeup;
+use suspects::Suspects;
 use usage::Usage;
 
 /// How long a queue stays closed before its leader requests a new catalog version, in microseconds.
@@ -43,6 +46,7 @@ pub(super) struct Lifecycle {
     usage: Usage,
     /// Whether the last consumer seems to have left permanently.
     is_abandoned: bool,
+    suspects: Suspects,
     /// The uncommitted entry with the note for which the first consumer waits.
     first_consumer_note: Option<Index>,
     deletion_requested_at: Option<Moment>,
@@ -51,8 +55,9 @@ pub(super) struct Lifecycle {
 
 impl Part for Lifecycle {
     fn wakeup(&self, shared: &Shared, _: Clock) -> Wakeup {
-        let Self { usage, is_abandoned, first_consumer_note: _, deletion_requested_at: _, closed } = self;
-        Wakeup::ticks_if(*is_abandoned || closed.is_some()).or_at(usage.due(&shared.rules))
+        let Self { usage, is_abandoned, suspects, first_consumer_note: _, deletion_requested_at: _, closed } = self;
+        let due = usage.due(&shared.rules).filter(|_| suspects.is_empty());
+        Wakeup::ticks_if(*is_abandoned || !suspects.is_empty() || closed.is_some()).or_at(due)
     }
 
     /// Consumers count as left only when [`Retirement::return_orphans`] gives up on their process.
@@ -68,9 +73,31 @@ impl Lifecycle {
         self.usage.inherit(state.notes().map(Notes::usage).unwrap_or_default(), is_continuous, rules, clock);
     }
 
-    /// The takeover is complete. The last consumer may have left meanwhile, or with the old leader's node.
-    pub(super) fn took_over(&mut self) {
+    /// The takeover is complete, although these recipients have not claimed. The last consumer may have left meanwhile, or
+    /// with the old leader's node.
+    pub(super) fn took_over(&mut self, silent: Vec<Process>, rules: &Rules, cluster: &Cluster) {
         self.is_abandoned |= self.usage.had_consumer() && !self.is_noting_consumer();
+        self.suspect(silent, rules, cluster);
+    }
+
+    /// The consumers of these processes were detached, because the processes are missing.
+    pub(super) fn consumers_lost(&mut self, processes: Vec<Process>, rules: &Rules, cluster: &Cluster) {
+        if !processes.is_empty() {
+            self.is_abandoned = true;
+            self.suspect(processes, rules, cluster);
+        }
+    }
+
+    fn suspect(&mut self, processes: Vec<Process>, rules: &Rules, cluster: &Cluster) {
+        if self.usage.auto_delete || rules.expires.is_some() {
+            self.suspects.add(processes, cluster);
+        }
+    }
+
+    /// A process has listed its consumers. `has_left` is true if it has lost one that was attached.
+    pub(super) fn claimed(&mut self, process: Process, has_left: bool) {
+        self.suspects.claimed(process);
+        self.consumer_left(has_left);
     }
 
     pub(super) fn adopt(&mut self, old: &Rules, new: &Rules, now: Moment) {
@@ -135,7 +162,8 @@ impl Lifecycle {
 
     /// Whether the queue is closed, or about to be.
     pub(super) fn is_deleting(&self, queue: &Queue<ConsumerKey>) -> bool {
-        self.is_closed() || self.usage.auto_delete && self.is_abandoned && queue.counts().consumers == 0
+        let is_abandoned = self.is_abandoned && self.suspects.is_empty();
+        self.is_closed() || self.usage.auto_delete && is_abandoned && queue.counts().consumers == 0
     }
 
     pub(super) fn reopen_if_changed(&mut self, version: Version) {
@@ -169,7 +197,14 @@ impl Lifecycle {
     }
 
     /// The request to delete an unused queue, or to change the entry of one that has been closed for too long.
-    pub(super) fn request(&mut self, retirement: &Retirement, shared: &Shared, now: Moment) -> Option<CatalogRequest> {
+    pub(super) fn request(
+        &mut self,
+        retirement: &Retirement,
+        shared: &Shared,
+        cluster: &Cluster,
+    ) -> Option<CatalogRequest> {
+        let now = cluster.now;
+        self.suspects.update(cluster);
         self.is_abandoned &= self.usage.auto_delete;
         if let Some(closed) = self.closed.as_mut().filter(|closed| now.micros_since(closed.since) >= MAX_CLOSED) {
             closed.since = now;
@@ -178,7 +213,7 @@ impl Lifecycle {
         }
         let is_requested = self.deletion_requested_at.is_some_and(|at| now.micros_since(at) < DELETION_RETRY);
         let has_expired = self.usage.expiry(&shared.rules).is_some_and(|expiry| expiry <= now);
-        if is_requested || !(self.is_abandoned || has_expired) {
+        if is_requested || !self.suspects.is_empty() || !(self.is_abandoned || has_expired) {
             return None;
         }
         self.closed.get_or_insert(Closed { at: shared.assignment.version, since: now });

@@ -69,14 +69,14 @@ impl Retirement {
     /// Returns the messages of missing processes to the queue. A process may still forward deliveries to its clients
     /// while its lease is valid, so this waits until the lease has expired or the process has certainly exited.
     ///
-    /// Returns whether any of these processes had consumers.
-    pub(crate) fn return_orphans(&mut self, shared: &mut Shared, log: &mut Log<'_>, cluster: &Cluster) -> bool {
+    /// Returns those of these processes that had consumers.
+    pub(crate) fn return_orphans(&mut self, shared: &mut Shared, log: &mut Log<'_>, cluster: &Cluster) -> Vec<Process> {
         if self.departed.is_empty() {
-            return false;
+            return Vec::new();
         }
         let wait = cluster.settings.lease_wait();
         let mut left = BTreeSet::new();
-        let mut consumed = false;
+        let mut consumed = Vec::new();
         self.departed.absent.retain(|process, absence| {
             if !cluster.is_gone(*process) {
                 // The process is back, and its claim will list its messages.
@@ -87,7 +87,7 @@ impl Retirement {
                 && cluster.now.micros_since(absence.since) < wait
                 && !mutation::on(Mutation::GiveBackAtOnce);
             if !waits {
-                consumed |= absence.consumed;
+                consumed.extend(absence.consumed.then_some(*process));
                 left.insert(*process);
             }
             waits

@@ -90,6 +90,12 @@ impl Fence {
         self.silent.iter_mut().for_each(|silent| silent.retain(|other| *other != process));
     }
 
+    /// The processes that may have had consumers, and have not claimed. Without a note of recipients, those are all that
+    /// have gone missing.
+    pub(crate) fn silent(&self, cluster: &Cluster) -> Vec<Process> {
+        self.silent.clone().unwrap_or_else(|| cluster.left.keys().copied().filter(|it| cluster.is_gone(*it)).collect())
+    }
+
     /// Frees the set of claims, which an open queue does not need.
     pub(crate) fn forget_claims(&mut self) {
         self.claimed.clear();

@@ -248,8 +248,9 @@ fn a_queue_whose_last_consumer_died_with_its_node_deletes_itself() {
     let mut node = Node::new();
     node.peer_consumes();
     node.peer_vanishes();
-    assert_eq!(node.requests, [], "it may be a mistake");
-    node.wait(2 * crate::settings().lease_wait());
+    node.wait(crate::settings().absence_grace / 2);
+    assert_eq!(node.requests, [], "the consumer may still be connected");
+    node.wait(crate::settings().absence_grace);
     assert!(matches!(node.requests.as_slice(), [CatalogRequest::DeleteUnused(_), ..]), "{:?}", node.requests);
 }
 

@@ -1,0 +1,63 @@
+//! Sends clients to other nodes while this one cannot serve them (§6.13). Client libraries try another address only when
+//! a connection is closed or refused.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{info, warn};
+use warren_client_layer::Clients;
+use warren_membership::clock;
+use warren_service::Cluster;
+
+use super::handle::Node;
+
+/// The time between two checks.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// An exclusion is an outage once it has lasted this long. A node that returns learns of its exclusion just before the end.
+const EXCLUDED_AFTER: Duration = Duration::from_secs(1);
+/// A shorter outage is not logged.
+const LOG_AFTER: Duration = Duration::from_millis(500);
+/// If no other node can serve either, the grace period is this many times as long. Closing a connection would then only
+/// delete its exclusive queues, but its client may know another cluster.
+const NOWHERE_TO_GO: u32 = 6;
+
+/// Watches the node until the task is dropped.
+pub(super) async fn watch(node: Arc<Node>, clients: Arc<Clients>) {
+    let (membership, mut ticks) = (&node.membership, clock::ticks(INTERVAL));
+    let times_dropped = || membership.state().times_dropped(&membership.process());
+    let (mut excluded_since, mut outage_since, mut logged, mut drops) = (None, None, None, times_dropped());
+    let since = |before: Option<Instant>, now: bool| now.then(|| before.unwrap_or_else(Instant::now));
+    loop {
+        ticks.tick().await;
+        let exclusion = membership.exclusion();
+        excluded_since = since(excluded_since, exclusion.is_some());
+        *node.exclusion.lock() = exclusion.filter(|_| excluded_since.is_some_and(|it| it.elapsed() >= EXCLUDED_AFTER));
+        let outage = node.outage();
+        outage_since = since(outage_since, outage.is_some());
+        let lasts = |time| outage_since.is_some_and(|since| since.elapsed() >= time);
+        if outage.is_some() != logged.is_some() && (outage.is_none() || lasts(LOG_AFTER)) {
+            match &outage {
+                Some(why) => warn!("node is unavailable: {why}"),
+                None => info!("node is available again"),
+            }
+            logged.clone_from(&outage);
+        }
+
+        let (grace, has_alternative) = (node.config.cluster.outage_grace.get(), membership.may_serve_elsewhere());
+        let is_over_grace = lasts(if has_alternative { grace } else { grace * NOWHERE_TO_GO });
+        let reason = outage.map(|why| format!("this node cannot serve clients ({why}): connect to another node"));
+        clients.set_outage(reason.clone().filter(|_| has_alternative || is_over_grace));
+        if let Some(reason) = reason {
+            // The links of other clusters know the other nodes, and lose nothing with their connections.
+            let is_due = |access: &warren_broker::operations::Access| is_over_grace || access.visitor.is_some();
+            node.registry.close(|_, access| (is_due(access) && !access.is_link()).then(|| reason.clone()));
+        }
+        let before = std::mem::replace(&mut drops, times_dropped());
+        if drops != before {
+            let reason = "this node was unreachable for so long that its exclusive and transient queues were deleted";
+            let connections = node.registry.close(|_, access| (!access.is_link()).then(|| reason.to_owned()));
+            warn!(connections, "closing the connections of clients: {reason}");
+        }
+    }
+}

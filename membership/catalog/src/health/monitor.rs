@@ -1,0 +1,194 @@
+//! Decides which symptoms persist, and which nodes they impair.
+//!
+//! Time is counted in observations, so a process that was suspended draws no conclusion from its own absence.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use warren_replication::types::{NodeId, Process};
+
+use super::symptoms::{Reports, Subject, symptoms};
+use super::{Finding, Impairment, MAX_LEASE_GAP, Report, Symptom};
+
+/// A process is judged once it has been live for this many observations. It needs them to connect.
+const WARM_UP: u64 = 15;
+/// A symptom persists once it was present in this many more observations than it was absent.
+const PERSISTENCE: u8 = 7;
+/// The observations for which a process is recovering. A relapse doubles them.
+const FIRST_RECOVERY: u64 = 25;
+const LONGEST_RECOVERY: u64 = 100;
+/// An impairment is a relapse within this many observations after a recovery.
+const RELAPSE_WITHIN: u64 = 150;
+
+/// Follows the reports of the live nodes over time.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    now: u64,
+    live_since: BTreeMap<Process, u64>,
+    trends: BTreeMap<Subject, Trend>,
+    recoveries: BTreeMap<Process, Recovery>,
+}
+
+/// A symptom that is present, or was recently.
+#[derive(Debug)]
+struct Trend {
+    symptom: Symptom,
+    score: u8,
+    /// Set at the highest score, and kept until the score is 0.
+    persists: bool,
+}
+
+#[derive(Debug)]
+struct Recovery {
+    length: u64,
+    end: u64,
+}
+
+/// The conclusions from the reports so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Assessment {
+    /// The symptoms that persist.
+    pub findings: Vec<Finding>,
+    /// The live processes that are impaired.
+    pub impaired: BTreeMap<Process, Impairment>,
+    /// Pairs of nodes that work well with most nodes, but not with each other, each in both orders.
+    pub apart: BTreeSet<(NodeId, NodeId)>,
+    /// The nodes that are judged and have no symptom that could impair them.
+    fit: BTreeSet<NodeId>,
+}
+
+impl Assessment {
+    /// The nodes that would be better leaders of the catalog than this one, best first.
+    #[must_use]
+    pub fn better_leaders(&self, leader: Process) -> Vec<NodeId> {
+        let faults = |node: NodeId| self.apart.iter().filter(|(from, _)| *from == node).count();
+        let is_impaired = self.impaired.get(&leader).is_some_and(|impairment| *impairment > Impairment::Recovering);
+        let own = if is_impaired { usize::MAX } else { faults(leader.node) };
+        let mut better: Vec<NodeId> = self.fit.iter().copied().filter(|node| faults(*node) < own).collect();
+        better.sort_by_key(|node| faults(*node));
+        better
+    }
+}
+
+impl Monitor {
+    /// The time between two observations, in microseconds.
+    pub const PERIOD: u64 = 200_000;
+
+    /// Adds the current reports of all live processes.
+    pub fn observe(&mut self, live: &BTreeMap<Process, Report>) -> Assessment {
+        self.now += 1;
+        let since = |process: &Process| (*process, self.live_since.get(process).copied().unwrap_or(self.now));
+        self.live_since = live.keys().map(since).collect();
+        let judged = live.iter().filter(|(process, _)| self.now >= self.live_since[*process] + WARM_UP);
+        let reports: Reports<'_> = judged.map(|(process, report)| (process.node, report)).collect();
+        self.update_trends(&reports);
+        let mut assessment = Assessment { findings: self.findings(), ..Assessment::default() };
+        for process in live.keys() {
+            let current = reports.contains_key(&process.node).then(|| self.impairment(process.node, &reports));
+            let impairment = self.with_recovery(*process, current.flatten());
+            assessment.impaired.extend(impairment.map(|impairment| (*process, impairment)));
+        }
+        self.recoveries.retain(|_, recovery| self.now < recovery.end + RELAPSE_WITHIN);
+        // The symptoms of one fault begin to persist at slightly different times. Until all do, the first must not be
+        // mistaken for the fault of a single connection.
+        let well_connected = self.well_connected(&reports, Subject::Poor, |_| true);
+        for (subject, _) in self.trends.iter().filter(|(_, trend)| trend.persists) {
+            if let Subject::Poor(one, other) = *subject
+                && well_connected.contains(&one)
+                && well_connected.contains(&other)
+            {
+                assessment.apart.extend([(one, other), (other, one)]);
+            }
+        }
+        let is_impaired = |node: &NodeId| assessment.impaired.keys().any(|process| process.node == *node);
+        let is_fit = |node: &NodeId| !is_impaired(node) && !self.trends.contains_key(&Subject::Disk(*node));
+        let fit = well_connected.into_iter().filter(is_fit).collect();
+        Assessment { fit, ..assessment }
+    }
+
+    fn update_trends(&mut self, reports: &Reports<'_>) {
+        let present = symptoms(reports);
+        self.trends.retain(|subject, trend| {
+            trend.score -= u8::from(!present.contains_key(subject));
+            trend.score > 0 && subject.nodes().iter().all(|node| reports.contains_key(node))
+        });
+        for (subject, symptom) in present {
+            let trend = self.trends.entry(subject).or_insert(Trend { symptom, score: 0, persists: false });
+            (trend.symptom, trend.score) = (symptom, PERSISTENCE.min(trend.score + 1));
+            trend.persists |= trend.score == PERSISTENCE;
+        }
+    }
+
+    fn persists(&self, subject: Subject) -> bool {
+        self.trends.get(&subject).is_some_and(|trend| trend.persists)
+    }
+
+    /// The nodes that reach a majority without the connections that have such a trend.
+    fn well_connected(
+        &self,
+        reports: &Reports<'_>,
+        fault: fn(NodeId, NodeId) -> Subject,
+        counts: fn(&Trend) -> bool,
+    ) -> BTreeSet<NodeId> {
+        let is_faulty =
+            |one: NodeId, other| self.trends.get(&fault(one.min(other), one.max(other))).is_some_and(counts);
+        let reach = |node: NodeId| reports.keys().filter(|peer| !is_faulty(node, **peer)).count();
+        reports.keys().copied().filter(|node| reach(*node) * 2 > reports.len()).collect()
+    }
+
+    fn impairment(&self, node: NodeId, reports: &Reports<'_>) -> Option<Impairment> {
+        if !self.trends.keys().any(|subject| subject.nodes().contains(&node)) {
+            return None;
+        }
+        // If no node is well connected, none is better than this one.
+        let is_outlier = |fault| {
+            !self.well_connected(reports, fault, |trend| trend.persists).contains(&node)
+                && !self.well_connected(reports, fault, |_| true).is_empty()
+        };
+        let lease_gap = if self.persists(Subject::Lease(node)) { reports[&node].lease_gap } else { 0 };
+        let is_cut_off = is_outlier(Subject::Broken);
+        if lease_gap >= MAX_LEASE_GAP || (lease_gap > 0 && is_cut_off) {
+            Some(Impairment::Down)
+        } else if is_cut_off {
+            Some(Impairment::CutOff)
+        } else if self.persists(Subject::Disk(node)) {
+            Some(Impairment::SlowDisk)
+        } else {
+            is_outlier(Subject::Poor).then_some(Impairment::SlowNetwork)
+        }
+    }
+
+    /// Extends an impairment by a recovery, so that a fault that comes and goes does not move roles each time.
+    fn with_recovery(&mut self, process: Process, impairment: Option<Impairment>) -> Option<Impairment> {
+        let now = self.now;
+        if impairment.is_none() {
+            return self.recoveries.get(&process).filter(|it| now < it.end).map(|_| Impairment::Recovering);
+        }
+        let recovery = self.recoveries.entry(process).or_insert(Recovery { length: FIRST_RECOVERY, end: u64::MAX });
+        if recovery.end <= now {
+            recovery.length = LONGEST_RECOVERY.min(recovery.length * 2);
+        }
+        recovery.end = now + recovery.length;
+        impairment
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let persistent = || self.trends.iter().filter(|(_, trend)| trend.persists);
+        let faults = |node: NodeId| {
+            persistent()
+                .filter(|(subject, _)| matches!(subject, Subject::Poor(..)) && subject.nodes().contains(&node))
+                .count()
+        };
+        let is_repeated = |subject: Subject| match subject {
+            Subject::Poor(one, other) => self.persists(Subject::Broken(one, other)),
+            _ => false,
+        };
+        let finding = |(subject, trend): (&Subject, &Trend)| {
+            let ([mut node, _], mut symptom) = (subject.nodes(), trend.symptom);
+            if let Some(peer) = symptom.peer_mut().filter(|peer| faults(**peer) > faults(node)) {
+                std::mem::swap(peer, &mut node);
+            }
+            Finding { node, symptom }
+        };
+        persistent().filter(|(subject, _)| !is_repeated(**subject)).map(finding).collect()
+    }
+}

@@ -1,0 +1,217 @@
+//! The impaired nodes that the controller has recorded, and their effect on leaders and in-sync sets (§6.13).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use warren_policy::{Group, Plan};
+use warren_replication::types::{Assignment, NodeId, Process, QueueId};
+
+use super::State;
+use super::command::Command;
+use super::health::Impairment;
+use super::nodes::Node;
+use super::outcome::{Change, Outcome};
+use super::policies::Policies;
+use super::queues::Queue;
+use super::replication::set_isr;
+
+/// The part of the state that exists since cluster version 10. It names only registered processes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Impairments {
+    processes: BTreeMap<Process, Impairment>,
+    /// How often queues were deleted because a process seemed to have exited.
+    drops: BTreeMap<Process, u32>,
+}
+
+impl Impairments {
+    /// Forgets a process that is no longer registered.
+    pub(super) fn remove(&mut self, process: &Process) {
+        self.processes.remove(process);
+        self.drops.remove(process);
+    }
+
+    /// The impairment of a process, unless queues with this plan disregard it.
+    fn under(&self, process: &Process, (vhost, plan): (&str, &Plan), policies: &Policies) -> Option<Impairment> {
+        let impairment = *self.processes.get(process)?;
+        let name = plan.policy.as_deref().unwrap_or_default();
+        let is_tolerated = impairment.is_serving() && policies.waits_for_slow_replicas(vhost, name)
+            // Asynchronous replication is meant for slow networks.
+            || impairment == Impairment::SlowNetwork && plan.max_lag.is_some();
+        (!is_tolerated).then_some(impairment)
+    }
+
+    /// See [`State::avoided`].
+    fn avoided(
+        &self,
+        (queue, assignment): (&Queue, &Assignment),
+        nodes: &BTreeMap<NodeId, Node>,
+        policies: &Policies,
+    ) -> Vec<Process> {
+        let is_moving = || assignment.replicas.iter().any(|node| !queue.target.contains(node));
+        let is_exempt = self.processes.is_empty() || queue.plan.max_lag.is_some() || is_moving();
+        let Some(leader) = assignment.leader.filter(|_| !is_exempt) else { return Vec::new() };
+        let impaired = |node: &NodeId| {
+            let process = nodes.get(node)?.process;
+            self.under(&process, (&queue.vhost, &queue.plan), policies).map(|_| process)
+        };
+        let fit = || assignment.isr.iter().filter(|member| impaired(&member.node).is_none());
+        // A leader that is drained or stopping needs a successor, even a slow one.
+        let has_future =
+            nodes.get(&leader.node).is_some_and(Node::is_willing) || fit().any(|it| it.node != leader.node);
+        if !has_future || fit().count() < queue.planned_min().max(assignment.min_in_sync) as usize {
+            return Vec::new();
+        }
+        assignment.replicas.iter().filter(|node| **node != leader.node).filter_map(impaired).collect()
+    }
+
+    /// Removes the avoided replicas from the in-sync set.
+    pub(super) fn update_assignment(
+        &self,
+        queue: &Queue,
+        assignment: &mut Assignment,
+        nodes: &BTreeMap<NodeId, Node>,
+        policies: &Policies,
+    ) {
+        for process in self.avoided((queue, assignment), nodes, policies) {
+            let isr = assignment.isr.iter().filter(|member| member.node != process.node).copied().collect();
+            set_isr(assignment, isr);
+        }
+    }
+}
+
+/// Whether a leader or primary with the first impairment should give way to a node with the second.
+pub(super) fn should_yield(own: Option<Impairment>, theirs: Option<Impairment>) -> bool {
+    match own {
+        None | Some(Impairment::Recovering) => false,
+        Some(own) if own.is_serving() => theirs.is_none(),
+        Some(_) => theirs.is_none_or(Impairment::is_serving),
+    }
+}
+
+impl State {
+    /// The recorded impairments.
+    #[must_use]
+    pub const fn impairments(&self) -> &BTreeMap<Process, Impairment> {
+        &self.impairments.processes
+    }
+
+    /// The recorded impairment of a node's registered process.
+    #[must_use]
+    pub fn impairment(&self, node: NodeId) -> Option<Impairment> {
+        self.impairments.processes.get(&self.nodes.get(&node)?.process).copied()
+    }
+
+    /// The impairment of a node, unless queues with this plan disregard it.
+    pub(super) fn impairment_under(&self, node: NodeId, vhost: &str, plan: &Plan) -> Option<Impairment> {
+        self.impairments.under(&self.nodes.get(&node)?.process, (vhost, plan), &self.policies)
+    }
+
+    /// The impairment of a node, unless the queues of this group disregard it.
+    pub(super) fn impairment_in(&self, node: NodeId, group: &Group) -> Option<Impairment> {
+        self.impairment(node)?;
+        let policy = self.policies.iter().find(|policy| !policy.operator && policy.group() == *group)?;
+        self.impairment_under(node, &group.vhost, &policy.plan(true))
+    }
+
+    /// The impaired mirrors that a queue can do without. They follow its log, but are kept out of its in-sync set.
+    #[must_use]
+    pub fn avoided(&self, queue: &Queue) -> Vec<Process> {
+        self.impairments.avoided((queue, &queue.assignment), &self.nodes, &self.policies)
+    }
+
+    /// Whether one of the queue's replicas is slow, so that a change of the node or the policy may affect its role.
+    pub(super) fn has_slow_replica(&self, queue: &Queue) -> bool {
+        let is_slow = |node: &NodeId| self.impairment(*node).is_some_and(Impairment::is_serving);
+        !self.impairments.processes.is_empty() && queue.assignment.replicas.iter().any(is_slow)
+    }
+
+    /// Re-evaluates all queues with a slow replica, after a change of the policies.
+    pub(super) fn review_slow_replicas(&mut self, changes: &mut Vec<Change>) {
+        let affected = self.queues().filter(|(_, queue)| self.has_slow_replica(queue));
+        for id in affected.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.amend(id, changes, |_, _| {});
+        }
+    }
+
+    /// How often the cluster has deleted queues of this process because it seemed to have exited.
+    #[must_use]
+    pub fn times_dropped(&self, process: &Process) -> u32 {
+        self.impairments.drops.get(process).copied().unwrap_or(0)
+    }
+
+    pub(super) fn count_drop(&mut self, process: Process) {
+        if self.records_impairments() && self.is_registered(&process) {
+            let drops = self.impairments.drops.entry(process).or_default();
+            *drops = drops.wrapping_add(1);
+        }
+    }
+
+    pub(super) fn set_impairments(
+        &mut self,
+        given: &BTreeMap<Process, Impairment>,
+        changes: &mut Vec<Change>,
+    ) -> Outcome {
+        let before = self.impairments.clone();
+        self.impairments.processes = given.clone();
+        let nodes = &self.nodes;
+        self.impairments
+            .processes
+            .retain(|process, _| nodes.get(&process.node).is_some_and(|it| it.process == *process));
+        // The election that follows covers the queues of a process that is down now.
+        let has_changed = |node: &&Node| {
+            let impairment = self.impairment(node.id());
+            impairment != Some(Impairment::Down) && impairment.as_ref() != before.processes.get(&node.process)
+        };
+        let mut affected = BTreeSet::new();
+        for node in self.nodes().filter(has_changed).map(Node::id) {
+            let differs = |queue: &Queue| {
+                self.avoided(queue) != before.avoided((queue, &queue.assignment), &self.nodes, &self.policies)
+            };
+            // A leader may avoid the node because of any earlier state, and must not do so for ever.
+            let is_affected = |id: &&QueueId| self.impairment(node).is_none() || self.queue(**id).is_some_and(differs);
+            affected.extend(self.index.hosted.get(&node).into_iter().flatten().filter(is_affected));
+        }
+        for id in affected {
+            self.amend(id, changes, |_, _| {});
+        }
+        changes.push(Change::Impairments);
+        Outcome::Done
+    }
+
+    /// The commands that take queues away from impaired leaders, at most `limit` per leader at a time. A slow leader hands
+    /// over. One that is cut off could not, so it is deposed. It keeps the queues that no other node can lead.
+    pub(super) fn relieve_leaders(&self, live: &BTreeSet<Process>, limit: usize) -> Vec<Command> {
+        let (mut commands, mut moves) = (Vec::new(), Vec::new());
+        for (leader, impairment) in self.impairments().iter().filter(|(process, _)| live.contains(process)) {
+            let led = self.index.led.get(leader).into_iter().flatten().filter_map(|id| Some((*id, self.queue(*id)?)));
+            let is_better = |queue: &Queue, to| {
+                let of = |node| self.impairment_under(node, &queue.vhost, &queue.plan);
+                should_yield(of(leader.node), of(to))
+            };
+            if impairment.is_serving() {
+                let (in_progress, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
+                let due = due.into_iter().filter_map(|(id, queue)| {
+                    Some((id, queue.assignment.epoch, self.successor(queue, live).filter(|to| is_better(queue, *to))?))
+                });
+                moves.extend(due.take(limit.saturating_sub(in_progress.len())));
+                continue;
+            }
+            let deposition = |(id, queue): (QueueId, &Queue)| {
+                let assignment = &queue.assignment;
+                let primary = queue.plan.group.as_ref().and_then(|group| self.primaries.get(group));
+                let can_lead = |process: &Process| {
+                    assignment.may_lead(&process.member())
+                        && assignment.is_sound(process)
+                        && is_better(queue, process.node)
+                        && primary.is_none_or(|primary| *primary == process.node)
+                };
+                let live: Vec<Process> = live.iter().copied().filter(can_lead).collect();
+                let (epoch, version) = (assignment.epoch, assignment.version);
+                (!live.is_empty()).then_some(Command::Resign { queue: id, epoch, version, live, released: false })
+            };
+            commands.extend(led.filter_map(deposition).take(limit));
+        }
+        commands.extend((!moves.is_empty()).then_some(Command::PlanHandovers { moves }));
+        commands
+    }
+}

@@ -1,0 +1,40 @@
+//! Probes the latency of this node's disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::PERIOD;
+use super::gauge::Gauge;
+use crate::clock;
+use crate::core::Core;
+
+/// The interval while the store is idle and the disk is fast.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Probes until membership stops. A disk that fails or is full has no latency; the store deals with it.
+pub(super) async fn probe(core: Arc<Core>) {
+    let (mut file, mut written, mut due) = (None, 0, Instant::now());
+    loop {
+        clock::tick(PERIOD).await;
+        let sequence = core.database.rocksdb().latest_sequence_number();
+        let is_alone = core.liveness.links().borrow().is_empty();
+        if is_alone || (std::mem::replace(&mut written, sequence) == sequence && Instant::now() < due) {
+            continue;
+        }
+        let (database, gauge) = (file.is_none().then(|| core.database.clone()), Arc::clone(&core.health.disk));
+        let measure = move || {
+            let probe = file.or_else(|| database?.probe().ok())?;
+            gauge.lock().begin();
+            probe.sync().ok()?;
+            Some((probe, gauge.lock().end()))
+        };
+        let (probe, latency) = tokio::task::spawn_blocking(measure).await.ok().flatten().unzip();
+        if probe.is_none() {
+            *core.health.disk.lock() = Gauge::default();
+        }
+        let is_slow = latency.is_some_and(|latency| latency > core.config.timing.tolerance);
+        (file, due) = (probe, Instant::now() + if is_slow { Duration::ZERO } else { IDLE_INTERVAL });
+    }
+}

@@ -1,0 +1,68 @@
+//! Turns the durations of repeated probes into a latency.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::clock;
+
+/// The number of samples whose median counts.
+const WINDOW: usize = 5;
+
+/// A latency. It is sampled at fixed intervals, and a running probe counts with its age. A slow probe thus has the weight
+/// of the time that it takes, and shows before it ends.
+#[derive(Debug, Default)]
+pub(super) struct Gauge {
+    running: Option<Instant>,
+    last: Option<Duration>,
+    samples: VecDeque<u64>,
+}
+
+impl Gauge {
+    pub(super) fn begin(&mut self) {
+        self.running = Some(Instant::now());
+    }
+
+    /// Ends the running probe, and returns its duration.
+    pub(super) fn end(&mut self) -> Duration {
+        *self.last.insert(self.running.take().map(|began| began.elapsed()).unwrap_or_default())
+    }
+
+    /// Takes a sample, and returns the latency in microseconds. There is none until a probe has ended.
+    pub(super) fn sample(&mut self) -> Option<u64> {
+        let age = self.running.map(|began| began.elapsed()).unwrap_or_default();
+        let sample = clock::micros(self.last?.max(age));
+        if self.samples.len() == WINDOW {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+        let mut sorted = Vec::from(self.samples.clone());
+        sorted.sort_unstable();
+        sorted.get((sorted.len() - 1) / 2).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stuck_probe_shows_before_it_ends_and_one_slow_sample_does_not() {
+        let mut gauge = Gauge::default();
+        gauge.begin();
+        assert_eq!(gauge.sample(), None);
+        advance(Duration::from_millis(2)).await;
+        gauge.end();
+        assert_eq!([(); WINDOW].map(|()| gauge.sample()), [Some(2_000); WINDOW]);
+        gauge.begin();
+        let mut seen = Vec::new();
+        for _ in 0..4 {
+            advance(Duration::from_millis(200)).await;
+            seen.extend(gauge.sample());
+        }
+        assert_eq!(seen, [2_000, 2_000, 200_000, 400_000]);
+    }
+}

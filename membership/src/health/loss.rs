@@ -1,0 +1,106 @@
+//! Measures the loss of packets by counting gossip's requests and responses. TCP hides loss as occasional delays, which a
+//! busy machine has too. A late response, in contrast, still counts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+
+use parking_lot::Mutex;
+use warren_catalog::health::Monitor;
+use warren_replication::types::NodeId;
+
+const SAMPLES_PER_SECOND: usize = (1_000_000 / Monitor::PERIOD) as usize;
+/// A path is lossy if, within this many seconds, [`LOSSY_SECONDS`] had a loss and [`LOST`] responses are missing.
+const SECONDS: usize = 4;
+const LOSSY_SECONDS: usize = 3;
+const LOST: u64 = 5;
+
+/// The exchanges with the live nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Exchanges(Mutex<BTreeMap<SocketAddr, Peer>>);
+
+#[derive(Debug, Default)]
+struct Peer {
+    counts: Counts,
+    samples: VecDeque<Counts>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    requests: u64,
+    responses: u64,
+}
+
+impl Counts {
+    const fn lost_since(self, earlier: Self) -> u64 {
+        (self.requests - earlier.requests).saturating_sub(self.responses - earlier.responses)
+    }
+}
+
+impl Exchanges {
+    pub(crate) fn requested(&self, to: SocketAddr) {
+        // A node with several addresses may never respond from this one.
+        if let Some(peer) = self.0.lock().get_mut(&to).filter(|peer| peer.counts.responses > 0) {
+            peer.counts.requests += 1;
+        }
+    }
+
+    pub(crate) fn responded(&self, from: SocketAddr) {
+        if let Some(peer) = self.0.lock().get_mut(&from) {
+            peer.counts.responses += 1;
+        }
+    }
+
+    /// Takes a sample for these nodes, and forgets all others. Returns the lossy ones with their loss in percent.
+    pub(super) fn sample(&self, live: impl Iterator<Item = (NodeId, SocketAddr)>) -> Vec<(NodeId, u8)> {
+        let mut peers = self.0.lock();
+        let (mut before, mut lossy) = (std::mem::take(&mut *peers), Vec::new());
+        for (node, address) in live {
+            let peer = peers.entry(address).or_insert_with(|| before.remove(&address).unwrap_or_default());
+            lossy.extend(peer.sample().map(|percent| (node, percent)));
+        }
+        lossy
+    }
+}
+
+impl Peer {
+    fn sample(&mut self) -> Option<u8> {
+        self.samples.push_front(self.counts);
+        self.samples.truncate(SECONDS * SAMPLES_PER_SECOND + 1);
+        let (now, first) = (self.counts, *self.samples.back()?);
+        let seconds = || self.samples.iter().step_by(SAMPLES_PER_SECOND);
+        let lossy_seconds = seconds().zip(seconds().skip(1)).filter(|(end, start)| end.lost_since(**start) > 0).count();
+        let lost = now.lost_since(first);
+        let is_lossy = lossy_seconds >= LOSSY_SECONDS && lost >= LOST;
+        is_lossy.then(|| u8::try_from(lost * 100 / (now.requests - first.requests)).unwrap_or(100))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The highest loss that is reported in ten seconds with two exchanges per sample.
+    fn reported(is_answered: impl Fn(u64) -> bool) -> Option<u8> {
+        let (exchanges, address) = (Exchanges::default(), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let mut highest = None;
+        for number in 0..100 {
+            if number % 2 == 0 {
+                let lossy = exchanges.sample([(NodeId(1), address)].into_iter());
+                highest = highest.max(lossy.first().map(|(_, percent)| *percent));
+            }
+            exchanges.requested(address);
+            if is_answered(number) {
+                exchanges.responded(address);
+            }
+        }
+        highest
+    }
+
+    #[test]
+    fn only_a_lasting_loss_is_reported() {
+        assert_eq!(reported(|number| number % 4 != 3), Some(25));
+        assert_eq!(reported(|number| number % 50 != 7), None, "rare");
+        assert_eq!(reported(|number| !(40..48).contains(&number)), None, "brief");
+        assert_eq!(reported(|_| false), None, "the responses come from another address");
+    }
+}

@@ -1,0 +1,183 @@
+//! Measures this node's disk and connections, gossips the results, and runs the health model on the reports of all nodes
+//! (§6.13). The model itself is [`warren_catalog::health`].
+
+mod alarms;
+mod disk;
+mod gauge;
+pub(crate) mod loss;
+mod paths;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use warren_catalog::health::{Assessment, MAX_LEASE_GAP, Monitor, Path, Report};
+use warren_replication::types::{NodeId, Process};
+
+use crate::clock;
+use crate::core::Core;
+use crate::gossip::Gossip;
+use gauge::Gauge;
+use loss::Exchanges;
+use paths::Paths;
+
+const PERIOD: Duration = Duration::from_micros(Monitor::PERIOD);
+/// A latency is gossiped again when it has changed by this many microseconds, and by an eighth.
+const NOTABLE_CHANGE: u64 = 5_000;
+/// A node that answers requests is reported as missing from gossip after this many observations.
+const UNHEARD_AFTER: u32 = 7;
+/// How long the cluster may take to find that a node is cut off.
+const VERDICT_WITHIN: Duration = Duration::from_secs(5);
+
+/// This node's measurements and conclusions.
+#[derive(Default)]
+pub(crate) struct Health {
+    disk: Arc<Mutex<Gauge>>,
+    paths: Paths,
+    pub(crate) exchanges: Arc<Exchanges>,
+    latest: Mutex<Arc<Observation>>,
+    /// Since when this node's replication links have reached no majority of the live nodes.
+    in_minority_since: Mutex<Option<Instant>>,
+}
+
+/// The result of one observation.
+#[derive(Default)]
+pub(crate) struct Observation {
+    pub(crate) assessment: Assessment,
+    /// The reports of the live processes, including this one.
+    pub(crate) reports: BTreeMap<Process, Report>,
+    /// The nodes that answer requests but are missing from gossip, each with the number of such observations.
+    unheard: BTreeMap<NodeId, u32>,
+}
+
+/// What the live nodes know about the membership port of a node that is missing from gossip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// Some node gets answers from it.
+    Answers,
+    /// No node gets answers. Its process may be cut off, frozen, or gone with its machine.
+    Silent,
+    /// All nodes find its port closed.
+    Closed,
+}
+
+impl Observation {
+    pub(crate) fn presence(&self, node: NodeId) -> Presence {
+        let paths: Vec<Path> = self.reports.values().filter_map(|report| report.paths.get(&node)).copied().collect();
+        if paths.iter().any(|path| path.is_answered()) {
+            Presence::Answers
+        } else if !paths.is_empty() && paths.iter().all(|path| *path == Path::Refused) {
+            Presence::Closed
+        } else {
+            Presence::Silent
+        }
+    }
+
+    pub(crate) fn unheard(&self) -> impl Iterator<Item = NodeId> {
+        self.unheard.iter().filter(|(_, count)| **count >= UNHEARD_AFTER).map(|(node, _)| *node)
+    }
+}
+
+impl Health {
+    pub(crate) fn latest(&self) -> Arc<Observation> {
+        Arc::clone(&self.latest.lock())
+    }
+}
+
+impl Core {
+    /// This node's last measurements.
+    pub(crate) fn own_report(&self) -> Report {
+        self.health.latest().reports.get(&self.process).cloned().unwrap_or_default()
+    }
+
+    /// Notes whether this node's replication links reach a majority of the live nodes.
+    pub(crate) fn review_links(&self) {
+        let (live, links) = (self.liveness.live_list(), self.links.lock().clone().unwrap_or_default());
+        let reached = live.iter().filter(|process| **process == self.process || links.contains(&process.node)).count();
+        let mut since = self.health.in_minority_since.lock();
+        *since = (reached * 2 <= live.len()).then(|| since.unwrap_or_else(Instant::now));
+    }
+
+    /// See [`crate::Membership::may_be_cut_off`].
+    pub(crate) fn may_be_cut_off(&self) -> bool {
+        self.health.in_minority_since.lock().is_some_and(|since| since.elapsed() < VERDICT_WITHIN)
+    }
+
+    /// See [`crate::Membership::may_serve_elsewhere`].
+    pub(crate) fn may_serve_elsewhere(&self) -> bool {
+        let (latest, voters) = (self.health.latest(), self.voters());
+        let may_serve = |node: &&NodeId| match latest.reports.iter().find(|(process, _)| process.node == **node) {
+            Some((_, report)) => report.lease_gap == 0,
+            None => latest.presence(**node) != Presence::Closed,
+        };
+        voters.iter().filter(may_serve).count() * 2 > voters.len()
+    }
+}
+
+/// Observes until membership stops.
+pub(crate) async fn run(core: Arc<Core>) {
+    let Some(gossip) = core.gossip() else { return };
+    tokio::spawn(disk::probe(core.clone()));
+    tokio::spawn(paths::probe_all(core.clone()));
+    let (mut monitor, mut published) = (Monitor::default(), Report::default());
+    loop {
+        clock::tick(PERIOD).await;
+        let (own, before) = (measure(&core, gossip), core.health.latest());
+        if is_news(&own, &published) {
+            gossip.set_report(&own).await;
+            published.clone_from(&own);
+        }
+        let roster = gossip.roster().borrow().clone();
+        let answering = own.paths.iter().filter(|(_, path)| path.is_answered()).map(|(node, _)| *node);
+        let unheard = answering.filter(|node| roster.keys().all(|process| process.node != *node));
+        let unheard =
+            unheard.map(|node| (node, before.unheard.get(&node).map_or(1, |it| it.saturating_add(1)))).collect();
+        let of = |process: Process| Some((process, roster.get(&process)?.report.clone()));
+        let mut reports: BTreeMap<Process, Report> = core.liveness.live_list().into_iter().filter_map(of).collect();
+        reports.insert(core.process, own);
+        let now = Arc::new(Observation { assessment: monitor.observe(&reports), reports, unheard });
+        *core.health.latest.lock() = Arc::clone(&now);
+        core.review_links();
+        if (&now.assessment.impaired, &now.assessment.apart) != (&before.assessment.impaired, &before.assessment.apart)
+        {
+            core.liveness.notify();
+        }
+        alarms::log_changes(&core, &before, &now);
+    }
+}
+
+fn measure(core: &Core, gossip: &Gossip) -> Report {
+    let live: BTreeSet<Process> = core.liveness.live_list().into_iter().collect();
+    let roster = gossip.roster().borrow().clone();
+    let addresses = roster.iter().filter(|(process, _)| live.contains(process));
+    let losses = core.health.exchanges.sample(addresses.map(|(process, seen)| (process.node, seen.record.catalog)));
+    let mut paths = core.health.paths.sample();
+    for (node, percent) in losses {
+        if let Some(path @ Path::RoundTrip(_)) = paths.get_mut(&node) {
+            *path = Path::Lossy(percent);
+        }
+    }
+    let expired_for = clock::now().micros_since(*core.lease.borrow());
+    Report {
+        sync: core.health.disk.lock().sample(),
+        tolerance: clock::micros(core.config.timing.tolerance),
+        lease_gap: if *core.lease_released.borrow() { 0 } else { expired_for.div_ceil(1_000_000).min(MAX_LEASE_GAP) },
+        paths,
+        links: core.links.lock().clone(),
+    }
+}
+
+/// Whether a report differs enough from the published one. Latencies vary all the time, and every change is gossiped.
+fn is_news(own: &Report, published: &Report) -> bool {
+    let differs = |one: u64, other: u64| one.abs_diff(other) > NOTABLE_CHANGE.max(one.max(other) / 8);
+    let has_changed = |(node, path): (&NodeId, &Path)| match (path, published.paths.get(node)) {
+        (Path::RoundTrip(one), Some(Path::RoundTrip(other))) => differs(*one, *other),
+        (path, before) => Some(path) != before,
+    };
+    own.sync.zip(published.sync).map_or(own.sync != published.sync, |(one, other)| differs(one, other))
+        || (own.tolerance, own.lease_gap, own.paths.len())
+            != (published.tolerance, published.lease_gap, published.paths.len())
+        || own.paths.iter().any(has_changed)
+}

@@ -1,0 +1,118 @@
+//! Probes the membership ports of the other nodes. Each probe has its own connection, so that it neither waits behind a
+//! snapshot nor delays Raft. The replication port is not timed, because its latency depends on the load.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+use warren_catalog::health::Path;
+use warren_peer::catalog::Payload;
+use warren_replication::types::NodeId;
+
+use super::gauge::Gauge;
+use crate::clock;
+use crate::core::Core;
+use crate::peers::Client;
+
+/// The interval between two probes of a node. In a larger cluster, it applies to this many healthy nodes together.
+const INTERVAL: Duration = Duration::from_millis(400);
+const NODES_PER_INTERVAL: u32 = 6;
+/// The shortest timeout of a probe. A longer lease raises it.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The body of a probe. It fills a packet of a typical network.
+static LARGE: [u8; 1_500] = [0; 1_500];
+
+#[derive(Default)]
+pub(super) struct Paths(Mutex<BTreeMap<NodeId, Result<Gauge, Path>>>);
+
+impl Paths {
+    pub(super) fn sample(&self) -> BTreeMap<NodeId, Path> {
+        let sample = |(node, state): (&NodeId, &mut Result<Gauge, Path>)| match state {
+            Ok(gauge) => Some((*node, Path::RoundTrip(gauge.sample()?))),
+            Err(failure) => Some((*node, *failure)),
+        };
+        self.0.lock().iter_mut().filter_map(sample).collect()
+    }
+
+    /// Applies a change to the gauge of a path that works.
+    fn with_gauge<T>(&self, node: NodeId, change: impl FnOnce(&mut Gauge) -> T) -> Option<T> {
+        self.0.lock().get_mut(&node)?.as_mut().ok().map(change)
+    }
+}
+
+/// Keeps one task for each other registered node.
+pub(super) async fn probe_all(core: Arc<Core>) {
+    let (mut peers, mut tasks) = (core.liveness.links(), BTreeMap::<NodeId, AbortHandle>::new());
+    loop {
+        let nodes: Vec<NodeId> = peers.borrow_and_update().iter().map(|(node, _)| *node).collect();
+        for (node, task) in tasks.extract_if(.., |node, _| !nodes.contains(node)) {
+            task.abort();
+            core.health.paths.0.lock().remove(&node);
+        }
+        for node in nodes {
+            tasks.entry(node).or_insert_with(|| tokio::spawn(follow(core.clone(), node)).abort_handle());
+        }
+        if peers.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn follow(core: Arc<Core>, node: NodeId) {
+    let paths = &core.health.paths;
+    loop {
+        let Some(mut client) = core.peers.new_client(node) else {
+            clock::tick(INTERVAL).await;
+            continue;
+        };
+        let failure = match echo(&core, &mut client, node, &[]).await {
+            Err(failure) => failure,
+            Ok(()) if echo(&core, &mut client, node, &LARGE).await.is_err() => Path::DropsLargePackets,
+            Ok(()) => {
+                paths.0.lock().insert(node, Ok(Gauge::default()));
+                let failure = time_until_failure(&core, &mut client, node).await;
+                paths.0.lock().insert(node, Err(failure));
+                // A new connection shows the cause.
+                continue;
+            }
+        };
+        paths.0.lock().insert(node, Err(failure));
+        clock::tick(INTERVAL).await;
+    }
+}
+
+async fn time_until_failure(core: &Core, client: &mut Client, node: NodeId) -> Path {
+    let paths = &core.health.paths;
+    loop {
+        paths.with_gauge(node, Gauge::begin);
+        if let Err(failure) = echo(core, client, node, &LARGE).await {
+            return failure;
+        }
+        let is_slow = paths.with_gauge(node, Gauge::end).is_some_and(|time| time > core.config.timing.tolerance);
+        let peers = if is_slow { 1 } else { u32::try_from(paths.0.lock().len()).unwrap_or(1) };
+        clock::tick(INTERVAL * peers.div_ceil(NODES_PER_INTERVAL).max(1)).await;
+    }
+}
+
+async fn echo(core: &Core, client: &mut Client, node: NodeId, body: &'static [u8]) -> Result<(), Path> {
+    let request = Payload { header: Some(core.peers.header(node)), body: body.into(), ..Payload::default() };
+    match timeout(TIMEOUT.max(core.config.timing.lease), client.echo(request)).await {
+        Ok(Ok(_)) => Ok(()),
+        // Releases up to 0.4.0 answer like this.
+        Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(()),
+        Ok(Err(status)) if is_refusal(&status) => Err(Path::Refused),
+        Ok(Err(_)) | Err(_) => Err(Path::Silent),
+    }
+}
+
+fn is_refusal(status: &Status) -> bool {
+    std::iter::successors(status.source(), |cause| (*cause).source()).any(|cause| {
+        cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    })
+}

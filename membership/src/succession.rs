@@ -1,0 +1,105 @@
+//! Keeps the catalog's leadership with a node that can exercise it (§6.13). openraft has neither of the two mechanisms.
+//!
+//! * A *pre-vote* precedes every election. A node that has lost only its own connection to the leader finds no support,
+//!   so it does not raise its term, which would depose that leader.
+//! * A leader that is impaired, or worse connected than another voter, *gives way* to that voter.
+//!
+//! Neither affects safety: Raft alone decides which node is elected.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::Code;
+use warren_peer::catalog::Payload;
+use warren_replication::types::NodeId;
+
+use crate::clock;
+use crate::core::Core;
+
+/// How long a leader waits for its successor to have the whole log. Without it, the successor may lose the election.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a leader stays silent for its successor's election.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Core {
+    fn request_to(&self, node: NodeId) -> Payload {
+        Payload { header: Some(self.peers.header(node)), ..Payload::default() }
+    }
+
+    /// Whether this node has lost its leader too.
+    pub(crate) async fn supports_election(&self, candidate: NodeId) -> bool {
+        let timing = &self.config.timing;
+        let Some(leader) = self.leader().filter(|leader| *leader != candidate) else { return true };
+        if leader == self.node() {
+            let expired_for = Duration::from_micros(clock::now().micros_since(*self.lease.borrow()));
+            return self.is_giving_way.load(Relaxed) || expired_for >= timing.silence / 2;
+        }
+        // The candidate may have noticed the leader's end slightly earlier.
+        let (mut changes, lease_end) =
+            (self.liveness.changes(), self.liveness.last_leader_contact() + timing.raft_lease);
+        let has_crashed = timeout_at(lease_end, changes.wait_for(|()| self.liveness.has_crashed(leader))).await.is_ok();
+        let patience =
+            if self.liveness.live_process(leader).is_some() { timing.silence / 2 } else { timing.raft_lease };
+        has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= patience
+    }
+
+    /// The voter that should lead the catalog instead of this node.
+    pub(crate) fn better_leader(&self) -> Option<NodeId> {
+        let (latest, voters, paths) = (self.health.latest(), self.voters(), self.own_report().paths);
+        // Without gossip, this node knows nothing about the others, and cannot act as the controller.
+        let is_blind = latest.unheard().next().is_some() && !self.sees_majority();
+        let better = if is_blind { latest.unheard().collect() } else { latest.assessment.better_leaders(self.process) };
+        let is_staying = |node: &NodeId| {
+            let state = self.catalog.state();
+            state.node(*node).is_some_and(|it| !it.stopping) && !state.balancing().decommissions().contains_key(node)
+        };
+        let answers = |node: &NodeId| paths.get(node).is_some_and(|path| path.is_answered());
+        better.into_iter().find(|node| voters.contains(node) && answers(node) && is_staying(node))
+    }
+}
+
+/// Whether a majority of the voters supports an election.
+pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>) -> bool {
+    if let Some(raft) = core.raft() {
+        // Raft reports the addresses only when it first sends to them.
+        for (id, node) in raft.server_metrics().borrow().membership_config.nodes() {
+            core.peers.set_joined_address(NodeId(*id), &node.addr);
+        }
+    }
+    let ask = |node: &NodeId| {
+        let (mut client, request) = (core.peers.client(*node).ok()?, core.request_to(*node));
+        // Releases up to 0.4.0 know no pre-vote.
+        Some(async move { client.pre_vote(request).await.map_or_else(|it| it.code() == Code::Unimplemented, |_| true) })
+    };
+    let mut responses: JoinSet<bool> = voters.iter().filter(|node| **node != core.node()).filter_map(ask).collect();
+    let count = async {
+        let mut needed = voters.len() / 2;
+        while needed > 0 {
+            let Some(response) = responses.join_next().await else { return false };
+            needed -= usize::from(response.unwrap_or(false));
+        }
+        true
+    };
+    timeout(core.config.timing.silence / 2, count).await.unwrap_or(false)
+}
+
+/// Makes another voter the leader. Returns when it is, or the attempt has failed.
+pub(crate) async fn give_way(core: &Core, to: NodeId) {
+    let (Some(raft), Ok(mut client)) = (core.raft(), core.peers.client(to)) else { return };
+    let (mut metrics, deadline) = (raft.metrics(), Instant::now() + ELECTION_TIMEOUT);
+    let has_log = metrics.wait_for(|metrics| {
+        let matched = metrics.replication.as_ref().and_then(|all| all.get(&to.0).copied().flatten());
+        matched.map(|id| id.index) >= metrics.last_log_index
+    });
+    let _ = timeout(CATCH_UP_TIMEOUT, has_log).await.map(drop);
+    // The voters reject a candidate as long as they hear from this leader.
+    core.is_giving_way.store(true, Relaxed);
+    if timeout_at(deadline, client.take_over(core.request_to(to))).await.is_ok_and(|asked| asked.is_ok()) {
+        let _ = timeout_at(deadline, metrics.wait_for(|metrics| !metrics.state.is_leader())).await.map(drop);
+    }
+    core.is_giving_way.store(false, Relaxed);
+}
