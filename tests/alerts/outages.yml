@@ -147,6 +147,21 @@ tests:
               summary: The clock of b disagrees with the other nodes
               runbook: "`warren status` shows the difference. Check the time synchronization of that machine."
 
+  - name: a disk stays slow, and another node recovers
+    interval: 1m
+    input_series:
+      - {series: 'warren_node_alarm{job="warren", instance="a", node="b", alarm="slow-disk"}', values: 1 1 1 1}
+      - {series: 'warren_node_alarm{job="warren", instance="a", node="c", alarm="recovering"}', values: 1 1 1 1}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: WarrenNodeIsImpaired, exp_alerts: []}
+      - eval_time: 3m
+        alertname: WarrenNodeIsImpaired
+        exp_alerts:
+          - exp_labels: {severity: warning, job: warren, node: b, alarm: slow-disk}
+            exp_annotations:
+              summary: b has a slow-disk alarm
+              runbook: "`warren status` names the cause. See docs/troubleshooting.md#slow-or-partly-unreachable-nodes"
+
   - name: a site stays stepped down
     interval: 1m
     input_series:

@@ -194,6 +194,9 @@ SOAK = [
           [Unittest("ctl.joining"), "tests/drop_in/in_namespaces.sh tests.drop_in.joining"]),
     Suite("soak-installers", "Clusters in the patterns of kolla-ansible, openstack-helm and Bitnami's chart", "python packages",
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests.drop_in.installers']),
+    Suite("partial-failures", "Each partial failure on each role, with three nodes, five nodes and a pair (TOPOLOGIES=…)", "drills",
+          ["for topology in ${TOPOLOGIES:-three-nodes five-nodes primary-backup}; do "
+           f'{CHAOS} --partial-failures --topology "$topology" --workloads queues; done'], in_slice={"TOPOLOGIES": "three-nodes"}),
     Suite("soak-chaos", "The chaos drill with many seeds, and with upgrades (SEEDS=20, FROM=release or commit)", "drills",
           ['"$WARREN" drill chaos --seeds "${SEEDS:-20}"',
            f'earlier={EARLIER}; "$WARREN" drill chaos --seeds $(((${{SEEDS:-20}} + 6) / 7)) --upgrade-from "$earlier"'],
@@ -236,6 +239,7 @@ SLICES = [
     ("soak-simulations", "soak-store", "soak-busy"),
     ("soak-joining", "soak-installers", "deny"),
     ("kafka-drill", "mqtt-drill", "docs"),
+    ("partial-failures",),
 ]
 
 ON_REQUEST = [
@@ -289,7 +293,7 @@ BENCHMARKS = [
     cargo("bench-mqtt-matching", "MQTT topic matching at 1,000, 100,000 and a million subscriptions",
           f"{OPTIMIZED_TEST} --package warren-mqtt --lib -- topic::scale --ignored --nocapture"),
     Suite("versus", "Speed and failover beside RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)", "python java",
-          ['tests/versus/table.sh ${BESIDE:+--beside "$BESIDE"} "$@"', "tests/versus/failover.sh kill"]),
+          ['tests/versus/table.sh ${BESIDE:+--beside "$BESIDE"} "$@"', "tests/versus/failover.sh kill", "tests/versus/partial.sh"]),
     Suite("drills-versus", "Failovers beside RabbitMQ (installs it; OPTIONS=kill or freeze)", "python", ['tests/versus/failover.sh "$@"']),
     Suite("versus-shovel", "The shovels of Warren and RabbitMQ against a plain client (installs RabbitMQ)", "python",
           ['tests/versus/shovel.sh "$@"']),

@@ -12,6 +12,7 @@
 #   rabbitmq_signal NAME        signals all nodes. STOP frees the CPUs; send CONT within 30 seconds
 #   rabbitmq_stop               stops the nodes and epmd
 # Optional variables: rabbitmq_plugins (comma-separated), rabbitmq_config (lines of rabbitmq.conf), rabbitmq_erlang_flags,
+# rabbitmq_wrapper (a program that runs each server; it gets the node's number and the command),
 # and rabbitmq_unmirrored=1, which omits the mirroring policy that RabbitMQ 4 rejects.
 
 rabbitmq_bin=/usr/lib/rabbitmq/bin
@@ -111,7 +112,7 @@ rabbitmq_start() {
     epmd -port "$rabbitmq_epmd" -address 127.0.0.1 &
     rabbitmq_epmd_pid=$!
     for ((n = 1; n <= nodes; n++)); do
-        rabbitmq_node "$n" "$rabbitmq_bin/rabbitmq-server" >"$rabbitmq_dir/log/out$n" 2>&1 &
+        rabbitmq_node "$n" ${rabbitmq_wrapper:+"$rabbitmq_wrapper" "$n"} "$rabbitmq_bin/rabbitmq-server" >"$rabbitmq_dir/log/out$n" 2>&1 &
         # One after the other: each joins those before it.
         rabbitmq_node "$n" "$rabbitmq_bin/rabbitmqctl" --quiet --timeout 180 wait --timeout 180 "$rabbitmq_dir/pid$n" || {
             echo "RabbitMQ node $n did not start:" >&2

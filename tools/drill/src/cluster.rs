@@ -35,6 +35,10 @@ pub enum Fault {
     Fill(String),
     /// Frees the node's disk again.
     Free(String),
+    /// Delays every sync of the node by this time.
+    SlowDisk(String, Duration),
+    /// Drops this part of the traffic between the node and the other nodes.
+    Block(String, Traffic),
     /// Drops all packets from the first node to the second.
     Cut(String, String),
     /// Ends all faults of the network: packets arrive again, without delay.
@@ -57,6 +61,30 @@ pub enum Fault {
     Shrink(usize),
     /// Sets the node's wall clock this many seconds ahead of the true time.
     Jump(String, i64),
+}
+
+/// A part of the traffic between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Traffic {
+    /// The connections to replication ports.
+    Replication,
+    /// The connections to membership ports.
+    Membership,
+    /// The datagrams to membership ports.
+    Gossip,
+    /// Packets above the minimum MTU of IPv6.
+    LargePackets,
+}
+
+impl fmt::Display for Traffic {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Replication => "replication",
+            Self::Membership => "membership connections",
+            Self::Gossip => "gossip",
+            Self::LargePackets => "large packets",
+        })
+    }
 }
 
 impl Fault {
@@ -87,6 +115,8 @@ impl fmt::Display for Fault {
             Self::CyclePower(node) => write!(formatter, "cycle the power of {node}"),
             Self::Fill(node) => write!(formatter, "fill the disk of {node}"),
             Self::Free(node) => write!(formatter, "free the disk of {node}"),
+            Self::SlowDisk(node, delay) => write!(formatter, "delay the syncs of {node} by {} ms", delay.as_millis()),
+            Self::Block(node, traffic) => write!(formatter, "block {traffic} of {node}"),
             Self::Cut(from, to) => write!(formatter, "cut {from} to {to}"),
             Self::Heal => write!(formatter, "restore the network"),
             Self::Slow(node, ..) => write!(formatter, "delay packets to {node}"),

@@ -25,7 +25,7 @@ mod repeat;
 mod report;
 mod run;
 
-pub use cluster::{Cluster, Fault};
+pub use cluster::{Cluster, Fault, Traffic};
 pub use error::{DrillError, FaultError, Unsupported};
 pub use evidence::Evidence;
 pub use html::page;

@@ -73,7 +73,7 @@ impl Site {
 impl Run<'_> {
     /// Why a step cannot run on this machine or with its node's release.
     pub(super) fn obstacle(&self, step: &Step) -> Option<String> {
-        let missing = self.missing.iter().find(|(facility, _)| Some(*facility) == step.action.facility());
+        let missing = self.missing.iter().find(|(facility, _)| Some(*facility) == step.facility());
         let site = &self.sites[step.site];
         let is_earlier = site.local.program(&site.node(step.node).name) != self.chaos.program;
         missing

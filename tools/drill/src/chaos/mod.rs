@@ -1,7 +1,7 @@
 //! The chaos drill: random faults and operations on real processes, with clients of all protocols.
 //!
 //! - `schedule`: what a seed generates; `topology`: the clusters and their policies
-//! - `run`: executes a schedule, with `faults`, `fork` and `operations` on a `site`; `relay`: the network between sites
+//! - `run`: executes a schedule, with `faults`, `fork`, `partial` and `operations` on a `site`; `relay`: the network between sites
 //! - `goals`: the effects that operations must have
 //! - `workload`: the clients; `ledger`: checks what they saw; `verify`: compares replicas; `checks`: all other checks
 
@@ -11,6 +11,7 @@ mod fork;
 mod goals;
 mod ledger;
 mod operations;
+mod partial;
 mod relay;
 mod run;
 mod schedule;

@@ -68,6 +68,7 @@ impl Chaos {
             namespaces: 0,
             disk: None,
             clocks: false,
+            slow_syncs: false,
             all_protocols: true,
             program: self.program.clone(),
             timeout: self.timeout,
@@ -92,6 +93,17 @@ impl Chaos {
         Ok(())
     }
 
+    /// Like [`Chaos::eventually`], for a check that has a result.
+    pub(super) fn await_value<T: Default>(
+        &self,
+        what: &str,
+        mut check: impl FnMut() -> Result<T, String>,
+    ) -> Result<T, DrillError> {
+        let mut value = T::default();
+        self.eventually(what, || Ok(check().map(|result| value = result)))?;
+        Ok(value)
+    }
+
     pub(super) fn pause(&self, time: Duration) -> Result<(), DrillError> {
         let end = Instant::now() + time;
         while self.interrupts.count() == 0 {
@@ -113,6 +125,7 @@ impl<'a> Run<'a> {
             namespaces: MAX_NODES,
             disk: Some(Disk::Image(DISK_SIZE)),
             clocks: schedule.step.iter().any(|step| step.action == Action::JumpClock),
+            slow_syncs: schedule.step.iter().any(|step| step.facility() == Some(Facility::SlowSyncs)),
             program: chaos.upgrade_from.as_ref().unwrap_or(&chaos.program).clone(),
             ..chaos.plain_setup(topology.nodes())
         };
@@ -210,6 +223,7 @@ impl<'a> Run<'a> {
             Action::LoseSegments => return self.damage(step, Some(Damage::LoseSegments)),
             Action::RollBack => return self.damage(step, Some(Damage::RollBack)),
             Action::Wipe => return self.damage(step, None),
+            Action::PartialFailure => return self.fail_partially(step),
             Action::RestoreMajority => return self.restore_majority(step),
             _ => {
                 let site = &mut self.sites[step.site];

@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-use super::{Topology, Workload};
+use super::{Topology, Workload, partial};
 use crate::DrillError;
 use crate::local::Facility;
 
@@ -47,6 +47,19 @@ pub(super) struct Step {
     pub(super) pause_ms: u64,
 }
 
+impl Step {
+    /// The part of the nodes' environment that it needs.
+    pub(super) fn facility(&self) -> Option<Facility> {
+        match self.action {
+            Action::Isolate | Action::Cut => Some(Facility::Network),
+            Action::PowerLoss | Action::PowerLossAll | Action::FillDisk | Action::FailDisk => Some(Facility::Disks),
+            Action::JumpClock => Some(Facility::Clocks),
+            Action::PartialFailure => Some(partial::facility(self)),
+            _ => None,
+        }
+    }
+}
+
 /// docs/chaos.md describes each action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -67,6 +80,7 @@ pub(super) enum Action {
     JumpClock,
     FillDisk,
     FailDisk,
+    PartialFailure,
 
     FlipLogTail,
     FlipBit,
@@ -93,7 +107,7 @@ pub(super) enum Action {
 
 impl Action {
     /// Faults that last until the next repair.
-    const FAULTS: [Self; 13] = [
+    const FAULTS: [Self; 14] = [
         Self::Stop,
         Self::StopAll,
         Self::Kill,
@@ -107,6 +121,7 @@ impl Action {
         Self::JumpClock,
         Self::FillDisk,
         Self::FailDisk,
+        Self::PartialFailure,
     ];
     const DAMAGE: [Self; 7] = [
         Self::FlipLogTail,
@@ -137,22 +152,12 @@ impl Action {
         matches!(self, Self::Heal | Self::Settle)
     }
 
-    /// The part of the nodes' environment that it needs.
-    pub(super) const fn facility(self) -> Option<Facility> {
-        match self {
-            Self::Isolate | Self::Cut => Some(Facility::Network),
-            Self::PowerLoss | Self::PowerLossAll | Self::FillDisk | Self::FailDisk => Some(Facility::Disks),
-            Self::JumpClock => Some(Facility::Clocks),
-            _ => None,
-        }
-    }
-
     fn fits(self, topology: Topology, upgrades: bool) -> bool {
         match self {
             Self::CutSites | Self::SiteMode => topology == Topology::Sites,
             Self::Switchover => matches!(topology, Topology::PrimaryBackup | Topology::Standby),
             Self::Join | Self::Decommission => matches!(topology, Topology::ThreeNodes | Topology::FiveNodes),
-            Self::Isolate | Self::Cut => topology.sites().len() == 1,
+            Self::Isolate | Self::Cut | Self::PartialFailure => topology.sites().len() == 1,
             Self::Upgrade => upgrades,
             Self::RestoreMajority => topology == Topology::ThreeNodes,
             damage if Self::DAMAGE.contains(&damage) => topology.confirms_on_two_disks(),
@@ -241,6 +246,15 @@ impl Schedule {
         Self { seed, topology, workloads, settings, step }
     }
 
+    /// Replaces the steps by each partial failure in turn, on each role.
+    ///
+    /// # Errors
+    /// The topology has more than one site.
+    pub fn with_all_partial_failures(self) -> Result<Self, DrillError> {
+        let step = |choice| Step { action: Action::PartialFailure, site: 0, node: 0, choice, pause_ms: 0 };
+        Self { step: (0..).take(partial::CASES).map(step).collect(), ..self }.checked()
+    }
+
     /// A new seed that is short enough to type.
     #[must_use]
     pub fn random_seed() -> u32 {
@@ -252,15 +266,17 @@ impl Schedule {
     /// # Errors
     /// The text is not a schedule.
     pub fn parse(text: &str) -> Result<Self, DrillError> {
-        let schedule: Self = toml::from_str(text).map_err(|error| DrillError::Plan(error.to_string()))?;
-        let misfit =
-            |step: &Step| step.site >= schedule.topology.sites().len() || !step.action.fits(schedule.topology, true);
-        match (1..).zip(&schedule.step).find(|(_, step)| misfit(step)) {
+        toml::from_str::<Self>(text).map_err(|error| DrillError::Plan(error.to_string()))?.checked()
+    }
+
+    fn checked(self) -> Result<Self, DrillError> {
+        let misfit = |step: &Step| step.site >= self.topology.sites().len() || !step.action.fits(self.topology, true);
+        match (1..).zip(&self.step).find(|(_, step)| misfit(step)) {
             Some((number, Step { action, site, .. })) => Err(DrillError::Plan(format!(
                 "step {number} does not fit the topology, which has no action '{action}' at site {site}"
             ))),
-            None if schedule.workloads.is_empty() => Err(DrillError::Plan("the schedule has no workloads".to_owned())),
-            None => Ok(schedule),
+            None if self.workloads.is_empty() => Err(DrillError::Plan("the schedule has no workloads".to_owned())),
+            None => Ok(self),
         }
     }
 

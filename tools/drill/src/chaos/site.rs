@@ -311,7 +311,12 @@ impl Site {
 
     /// Runs a command to its end. The error has its output.
     pub(super) fn run(&self, arguments: &[&str]) -> Result<(), String> {
-        let output = self.command(0, arguments).output().map_err(|error| error.to_string())?;
+        self.run_on(0, arguments)
+    }
+
+    /// Like [`Site::run`], against the node at this index.
+    pub(super) fn run_on(&self, index: usize, arguments: &[&str]) -> Result<(), String> {
+        let output = self.command(index, arguments).output().map_err(|error| error.to_string())?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
         output.status.success().then_some(()).ok_or_else(|| format!("warren {}: {text}", arguments.join(" ")))
     }

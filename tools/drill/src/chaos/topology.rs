@@ -4,6 +4,8 @@ use std::fmt::{self, Write};
 
 use serde::{Deserialize, Serialize};
 
+use super::workload::PROBE;
+
 /// The placements that a cluster alternates between. Each confirms on two disks, and fits any three nodes.
 const PLACEMENTS: [&str; 7] = [
     "replicas = 3, min-in-sync = 2",
@@ -85,6 +87,13 @@ impl Topology {
             _ => format!("mode = 'mirror'\n{mirror}"),
         };
         let mut file = format!("[[policy]]\nname = '{MAIN_POLICY}'\npattern = '.*'\n{mode}\n");
+        // Unlike some placements, this one can do without any one node.
+        let probe = if self.has_witness() {
+            mode.clone()
+        } else {
+            format!("mode = 'mirror'\nmirror = {{ {} }}", PLACEMENTS[1])
+        };
+        let _ = writeln!(file, "[[policy]]\nname = '{PROBE}'\npattern = '^{PROBE}'\npriority = 1\n{probe}");
         let mut add = |name: &str, target: &str, keys: &str| {
             let head =
                 format!("[[policy]]\nname = '{name}'\npattern = '^{name}$'\napply-to = '{target}'\npriority = 1");

@@ -27,21 +27,19 @@ pub(super) fn library() -> Result<PathBuf, FaultError> {
     directories.map(|directory| directory.path().join(LIBRARY)).find(|path| path.exists()).ok_or(FaultError::NoFaketime)
 }
 
-/// The command prefix that gives a node its own clock.
-pub(super) fn prefix(directory: &Path) -> Result<Vec<String>, FaultError> {
-    let library = library()?;
+/// The library and the environment variables that give a node its own clock.
+pub(super) fn prepare(directory: &Path) -> Result<(PathBuf, [String; 3]), FaultError> {
     let clock = directory.join(CLOCK);
     if !clock.exists() {
         set(directory, 0)?;
     }
-    Ok(vec![
-        "env".to_owned(),
-        format!("LD_PRELOAD={}", library.display()),
+    let variables = [
         format!("FAKETIME_TIMESTAMP_FILE={}", clock.display()),
         // How many seconds a node may take to notice a jump.
         "FAKETIME_CACHE_DURATION=1".to_owned(),
         "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
-    ])
+    ];
+    Ok((library()?, variables))
 }
 
 /// Sets the node's clock this many seconds ahead of the true time; behind it if negative.

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::{Local, PROCESS_TIMEOUT, clock, damage, disk};
+use super::{Local, PROCESS_TIMEOUT, clock, damage, disk, slow_sync};
 use crate::evidence::Observation;
 use crate::{Evidence, Fault, FaultError};
 
@@ -52,6 +52,11 @@ impl Local {
             Fault::CyclePower(node) => disk::cycle_power(&self.stopped(node)?.config.node.data),
             Fault::Fill(node) => disk::fill(&self.node(node)?.config.node.data),
             Fault::Free(node) => disk::free(&self.node(node)?.config.node.data),
+            Fault::SlowDisk(node, delay) => slow_sync::set(&self.node(node)?.directory, *delay),
+            Fault::Block(node, traffic) => {
+                let node = self.index_of(node)?;
+                self.network()?.block(node, *traffic)
+            }
             Fault::Cut(from, to) => {
                 let (from, to) = (self.index_of(from)?, self.index_of(to)?);
                 self.network()?.cut(from, to)

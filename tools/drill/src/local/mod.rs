@@ -12,6 +12,7 @@ mod operations;
 mod probes;
 mod processes;
 mod setup;
+mod slow_sync;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

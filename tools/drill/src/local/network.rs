@@ -20,7 +20,7 @@ use super::delay::{self, Delay};
 use super::inject::{Check, check};
 use super::probes::{Arrival, DATAGRAMS, Probe};
 use crate::evidence::Observation;
-use crate::{FaultError, Unsupported};
+use crate::{FaultError, Traffic, Unsupported};
 
 /// Where `ip netns` keeps network namespaces.
 const NAMESPACES: &str = "/run/netns";
@@ -33,6 +33,8 @@ const AMQP: u16 = 5672;
 const HTTP: u16 = 15672;
 const PEER: u16 = 5680;
 const MEMBERSHIP: u16 = 5681;
+/// The lengths of the packets that count as large.
+const LARGE: &str = "1281:65535";
 /// Linux's default. BBR, which some machines prefer, takes ten seconds to accept that a network has
 /// become slow, and sends next to nothing until then.
 const CONGESTION_CONTROL: &str = "cubic";
@@ -201,6 +203,30 @@ impl Network {
                 state = format!("a datagram takes {} ms; {state}, delayed: {held}", latency.as_millis());
             }
             Ok(Observation::of(is_effect, state))
+        }))
+    }
+
+    /// Drops a part of the packets between a node and the others, in both directions. Clients are not affected.
+    pub(super) fn block(&mut self, node: usize, traffic: Traffic) -> Result<Check, FaultError> {
+        let (namespace, clients) = (self.namespace(node), host(self.subnet, HOST_OCTET).to_string());
+        let [peer, membership] = [PEER, MEMBERSHIP].map(|port| port.to_string());
+        let to_or_from = |protocol, port| vec!["--protocol", protocol, "--match", "multiport", "--ports", port];
+        let (selector, receivers) = match traffic {
+            // A connection ends if either direction is blocked.
+            Traffic::Replication => (to_or_from("tcp", peer.as_str()), node..node + 1),
+            Traffic::Membership => (to_or_from("tcp", membership.as_str()), node..node + 1),
+            Traffic::Gossip => (to_or_from("udp", membership.as_str()), 0..self.addresses.len()),
+            Traffic::LargePackets => (vec!["--match", "length", "--length", LARGE], 0..self.addresses.len()),
+        };
+        let address = self.address(node);
+        for receiver in receivers {
+            let source = if receiver == node { vec!["!", "--source", &clients] } else { vec!["--source", &address] };
+            filter(&self.namespace(receiver), &[&source[..], &selector, &["--jump", "DROP"]].concat())?;
+            self.impaired.push((receiver, None));
+        }
+        Ok(check(move |_| {
+            let dropped = packets(&list_rules(&namespace)?, "DROP");
+            Ok(Observation::of(dropped > 0, format!("packets dropped: {dropped}")))
         }))
     }
 

@@ -8,7 +8,7 @@ use warren_membership::invariant_checks;
 use warren_replication::plural;
 
 use super::inject::{Check, check};
-use super::{Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock};
+use super::{Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock, slow_sync};
 use crate::FaultError;
 use crate::evidence::Observation;
 
@@ -19,12 +19,10 @@ impl Local {
             Some(network) => network.prefix(self.index_of(name)?),
             None => Vec::new(),
         };
-        // The nodes of an existing cluster outlive the drill, and must not keep the checks.
-        if self.temporary.is_some() && std::env::var_os(invariant_checks::VARIABLE).is_none() {
-            within.extend(["env".to_owned(), format!("{}=1", invariant_checks::VARIABLE)]);
-        }
-        if self.setup.clocks {
-            within.extend(clock::prefix(&node.directory)?);
+        let environment = self.environment(node)?;
+        if !environment.is_empty() {
+            within.push("env".to_owned());
+            within.extend(environment);
         }
         let started = process::start_within(&within, self.program(name), node)?;
         let (pid, name) = (Pid::from_child(&started), name.to_owned());
@@ -37,6 +35,27 @@ impl Local {
             (None, Some(_)) => Err(FaultError::NotRunning(name.clone())),
             (None, None) => Ok(Observation::Pending(format!("process {pid} does not run the server"))),
         }))
+    }
+
+    /// The variables that a node gets from the drill, as `NAME=VALUE`.
+    fn environment(&self, node: &Node) -> Result<Vec<String>, FaultError> {
+        let (mut environment, mut libraries) = (Vec::new(), Vec::new());
+        // The nodes of an existing cluster outlive the drill, and must not keep the checks.
+        if self.temporary.is_some() && std::env::var_os(invariant_checks::VARIABLE).is_none() {
+            environment.push(format!("{}=1", invariant_checks::VARIABLE));
+        }
+        if self.setup.clocks {
+            let (library, variables) = clock::prepare(&node.directory)?;
+            libraries.push(library.display().to_string());
+            environment.extend(variables);
+        }
+        if self.setup.slow_syncs {
+            let (library, variable) = slow_sync::prepare(&node.directory)?;
+            libraries.push(library.display().to_string());
+            environment.push(variable);
+        }
+        environment.extend((!libraries.is_empty()).then(|| format!("LD_PRELOAD={}", libraries.join(":"))));
+        Ok(environment)
     }
 
     /// Ends a node's process with SIGKILL or SIGTERM.

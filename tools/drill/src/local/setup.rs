@@ -7,11 +7,12 @@ use warren_http_client::model::PoliciesView;
 use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, process};
 
 use super::network::{self, Network};
-use super::{Disk, Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock, jumps};
+use super::{Disk, Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock, jumps, slow_sync};
 use crate::{Drill, DrillError, Fault, FaultError};
 
 /// The description of a temporary cluster.
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub(crate) struct Setup {
     pub(crate) nodes: usize,
     /// Configuration options, as `section.key` and value.
@@ -24,6 +25,8 @@ pub(crate) struct Setup {
     pub(crate) disk: Option<Disk>,
     /// Whether nodes have their own wall clocks.
     pub(crate) clocks: bool,
+    /// Whether the syncs of nodes can be delayed.
+    pub(crate) slow_syncs: bool,
     pub(crate) all_protocols: bool,
     pub(crate) program: PathBuf,
     /// How long a fault or an operation may take to show its effect.
@@ -42,6 +45,7 @@ impl Setup {
             namespaces: if plan.network { plan.nodes } else { 0 },
             disk: plan.disk.map(|size| Disk::Memory(size.get())),
             clocks: jumps(plan),
+            slow_syncs: false,
             all_protocols: false,
             program: process::program()?,
             timeout: drill.timeout,
@@ -49,12 +53,19 @@ impl Setup {
         })
     }
 
-    /// Removes the namespaces, disk images and clocks that this machine cannot provide, and returns the reasons.
+    /// Removes the facilities that this machine cannot provide, and returns the reasons.
     pub(crate) fn fit_to_machine(&mut self) -> Vec<(Facility, String)> {
         let mut missing = Vec::new();
         if let Err(error) = Network::probe(false, false) {
             self.namespaces = 0;
             missing.push((Facility::Network, error.to_string()));
+        }
+        if let Err(error) = Network::probe(true, true) {
+            missing.push((Facility::PacketFilters, error.to_string()));
+        }
+        if let Err(error) = slow_sync::probe() {
+            self.slow_syncs = false;
+            missing.push((Facility::SlowSyncs, error.to_string()));
         }
         if let Some(Err(error)) = self.disk.map(Disk::probe) {
             self.disk = None;
@@ -72,7 +83,9 @@ impl Setup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Facility {
     Network,
+    PacketFilters,
     Disks,
+    SlowSyncs,
     Clocks,
 }
 

@@ -113,7 +113,7 @@ async fn send(
     Ok(())
 }
 
-async fn next_payload(connection: &mut Connection) -> Result<Payload, ClientError> {
+pub(super) async fn next_payload(connection: &mut Connection) -> Result<Payload, ClientError> {
     loop {
         if let Some(frame) = connection.next_frame()? {
             return Ok(frame.payload);
@@ -223,7 +223,9 @@ fn stream_offset(properties: &Bytes) -> Option<u64> {
     Properties::parse(properties).ok()?.headers()?.get("x-stream-offset")?.as_i64()?.try_into().ok()
 }
 
-async fn next_delivery(connection: &mut Connection) -> Result<(basic::Deliver, Bytes, Vec<u8>), ClientError> {
+pub(super) async fn next_delivery(
+    connection: &mut Connection,
+) -> Result<(basic::Deliver, Bytes, Vec<u8>), ClientError> {
     let deliver = loop {
         match next_payload(connection).await? {
             Payload::Method(Method::BasicDeliver(deliver)) => break deliver,

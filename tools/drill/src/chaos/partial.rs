@@ -1,0 +1,178 @@
+//! The step that injects one partial failure into a healthy cluster, and checks that the cluster works while it lasts.
+//!
+//! The checks depend on the injected delay, but not on the speed of the machine. The times are only reported.
+
+use std::time::{Duration, Instant};
+
+use serde::de::IgnoredAny;
+use serde_json::json;
+use warren_amqp_client::Uri;
+
+use super::run::Run;
+use super::schedule::Step;
+use super::site::Site;
+use super::workload::{PROBE, median_confirm};
+use crate::cluster::{find_queue, is_in_sync};
+use crate::local::Facility;
+use crate::{Cluster, DrillError, Evidence, Fault, Traffic};
+
+/// The delay of a slow disk or link. A confirm that waits for either takes at least this long.
+const DELAY: Duration = Duration::from_millis(300);
+const LOSS_PERCENT: u32 = 30;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    SlowDisk,
+    SlowLink,
+    LossyLink,
+    Block(Traffic),
+    /// Cuts the link to this one of the other nodes.
+    Cut {
+        peer: usize,
+        is_one_way: bool,
+    },
+}
+
+const KINDS: [Kind; 11] = [
+    Kind::SlowDisk,
+    Kind::SlowLink,
+    Kind::LossyLink,
+    Kind::Block(Traffic::Replication),
+    Kind::Block(Traffic::Membership),
+    Kind::Block(Traffic::Gossip),
+    Kind::Block(Traffic::LargePackets),
+    Kind::Cut { peer: 0, is_one_way: true },
+    Kind::Cut { peer: 1, is_one_way: true },
+    Kind::Cut { peer: 0, is_one_way: false },
+    Kind::Cut { peer: 1, is_one_way: false },
+];
+const ROLES: [&str; 3] = ["the leader", "a mirror", "the catalog leader"];
+/// The number of combinations of a kind and a role. A step's `choice` selects one.
+pub(super) const CASES: usize = KINDS.len() * ROLES.len();
+
+fn case(step: &Step) -> (Kind, usize) {
+    let case = step.choice as usize % CASES;
+    (KINDS[case / ROLES.len()], case % ROLES.len())
+}
+
+/// The part of the nodes' environment that such a step needs.
+pub(super) fn facility(step: &Step) -> Facility {
+    match case(step).0 {
+        Kind::SlowDisk => Facility::SlowSyncs,
+        Kind::Cut { .. } => Facility::Network,
+        _ => Facility::PacketFilters,
+    }
+}
+
+impl Kind {
+    /// The faults, their repair, and the nodes that they concern.
+    fn faults(self, node: String, others: &[String]) -> (Vec<Fault>, Fault, Vec<String>) {
+        let mut affected = vec![node.clone()];
+        let faults = match self {
+            Self::SlowDisk => {
+                return (vec![Fault::SlowDisk(node.clone(), DELAY)], Fault::SlowDisk(node, Duration::ZERO), affected);
+            }
+            Self::SlowLink => vec![Fault::Slow(node, DELAY, 0)],
+            Self::LossyLink => vec![Fault::Lose(node, LOSS_PERCENT)],
+            Self::Block(traffic) => vec![Fault::Block(node, traffic)],
+            Self::Cut { peer, is_one_way } => {
+                let peer = others[peer % others.len()].clone();
+                affected.push(peer.clone());
+                let back = (!is_one_way).then(|| Fault::Cut(peer.clone(), node.clone()));
+                std::iter::once(Fault::Cut(node, peer)).chain(back).collect()
+            }
+        };
+        (faults, Fault::Heal, affected)
+    }
+
+    /// The words of which `warren status` must have one.
+    const fn causes(self) -> &'static [&'static str] {
+        match self {
+            Self::SlowDisk => &["syncs in"],
+            Self::SlowLink => &["the latency between"],
+            Self::LossyLink => &["are lost", "cannot reach", "the latency between"],
+            Self::Block(Traffic::LargePackets) => &["large packets"],
+            Self::Block(Traffic::Gossip) => &["receives no gossip"],
+            Self::Block(_) | Self::Cut { .. } => &["cannot reach", "receives no gossip"],
+        }
+    }
+}
+
+impl Site {
+    /// Declares the probe queue, and returns the nodes in the order of the [`ROLES`].
+    fn probe_roles(&self) -> Result<[String; 3], String> {
+        let declare = self.client(0).put::<IgnoredAny>(&format!("/api/queues/%2F/{PROBE}"), &json!({"durable": true}));
+        declare.map_err(|error| error.to_string())?;
+        let row = find_queue(&self.local, PROBE).filter(is_in_sync).ok_or("it is not in sync")?;
+        let catalog_leader = self.local.raft_leader(&self.node(0).name).map_err(|error| error.to_string())?;
+        match (row.leader, row.mirrors.into_iter().next(), catalog_leader) {
+            (Some(leader), Some(mirror), Some(catalog_leader)) => Ok([leader, mirror, catalog_leader]),
+            _ => Err("a role is vacant".to_owned()),
+        }
+    }
+
+    /// The line of `warren status --strict` that has one of these causes and the name of this node.
+    fn diagnosis(&self, asked: &str, node: &str, causes: &[&str]) -> Result<String, String> {
+        let index = self.names().iter().position(|name| name == asked).unwrap_or(0);
+        let report = self.run_on(index, &["status", "--strict"]).err().ok_or("status --strict succeeds")?;
+        let is_cause = |part: &&str| part.contains(node) && causes.iter().any(|cause| part.contains(cause));
+        let found = report.lines().rev().flat_map(|line| line.split("; ")).find(is_cause).map(str::trim);
+        found.map(str::to_owned).ok_or(report.clone())
+    }
+}
+
+impl Run<'_> {
+    /// The fault lasts until the next repair, so later steps add to it.
+    pub(super) fn fail_partially(&mut self, step: &Step) -> Result<bool, DrillError> {
+        self.settle()?;
+        let ((kind, role), chaos, site) = (case(step), self.chaos, &self.sites[0]);
+        let node = chaos.await_value("the probe queue", || site.probe_roles())?[role].clone();
+        let others: Vec<String> = site.names().into_iter().filter(|other| *other != node).collect();
+        let (faults, repair, affected) = kind.faults(node.clone(), &others);
+        let mut served = site.local.nodes();
+        served.retain(|(name, _)| !site.local.is_witness(name));
+        // If a cut separates the two nodes of a pair, their clients must be served by either.
+        let needs_all = served.iter().any(|(name, _)| !affected.contains(name));
+        served.retain(|(name, _)| !needs_all || !affected.contains(name));
+        let (_, healthy) = self.await_service(&served, needs_all, Duration::MAX)?;
+
+        let (begin, fault) = (Instant::now(), format!("{} ({})", faults[0], ROLES[role]));
+        self.sites[0].inject_until(&faults, repair)?;
+        let (asked, median) = self.await_service(&served, needs_all, DELAY)?;
+        let (seconds, site) = (begin.elapsed().as_secs_f64(), &mut self.sites[0]);
+        let cause = chaos.await_value("status to name the cause", || site.diagnosis(&asked, &node, kind.causes()))?;
+        let named = begin.elapsed().as_secs_f64();
+        // The roles have moved by now, which must not have ended the service.
+        let (_, later) = self.await_service(&served, needs_all, DELAY)?;
+        let [healthy, median, later] = [healthy, median, later].map(|time| time.as_secs_f64() * 1000.0);
+        let observed = format!(
+            "clients work after {seconds:.1} s; confirms take {median:.1} ms, later {later:.1} ms, before \
+             {healthy:.1} ms; after {named:.1} s, status reports \"{cause}\""
+        );
+        self.sites[0].record(Evidence { fault, observed });
+        Ok(true)
+    }
+
+    /// Waits until clients of all these nodes, or of any, work with a median confirm below `limit`. Returns the slowest
+    /// of those nodes with its median.
+    fn await_service(
+        &self,
+        nodes: &[(String, Uri)],
+        needs_all: bool,
+        limit: Duration,
+    ) -> Result<(String, Duration), DrillError> {
+        self.chaos.await_value("clients to declare, publish and consume", || {
+            let start = |(_, uri): &(String, Uri)| self.chaos.runtime.spawn(median_confirm(uri.clone(), limit));
+            let attempts: Vec<_> = nodes.iter().map(start).collect();
+            let (mut slowest, mut errors) = (None, Vec::new());
+            for ((name, _), attempt) in nodes.iter().zip(attempts) {
+                match self.chaos.runtime.block_on(attempt).unwrap_or_else(|error| Err(error.to_string())) {
+                    Ok(median) => slowest = slowest.max(Some((median, name.clone()))),
+                    Err(error) => errors.push(format!("{name}: {error}")),
+                }
+            }
+            let served = slowest.filter(|_| errors.is_empty() || !needs_all);
+            served.map(|(median, name)| (name, median)).ok_or_else(|| errors.join("; "))
+        })
+    }
+}
