@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.node }} disagrees with the other nodes"
           runbook: "`warren status` shows the difference. Check the time synchronization of that machine."
+      - alert: WarrenNodeIsImpaired
+        expr: max by (job, node, alarm) (warren_node_alarm{alarm=~"slow-disk|slow-network|unreachable|no-lease"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} has a {{ $labels.alarm }} alarm"
+          runbook: "`warren status` names the cause. See docs/troubleshooting.md#slow-or-partly-unreachable-nodes"
       - alert: WarrenSwitchoverIsIncomplete
         expr: max by (job) (warren_node_alarm{alarm="stepped-down"}) == 1
         for: 2m
