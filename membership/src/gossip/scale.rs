@@ -114,7 +114,9 @@ async fn simulate(count: usize) {
     for gossip in &simulation.nodes {
         gossip.set_links(&all).await;
     }
-    simulation.rounds_until("have all links", |roster| roster.values().all(|seen| seen.links == all)).await;
+    simulation
+        .rounds_until("have all links", |roster| roster.values().all(|seen| seen.report.links.as_ref() == Some(&all)))
+        .await;
 
     let before = transport.statistics();
     for _ in 0..SAMPLE_ROUNDS {

@@ -247,6 +247,8 @@ impl Cluster for FakeCluster {
         let mut by_time = CommitStats::default().by_time;
         (by_time[3], by_time[14]) = (4, 1);
         NodeStats {
+            sync: None,
+            round_trips: Vec::new(),
             spilled: 0,
             scrub: Some(Default::default()),
             connections: 3,

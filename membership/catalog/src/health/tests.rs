@@ -1,5 +1,7 @@
 //! The conclusions that the monitor draws from the reports of a cluster.
 
+use warren_replication::types::Process;
+
 use super::*;
 use crate::tests::process;
 

@@ -117,6 +117,7 @@ fn assert_has_everything(state: &State, name: &str) {
         retired: _,
         unclean: _,
         version: _,
+        impairments: _,
         // Derived from `queues`, which the invariants check.
         index: _,
         partitioned: _,

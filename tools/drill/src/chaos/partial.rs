@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use serde::de::IgnoredAny;
 use serde_json::json;
+use tokio::task::JoinSet;
 use warren_amqp_client::Uri;
 
 use super::run::Run;
 use super::schedule::Step;
 use super::site::Site;
-use super::workload::{PROBE, median_confirm};
+use super::workload::{PROBE, probe};
 use crate::cluster::{find_queue, is_in_sync};
 use crate::local::Facility;
 use crate::{Cluster, DrillError, Evidence, Fault, Traffic};
@@ -98,6 +99,13 @@ impl Kind {
     }
 }
 
+/// The result of the probes: the node that served last, the moment of that, and the highest median confirm time.
+struct Service {
+    node: String,
+    median: Duration,
+    done: Instant,
+}
+
 impl Site {
     /// Declares the probe queue, and returns the nodes in the order of the [`ROLES`].
     fn probe_roles(&self) -> Result<[String; 3], String> {
@@ -134,45 +142,46 @@ impl Run<'_> {
         // If a cut separates the two nodes of a pair, their clients must be served by either.
         let needs_all = served.iter().any(|(name, _)| !affected.contains(name));
         served.retain(|(name, _)| !needs_all || !affected.contains(name));
-        let (_, healthy) = self.await_service(&served, needs_all, Duration::MAX)?;
+        let healthy = self.await_service(&served, needs_all, Duration::MAX)?;
 
         let (begin, fault) = (Instant::now(), format!("{} ({})", faults[0], ROLES[role]));
         self.sites[0].inject_until(&faults, repair)?;
-        let (asked, median) = self.await_service(&served, needs_all, DELAY)?;
-        let (seconds, site) = (begin.elapsed().as_secs_f64(), &mut self.sites[0]);
-        let cause = chaos.await_value("status to name the cause", || site.diagnosis(&asked, &node, kind.causes()))?;
-        let named = begin.elapsed().as_secs_f64();
+        let (first, site) = (self.await_service(&served, needs_all, DELAY)?, &self.sites[0]);
+        let cause =
+            chaos.await_value("status to name the cause", || site.diagnosis(&first.node, &node, kind.causes()))?;
+        let [seconds, named] = [first.done, Instant::now()].map(|time| (time - begin).as_secs_f64());
         // The roles have moved by now, which must not have ended the service.
-        let (_, later) = self.await_service(&served, needs_all, DELAY)?;
-        let [healthy, median, later] = [healthy, median, later].map(|time| time.as_secs_f64() * 1000.0);
+        let later = self.await_service(&served, needs_all, DELAY)?;
+        let [healthy, first, later] = [healthy, first, later].map(|it| it.median.as_secs_f64() * 1000.0);
         let observed = format!(
-            "clients work after {seconds:.1} s; confirms take {median:.1} ms, later {later:.1} ms, before \
+            "clients work after {seconds:.1} s; confirms take {first:.1} ms, later {later:.1} ms, before \
              {healthy:.1} ms; after {named:.1} s, status reports \"{cause}\""
         );
         self.sites[0].record(Evidence { fault, observed });
         Ok(true)
     }
 
-    /// Waits until clients of all these nodes, or of any, work with a median confirm below `limit`. Returns the slowest
-    /// of those nodes with its median.
-    fn await_service(
-        &self,
-        nodes: &[(String, Uri)],
-        needs_all: bool,
-        limit: Duration,
-    ) -> Result<(String, Duration), DrillError> {
-        self.chaos.await_value("clients to declare, publish and consume", || {
-            let start = |(_, uri): &(String, Uri)| self.chaos.runtime.spawn(median_confirm(uri.clone(), limit));
-            let attempts: Vec<_> = nodes.iter().map(start).collect();
-            let (mut slowest, mut errors) = (None, Vec::new());
-            for ((name, _), attempt) in nodes.iter().zip(attempts) {
-                match self.chaos.runtime.block_on(attempt).unwrap_or_else(|error| Err(error.to_string())) {
-                    Ok(median) => slowest = slowest.max(Some((median, name.clone()))),
-                    Err(error) => errors.push(format!("{name}: {error}")),
+    /// Waits until clients of all these nodes, or of any, work with a median confirm below `limit`.
+    fn await_service(&self, nodes: &[(String, Uri)], needs_all: bool, limit: Duration) -> Result<Service, DrillError> {
+        let runtime = &self.chaos.runtime;
+        let result = self.chaos.await_value("clients to declare, publish and consume", || {
+            let mut probes = JoinSet::new();
+            for (node, uri) in nodes.iter().cloned() {
+                probes.spawn_on(async move { (node, probe(uri, limit).await) }, runtime);
+            }
+            let (mut slowest, mut errors) = (None::<Service>, Vec::new());
+            while let Some(ended) = runtime.block_on(probes.join_next()) {
+                match ended.map_err(|error| error.to_string())? {
+                    (node, Ok((median, done))) if !needs_all => return Ok(Service { node, median, done }),
+                    (node, Ok((median, done))) => {
+                        let median = slowest.map_or(median, |it| it.median.max(median));
+                        slowest = Some(Service { node, median, done });
+                    }
+                    (node, Err(error)) => errors.push(format!("{node}: {error}")),
                 }
             }
-            let served = slowest.filter(|_| errors.is_empty() || !needs_all);
-            served.map(|(median, name)| (name, median)).ok_or_else(|| errors.join("; "))
-        })
+            slowest.filter(|_| errors.is_empty()).ok_or_else(|| errors.join("; "))
+        });
+        result.inspect_err(|_| self.sites[0].show(&["status", "queues"]))
     }
 }

@@ -77,31 +77,31 @@ impl Chaos {
     }
 
     /// Polls `check` until it succeeds. After the timeout, its error is a violation.
-    pub(super) fn eventually(
+    pub(super) fn eventually<T>(
         &self,
         what: &str,
-        mut check: impl FnMut() -> Result<Result<(), String>, DrillError>,
-    ) -> Result<(), DrillError> {
+        mut check: impl FnMut() -> Result<Result<T, String>, DrillError>,
+    ) -> Result<T, DrillError> {
         let deadline = Instant::now() + self.timeout;
-        while let Err(state) = check()? {
-            if Instant::now() > deadline {
-                let seconds = self.timeout.as_secs();
-                return Err(DrillError::Violation(format!("waited {seconds} s for {what}: {state}")));
+        loop {
+            match check()? {
+                Ok(value) => return Ok(value),
+                Err(state) if Instant::now() > deadline => {
+                    let seconds = self.timeout.as_secs();
+                    return Err(DrillError::Violation(format!("waited {seconds} s for {what}: {state}")));
+                }
+                Err(_) => self.pause(POLL_INTERVAL)?,
             }
-            self.pause(POLL_INTERVAL)?;
         }
-        Ok(())
     }
 
-    /// Like [`Chaos::eventually`], for a check that has a result.
-    pub(super) fn await_value<T: Default>(
+    /// Like [`Chaos::eventually`], for a check that cannot end the run.
+    pub(super) fn await_value<T>(
         &self,
         what: &str,
         mut check: impl FnMut() -> Result<T, String>,
     ) -> Result<T, DrillError> {
-        let mut value = T::default();
-        self.eventually(what, || Ok(check().map(|result| value = result)))?;
-        Ok(value)
+        self.eventually(what, || Ok(check()))
     }
 
     pub(super) fn pause(&self, time: Duration) -> Result<(), DrillError> {

@@ -309,6 +309,13 @@ impl Site {
         !self.commands.is_empty()
     }
 
+    /// Prints the output of these commands, to explain a failure.
+    pub(super) fn show(&self, commands: &[&str]) {
+        for output in commands.iter().flat_map(|command| self.command(0, &[command]).output()) {
+            (self.say)(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim());
+        }
+    }
+
     /// Runs a command to its end. The error has its output.
     pub(super) fn run(&self, arguments: &[&str]) -> Result<(), String> {
         self.run_on(0, arguments)

@@ -26,7 +26,7 @@ use warren_http_client::Target;
 
 use self::flow::{Client, Phase, Session};
 pub(super) use self::flow::{Flow, Running};
-pub(super) use self::probe::{PROBE, median_confirm};
+pub(super) use self::probe::{PROBE, probe};
 pub(super) use self::queues::{SECOND_VHOST, between_sites, rebound};
 
 /// The pause before a client connects again.

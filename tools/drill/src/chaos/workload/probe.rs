@@ -11,44 +11,43 @@ use super::flow::OPTIONS;
 
 /// The name of the queue that exists before a fault, and the prefix of the queues that probes declare.
 pub(in crate::chaos) const PROBE: &str = "probe";
-/// The number of confirms per queue.
+/// The number of confirms whose median counts.
 const SAMPLES: usize = 7;
 
-/// Declares a queue, publishes to it and to [`PROBE`], and consumes from both. Returns the higher median confirm time, or
-/// an error if that reaches `limit`.
-pub(in crate::chaos) async fn median_confirm(uri: Uri, limit: Duration) -> Result<Duration, String> {
-    match tokio::time::timeout(OPTIONS.timeout, work(&uri, limit)).await {
-        Ok(Ok(median)) if median < limit => Ok(median),
-        Ok(Ok(median)) => Err(format!("confirms take {} ms", median.as_millis())),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("not done within {} s", OPTIONS.timeout.as_secs())),
-    }
+/// Publishes to [`PROBE`] and to a new queue until their median confirm times are below `limit`, and consumes from both.
+/// Returns the higher median, and the moment at which all this was done.
+pub(in crate::chaos) async fn probe(uri: Uri, limit: Duration) -> Result<(Duration, Instant), String> {
+    let mut stage = "connect".to_owned();
+    let result = tokio::time::timeout(OPTIONS.timeout, work(&uri, limit, &mut stage)).await;
+    let result = result.map_err(|_| format!("not done within {} s", OPTIONS.timeout.as_secs()));
+    result.and_then(|it| it.map_err(|error| error.to_string())).map_err(|error| format!("{stage}: {error}"))
 }
 
-async fn work(uri: &Uri, limit: Duration) -> Result<Duration, ClientError> {
+async fn work(uri: &Uri, limit: Duration, stage: &mut String) -> Result<(Duration, Instant), ClientError> {
     let mut connection = Connection::connect(uri, &OPTIONS).await?;
     connection.call(CHANNEL, &confirm::Select::default()).await?;
-    let old = ShortStr::from_static(PROBE);
-    let median = time_confirms(&mut connection, &old, limit).await?;
-    if median >= limit {
-        return Ok(median);
-    }
-    let new = ShortStr::truncated(&format!("{PROBE}-{:08x}", rand::random::<u32>()));
-    connection.call(CHANNEL, &queue::Declare { queue: new.clone(), durable: true, ..Default::default() }).await?;
-    let median = median.max(time_confirms(&mut connection, &new, limit).await?);
-    for queue in [old, new.clone()] {
+    let (new, mut median) = (format!("{PROBE}-{:08x}", rand::random::<u32>()), Duration::ZERO);
+    for name in [PROBE, &new] {
+        let queue = ShortStr::truncated(name);
+        *stage = format!("declare {name}");
+        connection.call(CHANNEL, &queue::Declare { queue: queue.clone(), durable: true, ..Default::default() }).await?;
+        *stage = format!("get fast confirms from {name}");
+        median = median.max(await_fast_confirms(&mut connection, &queue, limit).await?);
         // The message returns to its queue, so the other probes find one too.
+        *stage = format!("consume from {name}");
         let mut consumer = Connection::connect(uri, &OPTIONS).await?;
         consumer.call(CHANNEL, &basic::Qos { prefetch_count: 1, ..Default::default() }).await?;
         consumer.call(CHANNEL, &basic::Consume { queue, ..Default::default() }).await?;
         next_delivery(&mut consumer).await?;
     }
-    connection.call(CHANNEL, &queue::Delete { queue: new, ..Default::default() }).await?;
-    Ok(median)
+    let done = Instant::now();
+    *stage = format!("delete {new}");
+    connection.call(CHANNEL, &queue::Delete { queue: ShortStr::truncated(&new), ..Default::default() }).await?;
+    Ok((median, done))
 }
 
-/// The median time to a confirm. It returns early once most samples have reached `limit`.
-async fn time_confirms(
+/// Publishes until [`SAMPLES`] confirms, of which the first is fast, have a median below `limit`, and returns that.
+async fn await_fast_confirms(
     connection: &mut Connection,
     queue: &ShortStr,
     limit: Duration,
@@ -57,14 +56,19 @@ async fn time_confirms(
     let properties = PropertiesBuilder { delivery_mode: Some(2), ..Default::default() }.encode();
     // It does not fit into a small packet.
     let (body, mut times) = (Bytes::from_static(&[0; 2000]), Vec::new());
-    while times.len() < SAMPLES && times.iter().filter(|time| **time >= limit).count() <= SAMPLES / 2 {
+    loop {
         let (sent, frame_max) = (Instant::now(), connection.frame_max());
         connection.out.publish(CHANNEL, &method, &properties, &body, frame_max);
-        match next_payload(connection).await? {
-            Payload::Method(Method::BasicAck(_)) => times.push(sent.elapsed()),
-            _ => return Err(connection.unexpected("answer to a publish")),
+        let Payload::Method(Method::BasicAck(_)) = next_payload(connection).await? else {
+            return Err(connection.unexpected("answer to a publish"));
+        };
+        times.extend(Some(sent.elapsed()).filter(|time| *time < limit || !times.is_empty()));
+        if times.len() == SAMPLES {
+            times.sort_unstable();
+            match std::mem::take(&mut times)[SAMPLES / 2] {
+                median if median < limit => return Ok(median),
+                _ => {}
+            }
         }
     }
-    times.sort_unstable();
-    Ok(times[times.len() / 2])
 }
