@@ -211,7 +211,7 @@ async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
             true => ChangeMembers::RemoveVoters([node.0].into()),
             false => ChangeMembers::RemoveNodes([node.0].into()),
         };
-        raft.change_membership(change, false).await?;
+        core.until_deposed(raft.change_membership(change, false)).await?;
     }
     Ok(())
 }

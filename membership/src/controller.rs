@@ -203,7 +203,7 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     // A change of voters has two steps (joint consensus). If the leader failed between them, every decision still needs
     // a majority of the former voters too.
     if raft.server_metrics().borrow().membership_config.membership().get_joint_config().len() > 1 {
-        raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await?;
+        core.until_deposed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true)).await?;
         tracing::info!("completed an interrupted change of the catalog's voters");
         return Ok(());
     }
@@ -235,7 +235,7 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
             matched.is_some_and(|matched| matched.index + MAX_LEARNER_LAG >= last && matched.index >= changed)
         };
         if let Some(learner) = learners.into_iter().find(caught_up) {
-            raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true).await?;
+            core.until_deposed(raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true)).await?;
             tracing::info!(node = %NodeId(learner), "promoted a node to catalog voter");
         }
         return Ok(());
@@ -245,7 +245,7 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     let surplus = surplus.min_by_key(|id| (!emptied.contains(id), live(*id), !decommissioned.contains(id)));
     let keeps_majority = |gone: &u64| voters.iter().filter(|id| *id != gone && live(**id)).count() * 2 >= voters.len();
     if let Some(surplus) = surplus.filter(keeps_majority) {
-        raft.change_membership(ChangeMembers::RemoveVoters([surplus].into()), true).await?;
+        core.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([surplus].into()), true)).await?;
     }
     Ok(())
 }

@@ -263,11 +263,15 @@ pub(crate) async fn write(core: Arc<Core>, mut inbox: mpsc::Receiver<Write>) {
         };
         match raft.client_write_ff(Batch(commands)).await {
             Ok(receiver) => {
+                let core = core.clone();
                 tokio::spawn(async move {
-                    match receiver.await {
-                        Ok(Ok(response)) => distribute_outcomes(waiters, response.log_id, response.data),
-                        Ok(Err(error)) => deny(waiters, &Denied::from(openraft::error::RaftError::APIError(error))),
-                        Err(_) => deny(waiters, &stopped()),
+                    let result = async {
+                        let applied = receiver.await.map_err(|_| stopped())?;
+                        applied.map_err(|error| Denied::from(openraft::error::RaftError::APIError(error)))
+                    };
+                    match core.until_deposed(result).await {
+                        Ok(response) => distribute_outcomes(waiters, response.log_id, response.data),
+                        Err(denied) => deny(waiters, &denied),
                     }
                     drop(permit);
                 });

@@ -2,6 +2,7 @@
 //! of nodes. A node that is not the leader rejects them. `service.rs` exposes them over the network.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
@@ -17,6 +18,9 @@ use crate::lease::rounds;
 use crate::propose::{Write, Written};
 use crate::raft::{Outcomes, Raft};
 use crate::runtime::unblocked;
+
+/// How long a deposed leader waits for the next one to commit or remove its entries.
+const LATE_RESULT: Duration = Duration::from_secs(1);
 
 /// Why a request failed, and whether the caller should retry.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -86,6 +90,23 @@ impl Core {
             table.applied(self.process, written.log_id.index);
         });
         Ok(written)
+    }
+
+    /// Waits for the result of a write to Raft's log, but not for long after this node's term as the leader has ended.
+    /// openraft never answers if a snapshot of the next leader replaces the entry.
+    pub(crate) async fn until_deposed<T, E: Into<Denied>>(
+        &self,
+        write: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Denied> {
+        let (mut metrics, term) = (self.raft().ok_or(Denied::NotLeader)?.server_metrics(), self.leading());
+        let deposed = async {
+            while term.is_some() && self.leading() == term && metrics.changed().await.is_ok() {}
+            tokio::time::sleep(LATE_RESULT).await;
+        };
+        tokio::select! {
+            result = write => result.map_err(Into::into),
+            () = deposed => Err(Denied::NotLeader),
+        }
     }
 
     /// Waits until every node that may hold a lease has applied the log up to this index.
@@ -197,12 +218,12 @@ impl Core {
                 if voters.len() == 1 {
                     return Err(Denied::Refused("the only voter of the catalog cannot lose its disk".to_owned()));
                 }
-                raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false).await?;
+                self.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false)).await?;
             } else {
-                raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false).await?;
+                self.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false)).await?;
             }
         }
-        let added = raft.add_learner(id, BasicNode::new(address), false).await?;
+        let added = self.until_deposed(raft.add_learner(id, BasicNode::new(address), false)).await?;
         tracing::info!(node = name, %address, "a node is joining the cluster");
         Ok((cluster, added.log_id.index))
     }
@@ -236,7 +257,7 @@ impl Core {
                 && self.catalog.state().retired().all(|disk| disk != record.process().member())
         });
         if let Some(record) = dropped {
-            raft.add_learner(record.node, BasicNode::new(record.catalog), false).await?;
+            self.until_deposed(raft.add_learner(record.node, BasicNode::new(record.catalog), false)).await?;
             tracing::info!(node = record.name, address = %record.catalog, "a node is joining the cluster");
         }
         Ok(())
@@ -292,7 +313,7 @@ impl Core {
             let _guard = self.membership_lock.lock().await;
             if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {
                 self.check_majority_without(raft, node)?;
-                raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true).await?;
+                self.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true)).await?;
             }
         }
         // The catalog refuses if the node has the last copy of a queue. The node then also stays in Raft.
@@ -301,9 +322,9 @@ impl Core {
             let _guard = self.membership_lock.lock().await;
             let membership = raft.server_metrics().borrow().membership_config.clone();
             if membership.voter_ids().any(|voter| voter == node.0) {
-                raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), false).await?;
+                self.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), false)).await?;
             } else if membership.nodes().any(|(member, _)| *member == node.0) {
-                raft.change_membership(ChangeMembers::RemoveNodes([node.0].into()), false).await?;
+                self.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([node.0].into()), false)).await?;
             }
         }
         Ok(outcomes)

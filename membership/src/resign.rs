@@ -109,7 +109,7 @@ async fn resolve_learners(core: &Core) -> Result<(), Denied> {
     let removed: BTreeSet<u64> =
         learners.filter(|id| core.is_forgotten(NodeId(*id)) && !present.contains(&NodeId(*id))).collect();
     if !removed.is_empty() {
-        raft.change_membership(ChangeMembers::RemoveNodes(removed), false).await?;
+        core.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes(removed), false)).await?;
     }
     Ok(())
 }

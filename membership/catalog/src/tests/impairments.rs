@@ -41,13 +41,13 @@ fn a_slow_mirror_stays_out_of_the_in_sync_set_until_it_has_recovered() {
     let (mut world, id) = world(mirror(MinInSync::Majority));
     for impairment in [Impairment::SlowDisk, Impairment::Recovering] {
         control(&mut world, &[(3, impairment)]);
-        assert_eq!(world.shape(id), "1 [1 2 3] {1 2} {}");
+        assert_eq!(world.shape(id), "1 [1 3 2] {1 2} {}");
         assert_eq!(world.state.avoided(world.queue(id)), [process(3, 1)]);
     }
     control(&mut world, &[]);
     assert_eq!(world.state.avoided(world.queue(id)), []);
     world.change_isr(id, &[1, 2, 3]).unwrap();
-    assert_eq!(world.shape(id), "1 [1 2 3] {1 2 3} {}");
+    assert_eq!(world.shape(id), "1 [1 3 2] {1 2 3} {}");
 }
 
 #[test]
@@ -56,12 +56,12 @@ fn a_slow_mirror_stays_if_the_queue_needs_it_or_its_policy_waits() {
     for policy in [mirror(MinInSync::Count(3)), waiting] {
         let (mut world, id) = world(policy);
         control(&mut world, &[(3, Impairment::SlowDisk)]);
-        assert_eq!(world.shape(id), "1 [1 2 3] {1 2 3} {}");
+        assert_eq!(world.shape(id), "1 [1 3 2] {1 2 3} {}");
     }
     let (mut world, id) = world(mirror(MinInSync::Majority));
     world.change_isr(id, &[1, 3]).unwrap();
     control(&mut world, &[(3, Impairment::SlowDisk)]);
-    assert_eq!(world.shape(id), "1 [1 2 3] {1 3} {}");
+    assert_eq!(world.shape(id), "1 [1 3 2] {1 3} {}");
 }
 
 #[test]
@@ -69,7 +69,9 @@ fn an_impaired_leader_loses_its_queues_and_gets_no_new_ones() {
     for impairment in [Impairment::SlowDisk, Impairment::SlowNetwork, Impairment::CutOff] {
         let (mut world, id) = world(mirror(MinInSync::Majority));
         control(&mut world, &[(1, impairment)]);
-        let new = ["a", "b", "c"].map(|name| world.declare(durable(name)));
+        // Nodes do not list a node as live that is cut off.
+        let live = live(if impairment.is_serving() { &[1, 2, 3] } else { &[2, 3] });
+        let new = ["a", "b", "c"].map(|name| world.declare(DeclareQueue { live: live.clone(), ..durable(name) }));
         for id in new.into_iter().chain([id]) {
             assert_ne!(world.of_queue(id).leader.unwrap().node, NodeId(1), "{impairment:?}");
             assert_eq!(world.of_queue(id).isr, members(&[2, 3]), "{impairment:?}");
@@ -82,7 +84,7 @@ fn an_impaired_leader_keeps_a_queue_that_no_other_node_has_completely() {
     let (mut world, id) = world(mirror(MinInSync::Count(1)));
     world.change_isr(id, &[1]).unwrap();
     control(&mut world, &[(1, Impairment::CutOff)]);
-    assert_eq!(world.shape(id), "1 [1 2 3] {1} {}");
+    assert_eq!(world.shape(id), "1 [1 3 2] {1} {}");
 }
 
 #[test]
