@@ -112,6 +112,7 @@ TEST = [
         Unittest("queues.test_groups queues.test_selectors"),
         Unittest("replication.outdated_node"),
         Unittest("replication.stale_evidence"),
+        Unittest("replication.partial_failures"),
         python("replication/forming.py"),
         python("migration/rabbitmq_server.py"),
         python("upgrade/released.py"),

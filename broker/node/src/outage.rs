@@ -1,12 +1,12 @@
 //! Sends clients to other nodes while this one cannot serve them (§6.13). Client libraries try another address only when
 //! a connection is closed or refused.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{info, warn};
-use warren_client_layer::Clients;
+use warren_client_layer::{Clients, Outage};
 use warren_membership::clock;
 use warren_service::Cluster;
 
@@ -22,12 +22,22 @@ const LOG_AFTER: Duration = Duration::from_millis(500);
 /// delete its exclusive queues, but its client may know another cluster.
 const NOWHERE_TO_GO: u32 = 6;
 
+struct OutageOf(Weak<Node>);
+
+impl Outage for OutageOf {
+    fn reason(&self) -> Option<String> {
+        let why = self.0.upgrade()?.outage()?;
+        Some(format!("this node cannot serve clients ({why}): connect to another node"))
+    }
+}
+
 /// Watches the node until the task is dropped.
 pub(super) async fn watch(node: Arc<Node>, clients: Arc<Clients>) {
     let (membership, mut ticks) = (&node.membership, clock::ticks(INTERVAL));
     let times_dropped = || membership.state().times_dropped(&membership.process());
     let (mut excluded_since, mut outage_since, mut logged, mut drops) = (None, None, None, times_dropped());
     let since = |before: Option<Instant>, now: bool| now.then(|| before.unwrap_or_else(Instant::now));
+    let own: Arc<dyn Outage> = Arc::new(OutageOf(Arc::downgrade(&node)));
     loop {
         ticks.tick().await;
         let exclusion = membership.exclusion();
@@ -46,9 +56,8 @@ pub(super) async fn watch(node: Arc<Node>, clients: Arc<Clients>) {
 
         let (grace, has_alternative) = (node.config.cluster.outage_grace.get(), membership.may_serve_elsewhere());
         let is_over_grace = lasts(if has_alternative { grace } else { grace * NOWHERE_TO_GO });
-        let reason = outage.map(|why| format!("this node cannot serve clients ({why}): connect to another node"));
-        clients.set_outage(reason.clone().filter(|_| has_alternative || is_over_grace));
-        if let Some(reason) = reason {
+        clients.set_outage((outage.is_some() && (has_alternative || is_over_grace)).then(|| Arc::clone(&own)));
+        if let Some(reason) = outage.and_then(|_| own.reason()) {
             // The links of other clusters know the other nodes, and lose nothing with their connections.
             let is_due = |access: &warren_broker::operations::Access| is_over_grace || access.visitor.is_some();
             node.registry.close(|_, access| (is_due(access) && !access.is_link()).then(|| reason.clone()));

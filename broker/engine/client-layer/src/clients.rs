@@ -25,7 +25,13 @@ pub struct Clients {
     last_request_id: AtomicU64,
     sockets: Arc<Semaphore>,
     maintenance: AtomicBool,
-    outage: Mutex<Option<String>>,
+    outage: Mutex<Option<Arc<dyn Outage>>>,
+}
+
+/// A node's inability to serve. Each new connection asks, so that none is refused once the node reports its health.
+pub trait Outage: Send + Sync {
+    /// The text for a refused client, or `None` if the outage has ended.
+    fn reason(&self) -> Option<String>;
 }
 
 impl Clients {
@@ -71,14 +77,15 @@ impl Clients {
         self.maintenance.load(SeqCst)
     }
 
-    /// Sets the reason for which new connections of clients are refused during an outage, or ends that.
-    pub fn set_outage(&self, reason: Option<String>) {
-        *self.outage.lock() = reason;
+    /// Refuses new connections of clients for as long as this outage lasts, or ends that.
+    pub fn set_outage(&self, outage: Option<Arc<dyn Outage>>) {
+        *self.outage.lock() = outage;
     }
 
     /// The reason why this node refuses a new connection.
     pub(crate) fn refusal(&self, access: &Access) -> Option<String> {
-        self.maintenance_refusal(access).or_else(|| self.outage.lock().clone().filter(|_| !access.is_link()))
+        let outage = self.outage.lock().clone().filter(|_| !access.is_link());
+        self.maintenance_refusal(access).or_else(|| outage?.reason())
     }
 
     /// The reason for a client that maintenance mode rejects.

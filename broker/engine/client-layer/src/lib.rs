@@ -43,7 +43,7 @@ pub mod tls;
 pub mod websocket;
 
 pub use advertised::Advertisement;
-pub use clients::Clients;
+pub use clients::{Clients, Outage};
 pub use error::{ChannelError, LimitError};
 pub use events::node_name;
 pub use registry::Registry;
