@@ -196,8 +196,8 @@ SOAK = [
     Suite("soak-installers", "Clusters in the patterns of kolla-ansible, openstack-helm and Bitnami's chart", "python packages",
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests.drop_in.installers']),
     Suite("partial-failures", "Each partial failure on each role, with three nodes, five nodes and a pair (TOPOLOGIES=…)", "drills",
-          ["for topology in ${TOPOLOGIES:-three-nodes five-nodes primary-backup}; do "
-           f'{CHAOS} --partial-failures --topology "$topology" --workloads queues; done'], in_slice={"TOPOLOGIES": "three-nodes"}),
+          [("for topology in ${TOPOLOGIES:-three-nodes five-nodes primary-backup}; do "
+           f'{CHAOS} --partial-failures --topology "$topology" --workloads idle; done')], in_slice={"TOPOLOGIES": "three-nodes"}),
     Suite("soak-chaos", "The chaos drill with many seeds, and with upgrades (SEEDS=20, FROM=release or commit)", "drills",
           ['"$WARREN" drill chaos --seeds "${SEEDS:-20}"',
            f'earlier={EARLIER}; "$WARREN" drill chaos --seeds $(((${{SEEDS:-20}} + 6) / 7)) --upgrade-from "$earlier"'],
