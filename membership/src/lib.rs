@@ -70,7 +70,6 @@ use tokio::time::Instant;
 use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::health::Report;
 use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
-use warren_policy::Policy;
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_store::{ClusterId, Database, StoreError};
 
@@ -332,16 +331,18 @@ impl Membership {
                 "super streams cannot be changed until all nodes are upgraded".to_owned(),
             )),
             Command::ApplyPolicies { revision, policies } => {
-                let policies: Vec<Policy> = policies.into_iter().map(|policy| policy.for_version(version)).collect();
-                if policies.iter().all(|policy| policy.version() <= version) {
-                    return Ok(Command::ApplyPolicies { revision, policies });
-                }
-                let text = "these policies use features that some nodes do not support: apply them after all nodes are \
-                 upgraded";
-                Err(ProposeError::Unavailable(text.to_owned()))
+                let policies = policies.into_iter().map(|policy| policy.for_version(version)).collect();
+                self.with_readable_policies(Command::ApplyPolicies { revision, policies })
             }
-            other => Ok(other),
+            other => self.with_readable_policies(other),
         }
+    }
+
+    fn with_readable_policies(&self, command: Command) -> Result<Command, ProposeError> {
+        let text =
+            "these policies use features that some nodes do not support: apply them after all nodes are upgraded";
+        let is_readable = self.state().reads_policies_of(&command);
+        is_readable.then_some(command).ok_or_else(|| ProposeError::Unavailable(text.to_owned()))
     }
 
     /// The expiry of this node's lease (§6.7); `Moment(0)` if it has none.
@@ -381,7 +382,7 @@ impl Membership {
         is_excluded.then(|| core.own_faults().unwrap_or_else(|| "the other nodes cannot reach this node".to_owned()))
     }
 
-    /// Whether this node has recently lost its replication links to most live nodes, so that the fault may be its own.
+    /// Whether this node has recently lost its connections to most live nodes, so that the fault may be its own.
     #[must_use]
     pub fn may_be_cut_off(&self) -> bool {
         self.inner.core.may_be_cut_off()

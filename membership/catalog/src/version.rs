@@ -5,10 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use warren_policy::Policy;
 use warren_replication::types::{Epoch, Member, QueueId};
 
 use super::State;
 use super::balance::Balancing;
+use super::command::Command;
 use super::outcome::{Change, Outcome};
 use super::partitions::Partitions;
 use super::queues::Queue;
@@ -75,6 +77,18 @@ impl State {
     #[must_use]
     pub const fn version(&self) -> u32 {
         self.version
+    }
+
+    /// Whether every node can read the policies in a command. A node that cannot would stop following the log.
+    #[must_use]
+    pub fn reads_policies_of(&self, command: &Command) -> bool {
+        let is_readable = |policy: &Policy| policy.version() <= self.version;
+        match command {
+            Command::ApplyPolicies { policies, .. } => policies.iter().all(is_readable),
+            Command::ChangePolicies(change) => change.set.iter().all(|(policy, _)| is_readable(policy)),
+            Command::Conditional { command, .. } => self.reads_policies_of(command),
+            _ => true,
+        }
     }
 
     /// Whether every node that could lead a delay queue supports schedule commands.

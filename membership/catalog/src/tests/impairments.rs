@@ -5,6 +5,7 @@ use warren_policy::FailBack;
 use super::*;
 use crate::controller::{View, decide};
 use crate::health::Impairment;
+use crate::version::FORMAT_4;
 
 /// Three nodes of the current version, and the queue `p` under this policy.
 fn world(policy: Policy) -> (World, QueueId) {
@@ -109,4 +110,17 @@ fn impairments_survive_a_snapshot_and_end_with_their_process() {
     assert_eq!(restored.impairment(NodeId(3)), Some(Impairment::SlowDisk));
     world.ok(register(process(3, 2), 99));
     assert!(world.state.impairments().is_empty());
+}
+
+#[test]
+fn no_command_may_carry_the_policy_key_before_all_nodes_read_it() {
+    let waiting = Policy { waits_for_slow_replicas: true, ..mirror(MinInSync::Majority) };
+    let change = Command::ChangePolicies(PolicyChange { set: vec![(waiting.clone(), None)], remove: Removal::None });
+    let mut world = World::of(3);
+    world.ok(Command::RaiseVersion { to: FORMAT_4 });
+    let conditional = world.state.if_unchanged(&Subject::Policies, change.clone());
+    let commands = [Command::ApplyPolicies { revision: 1, policies: vec![waiting] }, change, conditional];
+    assert!(!commands.iter().any(|command| world.state.reads_policies_of(command)));
+    world.ok(Command::RaiseVersion { to: VERSION });
+    assert!(commands.iter().all(|command| world.state.reads_policies_of(command)));
 }
