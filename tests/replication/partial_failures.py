@@ -6,7 +6,7 @@ import signal
 import unittest
 
 import pika
-from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually, freeze, response_to
+from tests.support.cluster import BROKEN_OFF, PATIENCE, Cluster, Node, eventually, freeze, response_to
 
 
 @contextlib.contextmanager
@@ -33,9 +33,9 @@ def serves(node: Node) -> bool:
     return node.status("GET", "/health") == 200
 
 
-def await_close(connection: pika.BlockingConnection) -> str:
+def await_close(connection: pika.BlockingConnection, patience: float = PATIENCE) -> str:
     try:
-        eventually("closed", lambda: connection.process_data_events(0.1))
+        eventually("closed", lambda: connection.process_data_events(0.1), patience)
     except BROKEN_OFF as error:
         return str(error)
 
@@ -66,9 +66,12 @@ class Suspicion(unittest.TestCase):
     def test_a_node_without_its_cluster_sends_its_clients_away(self):
         cluster = self.enterContext(Cluster('cluster.outage-grace="1s"'))
         alone, *others = cluster.nodes
-        connection = alone.connect()
+        idle, owner = alone.connect(), alone.connect()
+        owner.channel().queue_declare("mine", exclusive=True)
         with frozen(*others):
-            self.assertIn("connect to another node", await_close(connection))
+            self.assertIn("connect to another node", await_close(idle))
+            # The others would delete the queue 5 s later.
+            self.assertIn("connect to another node", await_close(owner, patience=5))
             self.assertRaises(BROKEN_OFF, alone.connect)
         eventually("serving", lambda: serves(alone))
         alone.declare("again")

@@ -82,6 +82,10 @@ impl Clients {
         *self.outage.lock() = outage;
     }
 
+    pub(crate) fn has_outage(&self) -> bool {
+        self.outage.lock().is_some()
+    }
+
     /// The reason why this node refuses a new connection.
     pub(crate) fn refusal(&self, access: &Access) -> Option<String> {
         let outage = self.outage.lock().clone().filter(|_| !access.is_link());

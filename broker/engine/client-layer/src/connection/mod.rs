@@ -196,7 +196,10 @@ impl Connection {
                 request = requests.next() => match request {
                     Request::Report(sender) => Event::Report(ReportRequest(sender)),
                     Request::Close(reason) if context.access.visitor.is_some() => Event::Close(CloseReason::Redirected(reason)),
-                    Request::Close(reason) => Event::Close(CloseReason::Forced(reason)),
+                    Request::Close(reason) => {
+                        context.is_sent_away = context.clients.has_outage();
+                        Event::Close(CloseReason::Forced(reason))
+                    }
                 },
                 () = stop => Event::Close(CloseReason::Shutdown),
             };

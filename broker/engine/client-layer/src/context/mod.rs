@@ -93,6 +93,8 @@ pub struct Context {
     pub(crate) owns_queues: bool,
     /// Whether the connection is closing, so that its exclusive queues are about to be deleted.
     pub(crate) is_closing: bool,
+    /// Whether the node has closed the connection because of an outage.
+    pub(crate) is_sent_away: bool,
     /// When the last barrier times out.
     pub(crate) barrier_deadline: Option<Instant>,
     /// When to check a consumer timeout that is too short for the regular ticks.
@@ -154,6 +156,7 @@ impl Context {
             confirming: Vec::new(),
             owns_queues: false,
             is_closing: false,
+            is_sent_away: false,
             barrier_deadline: None,
             next_timeout_check: None,
             first_sequence: 1,
