@@ -92,10 +92,14 @@ impl Core {
         self.health.latest().reports.get(&self.process).cloned().unwrap_or_default()
     }
 
-    /// Notes whether this node's replication links reach a majority of the live nodes.
+    /// Notes whether this node reaches a majority of the live nodes. A link alone does not show that: an idle one, as to a
+    /// witness, survives the loss of large packets.
     pub(crate) fn review_links(&self) {
         let (live, links) = (self.liveness.live_list(), self.links.lock().clone().unwrap_or_default());
-        let reached = live.iter().filter(|process| **process == self.process || links.contains(&process.node)).count();
+        let paths = self.own_report().paths;
+        let is_broken = |node: &NodeId| matches!(paths.get(node), Some(Path::Silent | Path::DropsLargePackets));
+        let is_reached = |node: &NodeId| *node == self.node() || (links.contains(node) && !is_broken(node));
+        let reached = live.iter().filter(|process| is_reached(&process.node)).count();
         let mut since = self.health.in_minority_since.lock();
         *since = (reached * 2 <= live.len()).then(|| since.unwrap_or_else(Instant::now));
     }

@@ -6,6 +6,8 @@ use warren_policy::{Clients, DelayedRetry, Distribution, FailBack, GroupKey, Lin
 
 use warren_http_client::model::Explanation;
 
+const WAITS: &str = " Confirms wait for slow replicas.";
+
 /// Explains what policies mean for a durable queue of this name and type.
 #[must_use]
 pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -> Explanation {
@@ -15,6 +17,7 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
         because.push("there are no policies".to_owned());
     }
     let mut plan = in_words(policies, &policies.plan(vhost, queue, kind, true), winner.and_then(|it| it.link.as_ref()));
+    plan.extend(winner.is_some_and(|policy| policy.waits_for_slow_replicas).then_some(WAITS));
     plan.extend(winner.and_then(|policy| pauses(&policy.delayed_retry)));
     plan.extend(
         winner
@@ -46,6 +49,8 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
 pub fn explain_queue(policies: &Policies, queue: &Queue) -> Explanation {
     let explanation = explain(policies, &queue.vhost, &queue.name, queue.kind());
     let mut plan = in_words(policies, &queue.plan, policies.queue_link(queue));
+    let waits = queue.plan.policy.as_ref().is_some_and(|name| policies.waits_for_slow_replicas(&queue.vhost, name));
+    plan.extend(waits.then_some(WAITS));
     plan.extend(pauses(&policies.delayed_retry(queue)));
     plan.extend(policies.message_groups(queue).map(|key| groups(&key, policies.queue_link(queue))));
     plan.extend(partitions(&policies.distribution(queue)));

@@ -1,7 +1,7 @@
 //! Compares the reports of the live nodes at one moment.
 //!
-//! Latency is always judged against what a majority achieves. At most a minority can therefore be slow, and a load that
-//! slows all nodes causes no symptom.
+//! Latency is always judged against what a majority achieves. A load that slows all nodes therefore
+//! causes no symptom.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +85,10 @@ pub(super) type Reports<'a> = BTreeMap<NodeId, &'a Report>;
 
 pub(super) fn symptoms(reports: &Reports<'_>) -> BTreeMap<Subject, Symptom> {
     let mut found = BTreeMap::new();
-    let usual_sync = of_majority(reports.values().filter_map(|report| report.sync).collect());
+    // Half of the disks are enough, so that one of two can be slow after the third node has failed.
+    let mut syncs: Vec<u64> = reports.values().filter_map(|report| report.sync).collect();
+    syncs.sort_unstable();
+    let usual_sync = syncs.get(syncs.len().saturating_sub(1) / 2).copied();
     let most_have_leases = reports.values().filter(|report| report.lease_gap == 0).count() * 2 > reports.len();
     let usual_round_trip = usual_round_trip(reports);
     for (&node, report) in reports {

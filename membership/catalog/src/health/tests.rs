@@ -65,6 +65,14 @@ fn a_slow_disk_counts_once_it_persists_and_is_followed_by_a_recovery() {
 }
 
 #[test]
+fn a_disk_stays_slow_when_one_of_the_two_others_is_gone() {
+    let mut cluster = Cluster::of(3);
+    cluster.report(2).sync = Some(900 * MS);
+    cluster.reports.remove(&process(3, 1));
+    assert_eq!(cluster.impaired_after(A_WHILE), [(2, Impairment::SlowDisk)]);
+}
+
+#[test]
 fn no_node_is_impaired_if_most_are_slow_or_the_latency_is_tolerated() {
     for syncs in [[900, 900, 900], [900, 300, 2], [39, 1, 1], [150, 50, 50]] {
         let mut cluster = Cluster::of(3);

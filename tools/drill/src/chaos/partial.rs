@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use warren_amqp_client::Uri;
 
+use super::Topology;
 use super::run::Run;
 use super::schedule::Step;
 use super::site::Site;
@@ -141,6 +142,10 @@ impl Run<'_> {
         served.retain(|(name, _)| !site.local.is_witness(name));
         // If a cut separates the two nodes of a pair, their clients must be served by either.
         let needs_all = served.iter().any(|(name, _)| !affected.contains(name));
+        if !needs_all && self.schedule.topology == Topology::Witness {
+            // Both mirrors lead queues, so neither can serve all of them.
+            return Ok(self.sites[0].inject_until(&faults, repair)?);
+        }
         served.retain(|(name, _)| !needs_all || !affected.contains(name));
         let healthy = self.await_service(&served, needs_all, Duration::MAX)?;
 
