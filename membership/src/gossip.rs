@@ -284,6 +284,15 @@ impl Gossip {
         self.set(WEIGHTS, to_json(weights)).await;
     }
 
+    /// The last heartbeat counter that this node has received from each of these processes.
+    pub(crate) async fn heartbeats(&self, processes: &[Process]) -> BTreeMap<Process, u64> {
+        let heartbeat = |state: &NodeState| {
+            let process = from_json::<Record>(state.get(RECORD)?)?.process();
+            processes.contains(&process).then(|| (process, state.heartbeat().into()))
+        };
+        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(heartbeat).collect()).await
+    }
+
     /// The weights of the queues that these processes lead.
     pub(crate) async fn weights(&self, processes: &[Process]) -> Weights {
         let texts = |state: &NodeState| Some((state.get(RECORD)?.to_owned(), state.get(WEIGHTS)?.to_owned()));

@@ -55,6 +55,8 @@ pub(crate) struct Liveness {
 struct Suspicions {
     /// Processes that this node found dead.
     found: BTreeMap<Process, Instant>,
+    /// The gossip heartbeat of each found process at the end of its retention.
+    heartbeats: BTreeMap<Process, u64>,
     /// Processes that other nodes reported as dead to this node as the Raft leader.
     reports: BTreeMap<Process, BTreeMap<NodeId, Instant>>,
     probing: BTreeSet<Process>,
@@ -160,10 +162,15 @@ impl Liveness {
         self.wake.notify_one();
     }
 
-    /// Removes suspicions that gossip did not confirm in time.
-    fn sweep(&self, retention: Duration) {
-        let mut suspicions = self.suspicions.lock();
-        suspicions.found.retain(|_, at| at.elapsed() < retention);
+    /// Removes suspicions that are older than `retention`. `heartbeats` has those of the suspects that gossip counts as
+    /// alive. The detector may take longer than the retention, so they remain suspects until their heartbeats advance.
+    fn sweep(&self, retention: Duration, heartbeats: &BTreeMap<Process, u64>) {
+        let suspicions = &mut *self.suspicions.lock();
+        suspicions.found.retain(|suspect, at| {
+            let mut is_silent = |now: &u64| suspicions.heartbeats.entry(*suspect).or_insert(*now) == now;
+            at.elapsed() < retention || heartbeats.get(suspect).is_some_and(&mut is_silent)
+        });
+        suspicions.heartbeats.retain(|suspect, _| suspicions.found.contains_key(suspect));
         for by in suspicions.reports.values_mut() {
             by.retain(|_, at| at.elapsed() < retention);
         }
@@ -250,7 +257,8 @@ async fn report_to_leader(core: &Core, suspect: Process) {
 
 /// Updates the live processes whenever gossip, the catalog or the suspicions change.
 pub(crate) async fn run(core: Arc<Core>) {
-    let Some(mut roster) = core.gossip().map(crate::gossip::Gossip::roster) else { return };
+    let Some(gossip) = core.gossip() else { return };
+    let mut roster = gossip.roster();
     let Some(mut raft) = core.raft().map(crate::raft::Raft::server_metrics) else { return };
     let mut nodes = core.catalog.nodes();
     let mut leader = None;
@@ -258,8 +266,11 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut foreign = BTreeSet::new();
     let retention = core.config.timing.detector() * 2;
     loop {
-        core.liveness.sweep(retention);
         let seen = roster.borrow_and_update().clone();
+        let mut suspects = core.liveness.found();
+        suspects.retain(|suspect| seen.contains_key(suspect));
+        let heartbeats = if suspects.is_empty() { BTreeMap::new() } else { gossip.heartbeats(&suspects).await };
+        core.liveness.sweep(retention, &heartbeats);
         nodes.borrow_and_update();
         refresh(&core, &seen, &mut last_links);
         log_foreign_nodes(&core, &seen, &mut foreign);
@@ -349,6 +360,19 @@ mod tests {
     use warren_replication::types::{Boot, Incarnation};
 
     use super::*;
+
+    #[test]
+    fn a_suspect_stays_dead_until_gossip_agrees_or_hears_from_it() {
+        let process = |node| Process { node: NodeId(node), incarnation: Incarnation(1), boot: Boot(1) };
+        let (liveness, dead, alive) = (Liveness::new(process(1)), process(2), process(3));
+        liveness.mark_dead(dead);
+        liveness.mark_dead(alive);
+        liveness.sweep(Duration::ZERO, &[(dead, 7), (alive, 7)].into());
+        liveness.sweep(Duration::ZERO, &[(dead, 7), (alive, 8)].into());
+        assert_eq!(liveness.found(), [dead]);
+        liveness.sweep(Duration::ZERO, &BTreeMap::new());
+        assert_eq!(liveness.found(), []);
+    }
 
     #[test]
     fn contact_with_the_leader_lasts_until_its_message_is_handled() {

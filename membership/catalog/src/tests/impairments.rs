@@ -70,9 +70,11 @@ fn an_impaired_leader_loses_its_queues_and_gets_no_new_ones() {
     for impairment in [Impairment::SlowDisk, Impairment::SlowNetwork, Impairment::CutOff] {
         let (mut world, id) = world(mirror(MinInSync::Majority));
         control(&mut world, &[(1, impairment)]);
-        // Nodes do not list a node as live that is cut off.
+        // A node that is cut off declares nothing, and the others do not list it as live.
         let live = live(if impairment.is_serving() { &[1, 2, 3] } else { &[2, 3] });
-        let new = ["a", "b", "c"].map(|name| world.declare(DeclareQueue { live: live.clone(), ..durable(name) }));
+        let owner = owner(live[0].node.0, 7);
+        let declare = |name| DeclareQueue { live: live.clone(), owner, ..durable(name) };
+        let new = ["a", "b", "c"].map(|name| world.declare(declare(name)));
         for id in new.into_iter().chain([id]) {
             assert_ne!(world.of_queue(id).leader.unwrap().node, NodeId(1), "{impairment:?}");
             assert_eq!(world.of_queue(id).isr, members(&[2, 3]), "{impairment:?}");
