@@ -226,9 +226,16 @@ fn misplace(segments: &[(PathBuf, u64)], random: &mut SmallRng) -> Result<Option
 
 /// Replaces the contents of a data directory, which may be a mount point, with those of another.
 fn copy_directory(from: &Path, to: &Path) -> Result<Sample, FaultError> {
-    let current = Path::new("db").join(CURRENT);
-    let length = fs::metadata(from.join(&current)).map_err(FaultError::file(from))?.len();
-    let sample = Sample::take(&to.join(&current), 0, length)?;
+    // Two histories of a database can arrive at the same manifest number, so `CURRENT` alone proves too little.
+    let mut sample = Sample::existence(to)?;
+    for (path, length) in files(&from.join("db")) {
+        let position = length.saturating_sub(TAIL);
+        let source = Sample::take(&path, position, length - position)?;
+        sample = Sample::take(&to.join("db").join(path.file_name().unwrap_or_default()), position, source.length)?;
+        if sample.bytes != source.bytes {
+            break;
+        }
+    }
     fs::create_dir_all(to).map_err(FaultError::file(to))?;
     wipe(to)?;
     run("cp", &["--archive", &from.join(".").to_string_lossy(), &to.to_string_lossy()])?;
@@ -280,6 +287,17 @@ mod tests {
             let result = damage.inflict(directory(&[]).path(), Path::new("unused"), 1);
             assert!(matches!(result, Err(FaultError::NothingToDamage(..))), "{damage:?}");
         }
+    }
+
+    #[test]
+    fn a_snapshot_of_another_history_has_an_effect() {
+        let history =
+            |log| directory(&[("db/CURRENT", b"MANIFEST-000005\n".to_vec()), ("db/000009.log", vec![log; 9])]);
+        let copy = history(1);
+        let save =
+            |data: tempfile::TempDir| observe(&Damage::SaveDirectory.inflict(data.path(), copy.path(), 1).unwrap());
+        assert!(matches!(save(history(1)), Ok(Observation::Missing(_))));
+        assert!(matches!(save(history(2)), Ok(Observation::Effect(_))));
     }
 
     #[test]
