@@ -1,9 +1,9 @@
 //! The origin of a dead letter: the queue in which it first died, to which a redrive returns it.
 //!
-//! The headers `x-death` and `x-first-death-queue` normally record this. But publishers can set them too, and consumers
-//! expect to receive them unchanged. If they come from a publisher that may not write to every queue, the broker adds
-//! the hidden header [`HEADER`], which overrides them: it is void until the message is really dead-lettered, and then
-//! records that death.
+//! The headers `x-death` and `x-first-death-queue` normally record this, and `x-failed-in` does for a message that a
+//! client library has parked. But publishers can set them too, and consumers expect to receive them unchanged. If they
+//! come from a publisher that may not write to every queue, the broker adds the hidden header [`HEADER`], which
+//! overrides them: it is void until the message is really dead-lettered, and then records that death.
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Value};
@@ -14,6 +14,7 @@ pub(crate) const HEADER: &str = "x-warren-first-death";
 
 const DEATHS: &str = "x-death";
 const FIRST_QUEUE: &str = "x-first-death-queue";
+const FAILED_IN: &str = "x-failed-in";
 
 /// A message's first death.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub(crate) struct FirstDeath {
 
 /// Whether [`read`] uses this header.
 pub(crate) fn is_claimed_by(header: &[u8]) -> bool {
-    [DEATHS, FIRST_QUEUE, HEADER].iter().any(|name| header == name.as_bytes())
+    [DEATHS, FIRST_QUEUE, FAILED_IN, HEADER].iter().any(|name| header == name.as_bytes())
 }
 
 /// The headers of an untrusted publisher, changed so that [`read`] ignores the deaths that they claim.
@@ -59,7 +60,8 @@ pub(crate) fn read(headers: &FieldTable) -> Option<FirstDeath> {
         None => {
             // The latest death comes first.
             let deaths: Vec<FieldTable> = array(headers.get(DEATHS)).into_iter().filter_map(table).collect();
-            let queue = text(headers.get(FIRST_QUEUE)).or_else(|| text(deaths.last()?.get("queue")))?;
+            let queue = text(headers.get(FIRST_QUEUE)).or_else(|| text(deaths.last()?.get("queue")));
+            let queue = queue.or_else(|| text(headers.get(FAILED_IN)))?;
             let death = deaths.into_iter().rev().find(|death| text(death.get("queue")).as_ref() == Some(&queue));
             (queue, death)
         }
@@ -83,6 +85,14 @@ fn array(value: Option<Value>) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_parked_message_returns_to_the_queue_that_a_trusted_consumer_names() {
+        let parked = FieldTable::from([(FAILED_IN, Value::from("orders"))]);
+        assert_eq!(read(&parked), Some(FirstDeath { queue: "orders".into(), ..FirstDeath::default() }));
+        assert!(parked.names().any(is_claimed_by));
+        assert_eq!(read(&distrust(&parked)), None);
+    }
 
     #[test]
     fn the_first_real_death_overrides_an_untrusted_claim() {

@@ -5,6 +5,7 @@ use warren_amqp::{Method, Payload, Properties, basic};
 use warren_amqp_client::Client;
 
 use super::error::Failure;
+use super::message::Identity;
 use super::publisher::Address;
 
 /// The maximum memory reserved for a body before it has arrived.
@@ -99,7 +100,7 @@ impl Partial {
         match kind {
             Kind::Delivery(tag) => Event::Delivery { tag, properties, body: body.freeze() },
             Kind::Return(returned) => {
-                let id = Properties::parse(&properties).ok().and_then(|properties| properties.message_id());
+                let id = Properties::parse(&properties).map(|properties| Identity::of(&properties));
                 let (exchange, key) = (returned.exchange, returned.routing_key);
                 Event::Returned(Address { exchange, key, id: id.unwrap_or_default() })
             }

@@ -2,24 +2,44 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
+use warren_convert::amqp091::delay;
 
 /// The routing key that a prepared message is to have.
 const ROUTING_KEY: &str = "x-routing-key";
 /// A decision, or the mark of a question.
 const PREPARED: &str = warren_broker::staging::HEADER;
+/// Tells apart the attempts to prepare a message with one `message_id`.
+const ATTEMPT: &str = "x-prepared-attempt";
 /// The number of a question.
 const CHECK: &str = "x-check";
 /// Why a message is held for an operator.
 const HELD: &str = "x-held";
-/// Headers that the broker's own copies do not have: those that are replaced, and those by which a
-/// message, or notices of it, go to further queues.
-const NOT_COPIED: [&str; 7] = [PREPARED, CHECK, HELD, "CC", "BCC", "x-notify", "x-check-after"];
+/// Headers that the broker's own copies do not have: those that are replaced, those by which a
+/// message, or notices of it, go to further queues, and the one for which the copy would be refused.
+const NOT_COPIED: [&str; 8] = [PREPARED, CHECK, HELD, "CC", "BCC", "x-notify", "x-check-after", delay::REQUIRED];
+
+/// Identifies a prepared message. The attempts of one message are adjacent in the order of identities.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Identity {
+    pub(crate) message_id: Bytes,
+    /// Empty if the application names none.
+    pub(crate) attempt: Bytes,
+}
+
+impl Identity {
+    pub(crate) fn of(properties: &Properties) -> Self {
+        let attempt = match properties.headers().and_then(|headers| headers.get(ATTEMPT)) {
+            Some(Value::LongStr(attempt)) => attempt,
+            _ => Bytes::new(),
+        };
+        Self { message_id: properties.message_id().unwrap_or_default(), attempt }
+    }
+}
 
 /// A message as it is in the queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Message {
-    /// Its `message_id`.
-    pub(crate) id: Bytes,
+    pub(crate) id: Identity,
     /// The routing key that it is to have.
     pub(crate) key: ShortStr,
     pub(crate) properties: Bytes,
@@ -39,7 +59,7 @@ pub(crate) enum Request {
     /// It is to be kept until it is decided.
     Prepared(Message),
     /// It decides the prepared message with this id.
-    Decision(Bytes, Decision),
+    Decision(Identity, Decision),
     /// Neither, for this reason.
     Neither(Message, &'static str),
 }
@@ -50,14 +70,14 @@ pub(crate) fn read(properties: Bytes, body: Bytes) -> Request {
         let message = Message { properties, body, ..Message::default() };
         return Request::Neither(message, "its properties are malformed");
     };
-    let (id, headers) = (parsed.message_id().unwrap_or_default(), parsed.headers().unwrap_or_default());
+    let (id, headers) = (Identity::of(&parsed), parsed.headers().unwrap_or_default());
     let key = match headers.get(ROUTING_KEY) {
         Some(Value::LongStr(key)) => ShortStr::try_from(key).ok(),
         _ => None,
     };
     let decision = headers.get(PREPARED);
     let message = Message { id, key: key.clone().unwrap_or_default(), properties, body };
-    if message.id.is_empty() {
+    if message.id.message_id.is_empty() {
         return Request::Neither(message, "it has no message_id");
     }
     match (decision.as_ref().map(Value::as_str), key) {
@@ -78,17 +98,21 @@ impl Message {
     /// A copy that does not keep the read buffer alive.
     pub(crate) fn detached(&self) -> Self {
         Self {
-            id: Bytes::copy_from_slice(&self.id),
+            id: Identity {
+                message_id: Bytes::copy_from_slice(&self.id.message_id),
+                attempt: Bytes::copy_from_slice(&self.id.attempt),
+            },
             key: self.key.detached(),
             properties: Bytes::copy_from_slice(&self.properties),
             body: Bytes::copy_from_slice(&self.body),
         }
     }
 
-    /// The properties of the committed message: those of the prepared one.
+    /// The properties of the committed message: those of the prepared one. Its delay was checked when it was prepared.
     pub(crate) fn committed(&self) -> Bytes {
         self.change(|properties| {
-            let headers = properties.headers.take().map(|headers| without(&headers, &[ROUTING_KEY, HELD]));
+            let headers =
+                properties.headers.take().map(|headers| without(&headers, &[ROUTING_KEY, HELD, delay::REQUIRED]));
             properties.headers = headers.filter(|headers| !headers.is_empty());
         })
     }
@@ -152,7 +176,7 @@ mod tests {
         let Request::Prepared(message) = read(properties("m", given).encode(), "x".into()) else {
             panic!("not prepared")
         };
-        assert_eq!((message.id.as_ref(), message.key.as_str()), (&b"m"[..], "k"));
+        assert_eq!((message.id.message_id.as_ref(), message.key.as_str()), (&b"m"[..], "k"));
         let rest = FieldTable::from([("a", 1_i64.into()), ("CC", "other".into())]);
         assert_eq!(message.committed(), properties("m", rest).encode());
     }
@@ -174,8 +198,10 @@ mod tests {
     fn what_is_neither_prepared_nor_a_decision_says_why() {
         let read = |id, headers| read(properties(id, headers).encode(), Bytes::new());
         let decision = |given: &'static str| FieldTable::from([(PREPARED, given.into())]);
-        assert_eq!(read("m", decision("commit")), Request::Decision("m".into(), Decision::Commit));
-        assert_eq!(read("m", decision("rollback")), Request::Decision("m".into(), Decision::Rollback));
+        let id = |attempt: &'static str| Identity { message_id: "m".into(), attempt: attempt.into() };
+        assert_eq!(read("m", decision("commit")), Request::Decision(id(""), Decision::Commit));
+        let named = FieldTable::from([(PREPARED, "rollback".into()), (ATTEMPT, "a".into())]);
+        assert_eq!(read("m", named), Request::Decision(id("a"), Decision::Rollback));
         for (id, headers, expected) in [
             ("", decision("commit"), "message_id"),
             ("m", decision("check"), "neither commit nor rollback"),

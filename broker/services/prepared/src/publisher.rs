@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use warren_amqp::ShortStr;
 
+use super::message::Identity;
 use super::undecided::Ticket;
 
-/// Where a message was published, and its `message_id`.
+/// Where a message was published, and which message it is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Address {
     pub(crate) exchange: ShortStr,
     pub(crate) key: ShortStr,
-    pub(crate) id: Bytes,
+    pub(crate) id: Identity,
 }
 
 /// Publishes that the broker has not answered.
@@ -68,7 +68,11 @@ mod tests {
     fn a_returned_message_has_not_arrived_though_it_is_confirmed() {
         let mut publisher = PendingPublishes::default();
         let ticket = |tag| Ticket { tag, purpose: Purpose::Commit };
-        let address = |id: &'static str| Address { exchange: ShortStr::EMPTY, key: ShortStr::EMPTY, id: id.into() };
+        let address = |id: &'static str| Address {
+            exchange: ShortStr::EMPTY,
+            key: ShortStr::EMPTY,
+            id: Identity { message_id: "m".into(), attempt: id.into() },
+        };
         for (tag, id) in [(7, "a"), (8, "b"), (9, "c")] {
             publisher.sent(ticket(tag), address(id));
         }

@@ -7,17 +7,16 @@
 
 mod parked;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use warren_policy::{End, Prepared};
 use warren_ranges::PackedSet;
 
 use self::parked::{Fingerprint, Fingerprinter, Parked};
-use super::message::{Decision, Message};
+use super::message::{Decision, Identity, Message};
 
 /// For how long after a start a decision may overtake its message. The broker gives the messages
 /// of a dead node back much sooner.
@@ -89,6 +88,8 @@ impl From<Decision> for Outcome {
 struct PreparedMessage {
     message: Message,
     outcome: Option<Outcome>,
+    /// What a commit leads to. It changes when another attempt of the message is committed first.
+    on_commit: Outcome,
     /// The tag of the decision.
     decision: Option<u64>,
     /// How many questions about it have arrived.
@@ -107,9 +108,9 @@ pub(crate) struct Undecided {
     /// By delivery tag.
     held: FxHashMap<u64, PreparedMessage>,
     bytes: usize,
-    /// The tags of prepared messages by `message_id`.
-    ids: FxHashMap<Bytes, u64>,
-    /// Decisions that came before their messages: the fingerprint of the `message_id`, the tag, and whether it commits.
+    /// The tags of prepared messages.
+    ids: BTreeMap<Identity, u64>,
+    /// Decisions that came before their messages: the fingerprint of the identity, the tag, and whether it commits.
     early: PackedSet<(Fingerprint, u64, bool)>,
     fingerprinter: Fingerprinter,
     due: BTreeSet<(Instant, u64)>,
@@ -137,7 +138,7 @@ impl Undecided {
             room,
             held: FxHashMap::default(),
             bytes: 0,
-            ids: FxHashMap::default(),
+            ids: BTreeMap::new(),
             early: PackedSet::default(),
             fingerprinter: Fingerprinter::default(),
             due: BTreeSet::new(),
@@ -232,8 +233,8 @@ impl Undecided {
     }
 
     /// A decision. The first one counts.
-    pub(crate) fn decided(&mut self, tag: u64, id: &Bytes, decision: Decision) {
-        let (message, is_unsettled) = (self.ids.get(id).copied(), self.is_unsettled());
+    pub(crate) fn decided(&mut self, tag: u64, id: &Identity, decision: Decision) {
+        let (message, is_unsettled) = (self.decided_by(id), self.is_unsettled());
         match message.and_then(|message| Some((message, self.held.get_mut(&message)?))) {
             Some((message, held)) if held.outcome.is_none() => {
                 (held.outcome, held.decision) = (Some(decision.into()), Some(tag));
@@ -248,12 +249,37 @@ impl Undecided {
         }
     }
 
+    /// The tag of the message that a decision means. One that names no attempt is never applied by guessing.
+    fn decided_by(&self, id: &Identity) -> Option<u64> {
+        self.ids.get(id).copied().or_else(|| {
+            let mut attempts = self.attempts(id);
+            attempts.next().filter(|_| id.attempt.is_empty() && attempts.next().is_none())
+        })
+    }
+
+    /// The tags of all attempts with this `message_id`.
+    fn attempts<'a>(&'a self, id: &'a Identity) -> impl Iterator<Item = u64> + 'a {
+        let first = Identity { message_id: id.message_id.clone(), ..Identity::default() };
+        self.ids.range(first..).take_while(|(other, _)| other.message_id == id.message_id).map(|(_, tag)| *tag)
+    }
+
+    /// Keeps the other attempts of a committed message from being published too. An application that answers check-backs
+    /// by `message_id` would commit them, although their transactions were rolled back.
+    fn supersede(&mut self, committed: u64) {
+        let Some(Message { id, body, .. }) = self.held.get(&committed).map(|held| held.message.clone()) else { return };
+        for tag in self.attempts(&id).filter(|tag| *tag != committed).collect::<Vec<_>>() {
+            if let Some(other) = self.held.get_mut(&tag) {
+                other.on_commit = if other.message.body == body { Outcome::Rollback } else { Outcome::Hold(AMBIGUOUS) };
+            }
+        }
+    }
+
     /// Whether a decision without a message may still be one for a message that comes later.
     fn is_unsettled(&self) -> bool {
         self.is_full() || self.seen < self.settled
     }
 
-    fn keep_early(&mut self, tag: u64, id: &Bytes, decision: Decision) {
+    fn keep_early(&mut self, tag: u64, id: &Identity, decision: Decision) {
         let id = self.fingerprinter.of_id(id);
         if self.early.first_from((id, 0, false)).is_some_and(|(found, ..)| found == id) {
             self.done.push_back(tag);
@@ -262,7 +288,7 @@ impl Undecided {
         }
     }
 
-    fn take_early(&mut self, id: &Bytes) -> Option<(u64, Decision)> {
+    fn take_early(&mut self, id: &Identity) -> Option<(u64, Decision)> {
         let id = (!self.early.is_empty()).then(|| self.fingerprinter.of_id(id))?;
         let (_, tag, commits) = self.early.take_from((id, 0, false), |(found, ..)| *found == id)?;
         Some((tag, if commits { Decision::Commit } else { Decision::Rollback }))
@@ -337,8 +363,11 @@ impl Undecided {
             End::Commit => Outcome::Commit,
             End::Rollback => Outcome::Rollback,
         });
-        match outcome {
-            Outcome::Commit => Some(Purpose::Commit),
+        match if matches!(outcome, Outcome::Commit) { held.on_commit } else { outcome } {
+            Outcome::Commit => {
+                self.supersede(tag);
+                Some(Purpose::Commit)
+            }
             Outcome::Hold(why) => Some(Purpose::Hold(why)),
             Outcome::Rollback => {
                 self.finish(tag);
@@ -377,7 +406,15 @@ impl Undecided {
 
     fn hold(&mut self, tag: u64, message: Message, outcome: Option<Outcome>) {
         self.bytes += message.size();
-        let held = PreparedMessage { message, outcome, decision: None, asked: 0, refusals: 0, due: None };
+        let held = PreparedMessage {
+            message,
+            outcome,
+            on_commit: Outcome::Commit,
+            decision: None,
+            asked: 0,
+            refusals: 0,
+            due: None,
+        };
         self.held.insert(tag, held);
     }
 
@@ -396,10 +433,9 @@ impl Undecided {
         }
         self.done.push_back(tag);
         self.done.extend(held.decision);
-        // The tables of a full room take tens of megabytes.
+        // The table of a full room takes tens of megabytes.
         if self.held.is_empty() && self.held.capacity() > self.room.messages / 16 {
             self.held.shrink_to_fit();
-            self.ids.shrink_to_fit();
         }
     }
 }

@@ -8,6 +8,8 @@ use crate::{CODEC, Original};
 
 /// The header with the delay in milliseconds.
 pub const HEADER: &str = "x-delay";
+/// The header with which a publisher prefers an error to an immediate delivery.
+pub const REQUIRED: &str = "x-delay-required";
 
 /// The delay in milliseconds; `None` if it is missing, not a number, or not between 1 and 2³² − 1,
 /// as with RabbitMQ's plugin. Text and fractions are accepted, too, as not every client can send an
@@ -16,6 +18,12 @@ pub const HEADER: &str = "x-delay";
 pub fn read(headers: &FieldTable) -> Option<u32> {
     let value = headers.get(HEADER)?;
     u32::try_from(number(&value)?).ok().filter(|delay| *delay > 0)
+}
+
+/// Whether the message has a delay that has not elapsed, and that must not be ignored.
+#[must_use]
+pub fn is_required(headers: &FieldTable) -> bool {
+    headers.get(REQUIRED) == Some(Value::Bool(true)) && headers.get(HEADER).and_then(|delay| number(&delay)) > Some(0)
 }
 
 /// A number as clients write it, without its fraction.

@@ -8,7 +8,7 @@ use warren_amqp::Sequence;
 use warren_amqp::table::MAX_DEPTH;
 use warren_amqp::wire::WireError;
 use warren_catalog::State;
-use warren_convert::amqp091::{notify, schedule};
+use warren_convert::amqp091::{delay, notify, schedule};
 use warren_convert::{Incoming, Metadata};
 use warren_replication::types::QueueId;
 
@@ -17,7 +17,7 @@ use crate::direct::{self, Address};
 use crate::mqtt::Audience;
 use crate::ports::{Addressed, CatalogAccess};
 use crate::routing::copies;
-use crate::{first_death, sites};
+use crate::{first_death, sites, staging};
 
 /// The channel that publishes a message.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +62,8 @@ struct Directives {
     notify: bool,
     /// The message may be a [`schedule`] command.
     schedule: bool,
+    /// The message must be refused unless it is delayed; see [`delay::is_required`].
+    requires_delay: bool,
     /// The headers claim that the message was dead-lettered, and the publisher is not trusted with that claim; see
     /// [`first_death`].
     untrusted_deaths: bool,
@@ -104,7 +106,7 @@ impl PublishRouter {
         Ok(destinations)
     }
 
-    /// Checks a schedule command, rewrites the properties, and routes the message again if it has further routing keys.
+    /// Checks a schedule command or delay, rewrites the properties, and routes the message again if it has further routing keys.
     fn apply_directives(
         &self,
         routes: &RouteCache,
@@ -120,7 +122,10 @@ impl PublishRouter {
         if directives.schedule {
             check_schedule_command(&cluster.catalog(), &access.vhost, exchange.as_str(), &metadata)?;
         }
-        if directives == (Directives { schedule: true, ..Directives::default() }) {
+        if directives.requires_delay && !access.is_link() {
+            check_delay(&cluster.catalog(), &access.vhost, (exchange.as_str(), routing_key.as_str()), &metadata)?;
+        }
+        if (Directives { schedule: false, requires_delay: false, ..directives }) == Directives::default() {
             return Ok(());
         }
         if directives.direct_reply {
@@ -187,6 +192,26 @@ fn check_schedule_command(
     Err(OperationError::PreconditionFailed(text))
 }
 
+/// Rejects a message whose delay would be ignored. For a prepared message, the exchange of its staging queue counts.
+fn check_delay(
+    catalog: &State,
+    vhost: &str,
+    (exchange, routing_key): (&str, &str),
+    metadata: &Metadata,
+) -> Result<(), OperationError> {
+    let queue = exchange.is_empty().then(|| catalog.queue_named(vhost, routing_key).ok()).flatten();
+    let exchange = queue.and_then(|(_, queue)| staging::settings(catalog, queue)).map_or(exchange, |it| &it.exchange);
+    let reason = if !catalog.exchange(vhost, exchange).is_ok_and(|exchange| exchange.delay_queue().is_some()) {
+        "it is not of the type x-delayed-message"
+    } else if metadata.headers.as_ref().and_then(delay::read).is_none() {
+        "x-delay exceeds 4294967295 ms"
+    } else {
+        return Ok(());
+    };
+    let text = format!("exchange '{exchange}' in vhost '{vhost}' cannot delay the message: {reason}");
+    Err(OperationError::PreconditionFailed(text))
+}
+
 /// Removes link queues from the targets of a message that comes from another site. They would send
 /// it to a third site or back to its origin, but each site fetches messages from every other one
 /// itself.
@@ -236,6 +261,7 @@ fn validate(
         copies: copies::is_requested(properties, &headers),
         notify: request.is_some(),
         schedule: schedule::is_likely(properties),
+        requires_delay: delay::is_required(&headers),
         untrusted_deaths: headers.names().any(first_death::is_claimed_by),
     })
 }

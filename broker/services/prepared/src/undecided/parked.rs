@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use rustc_hash::FxHashMap;
 use warren_ranges::{PackedList, PackedSet};
 
-use crate::message::Message;
+use crate::message::{Identity, Message};
 
 /// A keyed hash of 128 bits, which a publisher cannot make collide.
 pub(super) type Fingerprint = (u64, u64);
@@ -15,7 +15,7 @@ pub(super) type Fingerprint = (u64, u64);
 pub(super) struct Fingerprinter(RandomState, RandomState);
 
 impl Fingerprinter {
-    pub(super) fn of_id(&self, id: &[u8]) -> Fingerprint {
+    pub(super) fn of_id(&self, id: &Identity) -> Fingerprint {
         (self.0.hash_one(id), self.1.hash_one(id))
     }
 

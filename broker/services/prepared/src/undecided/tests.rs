@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use proptest::prelude::*;
 use warren_amqp::ShortStr;
 
@@ -44,7 +45,8 @@ struct World {
 }
 
 fn id(id: u8) -> Message {
-    Message { id: vec![id].into(), key: ShortStr::EMPTY, properties: Bytes::new(), body: vec![id; 10].into() }
+    let identity = Identity { message_id: vec![id].into(), attempt: Bytes::new() };
+    Message { id: identity, key: ShortStr::EMPTY, properties: Bytes::new(), body: vec![id; 10].into() }
 }
 
 impl World {
@@ -275,6 +277,32 @@ fn a_second_message_with_the_same_id_is_not_lost() {
     world.undecided.decided(4, &id(1).id, Decision::Rollback);
     assert!(world.undecided.next(world.now).is_none());
     assert_eq!([(); 2].map(|()| world.undecided.acknowledge()), [Some(1), Some(4)], "the decision comes last");
+}
+
+#[test]
+fn a_decision_applies_to_one_attempt() {
+    let mut world = World::new(Room { messages: 9, bytes: 1_000 });
+    let (undecided, now) = (&mut world.undecided, world.now);
+    let attempt = |name: &'static str, body: &'static str| Message {
+        id: Identity { attempt: name.into(), ..id(1).id },
+        body: body.into(),
+        ..id(1)
+    };
+    let attempts = [attempt("a", "wrong"), attempt("b", "right"), attempt("c", "right")];
+    (1..).zip(&attempts).for_each(|(tag, message)| undecided.prepared(tag, message.clone(), now));
+    let mut decide = |tag, id: &Identity| {
+        undecided.decided(tag, id, Decision::Commit);
+        undecided.next(now).map(|step| if let Step::Publish(ticket, _) = step { ticket } else { unreachable!() })
+    };
+    assert_eq!(decide(4, &id(1).id), None, "it names none of them");
+    assert_eq!(decide(5, &attempts[1].id), Some(Ticket { tag: 2, purpose: Purpose::Commit }));
+    assert_eq!(decide(6, &attempts[0].id), Some(Ticket { tag: 1, purpose: Purpose::Hold(AMBIGUOUS) }));
+    assert_eq!(decide(7, &attempts[2].id), None, "it is a duplicate");
+
+    let only = Message { id: Identity { attempt: "a".into(), ..id(2).id }, ..id(2) };
+    undecided.prepared(8, only, now);
+    undecided.decided(9, &id(2).id, Decision::Commit);
+    assert!(matches!(undecided.next(now), Some(Step::Publish(Ticket { tag: 8, purpose: Purpose::Commit }, _))));
 }
 
 #[test]
