@@ -35,6 +35,7 @@ dist-build: PROFILE = dist
 build dist-build: $(if $(GIVEN_WARREN),,prerequisites)
 ifeq ($(GIVEN_WARREN),)
 	deploy/cargo.sh build --profile $(PROFILE) --locked --package warren
+	$(if $(filter dist,$(PROFILE)),deploy/cargo.sh build --profile dist --locked --package warren-relay)
 else
 	@[[ -f "$(WARREN)" && -x "$(WARREN)" ]] || { echo "WARREN=$(WARREN) is not an executable file" >&2; exit 2; }
 endif

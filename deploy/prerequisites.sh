@@ -103,6 +103,7 @@ clients)
 java)
     need javac default-jdk-headless
     need mvn maven
+    need redis-server redis-server
     need mariadb-install-db mariadb-server
     compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || missing+=(postgresql)
     ;;
@@ -130,6 +131,11 @@ delivery)
     need mariadb-install-db mariadb-server
     # Debian keeps a server's programs out of PATH.
     compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || need postgres postgresql
+    ;;
+examples)
+    need node nodejs
+    need npm npm
+    need go golang-go
     ;;
 manual)
     need amqp-publish amqp-tools

@@ -110,7 +110,7 @@ fn say(kind: &str, other: &str, rates: Vec<(f64, f64)>) {
     let (middle, last) = (rates.len() / 2, rates.len() - 1);
     let (rate, beside) = rates[middle];
     println!(
-        "{kind:<10} {rate:>8.0}/s   {other:<15} {beside:>8.0}/s   ratio {:.2} ({:.2} to {:.2})",
+        "{kind:<12} {rate:>8.0}/s   {other:<15} {beside:>8.0}/s   ratio {:.2} ({:.2} to {:.2})",
         ratio(middle),
         ratio(0),
         ratio(last)
@@ -195,7 +195,7 @@ trait Orders: Store + Clone {
     async fn make(&self) -> Outcome<()>;
 
     /// Commits an order, with a message if there is an outbox.
-    fn order(&self, outbox: Option<&Outbox<Self>>) -> impl Future<Output = Outcome<()>> + Send
+    fn order(&self, outbox: Option<&Outbox<Self>>, group: Option<u32>) -> impl Future<Output = Outcome<()>> + Send
     where
         Self: Sized;
 }
@@ -208,11 +208,13 @@ macro_rules! orders {
                 Ok(())
             }
 
-            async fn order(&self, outbox: Option<&Outbox<Self>>) -> Outcome<()> {
+            async fn order(&self, outbox: Option<&Outbox<Self>>, group: Option<u32>) -> Outcome<()> {
                 let mut transaction = self.pool().begin().await?;
                 sqlx::query("insert into bench_orders values (17)").execute(&mut *transaction).await?;
                 if let Some(outbox) = outbox {
-                    outbox.save(&mut transaction, &Message::to_queue(QUEUE).body(&BODY[..])).await?;
+                    let message =
+                        group.iter().fold(Message::to_queue(QUEUE), |message, group| message.group(group.to_string()));
+                    outbox.save(&mut transaction, &message.body(&BODY[..])).await?;
                 }
                 Ok(transaction.commit().await?)
             }
@@ -228,7 +230,7 @@ async fn reliable<D: Orders>(broker: &Broker, database: D) -> Outcome<()> {
     let outbox = Outbox::open(broker.clone(), database.clone(), "bench").await?;
     let mut rates = Vec::new();
     for round in 0..=ROUNDS {
-        rates.push(in_turn(round, sent(&database, &outbox), commits(&database, None)).await?);
+        rates.push(in_turn(round, sent(&database, &outbox, 0), commits(&database, None, 0)).await?);
     }
     say("reliable", "commits alone", rates);
     // A stopped outbox writes its rows, and nobody reads or deletes them.
@@ -236,32 +238,39 @@ async fn reliable<D: Orders>(broker: &Broker, database: D) -> Outcome<()> {
     stopped.clone().stop().await;
     let mut rates = Vec::new();
     for round in 0..=ROUNDS {
-        rates.push(in_turn(round, sent(&database, &outbox), commits(&database, Some(&stopped))).await?);
+        rates.push(in_turn(round, sent(&database, &outbox, 0), commits(&database, Some(&stopped), 0)).await?);
     }
     say("reliable", "both rows alone", rates);
+    for (name, groups) in [("1,000 groups", 1000), ("one group", 1)] {
+        let mut rates = Vec::new();
+        for round in 0..=ROUNDS {
+            rates.push(in_turn(round, sent(&database, &outbox, groups), sent(&database, &outbox, 0)).await?);
+        }
+        say(name, "no groups", rates);
+    }
     outbox.stop().await;
     Ok(())
 }
 
 /// Business transactions with messages, until these are all confirmed.
-async fn sent<D: Orders>(database: &D, outbox: &Outbox<D>) -> Outcome<f64> {
+async fn sent<D: Orders>(database: &D, outbox: &Outbox<D>, groups: u32) -> Outcome<f64> {
     let since = Instant::now();
-    commits(database, Some(outbox)).await?;
+    commits(database, Some(outbox), groups).await?;
     while !outbox.count().await?.is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(rate(COMMITS, since))
 }
 
-/// Business transactions of several tasks.
-async fn commits<D: Orders>(database: &D, outbox: Option<&Outbox<D>>) -> Outcome<f64> {
+/// Business transactions of several tasks, with messages in so many groups.
+async fn commits<D: Orders>(database: &D, outbox: Option<&Outbox<D>>, groups: u32) -> Outcome<f64> {
     let since = Instant::now();
     let mut tasks = JoinSet::new();
-    for _ in 0..TASKS {
+    for task in 0..TASKS {
         let (database, outbox) = (database.clone(), outbox.cloned());
         tasks.spawn(async move {
-            for _ in 0..COMMITS / TASKS {
-                database.order(outbox.as_ref()).await?;
+            for order in 0..COMMITS / TASKS {
+                database.order(outbox.as_ref(), (order * TASKS + task).checked_rem(groups)).await?;
             }
             Outcome::Ok(())
         });

@@ -1,27 +1,37 @@
--- The tables of an application that sends and receives with warren-client.
---
--- Times are milliseconds since 1970. A status is 0 while the message is to be sent, 1 if no queue
--- was bound for it, 2 if it was given up after its last attempt. Confirmed messages are deleted.
--- `properties` is a JSON object: message_id, content_type, priority, correlation_id, reply_to,
--- expiration (ms), type, timestamp (s), transient, headers; what is missing is not set.
+-- The outbox and inbox tables for PostgreSQL. The manual's outbox.md specifies them.
+-- For tables from before 0.5.0, run the script in upgrade/ first.
 
 create table if not exists warren_outbox (
-    number       bigint generated always as identity primary key,
-    outbox       text not null,
-    exchange     text not null,
-    routing_key  text not null,
-    properties   text not null,
-    body         bytea not null,
-    status       smallint not null default 0,
-    attempts     integer not null default 0,
-    next_attempt bigint not null,
-    reason       text
+    number        bigint generated always as identity primary key,
+    outbox        text not null,
+    exchange      text not null,
+    routing_key   text not null,
+    properties    text not null,
+    body          bytea not null,
+    status        smallint not null default 0,
+    attempts      integer not null default 0,
+    next_attempt  bigint not null,
+    reason        text,
+    message_group text
 );
 
 create index if not exists warren_outbox_due on warren_outbox (outbox, next_attempt) where status = 0;
 create index if not exists warren_outbox_ended on warren_outbox (outbox, status) where status <> 0;
+create index if not exists warren_outbox_groups on warren_outbox (outbox, message_group, number)
+    where message_group is not null;
 
--- What consumers have acted on. A fingerprint is the SHA-256 of a message's body.
+-- A group is sent in the order of its numbers, so its rows get new ones when they commit. A scan
+-- would make serializable transactions conflict. Applications need only the INSERT privilege.
+create or replace function warren_outbox_renumber() returns trigger language plpgsql
+    security definer set search_path from current set enable_seqscan = off set enable_indexscan = off
+    as 'begin
+        update warren_outbox set number = default where ctid = new.ctid and number = new.number;
+        return null;
+    end';
+drop trigger if exists warren_outbox_renumber on warren_outbox;
+create constraint trigger warren_outbox_renumber after insert on warren_outbox initially deferred
+    for each row when (new.message_group is not null) execute function warren_outbox_renumber();
+
 create table if not exists warren_inbox (
     consumer    text not null,
     message_id  text not null,
@@ -31,3 +41,8 @@ create table if not exists warren_inbox (
 );
 
 create index if not exists warren_inbox_received on warren_inbox (consumer, received);
+
+create table if not exists warren_state (
+    name  text primary key,
+    value text not null
+);

@@ -8,7 +8,7 @@
   <version>0.4.0</version>
   <packaging>pom</packaging>
   <name>Warren for Spring</name>
-  <description>Reliable messages for Spring applications, and tests of Spring AMQP on Warren</description>
+  <description>Reliable messages for Spring applications</description>
   <licenses>
     <license>
       <name>Apache-2.0</name>
@@ -16,14 +16,16 @@
     </license>
   </licenses>
 
+  <developers>
+    <developer>
+      <name>The Warren authors</name>
+    </developer>
+  </developers>
+
   <modules>
     <module>library</module>
     <module>boot3</module>
     <module>boot4</module>
-    <module>support</module>
-    <module>sample</module>
-    <module>stream</module>
-    <module>together</module>
   </modules>
 
   <properties>
@@ -134,6 +136,61 @@
   </build>
 
   <profiles>
+    <!-- The samples and tests. They are neither installed nor deployed. -->
+    <profile>
+      <id>tests</id>
+      <activation>
+        <property>
+          <name>!skipTests</name>
+        </property>
+      </activation>
+      <modules>
+        <module>support</module>
+        <module>sample</module>
+        <module>stream</module>
+        <module>together</module>
+      </modules>
+    </profile>
+    <!-- Adds the sources and the Javadoc, which public repositories require. -->
+    <profile>
+      <id>release</id>
+      <build>
+        <plugins>
+          <plugin>
+            <groupId>org.apache.maven.plugins</groupId>
+            <artifactId>maven-source-plugin</artifactId>
+            <version>3.3.1</version>
+            <configuration>
+              <forceCreation>true</forceCreation>
+            </configuration>
+            <executions>
+              <execution>
+                <goals>
+                  <goal>jar-no-fork</goal>
+                </goals>
+              </execution>
+            </executions>
+          </plugin>
+          <plugin>
+            <groupId>org.apache.maven.plugins</groupId>
+            <artifactId>maven-javadoc-plugin</artifactId>
+            <version>3.12.0</version>
+            <configuration>
+              <doclint>html,reference,syntax</doclint>
+              <detectOfflineLinks>false</detectOfflineLinks>
+              <quiet>true</quiet>
+            </configuration>
+            <executions>
+              <execution>
+                <goals>
+                  <goal>jar</goal>
+                </goals>
+              </execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
     <profile>
       <id>boot-4</id>
       <properties>

@@ -34,7 +34,10 @@ for java in /usr/lib/jvm/*-2[1-9]-*/bin/java; do
 done
 [[ ${boot4[-1]} == -Djvm=* ]] || echo "SKIPPED: the starter with virtual threads: Java 21 or later is not installed"
 
-"${maven[@]}" deploy -Dmaven.install.skip -DaltDeploymentRepository="here::file://$repository"
+"${maven[@]}" verify
+"${maven[@]}" --activate-profiles release deploy -DskipTests -Dmaven.install.skip -DaltDeploymentRepository="here::file://$repository"
+ls "$repository"/warren/warren-spring/*/*-{sources,javadoc}.jar >/dev/null
+[[ $(ls "$repository/warren" | xargs) == "warren-spring warren-spring-boot3-starter warren-spring-boot4-starter warren-spring-parent" ]]
 "${maven[@]}" "${boot4[@]}" verify
 ./outside.sh "$WARREN" "$repository"
 echo "test result: ok. Spring AMQP, Spring Cloud Stream and the starter work with Spring Boot 3 and 4"

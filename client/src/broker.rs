@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -122,7 +123,9 @@ impl Options {
             to
         });
         let publishers = publishers.collect();
-        Ok(Broker { inner: Arc::new(Inner { nodes, publishers, stop, stats, send_timeout: self.send_timeout }) })
+        Ok(Broker {
+            inner: Arc::new(Inner { nodes, publishers, stop, stats, send_timeout: self.send_timeout, recorded: None }),
+        })
     }
 }
 
@@ -141,6 +144,8 @@ struct Inner {
     stop: watch::Sender<bool>,
     stats: Arc<Counters>,
     send_timeout: Duration,
+    /// The messages of a [test double](Broker::recording).
+    recorded: Option<Mutex<Vec<Message>>>,
 }
 
 impl Broker {
@@ -162,6 +167,35 @@ impl Broker {
     /// See [`ConnectError`].
     pub async fn connect(uris: impl Into<String>) -> Result<Self, ConnectError> {
         Self::to(uris).connect().await
+    }
+
+    /// Creates a test double that needs no broker. It accepts every valid message, also from an outbox, and keeps it for
+    /// [`recorded`](Self::recorded). Declarations have no effect, and consumers receive nothing.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use warren_client::{Broker, Message};
+    ///
+    /// let broker = Broker::recording();
+    /// broker.send(Message::to_queue("orders").json(&17)?).await?;
+    /// assert_eq!(broker.recorded()[0].to_delivery("orders").json::<u32>()?, 17);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn recording() -> Self {
+        let nodes = Arc::new(Nodes::new(Vec::new(), None));
+        let (publishers, stop, stats, send_timeout) = Default::default();
+        Self {
+            inner: Arc::new(Inner { nodes, publishers, stop, stats, send_timeout, recorded: Some(Mutex::default()) }),
+        }
+    }
+
+    /// The messages that a [test double](Self::recording) has accepted, in order. A real broker has none.
+    #[must_use]
+    pub fn recorded(&self) -> Vec<Message> {
+        self.inner.recorded.as_ref().map(|recorded| recorded.lock().clone()).unwrap_or_default()
     }
 
     /// Sends a message, and waits until the broker confirms that a queue has accepted it. A [`rapid`](Message::rapid)
@@ -204,6 +238,11 @@ impl Broker {
 
     /// Queues a message on its connection, which reports the result by `until`.
     async fn begin(&self, message: &Message, send_timeout: Duration, until: Instant) -> Result<InFlight, SendError> {
+        if let Some(recorded) = &self.inner.recorded {
+            message.encode()?;
+            recorded.lock().push(message.clone());
+            return Ok(InFlight(None));
+        }
         let publishers = &self.inner.publishers;
         let place = match publishers.len() {
             1 => 0,
@@ -238,6 +277,9 @@ impl Broker {
     /// # Errors
     /// The broker is unreachable, an exchange or queue exists with other arguments, or a name is too long.
     pub async fn declare(&self, topology: &Topology) -> Result<(), ConnectError> {
+        if self.inner.recorded.is_some() {
+            return Ok(());
+        }
         let mut client = self.channel().await?;
         topology.declare(&mut client).await?;
         Ok(client.close().await?)

@@ -18,7 +18,7 @@ use warren_amqp_client::{CHANNEL, Client, ClientError};
 
 use crate::backoff::Backoff;
 use crate::inbox::AdmitError;
-use crate::message::{Delivery, Fields, Message, short};
+use crate::message::{DELAY_REQUIRED, Delivery, Fields, Message, short};
 use crate::nodes::ReconnectBackoff;
 use crate::observe::{self, Measurement};
 use crate::outage::is_outage;
@@ -286,6 +286,7 @@ where
 fn parked(queue: &str, delivery: Delivery, reason: &str) -> Message {
     let mut message = Message::to_queue(queue).body(delivery.body);
     message.fields = Fields { expiration: None, transient: false, ..delivery.fields };
+    message.fields.headers.remove(DELAY_REQUIRED);
     let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
     message.header(FAILURE, reason).header(FROM_QUEUE, delivery.queue).with_new_deduplication_key()
 }

@@ -38,7 +38,11 @@ impl Lease {
             let declare = queue::Declare { queue: queue.clone(), durable: true, ..Default::default() };
             let consume = basic::Consume { queue: queue.clone(), exclusive: true, ..Default::default() };
             let asked = async {
-                client.call(CHANNEL, &declare).await?;
+                // The broker logs every refused request, so wait until the lease looks free.
+                while matches!(client.call(CHANNEL, &declare).await?, Method::QueueDeclareOk(ok) if ok.consumer_count > 0)
+                {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
                 client.call(CHANNEL, &consume).await
             };
             match asked.await {

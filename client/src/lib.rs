@@ -35,23 +35,17 @@ mod consumer;
 pub mod inbox;
 mod lease;
 mod message;
-#[cfg(feature = "mysql")]
-mod mysql;
 mod nodes;
 mod notice;
 mod observe;
 mod outage;
 pub mod outbox;
-#[cfg(feature = "postgres")]
-mod postgres;
-mod prepared;
+pub mod prepared;
 mod publisher;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod sql;
-#[cfg(feature = "sqlite")]
-mod sqlite;
 mod stop;
 mod topology;
 mod trace;
@@ -62,17 +56,17 @@ pub use broker::{Broker, ConnectError, Options, Stats};
 pub use consumer::{Consumer, Failure, Running};
 pub use lease::Lease;
 pub use message::{Delivery, Message, MessageError};
-#[cfg(feature = "mysql")]
-pub use mysql::MySql;
 pub use notice::{Notice, Outcome};
-#[cfg(feature = "postgres")]
-pub use postgres::Postgres;
 pub use prepared::{Decision, Prepared};
 pub use publisher::SendError;
 #[cfg(feature = "redis")]
 pub use redis::RedisInbox;
+#[cfg(feature = "mysql")]
+pub use sql::mysql::MySql;
+#[cfg(feature = "postgres")]
+pub use sql::postgres::Postgres;
 #[cfg(feature = "sqlite")]
-pub use sqlite::Sqlite;
+pub use sql::sqlite::Sqlite;
 pub use topology::Topology;
 
 /// The database library of the features `mysql`, `postgres` and `sqlite`. It is re-exported so that applications can

@@ -12,6 +12,8 @@ use crate::trace;
 
 /// The header with the delay for a delayed-message exchange, in milliseconds.
 const DELAY: &str = "x-delay";
+/// The header that makes Warren refuse a message that it would deliver without its delay.
+pub(crate) const DELAY_REQUIRED: &str = "x-delay-required";
 /// The header with the deduplication key.
 const DEDUPLICATION: &str = "x-deduplication-header";
 /// The header that names a message's group.
@@ -182,7 +184,8 @@ impl Message {
     }
 
     /// Sets the message group, in the header `x-group-id`. A queue with
-    /// [message groups](crate::Topology::message_groups) delivers each group's messages one at a time, in order.
+    /// [message groups](crate::Topology::message_groups) delivers each group's messages one at a time, in order. An
+    /// [outbox](crate::outbox) sends them in the order of their commits.
     #[must_use]
     pub fn group(self, name: impl Into<String>) -> Self {
         self.header(GROUP, name.into())
@@ -237,10 +240,11 @@ impl Message {
         self
     }
 
-    /// Delays the routing of the message. The exchange must be of the type `x-delayed-message`.
+    /// Delays the routing of the message. Unless the exchange is of the type `x-delayed-message`, Warren refuses the
+    /// message.
     #[must_use]
     pub fn delayed_by(self, time: Duration) -> Self {
-        self.header(DELAY, millis(time))
+        self.header(DELAY, millis(time)).header(DELAY_REQUIRED, true)
     }
 
     /// Makes the message fire-and-forget, so it may be lost. Sending does not wait for a confirm, and blocks only while
@@ -257,6 +261,33 @@ impl Message {
     #[must_use]
     pub fn message_id(&self) -> &str {
         &self.fields.message_id
+    }
+
+    /// The exchange.
+    #[must_use]
+    pub fn exchange(&self) -> &str {
+        &self.exchange
+    }
+
+    /// The routing key.
+    #[must_use]
+    pub fn routing_key(&self) -> &str {
+        &self.routing_key
+    }
+
+    /// The message as a consumer of `queue` would receive it, to examine its body and properties, or to test a handler.
+    #[must_use]
+    pub fn to_delivery(&self, queue: impl Into<String>) -> Delivery {
+        let Self { exchange, routing_key, fields, body, .. } = self.clone();
+        Delivery { queue: queue.into(), exchange, routing_key, redelivered: false, body, fields }
+    }
+
+    /// The group, as a queue reads it from the header.
+    pub(crate) fn group_name(&self) -> Option<String> {
+        match self.fields.headers.get(GROUP)? {
+            Json::String(name) => (!name.is_empty()).then(|| name.clone()),
+            other => other.as_i64().map(|number| number.to_string()),
+        }
     }
 
     /// Encodes the message for AMQP.

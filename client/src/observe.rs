@@ -6,7 +6,7 @@ use tracing::Span;
 use crate::SendError;
 use crate::message::{Delivery, Message, TRACE_PARENT};
 #[cfg(feature = "metrics")]
-use crate::outbox::Status;
+use crate::outbox::{Health, Status};
 
 /// The span around sending a message.
 pub(crate) fn sending(message: &Message) -> Span {
@@ -94,14 +94,18 @@ impl Measurement {
     pub(crate) const fn handled(self, _: bool) {}
 }
 
-/// Reports the number of messages of each status in an outbox.
+/// Reports the health of an outbox; `None` if its database cannot be read.
 #[cfg(feature = "metrics")]
-pub(crate) fn outbox(name: &str, counts: &std::collections::BTreeMap<Status, i64>) {
-    for (status, text) in
-        [(Status::Sending, "sending"), (Status::Unroutable, "unroutable"), (Status::GivenUp, "given-up")]
-    {
-        let count = counts.get(&status).copied().unwrap_or_default();
-        metrics::gauge!("warren.outbox.messages", "outbox" => name.to_owned(), "status" => text).set(count as f64);
+pub(crate) fn outbox(name: &str, health: Option<&Health>) {
+    let gauge = |metric: &'static str| metrics::gauge!(metric, "outbox" => name.to_owned());
+    gauge("warren.outbox.healthy").set(u8::from(health.is_some_and(|it| it.problem(Health::MAX_AGE).is_none())));
+    let Some(health) = health else { return };
+    gauge("warren.outbox.oldest.age").set(health.oldest_age);
+    gauge("warren.outbox.blocked.groups").set(health.blocked_groups as f64);
+    for status in Status::ALL {
+        let count = health.counts.get(&status).copied().unwrap_or_default();
+        metrics::gauge!("warren.outbox.messages", "outbox" => name.to_owned(), "status" => status.name())
+            .set(count as f64);
     }
 }
 
@@ -124,7 +128,7 @@ mod tests {
             Measurement::sending(&message).sent(&Ok(()));
             Measurement::sending(&message).sent(&Err(SendError::Unroutable));
             Measurement::handling(&delivery).handled(true);
-            outbox("shop", &BTreeMap::from([(Status::GivenUp, 3)]));
+            outbox("shop", Some(&Health { counts: BTreeMap::from([(Status::GivenUp, 3)]), ..Health::default() }));
         });
         let text = |(key, _, _, value): (metrics_util::CompositeKey, _, _, DebugValue)| {
             let labels = key.key().labels().map(|label| format!("{}={}", label.key(), label.value()));
@@ -149,9 +153,12 @@ mod tests {
                 format!("messaging.client.sent.messages {exchange} error.type=unroutable: 1"),
                 format!("messaging.client.sent.messages {exchange}: 1"),
                 format!("messaging.process.duration {queue}: 1 values"),
+                "warren.outbox.blocked.groups outbox=shop: 0".to_owned(),
+                "warren.outbox.healthy outbox=shop: 0".to_owned(),
                 "warren.outbox.messages outbox=shop status=given-up: 3".to_owned(),
                 "warren.outbox.messages outbox=shop status=sending: 0".to_owned(),
                 "warren.outbox.messages outbox=shop status=unroutable: 0".to_owned(),
+                "warren.outbox.oldest.age outbox=shop: 0".to_owned(),
             ]
         );
     }

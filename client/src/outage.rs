@@ -27,7 +27,7 @@ pub(crate) fn is_outage(error: &(dyn Error + 'static)) -> bool {
         if let Some(error) = error.downcast_ref::<sqlx::Error>() {
             return is_database_outage(error);
         }
-        matches!(error.downcast_ref(), Some(SendError::Unconfirmed(_) | SendError::Connection(_)))
+        error.downcast_ref().is_some_and(SendError::is_outage)
     })
 }
 

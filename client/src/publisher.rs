@@ -32,6 +32,11 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Reply codes that no message causes: the node is shutting down, is out of resources, or has failed.
 const NODE_FAILURES: [u16; 3] = [320, 506, 541];
 
+/// The bytes of a header frame beside a message's properties, including a sequence number.
+const HEADER_OVERHEAD: usize = 80;
+/// The text of [`SendError::Unroutable`]. An outbox recognizes unroutable messages by it, so it must never change.
+pub(crate) const UNROUTABLE: &str = "no queue is bound for the message";
+
 /// An error from sending a message.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
@@ -39,7 +44,7 @@ pub enum SendError {
     #[error(transparent)]
     Message(#[from] MessageError),
     /// No queue is bound for the message, so the broker has dropped it.
-    #[error("no queue is bound for the message")]
+    #[error("{UNROUTABLE}")]
     Unroutable,
     /// A queue has refused the message, because the queue is full or was deleted.
     #[error("a queue refused the message: it is full, or was deleted")]
@@ -57,6 +62,11 @@ pub enum SendError {
 }
 
 impl SendError {
+    /// Whether any other message would have failed too.
+    pub(crate) const fn is_outage(&self) -> bool {
+        matches!(self, Self::Unconfirmed(_) | Self::Connection(_))
+    }
+
     /// The value of the metrics label `error.type`.
     #[cfg(feature = "metrics")]
     pub(crate) const fn kind(&self) -> &'static str {
@@ -337,6 +347,14 @@ impl PublishingConnection {
             let Some(mut sending) = next else { break };
             if sending.is_abandoned() {
                 self.suspects = self.suspects.saturating_sub(1);
+                continue;
+            }
+            let size = sending.message.properties.len() + HEADER_OVERHEAD;
+            // The broker would close the connection, which looks like an outage.
+            if size > frame_max as usize {
+                self.suspects = self.suspects.saturating_sub(1);
+                let reason = format!("its headers need {size} bytes, and a frame has at most {frame_max}");
+                sending.end(Err(SendError::NotAllowed(reason)));
                 continue;
             }
             let Encoded { exchange, routing_key, properties, body } = &sending.message;

@@ -19,7 +19,8 @@ COPY . .
 ENV CARGO_TARGET_DIR=/root/.cache/target
 RUN --mount=type=cache,target=/root/.cache --mount=type=cache,target=/usr/local/cargo/registry \
     deploy/cargo.sh build --profile dist --locked --package warren \
-    && install -D --strip "$CARGO_TARGET_DIR/dist/warren" /program/usr/bin/warren \
+    && deploy/cargo.sh build --profile dist --locked --package warren-relay \
+    && install -D --strip --target-directory /program/usr/bin "$CARGO_TARGET_DIR/dist/warren" "$CARGO_TARGET_DIR/dist/warren-relay" \
     && mkdir -p /program/usr/share/doc/warren \
     && cp LICENSE /program/usr/share/doc/warren \
     && deploy/libraries.sh >/program/usr/share/doc/warren/libraries.txt

@@ -1,9 +1,12 @@
 #!/bin/bash
 # Builds the Debian packages warren and warren-rabbitmq from a binary, and prints their paths in that order.
 # Usage: build.sh WARREN DIRECTORY [VERSION]
+# RELAY names the program warren-relay, unless it is beside WARREN.
 set -euo pipefail
 
 warren=$(realpath "$1")
+relay=$(realpath -m "${RELAY:-${warren%/*}/warren-relay}")
+[[ -x $relay ]] || { echo "$relay is missing: build the package warren-relay, or set RELAY" >&2 && exit 2; }
 mkdir -p "$2"
 folder=$(realpath "$2")
 cd "$(dirname "$0")/../.."
@@ -31,6 +34,8 @@ cp CHANGELOG.md "$work/changelog"
 
 install -D "$warren" "$work/usr/bin/warren"
 "$warren" manual "$work/usr/share/man/man1" >/dev/null
+install "$relay" "$work/usr/bin/warren-relay"
+"$relay" --manual >"$work/usr/share/man/man1/warren-relay.1"
 completions=$work/usr/share/bash-completion/completions
 mkdir -p "$completions" "$work"/usr/share/{zsh/vendor-completions,fish/vendor_completions.d}
 "$warren" completion bash >"$completions/warren"
@@ -43,6 +48,7 @@ deploy/libraries.sh >"$doc/libraries.txt"
 cp -r docs/{*.md,reference} "$doc"
 cp -r deploy/{*.toml,*.cfg,monitoring,nodes} "$doc/examples"
 rm "$doc/examples/warren.toml"
+cp -r client/schema "$doc/examples"
 cp deploy/policy.toml "$work/etc/warren"
 sed 's|^#data = "data"$|data = "/var/lib/warren"|' deploy/warren.toml >"$work/etc/warren/warren.toml"
 grep -q '^data = ' "$work/etc/warren/warren.toml"

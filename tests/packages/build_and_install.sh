@@ -5,13 +5,14 @@ set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-files=$(deploy/dist.sh "$WARREN" "$work")
+files=$(RELAY=$CARGO_TARGET_DIR/debug/warren-relay deploy/dist.sh "$WARREN" "$work")
 { read -r package && read -r replacement && read -r archive && read -r checksums; } <<<"$files"
 (cd "$work" && sha256sum --check --strict "$checksums")
 [[ $(wc -l <"$checksums") == 3 ]]
 mkdir "$work/local"
 tar --extract --file "$archive" --strip-components 1 --directory "$work/local"
 [[ $("$work/local/bin/warren" --version) == "$("$WARREN" --version)" ]]
+"$work/local/bin/warren-relay" --version
 "$work/local/bin/warren" config check "$work/local/share/doc/warren/warren.toml"
 lintian --fail-on error,warning --allow-root "$package" "$replacement"
 

@@ -80,10 +80,11 @@ def simulate(seeds: str) -> str:
 RUST_TESTS = cargo("rust-tests", "Rust unit tests, simulations and clusters of processes", COMPILE_TESTS, needs="python rust")
 SPRING = Suite("spring", "The Spring starter and Spring AMQP with Spring Boot 3", "java",
                ['client/spring/test.sh "$WARREN" "$CARGO_TARGET_DIR/debug/examples/shop" ${SOAK:+--soak}'], after=WITH_PROGRAMS)
-DELIVERY = Suite("delivery", "Each committed row has one effect while processes are killed (TIME=10s, SEED=1)", "delivery", [
+DELIVERY = Suite("delivery", "Each committed row has one effect while processes are killed (TIME=10s, SEED=1)", "python delivery", [
     DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits',
     DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits --database mariadb',
-    DELIVERY_DRILL + " --time 3s --database sqlite"], after=WITH_PROGRAMS)
+    DELIVERY_DRILL + " --time 3s --database sqlite",
+    Unittest("outbox.test_relay")], after=WITH_PROGRAMS)
 KAFKA_MIGRATION = Suite("kafka-migration", "warren migrate from Kafka 4.1 under load, while it and a node are killed", "python kafka",
                         [Unittest("kafka.migration")])
 FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
@@ -178,11 +179,13 @@ TEST = [
 
 SOAK = [
     Suite("packages", "Build the files of a release; install, upgrade and remove the packages on bare Debian systems", "deb packages",
-          ["tests/packages/build_and_install.sh"]),
+          ["tests/packages/build_and_install.sh"], after=WITH_PROGRAMS),
     Suite("drop-in", "Build both images without a container engine, and run setups written for RabbitMQ's image", "python packages",
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests/drop_in/test_*.py']),
     Suite("clients", "Third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools (OPTIONS=names)", "build clients",
           ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
+    Suite("outbox-examples", "The outbox examples in Python, Go and Node, with the standalone relay", "python delivery examples",
+          [Unittest("outbox.test_examples")], after=WITH_PROGRAMS),
     Suite("new-project", "The first program of docs/applications.md, in a project outside the repository", "build",
           ['tests/delivery-drill/new-project.sh "$WARREN"']),
     dataclasses.replace(cargo("soak-simulations", "The simulations with many seeds (SEEDS=20000)",
@@ -238,7 +241,7 @@ SLICES = [
     ("kafka-exactly-once", "soak-kafka-migration", "kafka-mirror-maker"),
     ("upgrade", "soak-shared-log", "soak-chaos"),
     ("soak-simulations", "soak-store", "soak-busy"),
-    ("soak-joining", "soak-installers", "deny"),
+    ("soak-joining", "soak-installers", "deny", "outbox-examples"),
     ("kafka-drill", "mqtt-drill", "docs"),
     ("partial-failures",),
 ]
@@ -336,7 +339,7 @@ BUILDS = [
     Suite("dist-build", "The fully optimized binary, for packages and benchmarks", "", ["make --no-print-directory dist-build"],
           after=(), lane="release"),
     cargo("test-programs", "The programs that the suites spring and delivery run",
-          "deploy/cargo.sh build --locked --workspace --bin warren-delivery-drill --example shop"),
+          "deploy/cargo.sh build --locked --workspace --bin warren-delivery-drill --bin warren-relay --example shop"),
     cargo("test-binaries", "The Rust test binaries", COMPILE_TESTS),
 ]
 

@@ -59,6 +59,11 @@
       <artifactId>jackson-databind</artifactId>
       <optional>true</optional>
     </dependency>
+    <dependency>
+      <groupId>org.springframework.data</groupId>
+      <artifactId>spring-data-redis</artifactId>
+      <optional>true</optional>
+    </dependency>
 
     <!-- What Spring Boot 4 has elsewhere. Nothing of it may reach applications with Boot 3. -->
     <dependency>

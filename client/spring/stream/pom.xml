@@ -14,6 +14,7 @@
   <properties>
     <!-- Not for others. -->
     <maven.deploy.skip>true</maven.deploy.skip>
+    <maven.install.skip>true</maven.install.skip>
   </properties>
 
   <dependencyManagement>

@@ -15,5 +15,6 @@
     <output>all</output>
     <!-- Not for others. -->
     <maven.deploy.skip>true</maven.deploy.skip>
+    <maven.install.skip>true</maven.install.skip>
   </properties>
 </project>

@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{GRACE, MAX_BATCH, Shared, Store};
+use super::{GRACE, MAX_BATCH, MAX_IN_FLIGHT, MIN_SIZE, Row, Shared, Store, one_batch};
 use crate::stop::{Stopped, until_stopped};
 
 /// The delay before the first poll for a commit, and the maximum delay between polls.
@@ -22,17 +22,21 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const BUSY: (usize, Duration) = (8, Duration::from_millis(25));
 /// The maximum number of messages that are polled together.
 const MAX_WAITING: usize = 1000;
-/// The maximum number of unconfirmed messages. It is high, so that a queue without a leader does not block the others.
-const MAX_UNCONFIRMED: usize = 5000;
 
 /// Runs until the outbox stops. A message is dropped from the fast path if its transaction has not committed within the
 /// grace period. If it commits later, the relay sends the message.
 ///
-/// Only row numbers are kept in memory, and messages are read from the table, because a database may reuse the number
-/// of a row that was rolled back.
-pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Receiver<i64>, mut stopped: Stopped) {
-    let mut waiting: BTreeMap<i64, Instant> = BTreeMap::new();
-    let (mut batches, room) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_UNCONFIRMED)));
+/// Only row numbers and sizes are kept in memory, and messages are read from the table, because a database may reuse
+/// the number of a row that was rolled back.
+pub(super) async fn run<S: Store>(
+    shared: Arc<Shared<S>>,
+    mut saved: mpsc::Receiver<(i64, usize)>,
+    mut stopped: Stopped,
+) {
+    let mut waiting: BTreeMap<i64, (usize, Instant)> = BTreeMap::new();
+    // The first number of the next poll. It passes large rows whose transactions are still open.
+    let mut first = 0;
+    let (mut batches, room) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
     let mut pause = FIRST_POLL;
     let mut next_poll = Instant::now();
     loop {
@@ -49,26 +53,32 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
         }
         tokio::time::sleep_until(next_poll).await;
         while new.len() < MAX_WAITING
-            && let Ok(number) = saved.try_recv()
+            && let Ok(row) = saved.try_recv()
         {
-            new.push(number);
+            new.push(row);
         }
         let now = Instant::now();
         next_poll = now + MIN_POLL_INTERVAL;
-        waiting.extend(new.into_iter().map(|number| (number, now)));
-        waiting.retain(|_, since| since.elapsed() < GRACE);
+        waiting.extend(new.into_iter().map(|(number, size)| (number, (size, now))));
+        waiting.retain(|_, (_, since)| since.elapsed() < GRACE);
         // The oldest were probably rolled back.
         while waiting.len() > MAX_WAITING {
             waiting.pop_first();
         }
-        let numbers: Vec<i64> = waiting.keys().copied().collect();
-        let committed = match shared.store.committed_in(&shared.name, &numbers, MAX_BATCH).await {
+        let candidates = waiting.range(first..).chain(waiting.range(..first));
+        let numbers: Vec<i64> = one_batch(candidates.map(|(number, (size, _))| (*number, *size))).collect();
+        let committed = match shared.has_groups {
+            true => shared.store.committed_without_group(&shared.name, &numbers, MAX_BATCH).await,
+            false => shared.store.committed_in(&shared.name, &numbers, MAX_BATCH).await,
+        };
+        let committed = match committed {
             Ok(committed) => committed,
             Err(error) => {
                 tracing::debug!(outbox = shared.name, %error, "cannot look for commits");
                 continue;
             }
         };
+        first = numbers.last().filter(|_| committed.is_empty()).map_or(0, |last| last + 1);
         if committed.is_empty() {
             continue;
         }
@@ -80,13 +90,14 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Recei
             waiting.remove(&row.number);
         }
         while batches.try_join_next().is_some() {}
-        let count = u32::try_from(committed.len()).unwrap_or_default();
-        let taken = Arc::clone(&room).acquire_many_owned(count).await;
+        let size = |row: &Row| (row.body.len() + row.properties.len()).max(MIN_SIZE);
+        let bytes = committed.iter().map(size).sum::<usize>().min(MAX_IN_FLIGHT);
+        let taken = Arc::clone(&room).acquire_many_owned(u32::try_from(bytes).unwrap_or_default()).await;
         // After the grace period, the relay takes over.
-        let begun = shared.begin(&committed, GRACE).await;
+        let begun = shared.begin(&committed, None, GRACE).await;
         let shared = Arc::clone(&shared);
         batches.spawn(async move {
-            shared.end(begun).await;
+            shared.settle(shared.end(begun).await).await;
             drop(taken);
         });
         pause = FIRST_POLL;

@@ -3,7 +3,9 @@
 //! [`Outbox::save`] inserts the message into a table, in the caller's own transaction. As soon as the transaction
 //! commits, the same process sends the message, and deletes its row once the broker has confirmed it. If the process
 //! exits first, or the broker is unreachable, a *relay* sends the message later. Of all processes that share the
-//! outbox, the one that holds its [`Lease`](crate::Lease) is the relay. It finds due messages with an index.
+//! outbox, the one that holds a lease in the database is the relay.
+//!
+//! The messages of a [group](Message::group) are sent by the relay alone, one at a time, in the order of their commits.
 //!
 //! A message may be sent twice, with the same id, if a process exits between the confirm and the deletion. An
 //! [`inbox`](crate::inbox) lets consumers process it only once.
@@ -28,31 +30,52 @@
 //! # }
 //! ```
 
+mod delivery;
+mod election;
 mod express;
+mod groups;
+mod health;
 mod relay;
+mod store;
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
-use bytes::Bytes;
-use serde::Serialize;
-use tokio::sync::{mpsc, watch};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 
+pub(crate) use self::delivery::after;
+pub use self::health::Health;
+pub use self::store::{DatabaseError, Failed, GroupedRow, Row, Status, Store};
 use crate::backoff::Backoff;
-use crate::broker::Batch;
-use crate::message::{Fields, Kind, Message};
-use crate::{Broker, MessageError, SendError};
-
-/// An error from the database.
-pub type DatabaseError = Box<dyn std::error::Error + Send + Sync>;
+use crate::message::Message;
+use crate::{Broker, MessageError};
 
 /// The maximum number of saved messages that are queued for the fast path. The relay sends any others.
 const EXPRESS: usize = 10_000;
 /// The maximum number of messages that are read from the table and sent together.
 const MAX_BATCH: i64 = 200;
+/// The size in bytes at which a batch ends.
+const MAX_BATCH_BYTES: usize = 8 << 20;
+/// The bytes that the fast path, and the groups, may have in flight. The limit is high, so that a queue without a leader
+/// does not block the others.
+const MAX_IN_FLIGHT: usize = 32 << 20;
+/// The least size that a message counts as. It limits the messages in flight to about 5,000.
+const MIN_SIZE: usize = 6 << 10;
+/// How long the process that saved a message has to send it, before the relay does.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The first rows, each with its size, that make one batch. There is at least one, however large it is.
+pub(crate) fn one_batch<T>(rows: impl IntoIterator<Item = (T, usize)>) -> impl Iterator<Item = T> {
+    rows.into_iter().scan(0, |before, (row, size)| {
+        let fits = *before < MAX_BATCH_BYTES;
+        *before += size;
+        fits.then_some(row)
+    })
+}
 
 /// An error from [`Outbox::save`].
 #[derive(Debug, thiserror::Error)]
@@ -63,135 +86,6 @@ pub enum SaveError {
     /// The database returned an error.
     #[error("the outbox's table: {0}")]
     Database(#[source] DatabaseError),
-}
-
-/// The status of a message in an outbox.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Status {
-    /// The message is waiting to be sent or retried.
-    Sending,
-    /// All attempts have failed, the last one because no queue was bound for the message.
-    Unroutable,
-    /// All attempts have failed, the last one for another reason.
-    GivenUp,
-}
-
-impl Status {
-    /// The number that represents the status in the table.
-    #[must_use]
-    pub const fn number(self) -> i16 {
-        match self {
-            Self::Sending => 0,
-            Self::Unroutable => 1,
-            Self::GivenUp => 2,
-        }
-    }
-
-    /// The status that this number represents in the table.
-    #[must_use]
-    pub const fn of(number: i16) -> Self {
-        match number {
-            0 => Self::Sending,
-            1 => Self::Unroutable,
-            _ => Self::GivenUp,
-        }
-    }
-}
-
-/// A row of the outbox's table. The files in `schema/` define its columns.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Row {
-    /// The row's number, which ascends in the order of saving; 0 until the row is saved.
-    pub number: i64,
-    /// The exchange.
-    pub exchange: String,
-    /// The routing key.
-    pub routing_key: String,
-    /// The properties as JSON.
-    pub properties: String,
-    /// The body.
-    pub body: Bytes,
-    /// The number of failed attempts.
-    pub attempts: i32,
-    /// The status.
-    pub status: Status,
-    /// The time of the next attempt, in milliseconds since 1970.
-    pub next_attempt: i64,
-    /// The error of the last failed attempt.
-    pub reason: Option<String>,
-}
-
-/// The update of a row after a failed attempt.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failed {
-    /// The row's number.
-    pub number: i64,
-    /// The new number of failed attempts.
-    pub attempts: i32,
-    /// The new status.
-    pub status: Status,
-    /// The time of the next attempt, in milliseconds since 1970.
-    pub next_attempt: i64,
-    /// The error message.
-    pub reason: String,
-}
-
-/// The database operations of an outbox. This crate implements them for [`Postgres`](crate::Postgres),
-/// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite). Implement this trait to use another database.
-pub trait Store: Send + Sync + 'static {
-    /// The connection of the caller's transaction.
-    type Connection: Send;
-
-    /// Creates the tables if they are missing.
-    fn create(&self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Inserts a row in the caller's transaction, and returns its number.
-    fn insert(
-        &self,
-        connection: &mut Self::Connection,
-        outbox: &str,
-        row: &Row,
-    ) -> impl Future<Output = Result<i64, DatabaseError>> + Send;
-
-    /// Returns up to `most` of the rows with these numbers that are committed and have no failed attempt, in ascending
-    /// order.
-    fn committed(&self, numbers: &[i64], most: i64) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
-
-    /// Like [`committed`](Self::committed), but only rows of this outbox. A store must override this if its
-    /// database reuses the number of a row that was rolled back, because another outbox may get that number.
-    fn committed_in(
-        &self,
-        outbox: &str,
-        numbers: &[i64],
-        most: i64,
-    ) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send {
-        let _ = outbox;
-        self.committed(numbers, most)
-    }
-
-    /// Returns up to `most` rows that are due at `now`, the most overdue first.
-    fn due(&self, outbox: &str, now: i64, most: i64) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
-
-    /// Deletes the confirmed rows, and records the failed attempts.
-    fn settle(&self, confirmed: &[i64], failed: &[Failed]) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
-    /// Returns the number of rows with each status.
-    fn count(&self, outbox: &str) -> impl Future<Output = Result<BTreeMap<Status, i64>, DatabaseError>> + Send;
-
-    /// Returns up to `most` rows with this status, oldest first.
-    fn list(
-        &self,
-        outbox: &str,
-        status: Status,
-        most: i64,
-    ) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
-
-    /// Resets all rows with this status so that they are sent again, and returns their number.
-    fn redrive(&self, outbox: &str, status: Status) -> impl Future<Output = Result<u64, DatabaseError>> + Send;
-
-    /// Deletes a row that has failed permanently. Returns whether such a row existed.
-    fn discard(&self, outbox: &str, number: i64) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 }
 
 /// The retry policy for messages that the broker rejects. While the broker is unreachable, messages are retried without
@@ -227,9 +121,9 @@ impl<S> Clone for Outbox<S> {
 #[derive(Debug)]
 struct Inner<S> {
     shared: Arc<Shared<S>>,
-    express: mpsc::Sender<i64>,
+    express: mpsc::Sender<(i64, usize)>,
     stop: watch::Sender<bool>,
-    tasks: parking_lot::Mutex<Vec<JoinHandle<()>>>,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// The state that the outbox's tasks share.
@@ -239,6 +133,14 @@ struct Shared<S> {
     name: String,
     broker: Broker,
     retries: Retries,
+    /// See [`Store::has_groups`].
+    has_groups: bool,
+    is_relay: AtomicBool,
+    /// Whether the last send has failed because of an outage.
+    is_cut_off: AtomicBool,
+    /// Signals that this process has saved a message of a group.
+    saved_in_group: Notify,
+    observations: Mutex<health::Observations>,
 }
 
 impl<S: Store> Outbox<S> {
@@ -262,19 +164,41 @@ impl<S: Store> Outbox<S> {
         retries: Retries,
     ) -> Result<Self, DatabaseError> {
         store.create().await?;
-        let shared = Arc::new(Shared { store, name: name.into(), broker, retries });
+        let (name, has_groups) = (name.into(), store.has_groups().await?);
+        if !has_groups {
+            tracing::warn!(
+                outbox = name,
+                "the tables or the store are from before 0.5.0, so groups are not kept in order"
+            );
+        }
+        let (is_relay, is_cut_off, saved_in_group, observations) = Default::default();
+        let shared = Arc::new(Shared {
+            store,
+            name,
+            broker,
+            retries,
+            has_groups,
+            is_relay,
+            is_cut_off,
+            saved_in_group,
+            observations,
+        });
         let (express, saved) = mpsc::channel(EXPRESS);
         let (stop, stopped) = watch::channel(false);
-        let tasks = vec![
+        #[cfg(feature = "metrics")]
+        tokio::spawn(health::report(Arc::clone(&shared), stopped.clone()));
+        let tasks = Mutex::new(vec![
             tokio::spawn(express::run(Arc::clone(&shared), saved, stopped.clone())),
             tokio::spawn(relay::run(Arc::clone(&shared), stopped)),
-        ];
-        let tasks = parking_lot::Mutex::new(tasks);
+        ]);
         Ok(Self { inner: Arc::new(Inner { shared, express, stop, tasks }) })
     }
 
     /// Saves a message in the caller's transaction. The message is sent once the transaction commits, and never if it
     /// is rolled back.
+    ///
+    /// With MySQL, the order of a group is that of the calls. If transactions of one group can overlap, call this after
+    /// the statement that locks the group's data.
     ///
     /// # Errors
     /// See [`SaveError`].
@@ -282,11 +206,24 @@ impl<S: Store> Outbox<S> {
         // Reject an invalid message now, while the caller can still roll back.
         message.encode()?;
         let shared = &self.inner.shared;
-        let row = row(message)?;
+        let row = delivery::row(message)?;
+        if let Some(group) = delivery::group(message).filter(|_| shared.has_groups) {
+            shared.store.insert_in_group(connection, &shared.name, &group, &row).await.map_err(SaveError::Database)?;
+            shared.saved_in_group.notify_one();
+            return Ok(());
+        }
         let number = shared.store.insert(connection, &shared.name, &row).await.map_err(SaveError::Database)?;
         // If the fast path is full, the relay sends the message a little later.
-        let _ = self.inner.express.try_send(number);
+        let _ = self.inner.express.try_send((number, row.body.len() + row.properties.len()));
         Ok(())
+    }
+
+    /// Reports whether messages are being sent, and if not, why.
+    ///
+    /// # Errors
+    /// The database returned an error.
+    pub async fn health(&self) -> Result<Health, DatabaseError> {
+        self.inner.shared.health().await
     }
 
     /// Returns the number of messages with each status.
@@ -314,8 +251,8 @@ impl<S: Store> Outbox<S> {
         self.inner.shared.store.redrive(&self.inner.shared.name, status).await
     }
 
-    /// Deletes a message that is [unroutable](Status::Unroutable) or [given up](Status::GivenUp), by the number that
-    /// [`list`](Self::list) returns. Returns whether such a message existed.
+    /// Deletes a message that has failed at least once, by the number that [`list`](Self::list) returns. The rest of its
+    /// group is then sent. Returns whether such a message existed.
     ///
     /// # Errors
     /// The database returned an error.
@@ -332,98 +269,5 @@ impl<S: Store> Outbox<S> {
             // A task that has panicked has stopped too.
             let _ = task.await;
         }
-    }
-}
-
-/// How long the process that saved a message has to send it, before the relay does.
-const GRACE: Duration = Duration::from_secs(5);
-
-fn row(message: &Message) -> Result<Row, MessageError> {
-    Ok(Row {
-        number: 0,
-        exchange: message.exchange.clone(),
-        routing_key: message.routing_key.clone(),
-        properties: serde_json::to_string(&message.fields)?,
-        body: message.body.clone(),
-        attempts: 0,
-        status: Status::Sending,
-        next_attempt: after(GRACE),
-        reason: None,
-    })
-}
-
-fn message(row: &Row) -> Result<Message, MessageError> {
-    Ok(Message {
-        exchange: row.exchange.clone(),
-        routing_key: row.routing_key.clone(),
-        kind: Kind::Confirmed,
-        fields: serde_json::from_str::<Fields>(&row.properties)?,
-        body: row.body.clone(),
-    })
-}
-
-/// The current time plus `wait`, in milliseconds since 1970.
-fn after(wait: Duration) -> i64 {
-    let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + wait;
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
-}
-
-/// Messages in flight to the broker, with the numbers and attempt counts of their rows.
-struct InFlightBatch {
-    rows: Vec<(i64, i32)>,
-    batch: Batch,
-    /// The rows that could not be converted to messages.
-    failed: Vec<Failed>,
-}
-
-impl<S: Store> Shared<S> {
-    /// Starts sending messages as one batch, in order.
-    async fn begin(&self, rows: &[Row], send_timeout: Duration) -> InFlightBatch {
-        let (mut sent, mut messages, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-        for row in rows {
-            match message(row) {
-                Ok(message) => {
-                    sent.push((row.number, row.attempts));
-                    messages.push(message);
-                }
-                Err(error) => failed.push(self.failed(row.number, self.retries.attempts, &error.into())),
-            }
-        }
-        InFlightBatch { rows: sent, batch: self.broker.begin_all(messages, send_timeout).await, failed }
-    }
-
-    /// Waits for the confirms, and records the results in the database. Returns false if recording fails; the messages
-    /// are then sent again with the same ids.
-    async fn end(&self, begun: InFlightBatch) -> bool {
-        let InFlightBatch { rows, batch, mut failed } = begun;
-        let mut confirmed = Vec::with_capacity(rows.len());
-        for ((number, attempts), result) in rows.into_iter().zip(batch.end().await) {
-            match result {
-                Ok(()) => confirmed.push(number),
-                Err(error) => failed.push(self.failed(number, attempts, &error)),
-            }
-        }
-        if let Some(first) = failed.first() {
-            tracing::warn!(outbox = self.name, messages = failed.len(), reason = first.reason, "not sent");
-        }
-        let settled = self.store.settle(&confirmed, &failed).await;
-        if let Err(error) = &settled {
-            tracing::warn!(outbox = self.name, %error, "what was sent cannot be noted: it is sent again");
-        }
-        settled.is_ok()
-    }
-
-    /// The update of a row after another failure.
-    fn failed(&self, number: i64, before: i32, error: &SendError) -> Failed {
-        // An outage of the broker does not count as an attempt.
-        let is_outage = matches!(error, SendError::Unconfirmed(_) | SendError::Connection(_));
-        let attempts = before.saturating_add(i32::from(!is_outage));
-        let status = match error {
-            _ if is_outage || attempts < self.retries.attempts => Status::Sending,
-            SendError::Unroutable => Status::Unroutable,
-            _ => Status::GivenUp,
-        };
-        let wait = self.retries.backoff.after(if is_outage { 1 } else { attempts.unsigned_abs() });
-        Failed { number, attempts, status, next_attempt: after(wait), reason: error.to_string() }
     }
 }

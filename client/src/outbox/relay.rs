@@ -1,82 +1,48 @@
-//! The relay, which sends due messages: retries, and messages left by processes that have exited. Only the process that
-//! holds the outbox's lease runs it.
+//! The relay, which sends groups, retries, and the messages that processes have left. Every process runs these tasks, but
+//! they read rows only while the process is [elected](super::election).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::{DatabaseError, MAX_BATCH, Shared, Store, after};
-use crate::Lease;
-use crate::stop::{Stopped, is_stopped, pause, until_stopped};
+use tokio::sync::watch;
+
+use super::{MAX_BATCH, Shared, Store, after, election, groups};
+use crate::stop::{Stopped, is_stopped, pause};
 
 /// The interval between polls for due messages.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The delay after an error from acquiring the lease.
-const LEASE_RETRY: Duration = Duration::from_secs(5);
-/// How often messages are counted for metrics.
-#[cfg(feature = "metrics")]
-const COUNT_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs until the outbox stops.
-pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut stopped: Stopped) {
-    let name = format!("outbox.{}", shared.name);
+/// Runs until the outbox stops. The lease is released only after the messages in flight are settled, or the next relay
+/// would send them again.
+pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, stopped: Stopped) {
+    let (finish, finished) = watch::channel(false);
+    let send = async {
+        tokio::join!(send_due(&shared, stopped.clone()), groups::run(&shared, stopped.clone()));
+        finish.send_replace(true);
+    };
+    tokio::join!(send, election::run(&shared, finished));
+}
+
+async fn send_due<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
     while !is_stopped(&stopped) {
-        let lease = tokio::select! {
-            lease = Lease::acquire(&shared.broker, &name) => lease,
-            () = until_stopped(&mut stopped) => return,
-        };
-        match lease {
-            Ok(mut lease) => {
-                tracing::debug!(outbox = shared.name, "this process relays");
-                tokio::select! {
-                    () = lease.lost() => {}
-                    () = count(&shared) => {}
-                    () = relay(&shared, &mut stopped) => return,
-                }
-            }
-            Err(error) => {
-                tracing::error!(outbox = shared.name, %error, "this process cannot relay");
-                pause(LEASE_RETRY, &mut stopped).await;
-            }
+        if !(shared.is_relay.load(Relaxed) && send_batch(shared).await) {
+            pause(POLL_INTERVAL, &mut stopped).await;
         }
     }
 }
 
-/// Periodically reports the message counts as metrics.
-#[cfg(feature = "metrics")]
-async fn count<S: Store>(shared: &Shared<S>) {
-    loop {
-        match shared.store.count(&shared.name).await {
-            Ok(counts) => crate::observe::outbox(&shared.name, &counts),
-            Err(error) => tracing::debug!(outbox = shared.name, %error, "cannot count messages"),
-        }
-        tokio::time::sleep(COUNT_INTERVAL).await;
-    }
-}
-
-#[cfg(not(feature = "metrics"))]
-async fn count<S: Store>(_: &Shared<S>) {
-    std::future::pending().await
-}
-
-/// Runs until the outbox stops, and finishes the batch in flight.
-async fn relay<S: Store>(shared: &Shared<S>, stopped: &mut Stopped) {
-    while !is_stopped(stopped) {
-        match send_due(shared).await {
-            Ok(count) if count == MAX_BATCH => continue,
-            Ok(_) => {}
-            Err(error) => tracing::warn!(outbox = shared.name, %error, "cannot look for messages that are due"),
-        }
-        pause(POLL_INTERVAL, stopped).await;
-    }
-}
-
-/// Sends one batch of due messages, and returns its size.
-async fn send_due<S: Store>(shared: &Shared<S>) -> Result<i64, DatabaseError> {
-    let due = shared.store.due(&shared.name, after(Duration::ZERO), MAX_BATCH).await?;
-    if due.is_empty() {
-        return Ok(0);
-    }
-    let begun = shared.begin(&due, shared.broker.send_timeout()).await;
-    // Report no progress if the table cannot be written, or the same messages would be resent in a tight loop.
-    if shared.end(begun).await { Ok(i64::try_from(due.len()).unwrap_or(MAX_BATCH)) } else { Ok(0) }
+/// Sends one batch of due messages. Returns whether to look for more at once.
+async fn send_batch<S: Store>(shared: &Shared<S>) -> bool {
+    let (store, now) = (&shared.store, after(Duration::ZERO));
+    let due = match shared.has_groups {
+        true => store.due_without_group(&shared.name, now, MAX_BATCH).await,
+        false => store.due(&shared.name, now, MAX_BATCH).await,
+    };
+    let Some(due) = shared.note("cannot look for due messages", due).filter(|due| !due.is_empty()) else {
+        return false;
+    };
+    let begun = shared.begin(&due, None, shared.broker.send_timeout()).await;
+    // If the table cannot be written, the same messages would be resent in a tight loop.
+    shared.settle(shared.end(begun).await).await
 }

@@ -232,7 +232,7 @@ fn attempts_go_on_for_long_and_spread_out() {
 /// A registry and a second database were needed to decide which process sends what another one has
 /// left behind.
 #[tokio::test]
-async fn the_broker_decides_who_sends_what_is_left() {
+async fn one_process_is_elected_to_send_what_is_left() {
     let shop = Shop::open(Topology::new().queue("orders")).await;
     let other = Broker::connect(&shop.node.uri).await.unwrap();
     let other = Outbox::open(other, shop.database.clone(), "shop").await.unwrap();

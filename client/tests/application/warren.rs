@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use warren_client::{Broker, Decision, Delivery, Message, Notice, Outcome, Running, Topology};
+use warren_client::prepared::PreparedSender;
+use warren_client::{Broker, Decision, Delivery, Message, Notice, Outcome, Running, Sqlite, Topology};
 
 use crate::broker;
 
@@ -44,8 +45,8 @@ async fn a_publisher_hears_what_became_of_its_message() {
     assert_eq!(next(&mut notices).await.notice(), Some(notice("2", Outcome::Acknowledged)));
 }
 
-#[tokio::test]
-async fn a_prepared_message_is_published_if_the_application_says_so() {
+/// A node with a staging queue whose messages go to the queue `packing`.
+async fn with_staging_queue() -> (broker::Node, Broker) {
     let policy = r#"
         [[policy]]
         name = "prepared orders"
@@ -57,6 +58,30 @@ async fn a_prepared_message_is_published_if_the_application_says_so() {
     let broker = Broker::connect(&node.uri).await.unwrap();
     let topology = Topology::new().exchange("orders", "topic").queue("packing").bind("packing", "orders", "order.*");
     broker.declare(&topology.queue("prepared.orders").queue("orders.checks")).await.unwrap();
+    (node, broker)
+}
+
+#[tokio::test]
+async fn the_library_answers_for_each_attempt() {
+    let (_node, broker) = with_staging_queue().await;
+    let folder = tempfile::tempdir().unwrap();
+    let database = Sqlite::open(folder.path().join("shop.db")).await.unwrap();
+    let sender = PreparedSender::open(broker.clone(), database.clone(), "prepared.orders").await.unwrap();
+    for body in ["rolled back", "committed"] {
+        let mut transaction = database.pool().begin().await.unwrap();
+        drop(sender.prepare(&mut transaction, Message::to("orders", "order.new").id("7").body(body)).await.unwrap());
+        if body == "committed" {
+            transaction.commit().await.unwrap();
+        }
+    }
+    let (_checks, (_running, mut packing)) = (sender.answer_checks("orders.checks"), listen(&broker, "packing"));
+    assert_eq!(next(&mut packing).await.body, "committed");
+    assert!(packing.is_empty());
+}
+
+#[tokio::test]
+async fn a_prepared_message_is_published_if_the_application_says_so() {
+    let (_node, broker) = with_staging_queue().await;
     let (_running, mut packing) = listen(&broker, "packing");
     let prepare = async |id: &str| {
         let message = Message::to("orders", "order.new").id(id).body("two apples");

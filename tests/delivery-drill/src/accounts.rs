@@ -22,6 +22,8 @@ pub(crate) struct Account {
     pub(crate) doubled: usize,
     /// With an effect, but never committed.
     pub(crate) unfounded: usize,
+    /// A later order of their group took effect first.
+    pub(crate) overtaken: usize,
     /// How often the broker has asked whether an order was committed, or told that it still waits.
     pub(crate) check_backs: i64,
     /// Orders that came again after their effect.
@@ -41,6 +43,7 @@ const MISSING: &str = "select id from orders where way = $1 and is_taken except 
 const DOUBLED: &str = "select id from journal where way = $1 and what = 'effect' group by id having count(*) > 1";
 const UNFOUNDED: &str = "select id from journal where way = $1 and what = 'effect' except \
                          select id from orders where way = $1 and is_taken";
+const OVERTAKEN: &str = "select distinct id from journal where way = $1 and what = 'overtaken'";
 const UNTOLD: &str = "select id from journal where way = $1 and way = 'checked' and what = 'effect' except \
                       select id from journal where way = $1 and what = 'consumed'";
 const MISINFORMED: &str = "select id from journal where way = $1 and what = 'effect' intersect \
@@ -68,6 +71,7 @@ impl Account {
             missing: wrong(MISSING, "were committed and have no effect").await?,
             doubled: wrong(DOUBLED, "have more than one effect").await?,
             unfounded: wrong(UNFOUNDED, "have an effect and were never committed").await?,
+            overtaken: wrong(OVERTAKEN, "were overtaken in their group").await?,
             check_backs: count(CHECK_BACKS).await?,
             repeats: count(REPEATS).await?,
         };

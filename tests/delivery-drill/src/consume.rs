@@ -21,6 +21,10 @@ const REFUSED: i64 = 10;
 
 const EFFECT: &str = "insert into journal (what, way, id) values ('effect', $1, $2)";
 const REPEAT: &str = "insert into journal (what, way, id) values ('repeat', $1, $2)";
+/// Finds an order that was taken and has had no effect yet.
+const OPEN: &str = "select id from orders where way = $1 and id = $2 \
+                    and not exists (select 1 from charges where charges.id = orders.id)";
+const OVERTAKEN: &str = "insert into journal (what, way, id) values ('overtaken', $1, $2)";
 const CHARGE: &str = "insert into charges (way, id) values ($1, $2) on conflict do nothing";
 
 /// Runs until it is killed.
@@ -37,8 +41,8 @@ pub(crate) async fn run<S: Shop>(shop: S, broker: &str, redis: &str) -> Result<(
             async move { act(&shop, &inbox, way, &order).await }
         })
     };
-    let _outbox = with_inbox(Way::Outbox, consumer(Way::Outbox));
-    let _prepared = with_inbox(Way::Prepared, consumer(Way::Prepared));
+    let _plain = [Way::Outbox, Way::Prepared, Way::Grouped, Way::Inserted, Way::Recorded]
+        .map(|way| with_inbox(way, consumer(way)));
     let _checked = with_inbox(Way::Checked, consumer(Way::Checked).reject());
     let _redis = consumer(Way::Redis).run(move |order| {
         let (shop, charged) = (shop.clone(), charged.clone());
@@ -60,8 +64,15 @@ async fn act<S: Shop>(shop: &S, inbox: &Inbox<S>, way: Way, order: &Delivery) ->
     if way == Way::Checked && id % REFUSED == 0 {
         return Err(Failure::never("there is no such article"));
     }
+    let overtaken = if way.has_groups() { shop.find(OPEN, way, id - 1).await? } else { None };
     let mut transaction = shop.begin().await?;
     let is_new = inbox.admit(&mut transaction, order).await?;
+    if way.has_groups() {
+        S::write(&mut transaction, CHARGE, way, id).await?;
+    }
+    if let Some(earlier) = overtaken {
+        S::write(&mut transaction, OVERTAKEN, way, earlier).await?;
+    }
     S::write(&mut transaction, if is_new { EFFECT } else { REPEAT }, way, id).await?;
     may_fail("before")?;
     transaction.commit().await?;

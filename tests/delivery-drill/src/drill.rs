@@ -16,7 +16,7 @@ use crate::kills::{Kill, Kills};
 use crate::postgres::Postgres;
 use crate::proxy::Proxy;
 use crate::report::Report;
-use crate::shop::{Error, POLICIES, Shop, Way};
+use crate::shop::{Error, POLICIES, STANDALONE, Shop, Way};
 use crate::{Database, open, redis};
 
 /// Producers, and as many consumers.
@@ -135,6 +135,7 @@ impl Run<'_> {
             parts.push(self.part("consumer", number, &["--redis", self.redis])?);
             parts.push(self.part("producer", number, &["--rate", &RATE.to_string()])?);
         }
+        parts.push(self.relay()?);
         for way in Way::ALL {
             let effect = "select id from journal where way = $1 and what = 'effect' limit 1";
             let what = format!("a first effect of {} orders", way.name());
@@ -180,6 +181,23 @@ impl Run<'_> {
         let database = self.proxy.as_ref().map_or(self.url, |proxy| &proxy.url);
         command.args([name, "--database", database, "--broker", &self.uris]).args(options);
         Ok(Part::new(kind, command, self.folder.join(format!("{kind}-{number}.log"))))
+    }
+
+    /// The standalone relay, which is built beside this program.
+    fn relay(&self) -> Result<Part, Error> {
+        let mut command = Command::new(std::env::current_exe()?.with_file_name("warren-relay"));
+        let database = self.proxy.as_ref().map_or(self.url, |proxy| &proxy.url);
+        command.args([
+            "--database",
+            database,
+            "--broker",
+            &self.uris,
+            "--outbox",
+            STANDALONE,
+            "--listen",
+            "127.0.0.1:0",
+        ]);
+        Ok(Part::new("relay", command, self.folder.join("relay.log")))
     }
 
     /// Whether all messages of all queues were acknowledged.

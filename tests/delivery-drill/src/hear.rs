@@ -8,6 +8,7 @@ use crate::shop::{OUTCOMES, PREPARED, QUESTIONS, Shop, Way};
 const ASKED: &str = "insert into journal (what, way, id) values ('asked', $1, $2)";
 const CONSUMED: &str = "insert into journal (what, way, id) values ('consumed', $1, $2)";
 const NOT_CONSUMED: &str = "insert into journal (what, way, id) values ('not consumed', $1, $2)";
+const TAKEN: &str = "select id from orders where way = $1 and id = $2 and is_taken";
 /// Waits for a transaction that is about to take the order. If there is none, there never will be.
 const NEVER: &str = "insert into orders (way, id, is_taken) values ($1, $2, false) on conflict do nothing";
 
@@ -39,7 +40,7 @@ async fn decide<S: Shop>(shop: &S, question: &Delivery) -> Result<Decision, Fail
     S::write(&mut transaction, NEVER, Way::Prepared, order).await?;
     S::write(&mut transaction, ASKED, Way::Prepared, order).await?;
     transaction.commit().await?;
-    Ok(if shop.has(order).await? { Decision::Commit } else { Decision::Rollback })
+    Ok(if shop.find(TAKEN, Way::Prepared, order).await?.is_some() { Decision::Commit } else { Decision::Rollback })
 }
 
 async fn note<S: Shop>(shop: &S, delivery: &Delivery) -> Result<(), Failure> {

@@ -45,14 +45,15 @@ impl fmt::Display for Report {
             "missing",
             "doubled",
             "unfounded",
+            "overtaken",
             "check-backs",
             "came again",
         ]);
         for account in accounts {
             let Account { way, committed, rolled_back, effects, not_consumed, .. } = account;
-            let Account { missing, doubled, unfounded, check_backs, repeats, .. } = account;
+            let Account { missing, doubled, unfounded, overtaken, check_backs, repeats, .. } = account;
             let counts = [committed, rolled_back, effects, not_consumed].map(i64::to_string);
-            let faults = [missing, doubled, unfounded].map(usize::to_string);
+            let faults = [missing, doubled, unfounded, overtaken].map(usize::to_string);
             let rest = [check_backs, repeats].map(i64::to_string);
             table.add_row([(*way).to_owned()].into_iter().chain(counts).chain(faults).chain(rest));
         }

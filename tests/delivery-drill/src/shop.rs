@@ -1,10 +1,10 @@
-//! A small shop, in any of the databases: its orders are announced in four ways.
+//! A small shop, in any of the databases: its orders are announced in several ways.
 
 use std::future::Future;
 
 use serde::Serialize;
 use sqlx::{AssertSqlSafe, Database, Pool, Row, Transaction};
-use warren_client::{MySql, Postgres, Sqlite, Topology, inbox, outbox};
+use warren_client::{MySql, Postgres, Sqlite, Topology, inbox, outbox, prepared};
 
 /// Anything that may go wrong.
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -21,10 +21,17 @@ pub(crate) enum Way {
     Checked,
     /// From an outbox; the inbox is in Redis.
     Redis,
+    /// From an outbox, in groups.
+    Grouped,
+    /// In groups, from a plain `INSERT` and the standalone relay.
+    Inserted,
+    /// Prepared; the library answers the broker.
+    Recorded,
 }
 
 impl Way {
-    pub(crate) const ALL: [Self; 4] = [Self::Outbox, Self::Prepared, Self::Checked, Self::Redis];
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Outbox, Self::Prepared, Self::Checked, Self::Redis, Self::Grouped, Self::Inserted, Self::Recorded];
 
     /// As the tables store it.
     pub(crate) const fn name(self) -> &'static str {
@@ -33,7 +40,15 @@ impl Way {
             Self::Prepared => "prepared",
             Self::Checked => "checked",
             Self::Redis => "redis",
+            Self::Grouped => "grouped",
+            Self::Inserted => "inserted",
+            Self::Recorded => "recorded",
         }
+    }
+
+    /// Whether its orders belong to groups. The orders of a group have consecutive numbers.
+    pub(crate) const fn has_groups(self) -> bool {
+        matches!(self, Self::Grouped | Self::Inserted)
     }
 
     /// The queue of its orders, and their routing key.
@@ -51,6 +66,11 @@ pub(crate) const OUTCOMES: &str = "outcomes";
 /// Prepared orders, and the broker's questions about them.
 pub(crate) const PREPARED: &str = "prepared";
 pub(crate) const QUESTIONS: &str = "prepared.questions";
+/// The same for recorded orders.
+pub(crate) const RECORDED: &str = "recorded";
+pub(crate) const RECORDED_QUESTIONS: &str = "recorded.questions";
+/// The outbox that the standalone relay serves.
+pub(crate) const STANDALONE: &str = "standalone";
 /// Has the broker ask often, and never decide by itself.
 pub(crate) const POLICIES: &str = r#"
 [[policy]]
@@ -58,11 +78,23 @@ name = "prepared orders"
 pattern = "^prepared$"
 apply-to = "queues"
 prepared = { exchange = "shop", check-queue = "prepared.questions", interval = "1s", checks = 1000, end = "hold" }
+
+[[policy]]
+name = "recorded orders"
+pattern = "^recorded$"
+apply-to = "queues"
+prepared = { exchange = "shop", check-queue = "recorded.questions", interval = "1s", checks = 1000, end = "hold" }
+
+[[policy]]
+name = "groups"
+pattern = '^orders\.(grouped|inserted)$'
+message-groups = true
 "#;
 
 /// What the shop needs of the broker.
 pub(crate) fn topology() -> Topology {
     let topology = Topology::new().exchange(EXCHANGE, "direct").queue(OUTCOMES).queue(PREPARED).queue(QUESTIONS);
+    let topology = topology.queue(RECORDED).queue(RECORDED_QUESTIONS);
     let queues = Way::ALL.map(Way::queue).into_iter().chain([UNWANTED.to_owned()]);
     queues.fold(topology, |topology, queue| topology.queue(&queue).bind(&queue, EXCHANGE, &queue))
 }
@@ -79,6 +111,7 @@ const TABLES: [&str; 3] = [
 pub(crate) trait Shop:
     outbox::Store<Connection = <<Self as Shop>::Sql as Database>::Connection>
     + inbox::Store<Connection = <<Self as Shop>::Sql as Database>::Connection>
+    + prepared::Store<Connection = <<Self as Shop>::Sql as Database>::Connection>
     + Clone
 {
     /// Which one.
@@ -96,8 +129,19 @@ pub(crate) trait Shop:
         order: i64,
     ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
 
-    /// Whether the prepared order was taken.
-    fn has(&self, order: i64) -> impl Future<Output = Result<bool, sqlx::Error>> + Send;
+    /// Runs a statement that has no parameters.
+    fn execute(
+        connection: &mut <Self::Sql as Database>::Connection,
+        statement: String,
+    ) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
+
+    /// The first number that a query finds for a way as `$1` and a number as `$2`.
+    fn find(
+        &self,
+        query: &'static str,
+        way: Way,
+        number: i64,
+    ) -> impl Future<Output = Result<Option<i64>, sqlx::Error>> + Send;
 
     /// The numbers that a query finds for a way, which is `$1`.
     fn numbers(&self, query: &'static str, way: Way) -> impl Future<Output = Result<Vec<i64>, sqlx::Error>> + Send;
@@ -141,9 +185,15 @@ macro_rules! shop {
                 Ok(done.rows_affected())
             }
 
-            async fn has(&self, order: i64) -> Result<bool, sqlx::Error> {
-                let taken = $query("select id from orders where way = $1 and id = $2 and is_taken", Way::Prepared);
-                Ok(taken.bind(order).fetch_optional(self.pool()).await?.is_some())
+            async fn execute(
+                connection: &mut <$sql as Database>::Connection,
+                statement: String,
+            ) -> Result<(), sqlx::Error> {
+                sqlx::query(AssertSqlSafe(statement)).persistent(false).execute(connection).await.map(drop)
+            }
+
+            async fn find(&self, query: &'static str, way: Way, number: i64) -> Result<Option<i64>, sqlx::Error> {
+                $query(query, way).bind(number).fetch_optional(self.pool()).await?.map(|row| row.try_get(0)).transpose()
             }
 
             async fn numbers(&self, query: &'static str, way: Way) -> Result<Vec<i64>, sqlx::Error> {

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod consuming;
+mod groups;
 mod mysql;
 mod outbox;
 mod place;

@@ -19,7 +19,10 @@ async fn mariadb() {
     let (_server, url) = mariadb::start(directory.path()).unwrap();
     let (_place, broker) = broker(&["mysql.orders"]).await;
     let database = MySql::new(eventually("MariaDB", async || MySqlPool::connect(&url).await.ok()).await);
+    // The first outbox upgrades these.
+    database.pool().execute(include_str!("../../../../client/tests/release-0.4.0/mysql.sql")).await.unwrap();
     an_open_transaction_does_not_block_the_outbox(&broker, &database).await;
+    assert!(warren_client::outbox::Store::has_groups(&database).await.unwrap());
     ids_are_compared_exactly(&broker, &database).await;
     a_duplicate_is_found_that_is_newer_than_the_snapshot(&broker, &database).await;
     old_ids_are_forgotten_while_a_consumer_is_working(&database).await;

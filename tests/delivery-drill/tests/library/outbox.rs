@@ -12,13 +12,13 @@ use warren_delivery_drill::part::Part;
 
 use crate::place::{Received, broker, deliveries, eventually};
 
-async fn database() -> (TempDir, Sqlite) {
+pub(crate) async fn database() -> (TempDir, Sqlite) {
     let folder = tempfile::tempdir().unwrap();
     let database = Sqlite::open(folder.path().join("shop.db")).await.unwrap();
     (folder, database)
 }
 
-async fn save(database: &Sqlite, outbox: &Outbox<Sqlite>, message: Message) {
+pub(crate) async fn save(database: &Sqlite, outbox: &Outbox<Sqlite>, message: Message) {
     let mut transaction = database.pool().begin().await.unwrap();
     outbox.save(&mut transaction, &message).await.unwrap();
     transaction.commit().await.unwrap();
@@ -108,8 +108,9 @@ async fn without_a_queue_a_message_waits_for_an_operator() {
     let retries = Retries { attempts: 3, backoff: Backoff { first: soon, longest: soon } };
     let outbox = Outbox::open_with(broker.clone(), database.clone(), "unroutable", retries).await.unwrap();
     save(&database, &outbox, Message::to_queue("outbox.late")).await;
-    let given_up =
-        eventually("a message without a queue", async || outbox.list(Status::Unroutable, 10).await.unwrap().pop());
+    let given_up = eventually("a message without a queue", async || {
+        outbox.list(Status::Unroutable, 10).await.unwrap().pop().filter(|row| row.attempts >= 3)
+    });
     let given_up = given_up.await;
     assert_eq!((given_up.attempts, given_up.routing_key.as_str()), (3, "outbox.late"));
 

@@ -20,7 +20,10 @@ import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.transaction.support.TransactionTemplate;
 import servers.Servers;
+import warren.spring.Outbox;
+import warren.spring.OutgoingMessage;
 
 /** An application with the starter, and the means to observe it from outside. */
 final class Application implements AutoCloseable {
@@ -70,6 +73,11 @@ final class Application implements AutoCloseable {
 
   <T> T bean(Class<T> type) {
     return context.getBean(type);
+  }
+
+  /** Saves a message in a transaction of its own. */
+  void save(OutgoingMessage message) {
+    bean(TransactionTemplate.class).executeWithoutResult(it -> bean(Outbox.class).save(message));
   }
 
   /** Declares a queue with a new name. */

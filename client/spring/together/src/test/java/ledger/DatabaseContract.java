@@ -19,6 +19,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterAll;
@@ -31,9 +32,14 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.amqp.core.AmqpAdmin;
+import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.Queue;
+import org.springframework.context.SmartLifecycle;
+import org.springframework.core.io.FileSystemResource;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.core.StatementCallback;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.init.ResourceDatabasePopulator;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.transaction.IllegalTransactionStateException;
@@ -42,7 +48,6 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 import servers.Servers;
-import warren.spring.Decision;
 import warren.spring.Inbox;
 import warren.spring.Outbox;
 import warren.spring.OutgoingMessage;
@@ -78,6 +83,9 @@ abstract class DatabaseContract {
   /** A statement that always fails, with an error that Spring translates as a resource failure. */
   abstract String poison();
 
+  /** The name of the database's script. */
+  abstract String script();
+
   @BeforeAll
   void start() {
     String url = server().create("ledger");
@@ -88,6 +96,7 @@ abstract class DatabaseContract {
             List.of(Ledger.class),
             "queue=" + queue,
             "warren.outbox.attempts=1",
+            "warren.prepared.checks[ledger.prepared]=ledger.checks",
             "spring.datasource.url=" + server().jdbcUrl(proxy.port(), "ledger"),
             "spring.datasource.hikari.auto-commit=" + hasAutoCommit());
     application.database.sql("create table entries (id varchar(100) primary key)").update();
@@ -222,14 +231,13 @@ abstract class DatabaseContract {
                             send(way, id);
                           }));
       assertThat(failure).isNotNull();
-      script.finished.add(id);
     }
     assertThat(application.count("entries where id = ?", committed)).isOne();
     assertThat(application.count("entries where id = ?", lost)).isZero();
     // The rows are now due, as they would be after the relay's grace period.
     application.database.sql("update warren_outbox set next_attempt = 0").update();
     if (way == Way.PREPARED) {
-      until(() -> script.answers.get(lost) == Decision.ROLLBACK);
+      awaitEmptyQueue(Ledger.PREPARED);
     }
     assertPublished(way, committed);
   }
@@ -396,6 +404,125 @@ abstract class DatabaseContract {
   }
 
   @Test
+  void aRetryDoesNotPublishTheAttemptThatWasRolledBack() {
+    String id = newId();
+    Consumer<String> place =
+        body -> {
+          Runnable flushed = () -> assertThat(body).as("a constraint").isEqualTo("right");
+          entities.persist(new Ledger.Entry(id, flushed));
+          application
+              .bean(PreparedSender.class)
+              .sendOnCommit(
+                  Ledger.PREPARED, OutgoingMessage.to("ledger", "entry").id(id).json(body));
+        };
+    assertThatThrownBy(() -> transaction("jpa").executeWithoutResult(it -> place.accept("wrong")))
+        .hasStackTraceContaining("a constraint");
+    transaction("jpa").executeWithoutResult(it -> place.accept("right"));
+    awaitEmptyQueue(Ledger.PREPARED);
+    Message message;
+    do {
+      message = application.receive(Ledger.PUBLISHED);
+    } while (!id.equals(message.getMessageProperties().getMessageId()));
+    assertThat(message.getBody()).asString().isEqualTo("\"right\"");
+    assertPublished(Way.PREPARED);
+    assertThat(Servers.cluster().get("/api/queues?columns=name"))
+        .doesNotContain(Ledger.PREPARED + ".held");
+  }
+
+  @Test
+  void aCheckBackWaitsForASlowCommit() {
+    String id = newId();
+    Runnable slow =
+        () -> {
+          send(Way.PREPARED, id);
+          // The broker has asked again, so an answer from reading alone would have arrived.
+          until(
+              () ->
+                  Servers.cluster()
+                      .get("/api/queues/%2F/ledger.checks")
+                      .matches("(?s).*\"messages\":[2-9].*"));
+        };
+    transaction("jpa")
+        .executeWithoutResult(
+            it -> application.context.publishEvent(new Ledger.BeforeCommit(slow)));
+    assertPublished(Way.PREPARED, id);
+  }
+
+  private void saveInGroup(String queue, String group, String id) {
+    transaction("jpa", PROPAGATION_REQUIRES_NEW)
+        .executeWithoutResult(
+            it -> outbox.save(OutgoingMessage.toQueue(queue).group(group).id(id)));
+  }
+
+  @Test
+  void aGroupArrivesInTheOrderOfItsCommits() {
+    String ordered = application.newQueue();
+    String group = "é\0".repeat(200);
+    SmartLifecycle relay = application.context.getBean("outboxRelay", SmartLifecycle.class);
+    relay.stop();
+    try {
+      transaction("jpa")
+          .executeWithoutResult(
+              it -> {
+                outbox.save(OutgoingMessage.toQueue(ordered).group(group).id("second"));
+                outbox.save(OutgoingMessage.toQueue(ordered).group(group).id("third"));
+                saveInGroup(ordered, group, "first");
+              });
+    } finally {
+      relay.start();
+    }
+    assertThat(application.receiveUntil(ordered, "first", "second", "third").stream().distinct())
+        .containsExactly("first", "second", "third");
+  }
+
+  @Test
+  void aStuckMessageBlocksOnlyItsGroup() {
+    String ordered = application.newQueue();
+    saveInGroup("no such queue", "é", "stuck");
+    // They fill more than one page of the relay's sweep.
+    List<String> behind = IntStream.range(0, 250).mapToObj(it -> "behind " + it).toList();
+    transaction("jdbc")
+        .executeWithoutResult(
+            it ->
+                behind.forEach(
+                    id -> outbox.save(OutgoingMessage.toQueue(ordered).group("é").id(id))));
+    until(() -> outbox.health().blockedGroups() == 1);
+    saveInGroup(ordered, "a", "before");
+    saveInGroup(ordered, "📦", "after");
+    assertThat(application.receiveUntil(ordered, "before", "after"))
+        .containsOnly("before", "after");
+    assertThat(outbox.health().problem().orElseThrow())
+        .contains("unroutable: 1", "blocked groups: 1", "no queue is bound");
+    assertThat(outbox.discard(outbox.list(Outbox.Status.UNROUTABLE, 1).get(0).number())).isTrue();
+    assertThat(
+            application.receiveUntil(ordered, "behind 249").stream()
+                .filter(behind::contains)
+                .distinct())
+        .containsExactlyElementsOf(behind);
+    until(() -> outbox.health().problem().isEmpty());
+  }
+
+  @Test
+  void theTablesOfTheLastReleaseWorkBeforeAndAfterTheirUpgrade() {
+    String url = server().create("released");
+    new ResourceDatabasePopulator(new FileSystemResource("../../tests/release-0.4.0/" + script()))
+        .execute(new DriverManagerDataSource(url));
+    try (Application old = new Application(url, List.of(), "warren.initialize-schema=false")) {
+      String name = newId();
+      old.save(OutgoingMessage.toQueue(name).group("a").id("left"));
+      until(() -> old.bean(Outbox.class).count().get(Outbox.Status.UNROUTABLE) == 1);
+      assertThat(old.count("warren_outbox where status = 0")).as("it is still retried").isOne();
+      try (Application upgraded = new Application(url, List.of())) {
+        assertThat(upgraded.count("warren_outbox where message_group is null")).isOne();
+        upgraded.save(OutgoingMessage.toQueue(name).group("a").id("new"));
+        old.save(OutgoingMessage.toQueue(name).group("a").id("old"));
+        old.receiveUntil(name, "left", "new", "old");
+        until(() -> old.count("warren_outbox") == 0);
+      }
+    }
+  }
+
+  @Test
   void concurrentDuplicatesHaveOneEffect() {
     String[] ids = IntStream.range(0, 10).mapToObj(it -> newId()).toArray(String[]::new);
     for (String id : ids) {
@@ -419,6 +546,10 @@ abstract class DatabaseContract {
     String last = newId();
     application.publish(name, last);
     until(() -> effects(last) == 1);
+    awaitEmptyQueue(name);
+  }
+
+  private static void awaitEmptyQueue(String name) {
     until(() -> Servers.cluster().get("/api/queues/%2F/" + name).contains("\"messages\":0,"));
   }
 

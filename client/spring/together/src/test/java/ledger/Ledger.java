@@ -7,7 +7,6 @@ import jakarta.persistence.PostPersist;
 import jakarta.persistence.Table;
 import jakarta.persistence.Transient;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import javax.sql.DataSource;
 import org.apache.ibatis.annotations.Insert;
@@ -23,7 +22,6 @@ import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.support.AmqpHeaders;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
-import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.messaging.handler.annotation.Header;
@@ -35,9 +33,7 @@ import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.event.TransactionalEventListener;
-import warren.spring.Decision;
 import warren.spring.Idempotent;
-import warren.spring.PreparedCheck;
 
 /** An application with JPA, MyBatis and JDBC, and a transaction manager for a second database. */
 class Ledger {
@@ -127,8 +123,8 @@ class Ledger {
   }
 
   @Bean
-  Listeners listeners(Script script, Mapper mapper, JdbcClient database) {
-    return new Listeners(script, mapper, database);
+  Listeners listeners(Script script, Mapper mapper) {
+    return new Listeners(script, mapper);
   }
 
   /** The state that tests and listeners share. */
@@ -136,23 +132,16 @@ class Ledger {
 
     /** What a listener does for a message ID, after it has written the effect. */
     final Map<String, Runnable> actions = new ConcurrentHashMap<>();
-
-    /** The IDs whose check-backs may be answered, and the answers. */
-    final Set<String> finished = ConcurrentHashMap.newKeySet();
-
-    final Map<String, Decision> answers = new ConcurrentHashMap<>();
   }
 
   static class Listeners {
 
     private final Script script;
     private final Mapper mapper;
-    private final JdbcClient database;
 
-    Listeners(Script script, Mapper mapper, JdbcClient database) {
+    Listeners(Script script, Mapper mapper) {
       this.script = script;
       this.mapper = mapper;
-      this.database = database;
     }
 
     @RabbitListener(
@@ -174,23 +163,6 @@ class Ledger {
     private void act(String id) {
       mapper.addEffect(id);
       script.actions.getOrDefault(id, () -> {}).run();
-    }
-
-    @RabbitListener(queues = "ledger.checks")
-    @PreparedCheck(PREPARED)
-    public Decision check(@Header(AmqpHeaders.MESSAGE_ID) String id) {
-      if (!script.finished.contains(id)) {
-        return Decision.LATER;
-      }
-      boolean isMissing =
-          database
-              .sql("select id from entries where id = ?")
-              .param(id)
-              .query()
-              .listOfRows()
-              .isEmpty();
-      script.answers.put(id, isMissing ? Decision.ROLLBACK : Decision.COMMIT);
-      return script.answers.get(id);
     }
 
     @TransactionalEventListener(phase = TransactionPhase.BEFORE_COMMIT)

@@ -25,6 +25,11 @@ class MariaDbTest extends DatabaseContract {
   }
 
   @Override
+  String script() {
+    return "mysql.sql";
+  }
+
+  @Override
   boolean hasAutoCommit() {
     return true;
   }

@@ -18,6 +18,11 @@ class PostgresTest extends DatabaseContract {
   }
 
   @Override
+  String script() {
+    return "postgres.sql";
+  }
+
+  @Override
   boolean hasAutoCommit() {
     return false;
   }

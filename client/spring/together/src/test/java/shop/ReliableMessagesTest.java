@@ -130,7 +130,13 @@ class ReliableMessagesTest {
                 assertThat(operator.get("/outbox"))
                     .contains("\"sending\":0", "\"unroutable\":1", "\"given-up\":1"));
     assertThat(operator.get("/outbox/given-up")).contains("no exchange 'no-such-exchange'");
-    assertThat(operator.get("/health")).contains("\"unroutable\":1");
+    await()
+        .atMost(LONG)
+        .untilAsserted(
+            () ->
+                assertThat(operator.get("/health"))
+                    .contains("\"unroutable\":1", "unroutable: 1; given-up: 1")
+                    .doesNotStartWith("{\"status\":\"UP"));
     assertThat(operator.get("/metrics/warren.outbox.messages?tag=status:unroutable"))
         .contains("\"value\":1.0");
 
@@ -233,7 +239,8 @@ class ReliableMessagesTest {
     assertThat(parked).isNotNull();
     assertThat(parked.getMessageProperties().getHeaders())
         .containsEntry("x-failure", reason)
-        .containsEntry("x-failed-in", "orders");
+        .containsEntry("x-failed-in", "orders")
+        .containsKey("x-deduplication-header");
   }
 
   /** The table refuses the order at first: the message must be as new as before then. */

@@ -109,15 +109,8 @@ class TogetherTest {
       start(language, language == Language.JAVA ? java() : rust("both"));
     }
     awaitWorkOfAll();
-    // One lease for both languages, and one process that has it.
-    assertThat(cluster.get("/api/queues/" + vhost + "?columns=name")).containsOnlyOnce("\"lease.");
-    await()
-        .atMost(LONG)
-        .until(
-            () ->
-                cluster
-                    .get("/api/queues/" + vhost + "/lease.outbox.shop")
-                    .contains("\"consumers\":1,"));
+    // Both languages use one lease.
+    assertThat(count("warren_state where name like 'relay:%'")).isOne();
     cluster.killLeader(vhost, "orders");
     awaitWorkOfAll();
     await().atMost(LONG).until(() -> proxy.cuts() >= 10);

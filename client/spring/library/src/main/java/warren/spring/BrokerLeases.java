@@ -4,12 +4,10 @@ import com.rabbitmq.client.Channel;
 import com.rabbitmq.client.DefaultConsumer;
 import com.rabbitmq.client.ShutdownSignalException;
 import java.io.IOException;
-import java.util.Optional;
 import java.util.concurrent.TimeoutException;
-import java.util.concurrent.atomic.AtomicBoolean;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
-import org.springframework.amqp.AmqpException;
+import org.springframework.amqp.AmqpIOException;
 import org.springframework.amqp.rabbit.connection.Connection;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
 
@@ -27,61 +25,58 @@ final class BrokerLeases {
     this.connections = connections;
   }
 
-  /** The lease of that name, unless somebody else has it or the broker cannot be reached. */
-  Optional<Lease> ask(String name) {
-    String queue = "lease." + name;
-    try {
-      Lease lease = new Lease(connections.createConnection());
-      try {
-        lease.take(queue);
-        return Optional.of(lease);
-      } catch (IOException | RuntimeException e) {
-        lease.close();
-        throw e;
-      }
-    } catch (AmqpException | IOException | ShutdownSignalException e) {
-      // Most often: 403, another instance has it.
-      log.debug("no lease {}", name, e);
-      return Optional.empty();
-    }
+  Lease open(String name) {
+    return new Lease(connections.createConnection(), "lease." + name);
   }
 
-  /** A lease. */
+  /** A channel that holds a lease, or waits for it. */
   static final class Lease implements AutoCloseable {
 
     private final Connection connection;
-    private final AtomicBoolean isCancelled = new AtomicBoolean();
+    private final String queue;
     private Channel channel;
+    private volatile boolean isHeld;
 
-    private Lease(Connection connection) {
+    private Lease(Connection connection, String queue) {
       this.connection = connection;
+      this.queue = queue;
     }
 
-    private void take(String queue) throws IOException {
-      // A channel of the client library: Spring's are kept for others when they are closed.
-      com.rabbitmq.client.Connection delegate = connection.getDelegate();
-      channel = delegate == null ? null : delegate.createChannel();
-      if (channel == null) {
-        throw new IOException("the connection has no more channels");
+    /** Takes the lease if it is free, and returns whether this process holds it. */
+    boolean claim() {
+      try {
+        if (channel == null) {
+          channel = Channels.open(connection);
+        }
+        // The broker logs every refused request, so ask only if the lease looks free.
+        if (!isHeld
+            && channel.queueDeclare(queue, true, false, false, null).getConsumerCount() == 0) {
+          isHeld = true;
+          channel.basicConsume(
+              queue,
+              false,
+              "",
+              false,
+              true,
+              null,
+              new DefaultConsumer(channel) {
+                @Override
+                public void handleCancel(String consumerTag) {
+                  isHeld = false;
+                }
+              });
+        }
+        return isHeld;
+      } catch (IOException e) {
+        if (String.valueOf(e.getCause()).contains("in exclusive use")) {
+          return false;
+        }
+        throw new AmqpIOException(e);
       }
-      channel.queueDeclare(queue, true, false, false, null);
-      channel.basicConsume(
-          queue,
-          false,
-          "",
-          false,
-          true,
-          null,
-          new DefaultConsumer(channel) {
-            @Override
-            public void handleCancel(String consumerTag) {
-              isCancelled.set(true);
-            }
-          });
     }
 
-    boolean isHeld() {
-      return channel.isOpen() && !isCancelled.get();
+    boolean isOpen() {
+      return channel == null || channel.isOpen();
     }
 
     @Override

@@ -3,6 +3,7 @@ package warren.spring;
 import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.util.Collections;
+import java.util.Optional;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.springframework.jdbc.core.ConnectionCallback;
@@ -56,7 +57,7 @@ final class Database {
   }
 
   /** Detected on first use, so that an application can start while its database is down. */
-  boolean isMySql() {
+  Dialect dialect() {
     if (dialect == null) {
       Dialect detected = Dialect.of(product());
       if (detected == Dialect.MYSQL) {
@@ -64,7 +65,42 @@ final class Database {
       }
       dialect = detected;
     }
-    return dialect == Dialect.MYSQL;
+    return dialect;
+  }
+
+  boolean isMySql() {
+    return dialect() == Dialect.MYSQL;
+  }
+
+  /** False for a read replica. */
+  boolean isWritable() {
+    return switch (dialect()) {
+      case POSTGRES -> !sql("select pg_is_in_recovery()").query(Boolean.class).single();
+      case MYSQL -> sql("select @@read_only in ('0', 'OFF')").query(Boolean.class).single();
+      case SQLITE, OTHER -> true;
+    };
+  }
+
+  /** A value in {@code warren_state}, which the processes of this database share. */
+  Optional<String> state(String name) {
+    return sql("select value from warren_state where name = ?")
+        .param(name)
+        .query(String.class)
+        .optional();
+  }
+
+  /** Sets such a value if it still is {@code old}, or missing for null. Returns whether it was. */
+  boolean replaceState(String name, String old, String value) {
+    String insert = " into warren_state values (?, ?)";
+    JdbcClient.StatementSpec change =
+        old == null
+            ? sql(isMySql()
+                    ? "insert ignore" + insert
+                    : "insert" + insert + " on conflict do nothing")
+                .params(name, value)
+            : sql("update warren_state set value = ? where name = ? and value = ?")
+                .params(value, name, old);
+    return write(change::update) == 1;
   }
 
   /** A name or message ID as a parameter for a key column. */
@@ -102,19 +138,21 @@ final class Database {
   /** Throws unless a write to this database commits or rolls back with the caller's transaction. */
   void requireTransaction() {
     Transactions.require();
-    TrackedTransaction tracked = TrackedTransaction.current().orElse(null);
-    boolean isIncluded;
-    if (tracked != null && tracked.isJta()) {
-      isIncluded = !withConnection(Connection::getAutoCommit);
-    } else {
-      ConnectionHolder holder = transactionalConnection();
-      isIncluded = holder != null && (tracked == null || !tracked.inherits(holder));
-    }
-    if (!isIncluded) {
+    if (!isInTransaction()) {
       throw new IllegalTransactionStateException(
           "the current transaction does not include the DataSource of the outbox and inbox: use"
               + " the transaction manager of the primary DataSource");
     }
+  }
+
+  /** Whether the caller's transaction, which must exist, includes this database. */
+  boolean isInTransaction() {
+    TrackedTransaction tracked = TrackedTransaction.current().orElse(null);
+    if (tracked != null && tracked.isJta()) {
+      return !withConnection(Connection::getAutoCommit);
+    }
+    ConnectionHolder holder = transactionalConnection();
+    return holder != null && (tracked == null || !tracked.inherits(holder));
   }
 
   /** The connection that a transaction manager has bound to this thread, or null. */

@@ -5,7 +5,9 @@ import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Optional;
 import org.springframework.amqp.core.Message;
+import org.springframework.dao.OptimisticLockingFailureException;
 import org.springframework.jdbc.core.simple.JdbcClient;
 
 /**
@@ -30,11 +32,20 @@ public final class Inbox {
    */
   public boolean admit(String consumer, Message message) {
     database.requireTransaction();
-    String id = message.getMessageProperties().getMessageId();
-    if (id == null || id.isEmpty()) {
-      throw new NotAdmittedException("the message has no id");
-    }
+    String id = id(message);
     byte[] fingerprint = sha256(message.getBody());
+    byte[] known = insert(consumer, id, fingerprint).orElse(null);
+    if (known != null && !Arrays.equals(known, fingerprint)) {
+      throw NotAdmittedException.otherBody(id);
+    }
+    return known == null;
+  }
+
+  /**
+   * Inserts a row, or returns the fingerprint of the existing one. It waits for a transaction that
+   * is inserting the same id.
+   */
+  Optional<byte[]> insert(String consumer, String id, byte[] fingerprint) {
     String into =
         " into warren_inbox (consumer, message_id, fingerprint, received) values (?, ?, ?, ?)";
     boolean isMySql = database.isMySql();
@@ -45,22 +56,30 @@ public final class Inbox {
                 database.key(consumer), database.key(id), fingerprint, System.currentTimeMillis())
             .update();
     if (noted == 1) {
-      return true;
+      return Optional.empty();
     }
     // Under REPEATABLE READ, MySQL's snapshot may be older than the row. A locking read finds it.
     String lock = isMySql ? " lock in share mode" : "";
-    byte[] known =
+    return Optional.of(
         database
             .sql(
                 "select fingerprint from warren_inbox where consumer = ? and message_id = ?" + lock)
             .params(database.key(consumer), database.key(id))
             .query((row, place) -> row.getBytes(1))
-            .single();
-    if (!Arrays.equals(known, fingerprint)) {
-      throw new NotAdmittedException(
-          "a message with the id '" + id + "' and another body was handled before");
+            .single());
+  }
+
+  /**
+   * Checks the result of an optimistic update of the form {@code … where id = ? and version = ?}.
+   * In a listener, the exception rolls the transaction back, and the message is tried again.
+   *
+   * @param rows the number of affected rows
+   * @throws OptimisticLockingFailureException if there are none
+   */
+  public static void changedOne(int rows) {
+    if (rows == 0) {
+      throw new OptimisticLockingFailureException("the row was changed by somebody else meanwhile");
     }
-    return false;
   }
 
   /**
@@ -108,7 +127,15 @@ public final class Inbox {
     }
   }
 
-  private static byte[] sha256(byte[] body) {
+  static String id(Message message) {
+    String id = message.getMessageProperties().getMessageId();
+    if (id == null || id.isEmpty()) {
+      throw new NotAdmittedException("the message has no id");
+    }
+    return id;
+  }
+
+  static byte[] sha256(byte[] body) {
     try {
       return MessageDigest.getInstance("SHA-256").digest(body);
     } catch (NoSuchAlgorithmException e) {

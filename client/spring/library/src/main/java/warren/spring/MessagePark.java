@@ -1,6 +1,7 @@
 package warren.spring;
 
 import java.util.List;
+import java.util.UUID;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.amqp.AmqpException;
@@ -13,7 +14,6 @@ import org.springframework.amqp.core.MessageDeliveryMode;
 import org.springframework.amqp.core.Queue;
 import org.springframework.amqp.rabbit.retry.MessageBatchRecoverer;
 import org.springframework.amqp.rabbit.support.ListenerExecutionFailedException;
-import org.springframework.core.NestedExceptionUtils;
 import warren.spring.MessageSender.Parcel;
 import warren.spring.NotSentException.Reason;
 
@@ -59,8 +59,7 @@ public final class MessagePark implements MessageBatchRecoverer {
       throw answer(
           message, new ImmediateRequeueAmqpException("it cannot be handled for now", cause));
     }
-    Throwable root = NestedExceptionUtils.getMostSpecificCause(cause);
-    String reason = root.getMessage() == null ? root.toString() : root.getMessage();
+    String reason = LastError.describe(cause);
     log.warn("a message of {} is put aside: {}", from, reason);
     if (!parking.enabled()) {
       throw answer(message, new AmqpRejectAndDontRequeueException(reason, true, cause));
@@ -69,6 +68,9 @@ public final class MessagePark implements MessageBatchRecoverer {
         MessageBuilder.fromClonedMessage(message)
             .setHeader(FAILURE, reason.substring(0, Math.min(reason.length(), REASON)))
             .setHeader(FROM_QUEUE, from)
+            // Otherwise its queue would drop it as a duplicate when it is moved back.
+            .setHeader(OutgoingMessage.DEDUPLICATION, UUID.randomUUID().toString())
+            .removeHeader(OutgoingMessage.DELAY_REQUIRED)
             .build();
     // It stays there until somebody sees to it.
     copy.getMessageProperties().setExpiration(null);

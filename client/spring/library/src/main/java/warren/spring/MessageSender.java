@@ -6,6 +6,7 @@ import java.util.ArrayDeque;
 import java.util.List;
 import java.util.Optional;
 import java.util.Queue;
+import java.util.function.Consumer;
 import org.springframework.amqp.AmqpException;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.rabbit.connection.ChannelProxy;
@@ -20,26 +21,38 @@ public final class MessageSender {
 
   private final PublisherSession session = new PublisherSession();
   private final RabbitTemplate template;
-  private final Json json;
+  private final Bodies bodies;
+  private final RapidSender rapid;
   private final Observations observations;
   private final Duration patience;
 
+  /** Replaces the broker in a {@link RecordedMessages}; otherwise null. */
+  private final Consumer<OutgoingMessage> recorder;
+
+  MessageSender(Consumer<OutgoingMessage> recorder) {
+    this.recorder = recorder;
+    this.template = null;
+    this.bodies = null;
+    this.rapid = null;
+    this.observations = null;
+    this.patience = null;
+  }
+
+  /** The factory must have {@linkplain Channels#withConfirms confirms}. */
   MessageSender(
-      ConnectionFactory connections, Json json, Observations observations, Duration patience) {
-    if (!connections.isPublisherConfirms() || !connections.isPublisherReturns()) {
-      throw new IllegalStateException(
-          "reliable messages need correlated confirms and returns: set"
-              + " spring.rabbitmq.publisher-confirm-type=correlated and"
-              + " spring.rabbitmq.publisher-returns=true");
-    }
+      ConnectionFactory connections,
+      Bodies bodies,
+      RapidSender rapid,
+      Observations observations,
+      Duration patience) {
+    this.recorder = null;
+    this.rapid = rapid;
     this.template = new RabbitTemplate(connections);
     this.template.setMandatory(true);
     this.template.setConfirmCallback(Sending::confirmed);
     // A message knows that it was returned; without a callback Spring warns of it, too.
     this.template.setReturnsCallback(returned -> {});
-    // A broker that blocks publishers must not hold up the consumers of this application.
-    this.template.setUsePublisherConnection(true);
-    this.json = json;
+    this.bodies = bodies;
     this.observations = observations;
     this.patience = patience;
   }
@@ -49,28 +62,39 @@ public final class MessageSender {
 
   /**
    * Sends a message, and returns when the broker has confirmed that a queue has it. If the
-   * connection to Warren is lost meanwhile, the message is resent without causing a duplicate.
+   * connection to Warren is lost meanwhile, the message is resent without causing a duplicate. A
+   * {@linkplain OutgoingMessage#rapid rapid} message is only queued.
    *
    * @throws NotSentException if that is not so
    * @throws IllegalArgumentException if AMQP cannot carry the message
    */
   public void send(OutgoingMessage message) {
+    if (recorder != null) {
+      recorder.accept(message);
+    } else if (message.isRapid()) {
+      observations.observe("warren.send", message, traced -> rapid.send(parcel(traced), patience));
+    } else {
+      sendConfirmed(message);
+    }
+  }
+
+  /** Waits for the confirm even if the message is rapid. */
+  void sendConfirmed(OutgoingMessage message) {
     observations.observe("warren.send", message, traced -> send(parcel(traced)));
   }
 
   /** The same message with the body that it has now. Refuses what could never be sent. */
   OutgoingMessage encode(OutgoingMessage message) {
-    StoredProperties.check(message);
-    return message.encoded(json);
+    return bodies.encode(message);
   }
 
   /** The message as AMQP carries it. */
   Parcel parcel(OutgoingMessage message) {
-    StoredProperties.check(message);
+    OutgoingMessage encoded = encode(message);
     return new Parcel(
-        message.exchange(),
-        message.routingKey(),
-        StoredProperties.toAmqp(message.properties(), message.body(json)));
+        encoded.exchange(),
+        encoded.routingKey(),
+        StoredProperties.toAmqp(encoded.storedProperties(), encoded.bytes()));
   }
 
   void send(Parcel parcel) {
@@ -123,7 +147,12 @@ public final class MessageSender {
             left.forEach(sending -> sending.by(channel));
             for (Sending sending : begun) {
               Parcel parcel = sending.parcel();
-              operations.send(parcel.exchange(), parcel.routingKey(), parcel.message(), sending);
+              String oversize = Channels.oversize(channel, parcel.message());
+              if (oversize == null) {
+                operations.send(parcel.exchange(), parcel.routingKey(), parcel.message(), sending);
+              } else {
+                sending.refuse(oversize);
+              }
               left.remove();
             }
             return null;

@@ -8,4 +8,9 @@ public final class NotAdmittedException extends RuntimeException {
   NotAdmittedException(String reason) {
     super(reason);
   }
+
+  static NotAdmittedException otherBody(String id) {
+    return new NotAdmittedException(
+        "a message with the id '" + id + "' and another body was handled before");
+  }
 }

@@ -11,7 +11,9 @@ public final class NotSentException extends RuntimeException {
     UNROUTABLE,
     /** A queue has refused it, because it is full or was deleted. */
     REFUSED,
-    /** The exchange does not exist, or the user may not publish to it. */
+    /**
+     * The exchange does not exist or cannot delay it, the user may not publish, or it is too large.
+     */
     NOT_ALLOWED,
     /** There was no confirm. It may have arrived or not; send it again with the same id. */
     UNCONFIRMED,

@@ -1,9 +1,13 @@
 package warren.spring;
 
+import java.time.Duration;
+import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
-import org.springframework.transaction.support.TransactionSynchronization;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
 
 /**
  * An outbox sends a message if and only if a database transaction commits.
@@ -11,7 +15,8 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * <p>{@link #save} writes the message into a table, in the caller's own transaction. Right after
  * the commit this process sends it, and deletes its row when the broker has confirmed it. If the
  * process ends before, or the broker cannot be reached, a relay sends it later: one process of all
- * that share the outbox, chosen by the broker.
+ * that share the outbox's database. The messages of a {@linkplain OutgoingMessage#group(String)
+ * group} are sent by the relay alone, one at a time, in the order of their commits.
  *
  * <p>A message may be sent twice, with the same id, if a process ends between the confirm and the
  * deletion. {@link Idempotent} listeners act on it once.
@@ -22,7 +27,7 @@ public final class Outbox {
   public enum Status {
     /** It is to be sent, or sent again. */
     SENDING(0),
-    /** No queue was bound for it, at any attempt. */
+    /** No queue was bound for it at the last attempt. It is retried until none are left. */
     UNROUTABLE(1),
     /** All attempts have failed. */
     GIVEN_UP(2);
@@ -48,16 +53,44 @@ public final class Outbox {
   public record Entry(
       long number, String exchange, String routingKey, String id, int attempts, String reason) {}
 
-  private final OutboxTable table;
-  private final OutboxExpress express;
-  private final Json json;
-  private final Observations observations;
+  /**
+   * Whether messages are being sent.
+   *
+   * @param counts the number of messages with each status
+   * @param oldestAge the age of the oldest unsent message; zero if there is none
+   * @param blockedGroups the number of groups that wait behind a message that has failed
+   * @param problem what is wrong, if a message is unroutable, was given up, or has waited too long
+   */
+  public record Health(
+      Map<Status, Long> counts, Duration oldestAge, long blockedGroups, Optional<String> problem) {
 
-  Outbox(OutboxTable table, OutboxExpress express, Json json, Observations observations) {
-    this.table = table;
-    this.express = express;
-    this.json = json;
-    this.observations = observations;
+    static final Health EMPTY =
+        new Health(
+            new EnumMap<>(Map.of(Status.SENDING, 0L, Status.UNROUTABLE, 0L, Status.GIVEN_UP, 0L)),
+            Duration.ZERO,
+            0,
+            Optional.empty());
+
+    Health plus(Health other) {
+      return new Health(
+          sum(counts, other.counts),
+          oldestAge.compareTo(other.oldestAge) < 0 ? other.oldestAge : oldestAge,
+          blockedGroups + other.blockedGroups,
+          Stream.concat(problem.stream(), other.problem.stream()).reduce((a, b) -> a + ". " + b));
+    }
+  }
+
+  /** The numbers of a routed target's entries start at a multiple of this, to tell them apart. */
+  private static final long NUMBERS_PER_DATABASE = 1_000_000_000_000L;
+
+  private final Consumer<OutgoingMessage> writer;
+  private final List<OutboxDatabase> databases;
+  private final Duration maxAge;
+
+  Outbox(Consumer<OutgoingMessage> writer, List<OutboxDatabase> databases, Duration maxAge) {
+    this.writer = writer;
+    this.databases = databases;
+    this.maxAge = maxAge;
   }
 
   /**
@@ -69,56 +102,54 @@ public final class Outbox {
    * @throws IllegalArgumentException if the message could never be sent
    */
   public void save(OutgoingMessage message) {
-    table.database().requireTransaction();
-    // It may be sent twice: a queue that de-duplicates takes it once.
-    observations.observe("warren.outbox.save", message.withKey(), this::insert);
-  }
-
-  private void insert(OutgoingMessage message) {
-    // What cannot be sent is refused while the caller can still do something about it.
-    StoredProperties.check(message);
-    long number =
-        table.insert(
-            message.exchange(),
-            message.routingKey(),
-            json.write(message.properties()),
-            message.body(json));
-    TransactionSynchronizationManager.registerSynchronization(
-        new TransactionSynchronization() {
-          @Override
-          public void afterCommit() {
-            express.send(number);
-          }
-        });
+    writer.accept(message);
   }
 
   /** How many messages have each status. */
   public Map<Status, Long> count() {
-    return table.count();
+    return databases.stream()
+        .map(database -> database.table.count())
+        .reduce(sum(Health.EMPTY.counts(), Map.of()), Outbox::sum);
   }
 
-  /** Messages of a status, the oldest first, at most so many. */
+  private static Map<Status, Long> sum(Map<Status, Long> some, Map<Status, Long> others) {
+    Map<Status, Long> sum = new EnumMap<>(some);
+    others.forEach((status, count) -> sum.merge(status, count, Long::sum));
+    return sum;
+  }
+
+  /** Asks the database whether messages are being sent. Actuator reports the same. */
+  public Health health() {
+    return databases.stream()
+        .map(database -> database.health(maxAge))
+        .reduce(Health.EMPTY, Health::plus);
+  }
+
+  /** Messages of a status, the oldest of each database first, at most so many. */
   public List<Entry> list(Status status, int most) {
-    return table.list(status, most).stream()
-        .map(
-            row ->
-                new Entry(
-                    row.number(),
-                    row.exchange(),
-                    row.routingKey(),
-                    id(row),
-                    row.attempts(),
-                    row.reason()))
+    return databases.stream()
+        .flatMap(
+            database -> database.table.list(status, most).stream().map(row -> entry(database, row)))
+        .limit(most)
         .toList();
   }
 
-  private String id(OutboxRow row) {
-    try {
-      return String.valueOf(json.read(row.properties()).get(StoredProperties.MESSAGE_ID));
-    } catch (IllegalArgumentException e) {
-      // That is why it was given up.
-      return "";
-    }
+  private static Entry entry(OutboxDatabase database, OutboxRow row) {
+    String id = Objects.toString(database.property(row, StoredProperties.MESSAGE_ID), "");
+    return new Entry(
+        firstNumber(database) + row.number(),
+        row.exchange(),
+        row.routingKey(),
+        id,
+        row.attempts(),
+        row.reason());
+  }
+
+  /** It is the same on all instances, and small enough for JavaScript. */
+  private static long firstNumber(OutboxDatabase database) {
+    return database.name.isEmpty()
+        ? 0
+        : (1 + Math.floorMod(database.name.hashCode(), 8999)) * NUMBERS_PER_DATABASE;
   }
 
   /**
@@ -126,14 +157,27 @@ public final class Outbox {
    * Returns how many there are.
    */
   public int redrive(Status status) {
-    return table.redrive(status);
+    return databases.stream().mapToInt(database -> database.table.redrive(status)).sum();
   }
 
   /**
-   * Deletes a message that is unroutable or given up, and that nobody needs any more, by its number
-   * in the list. Returns whether it was there.
+   * Deletes a message that has failed at least once, by its number in the list. The rest of its
+   * group is then sent. Returns whether it was there.
+   *
+   * @throws IllegalStateException if the number could belong to several databases
    */
   public boolean discard(long number) {
-    return table.discard(number);
+    List<OutboxDatabase> owners =
+        databases.stream()
+            .filter(
+                it ->
+                    databases.size() == 1
+                        || firstNumber(it) == number - number % NUMBERS_PER_DATABASE)
+            .toList();
+    if (owners.size() > 1) {
+      throw new IllegalStateException(
+          "several databases may have the row " + number + ": delete it with SQL");
+    }
+    return !owners.isEmpty() && owners.get(0).table.discard(number - firstNumber(owners.get(0)));
   }
 }

@@ -2,13 +2,15 @@ package warren.spring;
 
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Iterator;
 import java.util.List;
-import java.util.Optional;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.LongAdder;
+import java.util.function.Function;
 import java.util.stream.IntStream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.amqp.core.Message;
 import org.springframework.dao.DataAccessException;
 import org.springframework.transaction.TransactionException;
 import warren.spring.MessageSender.Parcel;
@@ -17,9 +19,6 @@ import warren.spring.Outbox.Status;
 
 /** Sends rows of the outbox and notes in its table what became of them. */
 final class OutboxDelivery {
-
-  /** Rows that are read and sent together at most. */
-  static final int AT_ONCE = 200;
 
   /** How long {@link #settle} waits: a queue that does not confirm holds up others so long. */
   private static final Duration GLANCE = Duration.ofMillis(100);
@@ -33,9 +32,17 @@ final class OutboxDelivery {
   private final Backoff backoff;
   private final LongAdder confirmed = new LongAdder();
   private final LongAdder failed = new LongAdder();
+  private final AtomicBoolean isCutOff = new AtomicBoolean();
+  private final LastError lastError;
 
   OutboxDelivery(
-      OutboxTable table, MessageSender sender, Json json, int attempts, Backoff backoff) {
+      OutboxTable table,
+      MessageSender sender,
+      Json json,
+      int attempts,
+      Backoff backoff,
+      LastError lastError) {
+    this.lastError = lastError;
     this.table = table;
     this.sender = sender;
     this.json = json;
@@ -45,6 +52,20 @@ final class OutboxDelivery {
 
   /** A row whose message was handed to the broker. */
   record UnderWay(OutboxRow row, Sending sending, boolean isAlone) {}
+
+  /** What became of rows. */
+  static final class Results {
+    final List<Long> confirmed = new ArrayList<>();
+    final List<OutboxTable.Failed> failed = new ArrayList<>();
+
+    /** The rows that are as they were, because no node could be reached. */
+    final List<Long> untried = new ArrayList<>();
+  }
+
+  /** Whether the last send has failed because of an outage. Asking resets the answer. */
+  boolean wasCutOff() {
+    return isCutOff.getAndSet(false);
+  }
 
   /** Messages that the broker has confirmed. */
   long confirmed() {
@@ -58,24 +79,34 @@ final class OutboxDelivery {
 
   /** Hands the messages of rows to the broker, in order. {@link #settle} is to follow. */
   List<UnderWay> begin(List<OutboxRow> rows, Duration patience) {
+    Results unreadable = new Results();
+    List<UnderWay> underWay = begin(rows, row -> null, patience, unreadable);
+    note(unreadable);
+    return underWay;
+  }
+
+  /** The same, with a group for messages that name none. Unreadable rows go to the results. */
+  List<UnderWay> begin(
+      List<OutboxRow> rows, Function<OutboxRow, String> group, Duration patience, Results results) {
     List<OutboxRow> readable = new ArrayList<>(rows.size());
     List<Parcel> parcels = new ArrayList<>(rows.size());
-    List<OutboxTable.Failed> unreadable = new ArrayList<>();
     for (OutboxRow row : rows) {
       try {
-        parcels.add(
-            new Parcel(
-                row.exchange(),
-                row.routingKey(),
-                StoredProperties.toAmqp(json.read(row.properties()), row.body())));
+        Map<String, Object> properties = json.read(row.properties());
+        StoredProperties.check(row.exchange(), row.routingKey(), properties);
+        Message message = StoredProperties.toAmqp(properties, row.body());
+        String name = group.apply(row);
+        if (name != null) {
+          message.getMessageProperties().getHeaders().putIfAbsent(OutgoingMessage.GROUP, name);
+        }
+        parcels.add(new Parcel(row.exchange(), row.routingKey(), message));
         readable.add(row);
       } catch (IllegalArgumentException e) {
-        unreadable.add(
+        results.failed.add(
             new OutboxTable.Failed(
-                row.number(), row.attempts(), Status.GIVEN_UP, Duration.ZERO, e.getMessage()));
+                row.number(), row.attempts() + 1, Status.GIVEN_UP, Duration.ZERO, e.getMessage()));
       }
     }
-    note(List.of(), unreadable);
     List<Sending> begun = sender.begin(parcels, patience);
     List<UnderWay> underWay = new ArrayList<>(begun.size());
     for (int place = 0; place < begun.size(); place++) {
@@ -94,32 +125,40 @@ final class OutboxDelivery {
     for (UnderWay one : underWay) {
       one.sending().await(moment);
     }
-    List<Long> arrived = new ArrayList<>(underWay.size());
-    List<OutboxTable.Failed> failures = new ArrayList<>();
+    Results results = new Results();
+    collect(underWay, results);
+    return note(results) && results.untried.isEmpty();
+  }
+
+  /** Moves the messages that have ended to the results. */
+  void collect(List<UnderWay> underWay, Results results) throws InterruptedException {
     List<UnderWay> suspects = new ArrayList<>();
     List<UnderWay> interrupted = new ArrayList<>();
-    boolean isConnected = true;
-    for (Iterator<UnderWay> all = underWay.iterator(); all.hasNext(); ) {
-      UnderWay one = all.next();
+    List<UnderWay> open = new ArrayList<>();
+    for (UnderWay one : underWay) {
       if (!one.sending().isOver()) {
+        open.add(one);
         continue;
       }
-      all.remove();
-      Optional<NotSentException> failure = one.sending().result();
-      if (failure.isEmpty()) {
-        arrived.add(one.row().number());
-      } else if (one.sending().canResend()) {
+      NotSentException failure = one.sending().result().orElse(null);
+      if (failure != null && one.sending().canResend()) {
         interrupted.add(one);
-      } else if (failure.get().reason() == Reason.NO_CONNECTION) {
-        // Nothing was tried: the row is as it was.
-        isConnected = false;
-      } else if (failure.get().reason() == Reason.NOT_ALLOWED && !one.isAlone()) {
+        continue;
+      }
+      isCutOff.set(failure != null && failure.isOutage());
+      if (failure == null) {
+        results.confirmed.add(one.row().number());
+      } else if (failure.reason() == Reason.NO_CONNECTION) {
+        lastError.set("cannot reach the broker", failure);
+        results.untried.add(one.row().number());
+      } else if (failure.reason() == Reason.NOT_ALLOWED && !one.isAlone()) {
         suspects.add(one);
       } else {
-        failures.add(failure(one.row(), failure.get()));
+        results.failed.add(failure(one.row(), failure));
       }
     }
-    boolean isNoted = note(arrived, failures);
+    underWay.clear();
+    underWay.addAll(open);
     // The broker has closed the channel because of one of them: alone, each gets its own answer.
     for (UnderWay one : suspects) {
       Sending again = sender.resend(List.of(one.sending())).get(0);
@@ -127,7 +166,6 @@ final class OutboxDelivery {
       underWay.add(new UnderWay(one.row(), again, true));
     }
     underWay.addAll(resend(interrupted));
-    return isNoted && isConnected;
   }
 
   /** Resends messages whose connection was lost. A retry by the relay would count as new. */
@@ -157,7 +195,10 @@ final class OutboxDelivery {
         row.number(), made, status, backoff.after(made), why.getMessage());
   }
 
-  private boolean note(List<Long> arrived, List<OutboxTable.Failed> failures) {
+  /** Writes results to the table. Returns false if that fails. */
+  boolean note(Results results) {
+    List<Long> arrived = results.confirmed;
+    List<OutboxTable.Failed> failures = results.failed;
     if (arrived.isEmpty() && failures.isEmpty()) {
       return true;
     }
@@ -173,7 +214,7 @@ final class OutboxDelivery {
       table.settle(arrived, failures);
       return true;
     } catch (DataAccessException | TransactionException e) {
-      log.warn("what was sent cannot be noted: it is sent again, with the same ids", e);
+      lastError.set("cannot record what was sent, so it is sent again", e);
       return false;
     }
   }

@@ -1,6 +1,5 @@
 package warren.spring;
 
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -23,18 +22,18 @@ public class OutboxEndpoint {
   private static final int SHOWN = 100;
 
   private final Outbox outbox;
-  private final OutboxRelay relay;
+  private final List<OutboxDatabase> databases;
 
-  OutboxEndpoint(Outbox outbox, OutboxRelay relay) {
+  OutboxEndpoint(Outbox outbox, List<OutboxDatabase> databases) {
     this.outbox = outbox;
-    this.relay = relay;
+    this.databases = databases;
   }
 
-  /** How many messages have each status, and whether this process is the one that relays. */
+  /** The outbox's health, and whether this process is the one that relays. */
   @ReadOperation
   public Map<String, Object> counts() {
-    Map<String, Object> shown = counts(outbox);
-    shown.put("relaying", relay.isRelaying());
+    Map<String, Object> shown = new OutboxMonitor.Report(outbox.health(), true).details();
+    shown.put("relaying", databases.stream().anyMatch(database -> database.election.isRelay()));
     return shown;
   }
 
@@ -50,17 +49,10 @@ public class OutboxEndpoint {
     return Map.of("redriven", outbox.redrive(status));
   }
 
-  /** Deletes a message that has failed for good. */
+  /** Deletes a message that has failed at least once. */
   @DeleteOperation
   public Map<String, Boolean> discard(@Selector long number) {
     return Map.of("discarded", outbox.discard(number));
-  }
-
-  /** As health shows it, too. */
-  static Map<String, Object> counts(Outbox outbox) {
-    Map<String, Object> shown = new LinkedHashMap<>();
-    outbox.count().forEach((status, count) -> shown.put(name(status), count));
-    return shown;
   }
 
   /** As it is written in addresses and tags. */

@@ -26,11 +26,14 @@ public final class OutgoingMessage {
   /** How long a delayed-message exchange keeps a message, in milliseconds. */
   private static final String DELAY = "x-delay";
 
+  /** Makes Warren refuse a message that it would deliver without its delay. */
+  static final String DELAY_REQUIRED = "x-delay-required";
+
   /** What a de-duplicating queue or exchange remembers of a message. */
-  private static final String DEDUPLICATION = "x-deduplication-header";
+  static final String DEDUPLICATION = "x-deduplication-header";
 
   private static final String TRACE_PARENT = "traceparent";
-  private static final String GROUP = "x-group-id";
+  static final String GROUP = "x-group-id";
   private static final String SCHEMA = "schema-id";
 
   /** The queue that gets notices of the message, and after how many milliseconds it is told of. */
@@ -44,6 +47,7 @@ public final class OutgoingMessage {
   private final Map<String, Object> headers;
   private final Object payload;
   private final boolean isJson;
+  private final boolean isRapid;
 
   private OutgoingMessage(
       String exchange,
@@ -51,13 +55,15 @@ public final class OutgoingMessage {
       Map<String, Object> properties,
       Map<String, Object> headers,
       Object payload,
-      boolean isJson) {
+      boolean isJson,
+      boolean isRapid) {
     this.exchange = exchange;
     this.routingKey = routingKey;
     this.properties = properties;
     this.headers = headers;
     this.payload = payload;
     this.isJson = isJson;
+    this.isRapid = isRapid;
   }
 
   /**
@@ -69,7 +75,8 @@ public final class OutgoingMessage {
     Map<String, Object> properties = new LinkedHashMap<>();
     properties.put(StoredProperties.MESSAGE_ID, UUID.randomUUID().toString());
     properties.put(StoredProperties.TIMESTAMP, Instant.now().getEpochSecond());
-    return new OutgoingMessage(exchange, routingKey, properties, Map.of(), new byte[0], false);
+    return new OutgoingMessage(
+        exchange, routingKey, properties, Map.of(), new byte[0], false, false);
   }
 
   /** A message to a queue. */
@@ -79,12 +86,16 @@ public final class OutgoingMessage {
 
   /** Sets the body. */
   public OutgoingMessage body(byte[] body) {
-    return new OutgoingMessage(exchange, routingKey, properties, headers, body.clone(), false);
+    return new OutgoingMessage(
+        exchange, routingKey, properties, headers, body.clone(), false, isRapid);
   }
 
-  /** Sets the body to a value's JSON, written by the application's own mapper. */
+  /**
+   * Sets the body to a value's JSON. The application's {@code MessageConverter} bean writes it, or
+   * its mapper if it has no converter for JSON.
+   */
   public OutgoingMessage json(Object value) {
-    return new OutgoingMessage(exchange, routingKey, properties, headers, value, true)
+    return new OutgoingMessage(exchange, routingKey, properties, headers, value, true, isRapid)
         .contentType("application/json");
   }
 
@@ -114,12 +125,13 @@ public final class OutgoingMessage {
   public OutgoingMessage header(String name, Object value) {
     Map<String, Object> more = new LinkedHashMap<>(headers);
     more.put(name, StoredProperties.header(name, value));
-    return new OutgoingMessage(exchange, routingKey, properties, more, payload, isJson);
+    return new OutgoingMessage(exchange, routingKey, properties, more, payload, isJson, isRapid);
   }
 
   /**
    * Sets the message group, in the header {@code x-group-id}. A queue with message groups delivers
-   * each group's messages one at a time, in order.
+   * each group's messages one at a time, in order. An {@link Outbox} sends them in the order of
+   * their commits.
    */
   public OutgoingMessage group(String name) {
     return header(GROUP, Objects.requireNonNull(name, "a group needs a name"));
@@ -167,11 +179,11 @@ public final class OutgoingMessage {
   }
 
   /**
-   * Has the exchange keep the message for that long first. It must be of the type {@code
-   * x-delayed-message}.
+   * Has the exchange keep the message for that long first. Unless it is of the type {@code
+   * x-delayed-message}, Warren refuses the message.
    */
   public OutgoingMessage delayedBy(Duration time) {
-    return header(DELAY, millis(time));
+    return header(DELAY, millis(time)).header(DELAY_REQUIRED, true);
   }
 
   /**
@@ -190,6 +202,43 @@ public final class OutgoingMessage {
   /** Does not keep the message over a restart of its queue's nodes. */
   public OutgoingMessage asTransient() {
     return with(StoredProperties.TRANSIENT, true);
+  }
+
+  /**
+   * Makes the message transient and fire-and-forget, so it may be lost. {@link MessageSender#send}
+   * does not wait for a confirm, and blocks only while 1,024 other rapid messages are queued.
+   */
+  public OutgoingMessage rapid() {
+    return new OutgoingMessage(exchange, routingKey, properties, headers, payload, isJson, true)
+        .asTransient();
+  }
+
+  /** Whether the message is {@linkplain #rapid rapid}. */
+  public boolean isRapid() {
+    return isRapid;
+  }
+
+  /** The value given to {@link #json}, or a copy of the bytes given to {@link #body}. */
+  public Object payload() {
+    return isJson ? payload : bytes().clone();
+  }
+
+  /** The headers. Whole numbers are of the type {@code Long}. */
+  public Map<String, Object> headers() {
+    return Collections.unmodifiableMap(headers);
+  }
+
+  /** The other properties, by their names in the outbox table, such as {@code content_type}. */
+  public Map<String, Object> properties() {
+    return Collections.unmodifiableMap(properties);
+  }
+
+  /** The message group; null if there is none. */
+  public String group() {
+    Object name = headers.get(GROUP);
+    return name instanceof Long || (name instanceof String text && !text.isEmpty())
+        ? name.toString()
+        : null;
   }
 
   /** The message's id. */
@@ -219,12 +268,12 @@ public final class OutgoingMessage {
     }
     Map<String, Object> more = new LinkedHashMap<>(headers);
     more.putAll(trace);
-    return new OutgoingMessage(exchange, routingKey, properties, more, payload, isJson);
+    return new OutgoingMessage(exchange, routingKey, properties, more, payload, isJson, isRapid);
   }
 
   /** The same message for another place. */
   OutgoingMessage redirected(String exchange, String routingKey) {
-    return new OutgoingMessage(exchange, routingKey, properties, headers, payload, isJson);
+    return new OutgoingMessage(exchange, routingKey, properties, headers, payload, isJson, isRapid);
   }
 
   /** The same message, with its id as the key by which queues de-duplicate unless it has one. */
@@ -233,7 +282,7 @@ public final class OutgoingMessage {
   }
 
   /** The properties as an outbox stores them, headers included. */
-  Map<String, Object> properties() {
+  Map<String, Object> storedProperties() {
     if (headers.isEmpty()) {
       return Collections.unmodifiableMap(properties);
     }
@@ -242,14 +291,29 @@ public final class OutgoingMessage {
     return all;
   }
 
-  /** The body's octets. */
-  byte[] body(Json json) {
-    return isJson ? json.body(payload) : (byte[]) payload;
+  /** Whether the body is a value that is still to be converted to JSON. */
+  boolean isJson() {
+    return isJson;
   }
 
-  /** The same message, which has its body's octets instead of a value. */
-  OutgoingMessage encoded(Json json) {
-    return new OutgoingMessage(exchange, routingKey, properties, headers, body(json), false);
+  /** The body's bytes, of a message that is not {@linkplain #isJson JSON}. */
+  byte[] bytes() {
+    return (byte[]) payload;
+  }
+
+  /** The same message with a converted body, and the headers that its converter adds. */
+  OutgoingMessage converted(byte[] body, Map<String, Object> added) {
+    Map<String, Object> more = new LinkedHashMap<>();
+    added.forEach((name, value) -> more.put(name, StoredProperties.header(name, value)));
+    more.putAll(headers);
+    return new OutgoingMessage(exchange, routingKey, properties, more, body, false, isRapid);
+  }
+
+  @Override
+  public String toString() {
+    Object body = isJson ? payload : bytes().length + " bytes";
+    return "OutgoingMessage[exchange=%s, routingKey=%s, properties=%s, headers=%s, body=%s]"
+        .formatted(exchange, routingKey, properties, headers, body);
   }
 
   private static long millis(Duration time) {
@@ -262,6 +326,6 @@ public final class OutgoingMessage {
   private OutgoingMessage with(String property, Object value) {
     Map<String, Object> more = new LinkedHashMap<>(properties);
     more.put(property, value);
-    return new OutgoingMessage(exchange, routingKey, more, headers, payload, isJson);
+    return new OutgoingMessage(exchange, routingKey, more, headers, payload, isJson, isRapid);
   }
 }

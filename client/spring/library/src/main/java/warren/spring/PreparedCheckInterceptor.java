@@ -18,7 +18,8 @@ final class PreparedCheckInterceptor extends ListenerInterceptor<PreparedCheck> 
 
   @Override
   Object handle(MethodInvocation call, PreparedCheck check, Message question) throws Throwable {
-    if (!(call.proceed() instanceof Decision decision)) {
+    Decision recorded = sender.recordedDecision(question).orElse(null);
+    if (!((recorded == null ? call.proceed() : recorded) instanceof Decision decision)) {
       throw new IllegalStateException(call.getMethod() + " has not returned a decision");
     }
     sender.answer(environment.resolveRequiredPlaceholders(check.value()), question, decision);

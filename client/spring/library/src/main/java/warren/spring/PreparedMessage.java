@@ -1,21 +1,29 @@
 package warren.spring;
 
 import java.util.Locale;
+import java.util.function.Consumer;
 
 /** A message that the broker keeps back. Without a decision the broker asks for one. */
 public final class PreparedMessage {
 
-  private static final String DECISION = "x-prepared";
+  static final String DECISION = "x-prepared";
 
-  private final MessageSender sender;
+  /** Tells apart the attempts to prepare a message with one id. A decision applies to one. */
+  static final String ATTEMPT = "x-prepared-attempt";
+
+  private final Consumer<OutgoingMessage> sender;
   private final String queue;
   private final String id;
+  private final String attempt;
   private final Integer priority;
 
-  PreparedMessage(MessageSender sender, String queue, String id, Integer priority) {
+  /** The attempt and the priority may be null. */
+  PreparedMessage(
+      Consumer<OutgoingMessage> sender, String queue, String id, String attempt, Integer priority) {
     this.sender = sender;
     this.queue = queue;
     this.id = id;
+    this.attempt = attempt;
     this.priority = priority;
   }
 
@@ -25,7 +33,7 @@ public final class PreparedMessage {
    * @throws NotSentException if the decision is not known to have arrived: the broker asks later
    */
   public void commit() {
-    sender.send(decision(Decision.COMMIT));
+    sender.accept(decision(Decision.COMMIT));
   }
 
   /**
@@ -34,7 +42,7 @@ public final class PreparedMessage {
    * @throws NotSentException if the decision is not known to have arrived: the broker asks later
    */
   public void rollback() {
-    sender.send(decision(Decision.ROLLBACK));
+    sender.accept(decision(Decision.ROLLBACK));
   }
 
   /** The message that tells the broker. */
@@ -43,6 +51,9 @@ public final class PreparedMessage {
         OutgoingMessage.toQueue(queue)
             .id(id)
             .header(DECISION, decision.name().toLowerCase(Locale.ROOT));
+    if (attempt != null) {
+      message = message.header(ATTEMPT, attempt);
+    }
     // With another priority it could overtake the message, or be overtaken.
     return priority == null ? message : message.priority(priority);
   }

@@ -4,6 +4,9 @@ import java.util.ArrayList;
 import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.UUID;
 import java.util.concurrent.atomic.LongAdder;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.MessageProperties;
@@ -12,20 +15,31 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import warren.spring.TrackedTransaction.Phase;
 
 /**
- * Sends messages that the broker keeps back until the application has decided, for data that is in
- * no database with an {@link Outbox}. Only Warren does this, in queues whose policy says so.
+ * Sends messages that the broker keeps back until the application has decided. Only Warren does
+ * this, in queues whose policy says so.
  *
- * <p>If a process ends before it has decided, the broker asks: see {@link PreparedCheck}.
+ * <p>If a process ends before it has decided, the broker sends a check-back. If the transaction
+ * included the outbox's database, the starter answers it: see the property {@code
+ * warren.prepared.checks}. Otherwise the application does: see {@link PreparedCheck}.
  */
 public final class PreparedSender {
 
   private static final String ROUTING_KEY = "x-routing-key";
 
   private final MessageSender sender;
+
+  /** Null without a database. */
+  private final PreparedRecords records;
+
+  /** Replaces the broker in a {@link RecordedMessages}; otherwise null. */
+  private final RecordedMessages recorded;
+
   private final LongAdder count = new LongAdder();
   private final Map<Decision, LongAdder> answers = new EnumMap<>(Decision.class);
 
-  PreparedSender(MessageSender sender) {
+  PreparedSender(MessageSender sender, PreparedRecords records, RecordedMessages recorded) {
+    this.records = records;
+    this.recorded = recorded;
     this.sender = sender;
     for (Decision decision : Decision.values()) {
       answers.put(decision, new LongAdder());
@@ -55,10 +69,13 @@ public final class PreparedSender {
    * @throws IllegalArgumentException if the message could never be sent
    */
   public void sendOnCommit(String queue, OutgoingMessage message) {
+    if (recorded != null) {
+      recorded.addOnCommit(message);
+      return;
+    }
     Transactions.require();
     TrackedTransaction transaction = TrackedTransaction.current().orElse(null);
-    OnCommit onCommit =
-        new OnCommit(handle(queue, message), sender.encode(inside(queue, message)), transaction);
+    OnCommit onCommit = new OnCommit(queue, sender.encode(message), transaction);
     TransactionSynchronizationManager.registerSynchronization(onCommit);
     // Spring does not call beforeCommit on a synchronization that is registered during the commit.
     if (transaction == null || transaction.phase() != Phase.OPEN) {
@@ -75,9 +92,18 @@ public final class PreparedSender {
    * @throws IllegalArgumentException if AMQP cannot carry the message
    */
   public PreparedMessage prepare(String queue, OutgoingMessage message) {
-    sender.send(inside(queue, message));
-    count.increment();
-    return handle(queue, message);
+    if (recorded != null) {
+      return recorded.prepare(queue, message);
+    }
+    String attempt = UUID.randomUUID().toString();
+    store(queue, message, attempt);
+    return handle(queue, message, attempt);
+  }
+
+  /** The decision that the record of a check-back's attempt proves. Empty if none is expected. */
+  Optional<Decision> recordedDecision(Message question) {
+    String attempt = attempt(question);
+    return records == null || attempt == null ? Optional.empty() : records.outcome(attempt);
   }
 
   /** Answers a question of the broker. */
@@ -85,36 +111,48 @@ public final class PreparedSender {
     if (decision != Decision.LATER) {
       MessageProperties asked = question.getMessageProperties();
       sender.send(
-          new PreparedMessage(sender, queue, asked.getMessageId(), asked.getPriority())
+          new PreparedMessage(
+                  sender::send, queue, asked.getMessageId(), attempt(question), asked.getPriority())
               .decision(decision));
     }
     answers.get(decision).increment();
   }
 
-  private PreparedMessage handle(String queue, OutgoingMessage message) {
-    return new PreparedMessage(sender, queue, message.id(), message.priority());
+  private static String attempt(Message question) {
+    return Objects.toString(
+        question.getMessageProperties().getHeaders().get(PreparedMessage.ATTEMPT), null);
   }
 
-  /** The message as the queue for prepared ones takes it. */
-  private static OutgoingMessage inside(String queue, OutgoingMessage message) {
-    return message.header(ROUTING_KEY, message.routingKey()).redirected("", queue);
+  private PreparedMessage handle(String queue, OutgoingMessage message, String attempt) {
+    return new PreparedMessage(sender::send, queue, message.id(), attempt, message.priority());
+  }
+
+  private void store(String queue, OutgoingMessage message, String attempt) {
+    sender.sendConfirmed(
+        message
+            .header(ROUTING_KEY, message.routingKey())
+            .header(PreparedMessage.ATTEMPT, attempt)
+            .redirected("", queue));
+    count.increment();
   }
 
   /** Has a message share the fate of a transaction. */
   private final class OnCommit implements TransactionSynchronization {
 
-    private final PreparedMessage prepared;
+    private final String queue;
     private final OutgoingMessage message;
     private final List<Object> savepoints = new ArrayList<>();
     private boolean isWanted = true;
-    private boolean isPrepared;
+
+    /** Null until the message may be at the broker. */
+    private PreparedMessage prepared;
 
     /** Null if the transaction manager is not a bean. */
     private final TrackedTransaction transaction;
 
-    OnCommit(PreparedMessage prepared, OutgoingMessage message, TrackedTransaction transaction) {
+    OnCommit(String queue, OutgoingMessage message, TrackedTransaction transaction) {
       this.transaction = transaction;
-      this.prepared = prepared;
+      this.queue = queue;
       this.message = message;
     }
 
@@ -131,7 +169,7 @@ public final class PreparedSender {
 
     @Override
     public void beforeCommit(boolean isReadOnly) {
-      if (isWanted && !isPrepared) {
+      if (isWanted && prepared == null) {
         prepare();
       } else if (isWanted) {
         Transactions.requireNotAborted();
@@ -142,16 +180,24 @@ public final class PreparedSender {
       // If this throws, the message is rolled back even if the caller still commits.
       isWanted = false;
       Transactions.requireNotAborted();
+      // The record comes first, so that a check-back finds its lock.
+      Optional<String> recordedAttempt =
+          records == null ? Optional.empty() : records.recordAttempt();
+      String attempt = recordedAttempt.orElseGet(() -> UUID.randomUUID().toString());
       // Also if there is no confirm: it may have arrived.
-      isPrepared = true;
-      sender.send(message);
-      count.increment();
+      prepared = handle(queue, message, attempt);
+      try {
+        store(queue, message, attempt);
+      } catch (RuntimeException e) {
+        recordedAttempt.ifPresent(name -> records.withdraw(name));
+        throw e;
+      }
       isWanted = true;
     }
 
     @Override
     public void afterCompletion(int status) {
-      if (!isPrepared) {
+      if (prepared == null) {
         return;
       }
       if (isWanted && status == STATUS_COMMITTED) {

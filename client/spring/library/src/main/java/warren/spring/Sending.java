@@ -20,6 +20,9 @@ import warren.spring.PublisherSession.Ticket;
 /** One attempt to publish a message, and its result. */
 final class Sending extends CorrelationData {
 
+  /** An outbox recognizes unroutable messages by this text, so it must never change. */
+  static final String UNROUTABLE = "no queue is bound for the message";
+
   /** Whether the broker accepted the message; an exception if there is no answer. */
   private final CompletableFuture<Boolean> isTaken = new CompletableFuture<>();
 
@@ -30,6 +33,7 @@ final class Sending extends CorrelationData {
   private volatile Channel channel;
   private volatile boolean isNumbered;
   private volatile AmqpException failure;
+  private volatile String refusal;
 
   Sending(Parcel parcel, PublisherSession session, Ticket ticket) {
     this(parcel, session, ticket, false);
@@ -81,6 +85,18 @@ final class Sending extends CorrelationData {
     isTaken.completeExceptionally(why);
   }
 
+  /** The message is not written, because the broker could not take it. */
+  void refuse(String reason) {
+    refusal = reason;
+    session.close(ticket);
+    isTaken.complete(false);
+  }
+
+  /** Runs the action when the broker has answered or the channel has failed. */
+  void whenAnswered(Runnable action) {
+    CompletableFuture<Boolean> unused = isTaken.whenComplete((answer, error) -> action.run());
+  }
+
   /** Whether {@link #result} has no need to wait. */
   boolean isOver() {
     return isTaken.isDone() || ticket.nanosLeft() == 0;
@@ -112,14 +128,15 @@ final class Sending extends CorrelationData {
 
   /** Waits until it is over, and returns the failure. */
   Optional<NotSentException> result() {
+    if (refusal != null) {
+      return failure(Reason.NOT_ALLOWED, "the broker does not take the message: " + refusal);
+    }
     try {
       if (!isTaken.get(ticket.nanosLeft(), TimeUnit.NANOSECONDS)) {
         return failure(Reason.REFUSED, "a queue refused the message: it is full, or was deleted");
       }
       // A returned message is confirmed afterwards.
-      return getReturned() == null
-          ? Optional.empty()
-          : failure(Reason.UNROUTABLE, "no queue is bound for the message");
+      return getReturned() == null ? Optional.empty() : failure(Reason.UNROUTABLE, UNROUTABLE);
     } catch (ExecutionException e) {
       return closed(e.getCause());
     } catch (TimeoutException e) {

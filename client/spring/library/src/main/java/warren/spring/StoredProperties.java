@@ -65,19 +65,20 @@ final class StoredProperties {
   }
 
   /** Refuses what AMQP cannot carry. */
-  static void check(OutgoingMessage message) {
-    short255("the exchange's name", message.exchange());
-    short255("the routing key", message.routingKey());
-    message
-        .properties()
-        .forEach(
-            (name, value) -> {
-              if (value instanceof String text) {
-                short255("the property " + name, text);
-              } else if (value instanceof Map<?, ?> headers) {
-                headers.keySet().forEach(header -> short255("a header's name", (String) header));
-              }
-            });
+  static void check(String exchange, String routingKey, Map<String, ?> properties) {
+    if (properties == null) {
+      throw new IllegalArgumentException("the stored properties are no JSON object");
+    }
+    short255("the exchange's name", exchange);
+    short255("the routing key", routingKey);
+    properties.forEach(
+        (name, value) -> {
+          if (value instanceof String text) {
+            short255("the property " + name, text);
+          } else if (value instanceof Map<?, ?> headers) {
+            headers.keySet().forEach(header -> short255("a header's name", (String) header));
+          }
+        });
   }
 
   private static void short255(String what, String text) {

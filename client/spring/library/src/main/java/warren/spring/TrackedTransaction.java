@@ -1,8 +1,11 @@
 package warren.spring;
 
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import org.springframework.core.Ordered;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -24,11 +27,16 @@ final class TrackedTransaction implements TransactionSynchronization {
     COMMITTED
   }
 
+  /** The numbers of the outbox rows that belong to groups. */
+  final List<Long> groupedRows = new ArrayList<>();
+
+  private final TransactionExecution execution;
   private final List<Object> inherited;
   private final boolean isJta;
   private Phase phase = Phase.OPEN;
 
-  TrackedTransaction(List<Object> inherited, boolean isJta) {
+  TrackedTransaction(TransactionExecution execution, List<Object> inherited, boolean isJta) {
+    this.execution = execution;
     this.inherited = inherited;
     this.isJta = isJta;
   }
@@ -56,6 +64,13 @@ final class TrackedTransaction implements TransactionSynchronization {
   /** Whether the resource belongs to an enclosing transaction of another transaction manager. */
   boolean inherits(Object resource) {
     return inherited.contains(resource);
+  }
+
+  /** Makes an ORM write its changes now instead of during the commit. */
+  void flushEntities() {
+    if (execution instanceof TransactionStatus status) {
+      status.flush();
+    }
   }
 
   void committing() {

@@ -47,7 +47,7 @@ final class TransactionTracker implements BeanPostProcessor {
           && transaction.isNewTransaction()
           && TransactionSynchronizationManager.isSynchronizationActive()) {
         TransactionSynchronizationManager.registerSynchronization(
-            new TrackedTransaction(inherited, isJta));
+            new TrackedTransaction(transaction, inherited, isJta));
       }
     }
 

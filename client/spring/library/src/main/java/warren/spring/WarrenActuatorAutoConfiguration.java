@@ -14,13 +14,13 @@ public class WarrenActuatorAutoConfiguration {
 
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(ConditionalOnAvailableEndpoint.class)
-  @ConditionalOnBean(Outbox.class)
+  @ConditionalOnBean(OutboxDatabases.class)
   static class EndpointConfiguration {
 
     @Bean
     @ConditionalOnAvailableEndpoint
-    OutboxEndpoint outboxEndpoint(Outbox outbox, OutboxRelay relay) {
-      return new OutboxEndpoint(outbox, relay);
+    OutboxEndpoint outboxEndpoint(Outbox outbox, OutboxDatabases databases) {
+      return new OutboxEndpoint(outbox, databases.all());
     }
   }
 
@@ -29,9 +29,9 @@ public class WarrenActuatorAutoConfiguration {
   static class MetricsConfiguration {
 
     @Bean
-    @ConditionalOnBean(Outbox.class)
-    OutboxMetrics outboxMetrics(Outbox outbox, OutboxDelivery delivery) {
-      return new OutboxMetrics(outbox, delivery);
+    @ConditionalOnBean(OutboxDatabases.class)
+    OutboxMetrics outboxMetrics(OutboxMonitor monitor, OutboxDatabases databases) {
+      return new OutboxMetrics(monitor, databases.all());
     }
 
     @Bean
@@ -44,18 +44,20 @@ public class WarrenActuatorAutoConfiguration {
   /** Spring Boot 3. */
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(name = "org.springframework.boot.actuate.health.HealthIndicator")
-  @ConditionalOnBean(Outbox.class)
+  @ConditionalOnBean(OutboxDatabases.class)
   @org.springframework.boot.actuate.autoconfigure.health.ConditionalOnEnabledHealthIndicator(
       "outbox")
   static class Health3Configuration {
 
     @Bean
-    org.springframework.boot.actuate.health.HealthIndicator outboxHealthIndicator(Outbox outbox) {
+    org.springframework.boot.actuate.health.HealthIndicator outboxHealthIndicator(
+        OutboxMonitor monitor) {
       return new org.springframework.boot.actuate.health.AbstractHealthIndicator() {
         @Override
         protected void doHealthCheck(
             org.springframework.boot.actuate.health.Health.Builder health) {
-          health.up().withDetails(OutboxEndpoint.counts(outbox));
+          OutboxMonitor.Report report = monitor.report();
+          health.status(report.status()).withDetails(report.details());
         }
       };
     }
@@ -64,19 +66,20 @@ public class WarrenActuatorAutoConfiguration {
   /** Spring Boot 4. */
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(name = "org.springframework.boot.health.contributor.HealthIndicator")
-  @ConditionalOnBean(Outbox.class)
+  @ConditionalOnBean(OutboxDatabases.class)
   @org.springframework.boot.health.autoconfigure.contributor.ConditionalOnEnabledHealthIndicator(
       "outbox")
   static class Health4Configuration {
 
     @Bean
     org.springframework.boot.health.contributor.HealthIndicator outboxHealthIndicator(
-        Outbox outbox) {
+        OutboxMonitor monitor) {
       return new org.springframework.boot.health.contributor.AbstractHealthIndicator() {
         @Override
         protected void doHealthCheck(
             org.springframework.boot.health.contributor.Health.Builder health) {
-          health.up().withDetails(OutboxEndpoint.counts(outbox));
+          OutboxMonitor.Report report = monitor.report();
+          health.status(report.status()).withDetails(report.details());
         }
       };
     }

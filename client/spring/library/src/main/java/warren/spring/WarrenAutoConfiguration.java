@@ -2,14 +2,17 @@ package warren.spring;
 
 import io.micrometer.observation.ObservationRegistry;
 import java.lang.annotation.Annotation;
+import java.util.Optional;
 import javax.sql.DataSource;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
 import org.springframework.amqp.rabbit.core.RabbitAdmin;
 import org.springframework.amqp.rabbit.retry.MessageRecoverer;
+import org.springframework.amqp.support.converter.MessageConverter;
 import org.springframework.aop.support.DefaultBeanFactoryPointcutAdvisor;
 import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBooleanProperty;
@@ -24,6 +27,7 @@ import org.springframework.context.annotation.PropertySource;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.util.function.SingletonSupplier;
 
 /** Reliable messages for an application with RabbitMQ and a database. */
 @AutoConfiguration(
@@ -40,7 +44,11 @@ import org.springframework.transaction.PlatformTransactionManager;
       "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration"
     })
 @ConditionalOnSingleCandidate(ConnectionFactory.class)
-@EnableConfigurationProperties(WarrenProperties.class)
+@EnableConfigurationProperties({
+  WarrenProperties.class,
+  PreparedProperties.class,
+  OutboxHealthProperties.class
+})
 // Below everything that the application sets itself.
 @PropertySource("classpath:warren/spring/defaults.properties")
 public class WarrenAutoConfiguration {
@@ -53,12 +61,24 @@ public class WarrenAutoConfiguration {
   }
 
   @Bean
+  Workers warrenRapidSender() {
+    return new Workers();
+  }
+
+  @Bean
   MessageSender messageSender(
       ConnectionFactory connections,
       Json json,
+      ObjectProvider<MessageConverter> converter,
+      @Qualifier("warrenRapidSender") Workers workers,
       Observations observations,
       WarrenProperties properties) {
-    return new MessageSender(connections, json, observations, properties.sendTimeout());
+    ConnectionFactory own = Channels.withConfirms(connections);
+    RapidSender rapid = new RapidSender(own);
+    workers.add(rapid);
+    Bodies bodies =
+        new Bodies(json, SingletonSupplier.of(() -> Optional.ofNullable(converter.getIfUnique())));
+    return new MessageSender(own, bodies, rapid, observations, properties.sendTimeout());
   }
 
   @Bean
@@ -72,8 +92,22 @@ public class WarrenAutoConfiguration {
   }
 
   @Bean
-  PreparedSender preparedSender(MessageSender sender) {
-    return new PreparedSender(sender);
+  PreparedSender preparedSender(MessageSender sender, ObjectProvider<OutboxDatabases> databases) {
+    OutboxDatabases found = databases.getIfAvailable();
+    return new PreparedSender(sender, found == null ? null : new PreparedRecords(found), null);
+  }
+
+  @Bean
+  CheckBacks warrenCheckBacks(
+      ConnectionFactory connections,
+      PreparedSender sender,
+      PreparedProperties properties,
+      ObjectProvider<OutboxDatabases> databases) {
+    if (!properties.checks().isEmpty() && databases.getIfAvailable() == null) {
+      throw new IllegalStateException(
+          "warren.prepared.checks requires a single or primary DataSource, and warren.outbox.enabled=true: use @PreparedCheck instead");
+    }
+    return new CheckBacks(connections, sender, properties.checks());
   }
 
   @Bean
@@ -120,57 +154,59 @@ public class WarrenAutoConfiguration {
   @ConditionalOnBooleanProperty(name = "warren.outbox.enabled", matchIfMissing = true)
   static class DatabaseConfiguration {
 
-    /** After the application's own migrations, some of which want to find an empty database. */
     @Bean
-    @DependsOnDatabaseInitialization
-    OutboxTable outboxTable(
-        DataSource source,
-        ObjectProvider<PlatformTransactionManager> manager,
+    OutboxDatabase.Settings outboxSettings(
+        ConnectionFactory connections,
+        MessageSender sender,
+        Json json,
         WarrenProperties properties,
         Environment environment) {
-      Database database = new Database(source, manager.getIfUnique());
-      if (properties.initializeSchema()) {
-        Tables.create(database);
-      }
       String name = properties.outbox().name();
       if (name == null) {
         name = environment.getProperty("spring.application.name", "application");
       }
-      return new OutboxTable(database, name);
+      return new OutboxDatabase.Settings(
+          name, properties, sender, new BrokerLeases(connections), json);
+    }
+
+    /** After the application's own migrations, some of which want to find an empty database. */
+    @Bean
+    @DependsOnDatabaseInitialization
+    OutboxDatabases outboxDatabases(
+        DataSource source,
+        ObjectProvider<PlatformTransactionManager> manager,
+        OutboxDatabase.Settings settings) {
+      return new OutboxDatabases(source, manager.getIfUnique(), settings);
     }
 
     @Bean
-    OutboxDelivery outboxDelivery(
-        OutboxTable table, MessageSender sender, Json json, WarrenProperties properties) {
-      WarrenProperties.Outbox outbox = properties.outbox();
-      Backoff backoff = new Backoff(outbox.firstBackoff(), outbox.longestBackoff());
-      return new OutboxDelivery(table, sender, json, outbox.attempts(), backoff);
+    Workers outboxExpress(OutboxDatabases databases) {
+      return databases.expresses;
     }
 
     @Bean
-    OutboxExpress outboxExpress(OutboxTable table, OutboxDelivery delivery) {
-      return new OutboxExpress(table, delivery);
+    Workers outboxRelay(OutboxDatabases databases) {
+      return databases.relays;
     }
 
     @Bean
-    OutboxRelay outboxRelay(
-        ConnectionFactory connections,
-        OutboxTable table,
-        OutboxDelivery delivery,
-        WarrenProperties properties) {
-      return new OutboxRelay(
-          new BrokerLeases(connections), table, delivery, properties.sendTimeout());
+    Outbox outbox(
+        OutboxDatabases databases,
+        OutboxDatabase.Settings settings,
+        Observations observations,
+        OutboxHealthProperties health) {
+      return new Outbox(
+          new OutboxWriter(databases, settings, observations), databases.all(), health.maxAge());
     }
 
     @Bean
-    Outbox outbox(OutboxTable table, OutboxExpress express, Json json, Observations observations) {
-      return new Outbox(table, express, json, observations);
+    OutboxMonitor outboxMonitor(OutboxDatabases databases, OutboxHealthProperties health) {
+      return new OutboxMonitor(databases.all(), health.maxAge());
     }
 
-    /** The table's bean has made the tables. */
     @Bean
-    Inbox inbox(OutboxTable table) {
-      return new Inbox(table.database());
+    Inbox inbox(OutboxDatabases databases) {
+      return new Inbox(databases.application);
     }
 
     @Bean(IDEMPOTENT_INTERCEPTOR)

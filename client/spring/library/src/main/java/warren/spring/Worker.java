@@ -3,26 +3,20 @@ package warren.spring;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
-import org.springframework.context.SmartLifecycle;
 
-/** A thread that runs as long as the application does. */
-abstract class Worker implements SmartLifecycle {
-
-  /** How long the application waits for the thread when it stops. */
-  private static final Duration FAREWELL = Duration.ofSeconds(10);
+/** A background thread. {@link Workers} starts and stops it. */
+abstract class Worker {
 
   /** How long the thread rests after an error. */
   private static final Duration REST = Duration.ofSeconds(1);
 
-  private static final Logger log = LoggerFactory.getLogger(Worker.class);
-
   private final String name;
+  private final LastError lastError;
   private Thread thread;
   private volatile CountDownLatch stopped = new CountDownLatch(0);
 
-  Worker(String name) {
+  Worker(String name, LastError lastError) {
+    this.lastError = lastError;
     this.name = name;
   }
 
@@ -39,11 +33,7 @@ abstract class Worker implements SmartLifecycle {
     boolean unused = stopped.await(time.toMillis(), TimeUnit.MILLISECONDS);
   }
 
-  @Override
-  public final synchronized void start() {
-    if (isRunning()) {
-      return;
-    }
+  final synchronized void start() {
     stopped = new CountDownLatch(1);
     thread = new Thread(this::run, name);
     thread.setDaemon(true);
@@ -56,7 +46,7 @@ abstract class Worker implements SmartLifecycle {
         try {
           work();
         } catch (RuntimeException e) {
-          log.warn("{} was interrupted, and goes on", name, e);
+          lastError.set(name + " has failed", e);
           pause(REST);
         }
       } while (!isStopped());
@@ -65,28 +55,13 @@ abstract class Worker implements SmartLifecycle {
     }
   }
 
-  @Override
-  public final synchronized void stop() {
+  /** Stops the thread, and waits for it until this {@link System#nanoTime} at most. */
+  final synchronized void stop(long deadline) {
     stopped.countDown();
-    if (thread == null) {
-      return;
-    }
     try {
-      thread.join(FAREWELL.toMillis());
+      TimeUnit.NANOSECONDS.timedJoin(thread, deadline - System.nanoTime());
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     }
-    thread = null;
-  }
-
-  @Override
-  public final synchronized boolean isRunning() {
-    return thread != null && thread.isAlive();
-  }
-
-  /** After listeners and web servers, which may still save messages. */
-  @Override
-  public final int getPhase() {
-    return 0;
   }
 }

@@ -1,15 +1,20 @@
 //! Prepared messages: the broker holds a message until the application commits or rolls it back, and sends a check-back
-//! if no decision arrives. They serve applications whose database has no outbox store. They require Warren;
-//! docs/delivery.md describes the policy for a queue of prepared messages.
+//! if no decision arrives. A [`PreparedSender`] answers check-backs itself. With [`Broker::prepare`], the application
+//! does. Both require Warren; docs/delivery.md describes the policy for a queue of prepared messages.
+
+mod sender;
 
 use std::future::Future;
 
+pub use self::sender::{PrepareError, PreparedSender, Store};
 use crate::consumer::{Failure, Running};
 use crate::message::{Delivery, Message};
 use crate::{Broker, SendError};
 
 const ROUTING_KEY: &str = "x-routing-key";
 const PREPARED: &str = "x-prepared";
+/// Tells apart the attempts to prepare a message with one id, so that a decision applies to one of them.
+const ATTEMPT: &str = "x-prepared-attempt";
 
 /// The application's answer to a check-back for a prepared message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +35,7 @@ pub struct Prepared {
     broker: Broker,
     queue: String,
     id: String,
+    attempt: Option<String>,
     priority: Option<u8>,
 }
 
@@ -55,6 +61,9 @@ impl Prepared {
     async fn decide(self, decision: &str) -> Result<(), SendError> {
         let message = Message::to_queue(self.queue).id(self.id).with_new_deduplication_key();
         let mut message = message.header(PREPARED, decision);
+        if let Some(attempt) = self.attempt {
+            message = message.header(ATTEMPT, attempt);
+        }
         // With another priority, the decision and the message could be reordered.
         message.fields.priority = self.priority;
         self.broker.send(message).await
@@ -89,17 +98,21 @@ impl Broker {
     /// # Errors
     /// See [`SendError`].
     pub async fn prepare(&self, queue: impl Into<String>, message: Message) -> Result<Prepared, SendError> {
-        let queue = queue.into();
+        self.prepare_attempt(queue.into(), message, uuid::Uuid::now_v7().to_string()).await
+    }
+
+    async fn prepare_attempt(&self, queue: String, message: Message, attempt: String) -> Result<Prepared, SendError> {
         let prepared = Prepared {
             broker: self.clone(),
             queue: queue.clone(),
             id: message.message_id().to_owned(),
+            attempt: Some(attempt.clone()),
             priority: message.fields.priority,
         };
         let mut message = message;
         let key = std::mem::replace(&mut message.routing_key, queue);
         message.exchange.clear();
-        self.send(message.header(ROUTING_KEY, key)).await?;
+        self.send(message.header(ROUTING_KEY, key).header(ATTEMPT, attempt)).await?;
         Ok(prepared)
     }
 
@@ -107,8 +120,8 @@ impl Broker {
     /// decided in time. Check-backs arrive in the queue `checks`, which the policy names. `decide` receives the
     /// message, and must look up whether the corresponding transaction has committed.
     ///
-    /// Set the policy's `interval` higher than the duration of the application's transactions, because a missing row
-    /// may belong to a transaction that is still open.
+    /// A missing row does not prove a rollback, because its transaction may still be open. docs/delivery.md describes a
+    /// safe lookup, which [`PreparedSender`] implements.
     pub fn answer_checks<F, R>(&self, checks: impl Into<String>, prepared: impl Into<String>, decide: F) -> Running
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,
@@ -118,9 +131,10 @@ impl Broker {
         self.consumer(checks).run(move |question| {
             let (broker, queue) = (broker.clone(), queue.clone());
             let (id, priority) = (question.message_id().to_owned(), question.fields.priority);
+            let attempt = attempt(&question).map(str::to_owned);
             let decided = decide(question);
             async move {
-                let prepared = Prepared { broker, queue, id, priority };
+                let prepared = Prepared { broker, queue, id, attempt, priority };
                 match decided.await? {
                     Decision::Commit => prepared.commit().await?,
                     Decision::Rollback => prepared.rollback().await?,
@@ -130,4 +144,8 @@ impl Broker {
             }
         })
     }
+}
+
+fn attempt(check_back: &Delivery) -> Option<&str> {
+    check_back.header(ATTEMPT)?.as_str()
 }

@@ -3,22 +3,30 @@
 //! Rows are changed only by primary key. Under REPEATABLE READ, any other access locks the rows and
 //! gaps that it scans, so it would wait for open transactions and block new messages.
 
-use std::collections::BTreeMap;
-
-use sqlx::mysql::MySqlRow;
 use sqlx::{Connection, MySqlConnection, MySqlPool, QueryBuilder};
 
-use crate::outbox::{DatabaseError, Failed, Row, Status};
-use crate::sql::{NO_TRANSACTION, read_row};
-use crate::{inbox, outbox};
+use super::inbox::prepared_store;
+use super::outbox::outbox_store;
+use super::{NO_TRANSACTION, Schema};
+use crate::inbox;
+use crate::outbox::{DatabaseError, Row};
 
+type Db = sqlx::MySql;
+
+const SIZE: &str = "length(body) + length(properties)";
+/// The text of a list varies with its length, and would flood the connection's statement cache.
+const CACHES_LISTS: bool = false;
 /// The size of the key columns in bytes.
 const MAX_KEY: usize = 255;
 /// The maximum number of rows that one statement changes.
 const KEYS_PER_STATEMENT: usize = 200;
 
-const TABLES: &str = "select count(*), count(case when engine = 'InnoDB' then 1 end) from information_schema.tables \
-                      where table_schema = database() and table_name in ('warren_outbox', 'warren_inbox')";
+const SCHEMA: &str = "select count(nullif(table_name = 'warren_outbox', 0)), count(nullif(table_name = 'warren_inbox', 0)), \
+                      count(nullif(table_name = 'warren_state', 0)), (select count(*) from information_schema.columns \
+                      where table_schema = database() and table_name = 'warren_outbox' and column_name = 'message_group') \
+                      from information_schema.tables where table_schema = database()";
+const INNODB_TABLES: &str = "select count(*) from information_schema.tables where table_schema = database() \
+                             and table_name in ('warren_outbox', 'warren_inbox') and engine = 'InnoDB'";
 const BINARY_KEYS: &str = "select count(*) from information_schema.columns \
                            where table_schema = database() and table_name in ('warren_outbox', 'warren_inbox') \
                            and column_name in ('outbox', 'consumer', 'message_id') \
@@ -50,13 +58,14 @@ impl MySql {
     /// Creates missing tables, and rejects setups in which messages would be lost or sent after a
     /// rollback.
     async fn create_tables(&self) -> Result<(), DatabaseError> {
-        let tables = || sqlx::query_as::<_, (i64, i64)>(TABLES).fetch_one(&self.pool);
         // Even `create … if not exists` needs a privilege that applications may lack.
-        if tables().await?.0 < 2 {
-            sqlx::raw_sql(include_str!("../schema/mysql.sql")).execute(&self.pool).await?;
+        let schema = self.schema().await?;
+        if !schema.is_current() {
+            schema.tolerate(self.run_scripts().await)?;
         }
+        let innodb_tables: i64 = sqlx::query_scalar(INNODB_TABLES).fetch_one(&self.pool).await?;
         let binary_keys: i64 = sqlx::query_scalar(BINARY_KEYS).fetch_one(&self.pool).await?;
-        if tables().await?.1 < 2 || binary_keys < 3 {
+        if innodb_tables < 2 || binary_keys < 3 {
             return Err("warren_outbox and warren_inbox must be InnoDB tables with varbinary(255) keys: \
                         see client/schema/mysql.sql"
                 .into());
@@ -67,19 +76,28 @@ impl MySql {
         Ok(())
     }
 
-    async fn untried(&self, outbox: Option<&str>, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
-        if numbers.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut query = among("select * from warren_outbox where status = 0 and attempts = 0 and number", numbers);
-        if let Some(outbox) = outbox {
-            query.push(" and outbox = ").push_bind(key(outbox)?);
-        }
-        query.push(" order by number limit ").push_bind(most);
-        let mut connection = self.pool.acquire().await?;
-        let found = rows(&query.build().persistent(false).fetch_all(&mut *connection).await?)?;
-        durable(&mut connection, found).await
+    async fn schema(&self) -> Result<Schema, sqlx::Error> {
+        Ok(Schema::of(sqlx::query_as(SCHEMA).fetch_one(&self.pool).await?))
     }
+
+    async fn run_scripts(&self) -> Result<(), sqlx::Error> {
+        // The lock and the timeout end with the connection.
+        let mut connection = self.pool.acquire().await?.detach();
+        sqlx::raw_sql("do get_lock('warren.schema', 60); set lock_wait_timeout = 5").execute(&mut connection).await?;
+        if Schema::of(sqlx::query_as(SCHEMA).fetch_one(&mut connection).await?).lacks_column {
+            sqlx::raw_sql(include_str!("../../schema/upgrade/mysql.sql")).execute(&mut connection).await?;
+        }
+        sqlx::raw_sql(include_str!("../../schema/mysql.sql")).execute(&mut connection).await?;
+        connection.close().await
+    }
+}
+
+async fn insert(connection: &mut MySqlConnection, mut query: QueryBuilder<Db>) -> Result<i64, DatabaseError> {
+    Ok(query.build().execute(connection).await?.last_insert_id().try_into()?)
+}
+
+fn delete(numbers: &[i64]) -> QueryBuilder<Db> {
+    delete_by_key("warren_outbox", "number", numbers)
 }
 
 /// Returns the rows once their transactions are on disk.
@@ -107,26 +125,20 @@ async fn durable(connection: &mut MySqlConnection, mut rows: Vec<Row>) -> Result
 
 /// A name or message ID for a key column. MySQL would truncate a longer one, and different keys would
 /// become equal.
-fn key(text: &str) -> Result<&[u8], DatabaseError> {
-    if text.len() > MAX_KEY {
-        return Err(format!("'{text}' has {} bytes; the limit with MySQL is {MAX_KEY}", text.len()).into());
+fn key(name: &[u8]) -> Result<&[u8], DatabaseError> {
+    if name.len() > MAX_KEY {
+        let text = String::from_utf8_lossy(name);
+        return Err(format!("'{text}' has {} bytes; the limit with MySQL is {MAX_KEY}", name.len()).into());
     }
-    Ok(text.as_bytes())
+    Ok(name)
 }
 
-/// `start`, followed by `in (…)`. Its text varies with the number of values, so callers keep it out of
-/// the connection's statement cache.
-fn among<'v, T>(start: &'static str, values: &'v [T]) -> QueryBuilder<sqlx::MySql>
-where
-    &'v T: sqlx::Encode<'v, sqlx::MySql> + sqlx::Type<sqlx::MySql>,
-{
-    let mut query = QueryBuilder::new(start);
+fn among(query: &mut QueryBuilder<Db>, numbers: &[i64]) {
     let mut list = query.push(" in (").separated(", ");
-    for value in values {
-        list.push_bind(value);
+    for number in numbers {
+        list.push_bind(number);
     }
     query.push(")");
-    query
 }
 
 /// Deletes the rows whose key `column` has one of the values. Callers can append conditions with `and`.
@@ -145,10 +157,6 @@ where
     query
 }
 
-fn rows(found: &[MySqlRow]) -> Result<Vec<Row>, DatabaseError> {
-    found.iter().map(|row| Ok(read_row!(row))).collect()
-}
-
 /// Also detects a transaction that was started with plain SQL: in auto-commit mode, a savepoint does
 /// not outlast its statement.
 async fn is_in_transaction(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
@@ -162,95 +170,8 @@ async fn is_in_transaction(connection: &mut MySqlConnection) -> Result<bool, sql
     }
 }
 
-impl outbox::Store for MySql {
-    type Connection = MySqlConnection;
-
-    async fn create(&self) -> Result<(), DatabaseError> {
-        self.create_tables().await
-    }
-
-    async fn insert(&self, connection: &mut MySqlConnection, outbox: &str, row: &Row) -> Result<i64, DatabaseError> {
-        let insert = sqlx::query(
-            "insert into warren_outbox (outbox, exchange, routing_key, properties, body, next_attempt) \
-             values (?, ?, ?, ?, ?, ?)",
-        );
-        let insert = insert.bind(key(outbox)?).bind(&row.exchange).bind(&row.routing_key).bind(&row.properties);
-        let inserted = insert.bind(&row.body[..]).bind(row.next_attempt).execute(connection).await?;
-        Ok(inserted.last_insert_id().try_into()?)
-    }
-
-    async fn committed(&self, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
-        self.untried(None, numbers, most).await
-    }
-
-    async fn committed_in(&self, outbox: &str, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
-        self.untried(Some(outbox), numbers, most).await
-    }
-
-    async fn due(&self, outbox: &str, now: i64, most: i64) -> Result<Vec<Row>, DatabaseError> {
-        let due = sqlx::query(
-            "select * from warren_outbox where outbox = ? and status = 0 and next_attempt <= ? \
-             order by next_attempt limit ?",
-        );
-        let mut connection = self.pool.acquire().await?;
-        let found = rows(&due.bind(key(outbox)?).bind(now).bind(most).fetch_all(&mut *connection).await?)?;
-        durable(&mut connection, found).await
-    }
-
-    async fn settle(&self, confirmed: &[i64], failed: &[Failed]) -> Result<(), DatabaseError> {
-        for numbers in confirmed.chunks(KEYS_PER_STATEMENT) {
-            let mut delete = delete_by_key("warren_outbox", "number", numbers);
-            delete.build().persistent(false).execute(&self.pool).await?;
-        }
-        if failed.is_empty() {
-            return Ok(());
-        }
-        let mut transaction = self.pool.begin().await?;
-        for Failed { number, attempts, status, next_attempt, reason } in failed {
-            let update = sqlx::query(
-                "update warren_outbox set attempts = ?, status = ?, next_attempt = ?, reason = ? where number = ?",
-            );
-            let update = update.bind(attempts).bind(status.number()).bind(next_attempt).bind(reason).bind(number);
-            update.execute(&mut *transaction).await?;
-        }
-        Ok(transaction.commit().await?)
-    }
-
-    async fn count(&self, outbox: &str) -> Result<BTreeMap<Status, i64>, DatabaseError> {
-        let counts = sqlx::query_as("select status, count(*) from warren_outbox where outbox = ? group by status");
-        let counts: Vec<(i16, i64)> = counts.bind(key(outbox)?).fetch_all(&self.pool).await?;
-        Ok(counts.into_iter().map(|(status, count)| (Status::of(status), count)).collect())
-    }
-
-    async fn list(&self, outbox: &str, status: Status, most: i64) -> Result<Vec<Row>, DatabaseError> {
-        let list = sqlx::query("select * from warren_outbox where outbox = ? and status = ? order by number limit ?");
-        rows(&list.bind(key(outbox)?).bind(status.number()).bind(most).fetch_all(&self.pool).await?)
-    }
-
-    async fn redrive(&self, outbox: &str, status: Status) -> Result<u64, DatabaseError> {
-        let (mut redriven, mut after) = (0, 0);
-        loop {
-            let page = sqlx::query_scalar(
-                "select number from warren_outbox where outbox = ? and status = ? and number > ? order by number limit ?",
-            );
-            let page = page.bind(key(outbox)?).bind(status.number()).bind(after).bind(KEYS_PER_STATEMENT as i64);
-            let numbers: Vec<i64> = page.fetch_all(&self.pool).await?;
-            let Some(last) = numbers.last() else { return Ok(redriven) };
-            after = *last;
-            let mut update = among(
-                "update warren_outbox force index (primary) set status = 0, attempts = 0, next_attempt = 0 where number",
-                &numbers,
-            );
-            update.push(" and status = ").push_bind(status.number());
-            redriven += update.build().persistent(false).execute(&self.pool).await?.rows_affected();
-        }
-    }
-
-    async fn discard(&self, outbox: &str, number: i64) -> Result<bool, DatabaseError> {
-        let delete = sqlx::query("delete from warren_outbox where number = ? and outbox = ? and status <> 0");
-        Ok(delete.bind(number).bind(key(outbox)?).execute(&self.pool).await?.rows_affected() == 1)
-    }
-}
+outbox_store!(MySql);
+prepared_store!(MySql);
 
 impl inbox::Store for MySql {
     type Connection = MySqlConnection;
@@ -270,7 +191,7 @@ impl inbox::Store for MySql {
         if !is_in_transaction(connection).await? {
             return Err(NO_TRANSACTION.into());
         }
-        let (consumer, id) = (key(consumer)?, key(id)?);
+        let (consumer, id) = (key(consumer.as_bytes())?, key(id.as_bytes())?);
         let insert = sqlx::query(
             "insert ignore into warren_inbox (consumer, message_id, fingerprint, received) values (?, ?, ?, ?)",
         );
@@ -287,7 +208,7 @@ impl inbox::Store for MySql {
     }
 
     async fn forget(&self, consumer: &str, before: i64) -> Result<u64, DatabaseError> {
-        let (consumer, mut forgotten) = (key(consumer)?, 0);
+        let (consumer, mut forgotten) = (key(consumer.as_bytes())?, 0);
         loop {
             let page =
                 sqlx::query_scalar("select message_id from warren_inbox where consumer = ? and received < ? limit ?");

@@ -1,0 +1,161 @@
+//! A standalone relay for the outbox table of docs/outbox.md. It is the outbox of `warren-client`, without an application.
+
+mod monitor;
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{CommandFactory, Parser};
+use sqlx::{MySqlPool, PgPool};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use warren_client::outbox::{DatabaseError as Error, Health, Outbox, Retries, Store};
+use warren_client::{Broker, ConnectError, MySql, Postgres, Sqlite};
+
+use crate::monitor::Report;
+
+/// The interval between attempts to start, and between reports.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long the database may take to answer before the relay reports that.
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the relay waits for confirms when it stops. Unconfirmed messages stay in the table.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Sends the messages that applications insert into the table warren_outbox.
+///
+/// It creates the tables if they are missing. Several relays may serve one outbox; one sends, and the others stand by.
+#[derive(Debug, Parser)]
+#[command(version)]
+struct Options {
+    /// The database: postgres://…, mysql://… or sqlite:FILE
+    #[arg(long, env = "WARREN_RELAY_DATABASE", value_name = "URL", hide_env_values = true)]
+    database: String,
+    /// The AMQP URIs of the broker's nodes, separated by commas
+    #[arg(long, env = "WARREN_RELAY_BROKER", value_name = "URIS", hide_env_values = true)]
+    broker: String,
+    /// The value of the column outbox in the rows to send
+    #[arg(long, env = "WARREN_RELAY_OUTBOX", value_name = "NAME")]
+    outbox: String,
+    /// The address for GET /health and GET /metrics
+    #[arg(long, env = "WARREN_RELAY_LISTEN", value_name = "ADDRESS", default_value = "127.0.0.1:15693")]
+    listen: SocketAddr,
+    /// How often a refused message is tried. Outages do not count
+    #[arg(long, env = "WARREN_RELAY_ATTEMPTS", value_name = "N", default_value_t = Retries::default().attempts)]
+    #[arg(value_parser = clap::value_parser!(i32).range(1..))]
+    attempts: i32,
+    /// The health check fails if a message has waited for longer than this
+    #[arg(long, env = "WARREN_RELAY_MAX_AGE", value_name = "SECONDS", default_value_t = Health::MAX_AGE.as_secs())]
+    max_age: u64,
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    // For the packages.
+    if std::env::args_os().skip(1).eq(["--manual"]) {
+        let written = clap_mangen::Man::new(Options::command()).render(&mut std::io::stdout());
+        return if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
+    let options = Options::parse();
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info,sqlx=warn".into());
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(is_terminal).with_env_filter(filter).init();
+    match run(&options).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(options: &Options) -> Result<(), Error> {
+    let url = options.database.as_str();
+    let invalid = |error| format!("--database: {error}");
+    match url.split_once(':') {
+        Some(("postgres" | "postgresql", _)) => {
+            relay(options, Postgres::new(PgPool::connect_lazy(url).map_err(invalid)?)).await
+        }
+        Some(("mysql" | "mariadb", _)) => {
+            relay(options, MySql::new(MySqlPool::connect_lazy(url).map_err(invalid)?)).await
+        }
+        Some(("sqlite", file)) => {
+            relay(options, Sqlite::open(file.strip_prefix("//").unwrap_or(file)).await.map_err(invalid)?).await
+        }
+        _ => Err("--database must start with postgres://, mysql:// or sqlite:".into()),
+    }
+}
+
+/// Runs until a signal stops the process.
+async fn relay<S: Store + Clone>(options: &Options, store: S) -> Result<(), Error> {
+    let listener =
+        TcpListener::bind(options.listen).await.map_err(|error| format!("--listen {}: {error}", options.listen))?;
+    tracing::info!("health and metrics are at http://{}", listener.local_addr()?);
+    let (report, reports) = watch::channel(Report::failure("the relay is starting"));
+    tokio::spawn(monitor::serve(listener, options.outbox.clone(), reports));
+    let stop = stop_signal()?;
+    tokio::pin!(stop);
+    let (broker, outbox) = tokio::select! {
+        opened = open(options, store, &report) => opened?,
+        () = &mut stop => return Ok(()),
+    };
+    tracing::info!(outbox = options.outbox, "the relay is running");
+    let observe = async {
+        loop {
+            let (problem, health) = match in_time(outbox.health()).await {
+                Ok(health) => (health.problem(Duration::from_secs(options.max_age)), Some(health)),
+                Err(problem) => (Some(problem), None),
+            };
+            report.send_replace(Report { problem, health, stats: broker.stats() });
+            sleep(INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        _ = observe => {}
+        () = stop => {}
+    }
+    if timeout(STOP_TIMEOUT, outbox.stop()).await.is_err() {
+        tracing::warn!("stopping with unconfirmed messages; they will be sent again");
+    }
+    Ok(())
+}
+
+/// Waits until the broker and the database are available.
+async fn open<S: Store + Clone>(
+    options: &Options,
+    store: S,
+    report: &watch::Sender<Report>,
+) -> Result<(Broker, Outbox<S>), Error> {
+    let retries = Retries { attempts: options.attempts, ..Retries::default() };
+    loop {
+        let problem = match Broker::to(&options.broker).name(format!("relay {}", options.outbox)).connect().await {
+            Ok(broker) => match Outbox::open_with(broker.clone(), store.clone(), &options.outbox, retries).await {
+                Ok(outbox) => return Ok((broker, outbox)),
+                Err(error) => format!("cannot use the database: {error}"),
+            },
+            Err(ConnectError::Connection(error)) => format!("cannot connect to the broker: {error}"),
+            Err(error) => return Err(format!("--broker: {error}").into()),
+        };
+        if report.send_replace(Report::failure(&problem)).problem.as_ref() != Some(&problem) {
+            tracing::warn!("{problem}");
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn in_time<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
+    let answer = timeout(DATABASE_TIMEOUT, query).await.unwrap_or_else(|_| Err("it does not answer".into()));
+    answer.map_err(|error| format!("cannot use the database: {error}"))
+}
+
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}

@@ -1,0 +1,95 @@
+//! Elects the relay of an outbox. Two relays at a time only cause duplicates: nothing is lost or reordered.
+//!
+//! The lease is a value in the outbox's database, which its holder changes every second. Another process takes it over
+//! when it has seen the same value for some time, so the clocks need not agree.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::{DatabaseError, Shared, Store};
+use crate::Lease;
+use crate::stop::{Stopped, pause, until_stopped};
+
+/// The interval at which the lease is renewed or examined.
+const TICK: Duration = Duration::from_secs(1);
+/// A lease that has not changed for this long has expired.
+const EXPIRY: Duration = Duration::from_secs(4);
+/// The value of a lease that was released.
+const FREE: &str = "";
+
+/// Keeps [`Shared::is_relay`] up to date until `stopped`.
+pub(super) async fn run<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
+    if !shared.has_groups {
+        return tokio::select! {
+            () = hold_broker_lease(shared) => {}
+            () = until_stopped(&mut stopped) => shared.is_relay.store(false, Relaxed),
+        };
+    }
+    let mut candidate = Candidate::new(shared);
+    loop {
+        // Another process may be able to reach the broker.
+        let yields = shared.is_cut_off.swap(false, Relaxed) && shared.is_relay.load(Relaxed);
+        let is_relay = if yields { candidate.release().await.map(|()| false) } else { candidate.claim().await };
+        shared.is_relay.store(shared.note("cannot elect a relay", is_relay) == Some(true), Relaxed);
+        if !pause(if yields { 2 * TICK } else { TICK }, &mut stopped).await {
+            break;
+        }
+    }
+    shared.is_relay.store(false, Relaxed);
+    // If this fails, the lease expires.
+    let _ = timeout(EXPIRY, candidate.release()).await;
+}
+
+struct Candidate<'a, S> {
+    store: &'a S,
+    name: String,
+    /// The start of all values that this process writes, and their number.
+    id: String,
+    renewals: u64,
+    /// The last value that was read, and when it was first read.
+    seen: (Option<String>, Instant),
+}
+
+impl<'a, S: Store> Candidate<'a, S> {
+    fn new(shared: &'a Shared<S>) -> Self {
+        let (name, id) = (format!("relay:{}", shared.name), uuid::Uuid::now_v7().to_string());
+        Self { store: &shared.store, name, id, renewals: 0, seen: (None, Instant::now()) }
+    }
+
+    /// Takes or renews the lease if that is allowed, and returns whether this process holds it.
+    async fn claim(&mut self) -> Result<bool, DatabaseError> {
+        let lease = self.store.state(&self.name).await?;
+        if lease != self.seen.0 {
+            self.seen = (lease.clone(), Instant::now());
+        }
+        let is_foreign = lease.as_ref().is_some_and(|lease| lease != FREE && !lease.starts_with(&self.id));
+        if is_foreign && self.seen.1.elapsed() < EXPIRY {
+            return Ok(false);
+        }
+        self.renewals += 1;
+        self.store.replace_state(&self.name, lease.as_deref(), &self.value()).await
+    }
+
+    async fn release(&self) -> Result<(), DatabaseError> {
+        self.store.replace_state(&self.name, Some(&self.value()), FREE).await.map(drop)
+    }
+
+    fn value(&self) -> String {
+        format!("{} {}", self.id, self.renewals)
+    }
+}
+
+/// The election for a store that cannot keep a lease. Never returns.
+async fn hold_broker_lease<S: Store>(shared: &Shared<S>) {
+    loop {
+        let lease = Lease::acquire(&shared.broker, &format!("outbox.{}", shared.name)).await;
+        if let Some(mut lease) = shared.note("cannot elect a relay", lease.map_err(Into::into)) {
+            shared.is_relay.store(true, Relaxed);
+            lease.lost().await;
+            shared.is_relay.store(false, Relaxed);
+        }
+        tokio::time::sleep(TICK).await;
+    }
+}

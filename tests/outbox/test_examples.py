@@ -1,0 +1,73 @@
+"""The examples of client/relay/examples, on PostgreSQL tables that the relay has upgraded from release 0.4.0."""
+
+import contextlib
+import glob
+import os
+import pathlib
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+
+import pika
+from tests.outbox.relay import Relay
+from tests.support.cluster import Cluster, eventually, free_port
+
+CLIENT = pathlib.Path(__file__).parents[2] / "client"
+# How each example is built and run in its directory.
+EXAMPLES = {
+    "python": (f"{sys.executable} -m venv venv && venv/bin/pip install --quiet -r requirements.txt", ["venv/bin/python", "shop.py"]),
+    "go": ("go vet . && go build -o shop", ["./shop"]),
+    "node": ("npm install --silent --no-audit --no-fund", ["node", "shop.js"]),
+}
+
+
+@contextlib.contextmanager
+def running(command: list, **options):
+    with subprocess.Popen(command, **options) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+
+
+@contextlib.contextmanager
+def postgres():
+    """Yields the URL of a new server."""
+    programs, port = max(glob.glob("/usr/lib/postgresql/*/bin")), free_port()
+    with tempfile.TemporaryDirectory() as directory:
+        options = {"cwd": directory} | ({"user": "postgres"} if os.geteuid() == 0 else {})
+        if "user" in options:
+            shutil.chown(directory, "postgres")
+        subprocess.run([f"{programs}/initdb", "-N", "-A", "trust", "-U", "shop", "-E", "UTF8", "data"], check=True, capture_output=True, **options)
+        with running([f"{programs}/postgres", "-D", "data", "-p", str(port), "-k", "", "-h", "127.0.0.1", "-F"], **options):
+            yield f"postgres://shop@127.0.0.1:{port}/postgres?sslmode=disable"
+
+
+class Examples(unittest.TestCase):
+    def test_each_order_is_packed_once_and_in_order(self):
+        node, url = self.enterContext(Cluster(nodes=1)).nodes[0], self.enterContext(postgres())
+
+        def sql(text: str) -> list[str]:
+            return subprocess.run(["psql", "-XqAt", url, "-c", text], capture_output=True, text=True, check=False).stdout.split()
+
+        eventually("PostgreSQL", lambda: sql("select 1"))
+        sql((CLIENT / "tests/release-0.4.0/postgres.sql").read_text())
+        sql("create table orders (id text primary key); create table packed (n serial, id text)")
+        node.declare("orders", {"x-message-groups": True})
+        relay = self.enterContext(Relay(url, node.uri))
+        eventually("the relay", lambda: relay.health().get("code") == 200)
+        for language, (build, command) in EXAMPLES.items():
+            with self.subTest(language), tempfile.TemporaryDirectory() as directory:
+                shutil.copytree(CLIENT / "relay/examples" / language, directory, dirs_exist_ok=True)
+                subprocess.run(build, shell=True, cwd=directory, check=True)
+                options = {"cwd": directory, "env": os.environ | {"DATABASE": url, "BROKER": node.uri}}
+                ids = [f"{language}-{number}" for number in range(3)]
+                placed = [subprocess.run([*command, "place", it, "ada"], check=False, capture_output=True, **options) for it in ids + ids[:1]]
+                self.assertEqual([it.returncode == 0 for it in placed], [True, True, True, False], placed)
+                eventually("three messages", lambda: node.queue("orders")["ready"] >= 3)
+                node.publish("", "orders", [b'{"id": "a duplicate"}'], pika.BasicProperties(message_id=ids[0]), confirm=True)
+                with running([*command, "pack"], **options):
+                    eventually("an empty queue", lambda: (queue := node.queue("orders"))["ready"] + queue["unacked"] == 0)
+                self.assertEqual(sql("select id from packed order by n; truncate packed"), ids)
