@@ -109,7 +109,7 @@ TEST = [
         python("resources/kept.py"),
         python("resources/full_disk.py"),
         python("resources/spilling.py")], TWO_THREADS),
-    Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python", [
+    Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python drills", [
         Unittest("queues.test_groups queues.test_selectors"),
         Unittest("replication.outdated_node"),
         Unittest("replication.stale_evidence"),
