@@ -21,13 +21,15 @@ create index if not exists warren_outbox_groups on warren_outbox (outbox, messag
     where message_group is not null;
 
 -- A group is sent in the order of its numbers, so its rows get new ones when they commit. A scan
--- would make serializable transactions conflict. Applications need only the INSERT privilege.
-create or replace function warren_outbox_renumber() returns trigger language plpgsql
-    security definer set search_path from current set enable_seqscan = off set enable_indexscan = off
+-- would make serializable transactions conflict. The function runs as its owner, so that
+-- applications need only the INSERT privilege, and no other role may use it for a table of its own.
+create or replace function warren_outbox_renumber() returns trigger language plpgsql security definer
+    set search_path = pg_catalog, pg_temp set enable_seqscan = off
     as 'begin
-        update warren_outbox set number = default where ctid = new.ctid and number = new.number;
+        execute format(''update %s set number = default where ctid = $1'', tg_relid::regclass) using new.ctid;
         return null;
     end';
+revoke all on function warren_outbox_renumber() from public;
 drop trigger if exists warren_outbox_renumber on warren_outbox;
 create constraint trigger warren_outbox_renumber after insert on warren_outbox initially deferred
     for each row when (new.message_group is not null) execute function warren_outbox_renumber();

@@ -300,7 +300,8 @@ impl Message {
         let headers: FieldTable = headers.chain(default_deduplication_key).collect::<Result<_, _>>()?;
         let raw = |short: Option<ShortStr>| short.map(ShortStr::into_bytes);
         let properties = PropertiesBuilder {
-            message_id: Some(short("the message's id", &fields.message_id)?.into_bytes()),
+            // Consumers would take all messages with an empty id for duplicates.
+            message_id: Some(short("the message's id", &fields.message_id)?.into_bytes()).filter(|id| !id.is_empty()),
             content_type: raw(text("the content type", &fields.content_type)?),
             correlation_id: raw(text("the correlation id", &fields.correlation_id)?),
             reply_to: raw(text("the queue for replies", &fields.reply_to)?),

@@ -32,6 +32,9 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// Reply codes that no message causes: the node is shutting down, is out of resources, or has failed.
 const NODE_FAILURES: [u16; 3] = [320, 506, 541];
 
+/// The reply codes for a missing permission, and for a missing exchange.
+const ACCESS_REFUSED: u16 = 403;
+const NOT_FOUND: u16 = 404;
 /// The bytes of a header frame beside a message's properties, including a sequence number.
 const HEADER_OVERHEAD: usize = 80;
 /// The text of [`SendError::Unroutable`]. An outbox recognizes unroutable messages by it, so it must never change.
@@ -210,7 +213,12 @@ impl PublishingConnection {
                     match self.publish(&mut client, &mut stopped).await {
                         // All messages have their results, so an error on closing is harmless.
                         Ok(()) => return drop(client.close().await),
-                        Err(error) => self.requeue_unanswered(&error),
+                        Err(error) => {
+                            if self.requeue_unanswered(&error) {
+                                // The node is well, and a delay would hold up all other messages.
+                                continue;
+                            }
+                        }
                     }
                 }
                 Err(error) => self.refuse(&error),
@@ -274,18 +282,18 @@ impl PublishingConnection {
         self.suspects = 0;
     }
 
-    /// Requeues the unanswered messages after a lost connection.
-    fn requeue_unanswered(&mut self, error: &ClientError) {
+    /// Requeues the unanswered messages after a lost connection. Returns whether one of them has caused the loss.
+    fn requeue_unanswered(&mut self, error: &ClientError) -> bool {
         tracing::warn!(%error, unconfirmed = self.unanswered, "connection lost");
         let mut unanswered: Vec<PendingSend> =
             self.sent.drain(..).flatten().filter(|sending| sending.answer.is_some()).collect();
+        let mut has_culprit = false;
         if let ClientError::Closed { code, text, .. } = error
             && !NODE_FAILURES.contains(code)
         {
+            has_culprit = !unanswered.is_empty();
             if self.suspects > 0 && unanswered.len() == 1 {
-                let culprit = unanswered.remove(0);
-                culprit.end(Err(SendError::NotAllowed(text.as_str().to_owned())));
-                self.suspects -= 1;
+                self.refuse_with_its_like(unanswered.remove(0), *code, text.as_str());
                 self.has_answers = true;
             } else {
                 self.suspects = unanswered.len();
@@ -293,6 +301,30 @@ impl PublishingConnection {
         }
         unanswered.into_iter().rev().for_each(|sending| self.waiting.push_front(sending));
         (self.first_tag, self.unanswered, self.returning) = (1, 0, None);
+        has_culprit
+    }
+
+    /// Fails a message that the broker has rejected, and the waiting ones that it would reject for the same reason. Each of
+    /// those would cost another connection.
+    fn refuse_with_its_like(&mut self, culprit: PendingSend, code: u16, reason: &str) {
+        let Encoded { exchange, routing_key, .. } = culprit.message.clone();
+        let is_alike = |other: &Encoded| {
+            other.exchange == exchange
+                && (code == NOT_FOUND || code == ACCESS_REFUSED && other.routing_key == routing_key)
+        };
+        let room = (MAX_QUEUED + self.window).saturating_sub(self.waiting.len());
+        let waiting = std::mem::take(&mut self.waiting).into_iter();
+        let waiting: Vec<_> = waiting.chain(std::iter::from_fn(|| self.inbox.try_recv().ok()).take(room)).collect();
+        let suspects = std::mem::take(&mut self.suspects) - 1;
+        culprit.end(Err(SendError::NotAllowed(reason.to_owned())));
+        for (place, sending) in waiting.into_iter().enumerate() {
+            if is_alike(&sending.message) {
+                sending.end(Err(SendError::NotAllowed(reason.to_owned())));
+            } else {
+                self.suspects += usize::from(place < suspects);
+                self.waiting.push_back(sending);
+            }
+        }
     }
 
     async fn publish(&mut self, client: &mut Client, stopped: &mut Stopped) -> Result<(), ClientError> {

@@ -28,10 +28,10 @@ class StandaloneRelay(unittest.TestCase):
 
         database = self.enterContext(contextlib.closing(sqlite3.connect(file, timeout=60, isolation_level=None)))
         for queue, group, properties in [
-            ("orders", "ada", "not JSON"),
+            ("orders", "ada", "[]"),
             ("orders", "ada", json.dumps({"message_id": "behind"})),
             ("invoices", None, json.dumps({"message_id": "unroutable"})),
-            ("orders", "", json.dumps({"message_id": "free", "headers": {"n": 1}})),
+            ("orders", "", json.dumps({"message_id": None, "headers": {"n": 1}})),
         ]:
             database.execute(INSERT, [queue, group, properties, "a body"])
         expected = {"code": 503, "sending": 1, "unroutable": 1, "given-up": 1, "blocked-groups": 1}
@@ -46,7 +46,7 @@ class StandaloneRelay(unittest.TestCase):
             received = {}
             while (got := channel.basic_get("orders", auto_ack=True))[0]:
                 received[got[1].message_id] = (got[1].headers.get("x-group-id"), got[1].delivery_mode, got[2])
-        self.assertEqual(list(received.items()), [("free", (None, 2, b"a body")), ("behind", ("ada", 2, b"a body"))])
+        self.assertEqual(list(received.items()), [(None, (None, 2, b"a body")), ("behind", ("ada", 2, b"a body"))])
 
     def test_an_unknown_database_is_refused(self):
         options = ["--database", "oracle://db", "--broker", "amqp://127.0.0.1:1", "--outbox", "shop"]

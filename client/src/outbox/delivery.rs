@@ -28,11 +28,13 @@ pub(super) fn row(message: &Message) -> Result<Row, MessageError> {
 }
 
 fn message(row: &Row) -> Result<Message, serde_json::Error> {
+    let mut properties: serde_json::Map<_, _> = serde_json::from_str(&row.properties)?;
+    properties.retain(|_, value| !value.is_null());
     Ok(Message {
         exchange: row.exchange.clone(),
         routing_key: row.routing_key.clone(),
         kind: Kind::Confirmed,
-        fields: serde_json::from_str::<Fields>(&row.properties)?,
+        fields: serde_json::from_value::<Fields>(properties.into())?,
         body: row.body.clone(),
     })
 }

@@ -21,11 +21,17 @@ const FREE: &str = "";
 
 /// Keeps [`Shared::is_relay`] up to date until `stopped`.
 pub(super) async fn run<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
-    if !shared.has_groups {
-        return tokio::select! {
-            () = hold_broker_lease(shared) => {}
-            () = until_stopped(&mut stopped) => shared.is_relay.store(false, Relaxed),
+    if !shared.has_groups() {
+        let is_upgraded = tokio::select! {
+            () = hold_broker_lease(shared) => false,
+            () = until_upgraded(shared) => true,
+            () = until_stopped(&mut stopped) => false,
         };
+        shared.is_relay.store(false, Relaxed);
+        if !is_upgraded {
+            return;
+        }
+        shared.has_groups.store(true, Relaxed);
     }
     let mut candidate = Candidate::new(shared);
     loop {
@@ -90,6 +96,13 @@ async fn hold_broker_lease<S: Store>(shared: &Shared<S>) {
             lease.lost().await;
             shared.is_relay.store(false, Relaxed);
         }
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+/// Completes when the tables support groups. A relay that ignored them would reorder the groups of other processes.
+async fn until_upgraded<S: Store>(shared: &Shared<S>) {
+    while shared.note("cannot examine the tables", shared.store.has_groups().await) != Some(true) {
         tokio::time::sleep(TICK).await;
     }
 }

@@ -67,7 +67,7 @@ pub(super) async fn run<S: Store>(
         }
         let candidates = waiting.range(first..).chain(waiting.range(..first));
         let numbers: Vec<i64> = one_batch(candidates.map(|(number, (size, _))| (*number, *size))).collect();
-        let committed = match shared.has_groups {
+        let committed = match shared.has_groups() {
             true => shared.store.committed_without_group(&shared.name, &numbers, MAX_BATCH).await,
             false => shared.store.committed_in(&shared.name, &numbers, MAX_BATCH).await,
         };

@@ -24,7 +24,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn run<S: Store>(shared: &Arc<Shared<S>>, mut stopped: Stopped) {
     let mut groups = Groups { shared, runs: JoinSet::new(), busy: HashSet::new(), bytes: 0, after: Vec::new() };
     let mut pause = MIN_PAUSE;
-    while shared.has_groups && !is_stopped(&stopped) {
+    while !is_stopped(&stopped) {
         let began = Instant::now();
         let has_progress = shared.note("cannot look for groups", groups.sweep(&stopped).await) == Some(true);
         pause = if has_progress { MIN_PAUSE } else { (2 * pause).min(MAX_PAUSE) };
@@ -62,7 +62,8 @@ impl<S: Store> Groups<'_, S> {
     /// Continues the sweep until it ends or memory is used up. Returns whether a run has begun or ended.
     async fn sweep(&mut self, stopped: &Stopped) -> Result<bool, DatabaseError> {
         let mut has_progress = self.settle(None).await;
-        while self.shared.is_relay.load(Relaxed) && self.bytes < MAX_IN_FLIGHT && !is_stopped(stopped) {
+        let may_send = |shared: &Shared<S>| shared.has_groups() && shared.is_relay.load(Relaxed);
+        while may_send(self.shared) && self.bytes < MAX_IN_FLIGHT && !is_stopped(stopped) {
             let page = self.shared.store.grouped(&self.shared.name, &self.after, MAX_BATCH).await?;
             let sendable = sendable(&page, &self.busy, after(Duration::ZERO));
             let batch: Vec<&GroupedRow> = one_batch(sendable.iter().map(|row| (*row, row.size))).collect();

@@ -86,7 +86,7 @@ impl<S: Store> Shared<S> {
         let counts = self.store.count(&self.name).await?;
         let mut health = Health { counts, is_relay: self.is_relay.load(Relaxed), ..Health::default() };
         let Some(oldest) = self.store.oldest(&self.name).await? else { return Ok(health) };
-        if self.has_groups {
+        if self.has_groups() {
             health.blocked_groups = self.store.blocked_groups(&self.name).await?;
         }
         let mut observations = self.observations.lock();

@@ -40,7 +40,7 @@ mod store;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -59,12 +59,12 @@ const EXPRESS: usize = 10_000;
 /// The maximum number of messages that are read from the table and sent together.
 const MAX_BATCH: i64 = 200;
 /// The size in bytes at which a batch ends.
-const MAX_BATCH_BYTES: usize = 8 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 /// The bytes that the fast path, and the groups, may have in flight. The limit is high, so that a queue without a leader
 /// does not block the others.
-const MAX_IN_FLIGHT: usize = 32 << 20;
+const MAX_IN_FLIGHT: usize = 16 << 20;
 /// The least size that a message counts as. It limits the messages in flight to about 5,000.
-const MIN_SIZE: usize = 6 << 10;
+const MIN_SIZE: usize = 3 << 10;
 /// How long the process that saved a message has to send it, before the relay does.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -133,14 +133,20 @@ struct Shared<S> {
     name: String,
     broker: Broker,
     retries: Retries,
-    /// See [`Store::has_groups`].
-    has_groups: bool,
+    /// See [`Store::has_groups`]. It becomes true when another process upgrades the tables.
+    has_groups: AtomicBool,
     is_relay: AtomicBool,
     /// Whether the last send has failed because of an outage.
     is_cut_off: AtomicBool,
     /// Signals that this process has saved a message of a group.
     saved_in_group: Notify,
     observations: Mutex<health::Observations>,
+}
+
+impl<S> Shared<S> {
+    fn has_groups(&self) -> bool {
+        self.has_groups.load(Relaxed)
+    }
 }
 
 impl<S: Store> Outbox<S> {
@@ -171,6 +177,7 @@ impl<S: Store> Outbox<S> {
                 "the tables or the store are from before 0.5.0, so groups are not kept in order"
             );
         }
+        let has_groups = AtomicBool::new(has_groups);
         let (is_relay, is_cut_off, saved_in_group, observations) = Default::default();
         let shared = Arc::new(Shared {
             store,
@@ -207,7 +214,7 @@ impl<S: Store> Outbox<S> {
         message.encode()?;
         let shared = &self.inner.shared;
         let row = delivery::row(message)?;
-        if let Some(group) = delivery::group(message).filter(|_| shared.has_groups) {
+        if let Some(group) = delivery::group(message).filter(|_| shared.has_groups()) {
             shared.store.insert_in_group(connection, &shared.name, &group, &row).await.map_err(SaveError::Database)?;
             shared.saved_in_group.notify_one();
             return Ok(());

@@ -35,7 +35,7 @@ async fn send_due<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
 /// Sends one batch of due messages. Returns whether to look for more at once.
 async fn send_batch<S: Store>(shared: &Shared<S>) -> bool {
     let (store, now) = (&shared.store, after(Duration::ZERO));
-    let due = match shared.has_groups {
+    let due = match shared.has_groups() {
         true => store.due_without_group(&shared.name, now, MAX_BATCH).await,
         false => store.due(&shared.name, now, MAX_BATCH).await,
     };

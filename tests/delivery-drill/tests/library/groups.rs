@@ -66,7 +66,7 @@ async fn a_batch_is_limited_in_bytes() {
     let outbox = Outbox::open(Broker::recording(), database.clone(), "large").await.unwrap();
     outbox.clone().stop().await;
     for _ in 0..3 {
-        save(&database, &outbox, Message::to_queue("orders").body(vec![0; 5 << 20])).await;
+        save(&database, &outbox, Message::to_queue("orders").body(vec![0; 3 << 20])).await;
     }
     assert_eq!(database.due("large", i64::MAX, 200).await.unwrap().len(), 2);
     assert!(outbox.health().await.unwrap().problem(Duration::ZERO).unwrap().ends_with("no attempt has ended yet"));
@@ -80,4 +80,14 @@ async fn what_the_broker_could_never_take_is_no_outage() {
         let sent = broker.send(message).await;
         assert!(matches!(sent, Err(SendError::NotAllowed(_))), "{sent:?}");
     }
+}
+
+#[tokio::test]
+async fn many_messages_for_a_missing_exchange_cost_few_connections() {
+    let (_place, broker) = broker(&["groups.beside"]).await;
+    let refused = (0..500).map(|number| Message::to("groups.missing", number.to_string()));
+    let mut sent = broker.send_all(refused.chain([Message::to_queue("groups.beside")])).await;
+    sent.pop().unwrap().unwrap();
+    assert!(sent.iter().all(|sent| matches!(sent, Err(SendError::NotAllowed(_)))));
+    assert!(broker.stats().connections < 50, "{:?}", broker.stats());
 }

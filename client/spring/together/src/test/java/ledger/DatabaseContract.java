@@ -518,6 +518,12 @@ abstract class DatabaseContract {
         old.save(OutgoingMessage.toQueue(name).group("a").id("old"));
         old.receiveUntil(name, "left", "new", "old");
         until(() -> old.count("warren_outbox") == 0);
+        // It notices the upgrade.
+        until(
+            () -> {
+              old.save(OutgoingMessage.toQueue("no such queue").group("b"));
+              return old.count("warren_outbox where message_group is not null") > 0;
+            });
       }
     }
   }

@@ -8,6 +8,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
@@ -123,6 +124,25 @@ class SendingTest {
         .hasMessageContaining("x-delay exceeds");
     sender.send(OutgoingMessage.to(queue, "").id("late").delayedBy(Duration.ofMillis(1)));
     assertThat(application.receiveUntil(queue, "late")).containsExactly("late");
+  }
+
+  @Test
+  void aRowWithInvalidPropertiesIsGivenUp() {
+    String queue = application.newQueue();
+    List<String> invalid =
+        List.of("[]", "{\"message_id\": 17}", "{\"priority\": 300}", "{\"app_id\": \"a\"}");
+    for (String properties :
+        Stream.concat(invalid.stream(), Stream.of("{\"type\": null}")).toList()) {
+      application
+          .database
+          .sql(
+              "insert into warren_outbox (outbox, exchange, routing_key, properties, body, next_attempt) values ('ledger', '', ?, ?, '', 0)")
+          .params(queue, properties)
+          .update();
+    }
+    assertThat(application.receive(queue).getMessageProperties().getMessageId()).isNull();
+    until(() -> application.count("warren_outbox where status = 2") == invalid.size());
+    application.database.sql("delete from warren_outbox").update();
   }
 
   @Test

@@ -45,15 +45,12 @@ final class CheckBacks implements SmartLifecycle {
       Decision decision = sender.recordedDecision(question).orElse(Decision.LATER);
       if (decision == Decision.LATER) {
         log.warn(
-            "this database has no record of the prepared message {}",
+            "no available database has a record of the prepared message {}",
             question.getMessageProperties().getMessageId());
       }
       sender.answer(staging, question, decision);
     } catch (RuntimeException e) {
-      if (Outage.is(e)) {
-        // The message is redelivered, so that an outage does not lose the broker's last check-back.
-        throw e;
-      }
+      // The broker asks again. A redelivery would hold up the check-backs of other databases.
       lastError.set("cannot answer a check-back", e);
     }
   }

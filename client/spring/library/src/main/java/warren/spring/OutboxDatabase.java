@@ -88,6 +88,18 @@ final class OutboxDatabase {
     return found;
   }
 
+  /**
+   * Looks whether another process has upgraded the tables. A relay that ignored that would reorder
+   * the groups of others.
+   */
+  boolean isUpgraded() {
+    Tables.Schema found = Tables.read(sql);
+    if (found.isCurrent()) {
+      schema = found;
+    }
+    return found.isCurrent();
+  }
+
   /** Whether the tables have what groups, the relay's lease and records of attempts need. */
   boolean hasGroups() {
     Tables.Schema found = schema();

@@ -1,5 +1,6 @@
 package warren.spring;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -22,17 +23,19 @@ public class OutboxEndpoint {
   private static final int SHOWN = 100;
 
   private final Outbox outbox;
+  private final OutboxMonitor monitor;
   private final List<OutboxDatabase> databases;
 
-  OutboxEndpoint(Outbox outbox, List<OutboxDatabase> databases) {
+  OutboxEndpoint(Outbox outbox, OutboxMonitor monitor, List<OutboxDatabase> databases) {
     this.outbox = outbox;
+    this.monitor = monitor;
     this.databases = databases;
   }
 
   /** The outbox's health, and whether this process is the one that relays. */
   @ReadOperation
   public Map<String, Object> counts() {
-    Map<String, Object> shown = new OutboxMonitor.Report(outbox.health(), true).details();
+    Map<String, Object> shown = monitor.report(Duration.ZERO).details();
     shown.put("relaying", databases.stream().anyMatch(database -> database.election.isRelay()));
     return shown;
   }

@@ -62,9 +62,14 @@ final class OutboxMonitor {
   }
 
   Report report() {
+    return report(REUSE);
+  }
+
+  /** A report from queries that have ended at most so long ago, unless a database is slow. */
+  Report report(Duration reuse) {
     List<Probe> all = new ArrayList<>();
     databases.forEach(database -> all.add(probes.computeIfAbsent(database, Probe::new)));
-    all.forEach(Probe::refresh);
+    all.forEach(probe -> probe.refresh(reuse));
     List<Report> reports = all.stream().map(Probe::await).toList();
     return new Report(
         reports.stream().map(Report::health).reduce(Health.EMPTY, Health::plus),
@@ -84,8 +89,8 @@ final class OutboxMonitor {
       this.database = database;
     }
 
-    synchronized void refresh() {
-      if (query == null || (query.isDone() && System.nanoTime() - endedAt > REUSE.toNanos())) {
+    synchronized void refresh(Duration reuse) {
+      if (query == null || (query.isDone() && System.nanoTime() - endedAt > reuse.toNanos())) {
         startedAt = System.nanoTime();
         query = CompletableFuture.runAsync(this::read, executor);
       }
@@ -106,7 +111,11 @@ final class OutboxMonitor {
           .completeOnTimeout(
               null, startedAt + WAIT.toNanos() - System.nanoTime(), TimeUnit.NANOSECONDS)
           .join();
-      boolean isLate = !query.isDone() && System.nanoTime() - startedAt > TIMEOUT.toNanos();
+      Duration waited = Duration.ofNanos(System.nanoTime() - startedAt);
+      boolean isLate =
+          !query.isDone()
+              && (waited.compareTo(TIMEOUT) > 0
+                  || database.election.silence().compareTo(TIMEOUT) > 0);
       return isLate && last.isReadable() ? unreadable("it does not answer") : last;
     }
 

@@ -12,10 +12,10 @@ record OutboxRow(
     String reason) {
 
   /** The bytes that a worker may have in flight. A queue without a leader must not use them up. */
-  static final long MAX_IN_FLIGHT = 32 << 20;
+  static final long MAX_IN_FLIGHT = 16 << 20;
 
   /** The least weight of a row. It limits the messages in flight to about 5,000. */
-  private static final long MIN_WEIGHT = 6 << 10;
+  private static final long MIN_WEIGHT = 3 << 10;
 
   /** What the row counts towards {@link #MAX_IN_FLIGHT}. */
   long weight() {

@@ -29,7 +29,7 @@ final class OutboxTable {
   static final int BATCH = 200;
 
   /** The size in bytes at which a batch ends. */
-  static final long BATCH_BYTES = 8 << 20;
+  static final long BATCH_BYTES = 4 << 20;
 
   private static final String COLUMNS =
       "number, exchange, routing_key, properties, attempts, reason, ";

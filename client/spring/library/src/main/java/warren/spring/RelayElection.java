@@ -36,6 +36,7 @@ final class RelayElection extends Worker {
   private String seen;
 
   private long seenAt;
+  private volatile long answeredAt = System.nanoTime();
   private volatile boolean isRelay;
 
   RelayElection(OutboxDatabase database, BrokerLeases brokerLeases, String outbox) {
@@ -43,6 +44,11 @@ final class RelayElection extends Worker {
     this.database = database;
     this.brokerLeases = brokerLeases;
     this.outbox = outbox;
+  }
+
+  /** The time since the database last answered the election. */
+  Duration silence() {
+    return Duration.ofNanos(System.nanoTime() - answeredAt);
   }
 
   boolean isRelay() {
@@ -53,6 +59,7 @@ final class RelayElection extends Worker {
   void work() throws InterruptedException {
     try {
       database.identify();
+      answeredAt = System.nanoTime();
       if (database.hasGroups()) {
         holdDatabaseLease();
       } else {
@@ -80,6 +87,7 @@ final class RelayElection extends Worker {
   /** Takes or renews the lease if that is allowed, and returns whether this process holds it. */
   private boolean claim() {
     String lease = database.sql.state(name()).orElse(null);
+    answeredAt = System.nanoTime();
     if (!Objects.equals(lease, seen)) {
       seen = lease;
       seenAt = System.nanoTime();
@@ -111,16 +119,14 @@ final class RelayElection extends Worker {
     return id + " " + renewals;
   }
 
-  /** The election for tables from before 0.5.0. */
+  /** The election for tables from before 0.5.0. It ends when they are upgraded. */
   private void holdBrokerLease() throws InterruptedException {
-    while (!isStopped()) {
-      try (BrokerLeases.Lease lease = brokerLeases.open("outbox." + outbox)) {
-        while (!isStopped() && lease.isOpen()) {
-          isRelay = lease.claim();
-          pause(TICK);
-        }
+    try (BrokerLeases.Lease lease = brokerLeases.open("outbox." + outbox)) {
+      while (!isStopped() && lease.isOpen() && !database.isUpgraded()) {
+        answeredAt = System.nanoTime();
+        isRelay = lease.claim();
+        pause(TICK);
       }
-      isRelay = false;
     }
   }
 }

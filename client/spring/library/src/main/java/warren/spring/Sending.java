@@ -154,7 +154,9 @@ final class Sending extends CorrelationData {
     ShutdownSignalException closed = channel == null ? null : channel.getCloseReason();
     return closed != null && closed.getReason() instanceof AMQP.Channel.Close said
         ? failure(
-            Reason.NOT_ALLOWED, "the broker does not take the message: " + said.getReplyText(), why)
+            Reason.NOT_ALLOWED,
+            "the broker does not take the message: " + said.getReplyText(),
+            closed)
         : failure(
             Reason.UNCONFIRMED,
             "the connection was lost before the message was confirmed: " + why.getMessage(),

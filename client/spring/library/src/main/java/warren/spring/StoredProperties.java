@@ -36,7 +36,9 @@ final class StoredProperties {
   @SuppressWarnings("JavaUtilDate") // Spring AMQP has these.
   static Message toAmqp(Map<String, ?> stored, byte[] body) {
     MessageProperties properties = new MessageProperties();
-    properties.setMessageId(text(stored, MESSAGE_ID));
+    String id = text(stored, MESSAGE_ID);
+    // Consumers would take all messages with an empty id for duplicates.
+    properties.setMessageId("".equals(id) ? null : id);
     properties.setContentType(text(stored, CONTENT_TYPE));
     properties.setCorrelationId(text(stored, CORRELATION_ID));
     properties.setReplyTo(text(stored, REPLY_TO));
@@ -73,12 +75,28 @@ final class StoredProperties {
     short255("the routing key", routingKey);
     properties.forEach(
         (name, value) -> {
-          if (value instanceof String text) {
+          if (value != null && !isValid(name, value)) {
+            throw new IllegalArgumentException(
+                "the property " + name + " is unknown, or cannot be " + value);
+          } else if (value instanceof String text) {
             short255("the property " + name, text);
           } else if (value instanceof Map<?, ?> headers) {
             headers.keySet().forEach(header -> short255("a header's name", (String) header));
           }
         });
+  }
+
+  private static boolean isValid(String name, Object value) {
+    long number =
+        value instanceof Integer || value instanceof Long ? ((Number) value).longValue() : -1;
+    return switch (name) {
+      case MESSAGE_ID, CONTENT_TYPE, CORRELATION_ID, REPLY_TO, TYPE -> value instanceof String;
+      case PRIORITY -> number >= 0 && number <= 255;
+      case EXPIRATION, TIMESTAMP -> number >= 0;
+      case TRANSIENT -> value instanceof Boolean;
+      case HEADERS -> value instanceof Map;
+      default -> false;
+    };
   }
 
   private static void short255(String what, String text) {

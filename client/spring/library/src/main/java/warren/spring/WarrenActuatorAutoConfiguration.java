@@ -19,8 +19,8 @@ public class WarrenActuatorAutoConfiguration {
 
     @Bean
     @ConditionalOnAvailableEndpoint
-    OutboxEndpoint outboxEndpoint(Outbox outbox, OutboxDatabases databases) {
-      return new OutboxEndpoint(outbox, databases.all());
+    OutboxEndpoint outboxEndpoint(Outbox outbox, OutboxMonitor monitor, OutboxDatabases databases) {
+      return new OutboxEndpoint(outbox, monitor, databases.all());
     }
   }
 

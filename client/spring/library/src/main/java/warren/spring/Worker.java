@@ -45,7 +45,8 @@ abstract class Worker {
       do {
         try {
           work();
-        } catch (RuntimeException e) {
+        } catch (RuntimeException | Error e) {
+          // Also after an OutOfMemoryError: the process would keep the lease without sending.
           lastError.set(name + " has failed", e);
           pause(REST);
         }
