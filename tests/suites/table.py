@@ -185,7 +185,7 @@ SOAK = [
     Suite("clients", "Third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools (OPTIONS=names)", "build clients",
           ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
     Suite("outbox-examples", "The outbox examples in Python, Go and Node, with the standalone relay", "python delivery examples",
-          [Unittest("outbox.test_examples")], after=WITH_PROGRAMS),
+          [Unittest("outbox.examples")], after=WITH_PROGRAMS),
     Suite("new-project", "The first program of docs/applications.md, in a project outside the repository", "build",
           ['tests/delivery-drill/new-project.sh "$WARREN"']),
     dataclasses.replace(cargo("soak-simulations", "The simulations with many seeds (SEEDS=20000)",
