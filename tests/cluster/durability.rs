@@ -78,7 +78,14 @@ fn restart_with_leader(cluster: &Cluster, name: &str, replicas: usize, change: i
     let queue = cluster.await_in_sync(Node(1), name, replicas);
     let leader = cluster.named(queue["leader"].as_str().unwrap());
     // The leader dies last, so that no other node is elected, and is first in line again.
-    (1..=3).map(Node).filter(|node| *node != leader).chain([leader]).for_each(|node| cluster.kill(node));
+    // It notices each death. What it proposes without a majority may be committed after the restart.
+    let log = || fs::read_to_string(cluster.node_path(leader).join("log")).unwrap();
+    for node in (1..=3).map(Node).filter(|node| *node != leader) {
+        let before = log().len();
+        cluster.kill(node);
+        eventually("noticed", || log()[before..].contains("node is down").then_some(()).ok_or_else(String::new));
+    }
+    cluster.kill(leader);
     let store = open_store(cluster, leader);
     let id = QueueId(queue["id"].as_u64().unwrap());
     let stored = store.recover().unwrap().into_iter().find(|stored| stored.queue == id).unwrap();

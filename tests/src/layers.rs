@@ -63,7 +63,8 @@ fn crate_name(directory: &str) -> String {
     match directory.split('/').collect::<Vec<_>>()[..] {
         ["broker"] => "warren".to_owned(),
         ["broker", "protocols", name] => format!("warren-{name}-server"),
-        ["client", name] => format!("warren-{name}-client"),
+        // The relay is a program, and no client of a protocol.
+        ["client", name] if name != "relay" => format!("warren-{name}-client"),
         [.., name] => format!("warren-{name}"),
         [] => String::new(),
     }

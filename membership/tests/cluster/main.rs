@@ -218,8 +218,9 @@ async fn a_fourth_node_joins_and_is_forgotten() {
     assert!(matches!(refused, Err(ProposeError::Denied(_))), "it is alive: {refused:?}");
     cluster.nodes[fourth].kill();
     let witness = &cluster.nodes[0];
+    // `live` also leaves out a node that is only cut off, which may be running and cannot be forgotten.
     eventually("the fourth to be dead to all", || {
-        cluster.running().all(|node| !node.membership().live().borrow().contains(&process))
+        cluster.running().all(|node| node.membership().nodes().iter().all(|it| it.name != "d" || !it.alive))
     })
     .await;
     witness.membership().forget(process.node, false).await.unwrap();
