@@ -172,7 +172,13 @@ impl Core {
 
     /// Whether gossip shows a majority of the voters as running, registered or not.
     pub(crate) fn sees_majority(&self) -> bool {
+        self.sees_majority_without(&BTreeSet::new())
+    }
+
+    /// Like [`Self::sees_majority`], without nodes that gossip has not lost yet although they have crashed.
+    pub(crate) fn sees_majority_without(&self, crashed: &BTreeSet<NodeId>) -> bool {
         let mut present = self.gossip().map(|it| it.others_of(self.peers.cluster(), self.node())).unwrap_or_default();
+        present.retain(|node| !crashed.contains(node));
         present.insert(self.node());
         let voters = self.voters();
         voters.intersection(&present).count() * 2 > voters.len()
