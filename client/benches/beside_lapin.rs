@@ -57,6 +57,7 @@ async fn main() -> Outcome<()> {
         }
     }
     if is_wanted("reliable") {
+        anew(&connection).await?;
         match said("postgres") {
             Some(url) => reliable(&broker, Postgres::new(sqlx::PgPool::connect(&url).await?)).await?,
             None => {
