@@ -17,6 +17,8 @@ RUN = deploy/prerequisites.sh runner && WARREN="$(WARREN)" DIST_WARREN="$(DIST_W
 
 DATA ?= data/cluster
 NODES ?= 3
+# The sample policy needs two nodes.
+POLICY = $(if $(filter 1,$(NODES)),,--policy deploy/policy.toml)
 DEB ?= $(CARGO_TARGET_DIR)/debian
 DIST ?= $(CARGO_TARGET_DIR)/distribution
 
@@ -27,7 +29,7 @@ help: ## List the main targets
 	@echo "With WARREN=path, a target uses that binary instead of building one."
 
 cluster: build ## Run three local nodes until Ctrl-C (DATA=data/cluster, NODES=3)
-	@exec "$(WARREN)" cluster up --data "$(DATA)" --nodes $(NODES) --all-protocols --policy deploy/policy.toml
+	@exec "$(WARREN)" cluster up --data "$(DATA)" --nodes $(NODES) --all-protocols $(POLICY)
 
 build: ## Build the warren binary quickly, optimizing only the path of a message
 build: PROFILE = release

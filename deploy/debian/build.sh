@@ -46,7 +46,7 @@ doc=$work/usr/share/doc/warren
 mkdir -p "$doc/examples" "$work/etc/warren"
 deploy/libraries.sh >"$doc/libraries.txt"
 cp -r docs/{*.md,reference} "$doc"
-cp -r deploy/{*.toml,*.cfg,monitoring,nodes} "$doc/examples"
+cp -r deploy/{*.toml,*.cfg,drill-commands,monitoring,nodes} "$doc/examples"
 rm "$doc/examples/warren.toml"
 cp -r client/schema "$doc/examples"
 cp deploy/policy.toml "$work/etc/warren"

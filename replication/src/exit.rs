@@ -12,9 +12,9 @@ use crate::message::SettleReason;
 pub enum Exit {
     /// A consumer acknowledged it.
     Acknowledged,
-    /// It was a dead letter or a due delayed message, and all of its targets have stored it.
+    /// It was a dead letter, a due delayed message or moved by an operator, and all of its targets have stored it.
     Moved,
-    /// A client purged the queue, truncated the stream or cancelled the scheduled message.
+    /// A client purged the queue, deleted the message, truncated the stream or cancelled the scheduled message.
     Purged,
     /// It was a copy whose original is gone, or a schedule command that has been carried out.
     Obsolete,

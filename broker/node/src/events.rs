@@ -142,7 +142,7 @@ impl Observer for CatalogEvents {
                 Change::Queue(queue) => self.queue(state, *queue),
                 Change::QueueDeleted { queue, .. } => self.deleted(*queue),
                 Change::ExchangeDeleted { vhost, name } => self.exchange_stats.remove(vhost, name),
-                Change::Users | Change::Primaries => {
+                Change::Users | Change::Primaries | Change::Policies => {
                     self.users.send_replace(());
                 }
                 Change::Parameters => {

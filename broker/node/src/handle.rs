@@ -331,10 +331,10 @@ impl Cluster for Node {
             }
             .to_owned(),
             leads: state.led_by(view.node) as u64,
-            zone: view.addresses.zone,
             drained: state.node(view.node).is_some_and(|node| node.drained),
-            amqp: view.addresses.amqp,
-            http: view.addresses.http,
+            amqp: view.addresses.reachable(&view.addresses.amqp),
+            http: view.addresses.reachable(&view.addresses.http),
+            zone: view.addresses.zone,
             alarms: view.alarms,
             name: view.name,
         };

@@ -52,6 +52,7 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     if let Some(dead_letter) = rules.dead_letter.as_mut().filter(|_| !queue.arguments.contains_key(STRATEGY)) {
         dead_letter.at_least_once = state.policies().keeps_dead_letters(queue);
     }
+    rules.paused = state.pause(queue).is_some();
     if queue.is_link_buffer() {
         // Only a link that reconnects returns messages, and they must keep their order.
         let Rules { standby, format_3, format_4, .. } = common;

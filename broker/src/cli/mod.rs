@@ -1,6 +1,7 @@
 //! The command line, with one file per command. In each, `Args` describes the options, and `run`
 //! carries out the command and returns the exit status.
 
+mod backlog;
 mod backup;
 mod bench;
 mod chaos;
@@ -145,7 +146,7 @@ enum Command {
     /// Measure throughput and latency of any AMQP 0-9-1, AMQP 1.0, STOMP or MQTT broker.
     Bench(Box<bench::Args>),
     /// Inject faults into a local cluster under load, and account for every message.
-    Drill(drill::Args),
+    Drill(Box<drill::Args>),
     /// Print a shell completion script.
     Completion(manual::Completion),
     /// Generate man pages.
@@ -223,7 +224,7 @@ fn run(command: &Command) -> Result<ExitCode, CliError> {
         Command::Recover(args) => recover::run(args),
         Command::Salvage(args) => salvage::run(args),
         Command::Bench(args) => bench::run(args),
-        Command::Drill(args) => drill::run(args),
+        Command::Drill(args) => drill::run(*args),
         Command::Completion(args) => manual::complete(args),
         Command::Manual(args) => manual::write(args),
     }

@@ -13,7 +13,7 @@ use warren_http_client::model::{
     Change, ClusterView, Explanation, MovePrimary, PoliciesApplied, PoliciesView, PolicyDiff, PolicyText, QueueRow,
 };
 use warren_policy::QueueType;
-use warren_policy_file::{self as policy, PolicyFile, PolicyFileError};
+use warren_policy_file::{self as policy, Nodes, PolicyFile, PolicyFileError};
 use warren_replication::plural;
 
 use super::client::{Client, ClientError, Target, encode};
@@ -37,8 +37,8 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Validate a policy file and warn about risky settings. Works offline; if a cluster is reachable, node names
-    /// are checked too.
+    /// Validate a policy file and warn about risky settings. Works offline; if a cluster is reachable, the
+    /// policies are checked against its nodes too.
     Check {
         /// The policy file.
         file: PathBuf,
@@ -208,12 +208,10 @@ impl Checked {
     fn new(file: &Path, target: &Target) -> Result<Self, CliError> {
         let PolicyFile { policies, mut notes } = policy::read(file)?;
         notes.extend(policy::ties(&policies));
-        let mut warnings = policy::warnings(&policies);
-        // Without a cluster, these warnings are left out; that is no error.
-        if let Ok(cluster) = Client::with_timeout(target, GLANCE).get::<ClusterView>("/api/nodes", &[]) {
-            let nodes: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
-            warnings.extend(policy::strangers(&policies, &nodes));
-        }
+        // Without a cluster, the warnings about its nodes are left out; that is no error.
+        let cluster = Client::with_timeout(target, GLANCE).get::<ClusterView>("/api/nodes", &[]).ok();
+        let nodes = cluster.map(|it| Nodes::new(it.nodes.iter().map(|node| (node.name.as_str(), node.zone.as_str()))));
+        let warnings = policy::warnings(&policies, nodes.as_ref());
         Ok(Self { policies: policies.len(), warnings, notes })
     }
 
@@ -323,6 +321,9 @@ fn diff(source: &Source, target: &Target, json: bool) -> Result<(), CliError> {
     for queue in &diff.queues {
         let of = format!("queue {} in vhost {}", queue.queue, queue.vhost);
         changed(&of, &sentences(&queue.now), &sentences(&queue.then))?;
+    }
+    for (kind, lines) in [("effect", &diff.effects), ("warning", &diff.warnings)] {
+        lines.iter().try_for_each(|line| output::say(&format!("{kind}: {line}")))?;
     }
     let (policies, queues) = (diff.removed.len() + diff.added.len() + diff.changed.len(), diff.queues.len());
     output::say(&format!("{} and {} would change", plural(policies, "policy"), plural(queues, "queue")))

@@ -1,5 +1,5 @@
 //! `warren queues`: shows the leader, mirrors and messages of each queue,
-//! and synchronizes, verifies, elects, purges or deletes on request.
+//! and explains, pauses, synchronizes, verifies, elects, purges or deletes on request.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use warren_replication::plural;
 
 use super::client::{Client, Target, encode};
 use super::removal::{Consent, Item, field, message_count};
-use super::{CliError, output, rebalance, verify};
+use super::{CliError, backlog, output, rebalance, verify};
 
 /// How often to check whether queues are in sync.
 const GLANCE: Duration = Duration::from_millis(200);
@@ -37,6 +37,51 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
+    /// Explain why messages wait in a queue: the cause, the clients concerned, the remedy, and when the backlog ends or
+    /// reaches a limit.
+    Explain {
+        #[command(flatten)]
+        queue: Named,
+    },
+    /// Stop the deliveries of a queue, stream or Kafka topic until it is resumed. Publishes are accepted, and consumers
+    /// stay attached.
+    Pause {
+        #[command(flatten)]
+        queue: Named,
+    },
+    /// Resume the deliveries of a paused queue.
+    Resume {
+        #[command(flatten)]
+        queue: Named,
+    },
+    /// Show ready and unacknowledged messages, oldest first, without changing their order or delivery counts.
+    Browse {
+        #[command(flatten)]
+        queue: Named,
+        #[command(flatten)]
+        options: backlog::Browse,
+    },
+    /// Move chosen messages to another queue. A message is removed only after that queue has confirmed it.
+    Move {
+        #[command(flatten)]
+        queue: Named,
+        /// The messages, as `warren queues browse` names them.
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<String>,
+        /// The target queue.
+        #[arg(long, value_name = "QUEUE")]
+        to: String,
+    },
+    /// Delete chosen messages, whether they are ready or unacknowledged.
+    DeleteMessages {
+        #[command(flatten)]
+        queue: Named,
+        /// The messages, as `warren queues browse` names them.
+        #[arg(value_name = "ID", required = true)]
+        ids: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Spread replicas and leaders evenly across the nodes, by number, disk use and traffic, as far as policies and
     /// zones allow. Clients stay connected.
     Rebalance(rebalance::Args),
@@ -140,6 +185,26 @@ impl Queue<'_> {
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = Client::new(&args.target);
     match &args.action {
+        Some(Action::Explain { queue }) => backlog::explain(&client, &args.locate(queue).path())?,
+        Some(Action::Pause { queue }) => {
+            client.put::<()>(&format!("{}/pause", args.locate(queue).path()), &())?;
+            output::say(&format!("deliveries of {} are paused until `warren queues resume`", queue.queue))?;
+        }
+        Some(Action::Resume { queue }) => {
+            client.delete::<()>(&format!("{}/pause", args.locate(queue).path()), &[])?;
+            output::say(&format!("deliveries of {} are resumed", queue.queue))?;
+        }
+        Some(Action::Browse { queue, options }) => backlog::browse(&client, &args.locate(queue).path(), options)?,
+        Some(Action::Move { queue, ids, to }) => {
+            return backlog::remove(&client, &args.locate(queue).path(), ids, Some(to));
+        }
+        Some(Action::DeleteMessages { queue, ids, consent }) => {
+            let queue = args.locate(queue);
+            let item = |id: &String| Item::in_vhost(&format!("message {id} of queue"), queue.queue, queue.vhost);
+            // The result names the messages that were deleted.
+            drop(consent.review(|| Ok(ids.iter().map(item).collect()))?);
+            return backlog::remove(&client, &queue.path(), ids, None);
+        }
         Some(Action::Rebalance(options)) => return rebalance::run(&client, options, args.vhost.as_deref()),
         Some(Action::Sync { queue, wait }) => return sync(&client, &args.locate(queue), wait.map(|wait| wait.get())),
         Some(Action::Verify(options)) => return verify::run(&args.target, options, args.vhost.as_deref()),
@@ -217,6 +282,9 @@ fn list(queues: Vec<QueueRow>) -> Result<(), CliError> {
         let (named, more) = queues.split_at(queues.len().min(NAMED));
         let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
         output::say(&format!("{}{more}: {why}", named.join(", ")))?;
+    }
+    if queues.iter().any(|queue| queue.backlog.needs_attention) {
+        output::say("`warren queues explain QUEUE` shows the clients concerned and the remedy")?;
     }
     for queue in &queues {
         for (backup, lag) in queue.trailing.iter().filter(|(_, lag)| lag.messages > 0) {
@@ -337,6 +405,7 @@ fn row(queue: &QueueRow) -> [String; 12] {
         if known { queue.consumers.to_string() } else { "?".to_owned() },
         if known { output::bytes(queue.bytes) } else { "?".to_owned() },
         format!("{:.0}", queue.rates.publish),
-        format!("{:.0}", queue.rates.deliver),
+        // A message that is delivered again and again has not left its queue. Those of a stream never do.
+        format!("{:.0}", if queue.kind == "stream" { queue.rates.deliver } else { queue.rates.settle }),
     ]
 }

@@ -97,12 +97,7 @@ impl Removal {
 impl Consent {
     /// Whether the command asks. It does so only if a user can see and answer the question.
     pub(super) fn is_needed(self) -> bool {
-        // A background process that reads from its terminal is suspended.
-        let is_in_background = || {
-            let stat = procfs::process::Process::myself().and_then(|process| process.stat());
-            stat.is_ok_and(|stat| stat.tpgid > 0 && stat.tpgid != stat.pgrp)
-        };
-        !self.yes && stdin().is_terminal() && stdout().is_terminal() && stderr().is_terminal() && !is_in_background()
+        !self.yes && can_ask()
     }
 
     /// Lists the objects with `find`, and on a terminal has them confirmed.
@@ -177,12 +172,30 @@ impl Question {
         if items.len() > MAX_LISTED {
             text.push_str(&format!("  and {} more\n", items.len() - MAX_LISTED));
         }
-        let mut answer = String::new();
-        write!(stderr(), "{text}Continue? [y/N] ")
-            .and_then(|()| stdin().read_line(&mut answer))
-            .map_err(|error| CliError::Failed(format!("cannot read the answer: {error}")))?;
-        if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) { Ok(()) } else { Err(CliError::Declined) }
+        confirm(&text)
     }
+}
+
+/// Whether a user can see and answer a question.
+pub(super) fn can_ask() -> bool {
+    // A background process that reads from its terminal is suspended.
+    let is_in_background = || {
+        let stat = procfs::process::Process::myself().and_then(|process| process.stat());
+        stat.is_ok_and(|stat| stat.tpgid > 0 && stat.tpgid != stat.pgrp)
+    };
+    stdin().is_terminal() && stdout().is_terminal() && stderr().is_terminal() && !is_in_background()
+}
+
+/// Shows a text, and asks whether to continue.
+///
+/// # Errors
+/// The user declines.
+pub(super) fn confirm(text: &str) -> Result<(), CliError> {
+    let mut answer = String::new();
+    write!(stderr(), "{text}Continue? [y/N] ")
+        .and_then(|()| stdin().read_line(&mut answer))
+        .map_err(|error| CliError::Failed(format!("cannot read the answer: {error}")))?;
+    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) { Ok(()) } else { Err(CliError::Declined) }
 }
 
 /// The rows of a list in the API. A list that is missing, as some are in earlier releases, is empty.

@@ -188,6 +188,7 @@ pub(super) fn show(rows: Vec<LinkRow>) -> Result<(), CliError> {
             Some(upstream) => format!("{} from {upstream}", row.name),
             None => row.name.clone(),
         };
+        let error = last_error(&row);
         let state = if row.why.is_empty() { row.state.clone() } else { format!("{}: {}", row.state, row.why) };
         [
             row.vhost,
@@ -201,10 +202,18 @@ pub(super) fn show(rows: Vec<LinkRow>) -> Result<(), CliError> {
             row.lag.map_or_else(|| "?".to_owned(), |lag| lag.to_string()),
             row.unconfirmed.to_string(),
             row.failures.to_string(),
-            row.last_error.unwrap_or_default(),
+            error,
         ]
     });
     output::table(header, rows)
+}
+
+/// A link's last error, with its age. That of a link that works again is marked as resolved.
+pub(super) fn last_error(link: &LinkRow) -> String {
+    let Some(error) = &link.last_error else { return String::new() };
+    let seconds = link.last_error_at.map(|at| (warren_broker::clock::wall() / 1_000).saturating_sub(at) as f64);
+    let resolved = if ["running", "idle"].contains(&link.state.as_str()) { ", resolved" } else { "" };
+    format!("{error} ({} ago{resolved})", super::backlog::age(seconds))
 }
 
 #[cfg(test)]

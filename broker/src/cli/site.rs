@@ -116,6 +116,7 @@ fn status(view: SitesView) -> Result<(), CliError> {
     let mut rows = Vec::new();
     for site in view.sites {
         for link in site.inbound {
+            let error = super::shovel::last_error(&link);
             let state = if link.why.is_empty() { link.state } else { format!("{}: {}", link.state, link.why) };
             rows.push([
                 site.site.clone(),
@@ -128,12 +129,14 @@ fn status(view: SitesView) -> Result<(), CliError> {
                 format!("{:.0}", link.rate),
                 lag(link.lag),
                 link.failures.to_string(),
-                link.last_error.unwrap_or_default(),
+                error,
             ]);
         }
         for out in site.outbound {
             let state = match (out.state.as_str(), out.connected) {
                 ("running", true) => "linked".to_owned(),
+                // The link of a shared queue is attached only while the other site's consumers want messages.
+                ("running", false) if out.scope == "queue" && out.lag == 0 => "idle".to_owned(),
                 ("running", false) if out.scope == "queue" => "assigned, waiting for link".to_owned(),
                 ("running", false) => "waiting for link".to_owned(),
                 (other, _) => other.to_owned(),
@@ -145,7 +148,7 @@ fn status(view: SitesView) -> Result<(), CliError> {
                 "outbound".to_owned(),
                 "-".to_owned(),
                 state,
-                "-".to_owned(),
+                out.moved.to_string(),
                 format!("{:.0}", out.rate),
                 out.lag.to_string(),
                 "-".to_owned(),

@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
-use warren_http_client::model::{BalanceView, ClusterView, ImbalanceRow, NodeRow, RebalanceState};
+use warren_http_client::model::{BalanceView, ClusterView, ImbalanceRow, LinkRow, NodeRow, RebalanceState};
 use warren_replication::plural;
 
 use super::client::{Client, ClientError, Target};
-use super::{CliError, decommission, output, rebalance};
+use super::{CliError, decommission, output, rebalance, shovel};
 
 /// Which cluster to look at.
 #[derive(Debug, clap::Args)]
@@ -24,6 +24,9 @@ pub(super) struct Args {
 /// An imbalance above this fraction comes with the advice to rebalance.
 const NOTABLE: f64 = 0.2;
 
+/// The most broken links that are named.
+const MAX_LINKS: usize = 10;
+
 /// The JSON document.
 #[derive(Serialize)]
 struct Status {
@@ -31,6 +34,9 @@ struct Status {
     view: ClusterView,
     #[serde(skip_serializing_if = "Option::is_none")]
     balance: Option<BalanceView>,
+    /// The shovels, federation links and links between sites that cannot connect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    broken_links: Vec<LinkRow>,
     /// Only with `--strict`.
     #[serde(skip_serializing_if = "Option::is_none")]
     problems: Option<Vec<String>>,
@@ -40,7 +46,7 @@ struct Status {
 #[derive(Default, Deserialize)]
 struct Degraded {
     queues: DegradedQueues,
-    links: Vec<serde::de::IgnoredAny>,
+    links: Vec<LinkRow>,
 }
 
 #[derive(Default, Deserialize)]
@@ -69,11 +75,24 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Err(ClientError::Refused { .. }) => None,
         balance => balance?,
     };
-    let degraded = if args.strict && is_current { client.get("/api/unwell", &[])? } else { Degraded::default() };
+    let degraded: Degraded = match is_current.then(|| client.get("/api/unwell", &[])).transpose() {
+        // The node runs the first release.
+        Err(ClientError::Refused { .. }) if !args.strict => Degraded::default(),
+        degraded => degraded?.unwrap_or_default(),
+    };
     let problems = args.strict.then(|| problems(&view, &degraded));
     let code = if problems.as_ref().is_none_or(Vec::is_empty) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
-    output::show(Status { view, balance, problems }, |Status { view, balance, problems }| {
+    let status = Status { view, balance, broken_links: degraded.links, problems };
+    output::show(status, |Status { view, balance, broken_links, problems }| {
         show(view)?;
+        for link in broken_links.iter().take(MAX_LINKS) {
+            let from = link.upstream.as_ref().map(|upstream| format!(" from '{upstream}'")).unwrap_or_default();
+            let (LinkRow { kind, name, vhost, .. }, error) = (link, shovel::last_error(link));
+            output::say(&format!("{kind} link '{name}'{from} in vhost '{vhost}' cannot connect: {error}"))?;
+        }
+        if broken_links.len() > MAX_LINKS {
+            output::say(&format!("{} cannot connect", plural(broken_links.len() - MAX_LINKS, "more link")))?;
+        }
         balance.iter().flat_map(balance_lines).try_for_each(|line| output::say(&line))?;
         problems.iter().flatten().try_for_each(|problem| output::say(&format!("problem: {problem}")))
     })?;
@@ -149,7 +168,7 @@ pub(super) fn show(view: ClusterView) -> Result<(), CliError> {
         )?;
         view.unowned_links.iter().try_for_each(|link| output::say(&format!("  {link}")))?;
     }
-    view.mode_conflicts.iter().try_for_each(|conflict| output::say(conflict))
+    view.mode_conflicts.iter().chain(&view.unsatisfiable_policies).try_for_each(|line| output::say(line))
 }
 
 fn row(node: NodeRow) -> [String; 9] {

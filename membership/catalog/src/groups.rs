@@ -27,7 +27,7 @@ impl State {
         self.primaries.iter().filter_map(|(group, primary)| Some((group, self.policies.group(group)?, *primary)))
     }
 
-    /// If this node rejects clients of a vhost, returns the responsible group and its primary. Only a policy for all
+    /// If this node rejects clients of a vhost, returns the responsible group and its primary. Only a policy that wins for all
     /// queues of the vhost can have this effect, and only on nodes that are not the primary of any group that restricts
     /// its clients to the primary.
     #[must_use]
@@ -38,7 +38,8 @@ impl State {
         if self.groups().filter(is_restricted).any(|(_, _, primary)| primary == node) {
             return None;
         }
-        let closed = self.groups().filter(is_restricted).find(|(group, ..)| self.policies.is_for_all(group));
+        let policy = self.policies.restricting(vhost)?;
+        let closed = self.groups().filter(is_restricted).find(|(group, ..)| group.policy == policy.name);
         closed.map(|(group, ..)| (group, self.primary(group)))
     }
 

@@ -68,6 +68,7 @@ mod outcome;
 pub mod parameters;
 pub mod partitions;
 pub mod pattern;
+pub mod pause;
 pub mod placement;
 pub mod policies;
 pub mod policy_change;

@@ -2,6 +2,7 @@
 //! node registers or is forgotten (§5.5, §6.1).
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use warren_replication::plural;
@@ -26,6 +27,18 @@ pub struct Addresses {
     pub http: String,
     /// For gossip (UDP).
     pub gossip: String,
+}
+
+impl Addresses {
+    /// The address that clients can use for one of the node's listeners. A listener on all interfaces is reached at
+    /// the host where the other nodes reach this node.
+    #[must_use]
+    pub fn reachable(&self, listener: &str) -> String {
+        match (listener.parse::<SocketAddr>(), self.peer.rsplit_once(':')) {
+            (Ok(address), Some((host, _))) if address.ip().is_unspecified() => format!("{host}:{}", address.port()),
+            _ => listener.to_owned(),
+        }
+    }
 }
 
 /// A node that belongs to the cluster.

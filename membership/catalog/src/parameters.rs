@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use super::outcome::{Change, Outcome};
+use super::pause;
 use super::refusal::Refusal;
 
 /// The key of a parameter.
@@ -74,7 +75,9 @@ impl State {
         if self.version < 2 || !key.vhost.is_empty() {
             self.vhost(&key.vhost)?;
         }
+        let paused = self.paused_by(key)?;
         if self.parameters.get(key) != Some(value) {
+            changes.extend(paused);
             self.parameters.values.insert(key.clone(), value.to_owned());
             self.parameters.changed(changes);
             if self.affects_rules(key) {
@@ -93,11 +96,19 @@ impl State {
         if self.parameters.values.remove(key).is_none() {
             return Err(Refusal::UnknownParameter(Box::new(key.clone())));
         }
+        changes.extend(self.paused_by(key).unwrap_or_default());
         self.parameters.changed(changes);
         if self.affects_rules(key) {
             self.replan_all(changes);
         }
         Ok(Outcome::Done)
+    }
+
+    /// Ends the pause of a queue that is being deleted, so that a later queue of that name is not paused.
+    pub(super) fn clear_pause(&mut self, vhost: &str, queue: &str, changes: &mut Vec<Change>) {
+        if self.supports_pauses() && self.parameters.values.remove(&pause::key(vhost, queue)).is_some() {
+            self.parameters.changed(changes);
+        }
     }
 
     /// Deletes the parameters of a vhost that is being deleted.

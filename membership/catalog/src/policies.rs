@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{
-    ApplyTo, Group, Leaders, Link, MinInSync, Mode, Placement, Plan, Policy, PrimaryBackup, QueueType, Replicas,
+    ApplyTo, Clients, Group, Leaders, Link, MinInSync, Mode, Placement, Plan, Policy, PrimaryBackup, QueueType,
+    Replicas,
 };
 use warren_replication::types::{NodeId, Process, QueueId};
 
@@ -176,12 +177,16 @@ impl Policies {
         self.iter().filter_map(|policy| Some((policy.group(), policy.primary_backup()?)))
     }
 
-    /// Whether the group's policy applies to queues of any name. This is a heuristic: it tests a few names that only a
-    /// catch-all pattern is likely to match.
+    /// The primary-backup policy that restricts the clients of a vhost to its primary: the policy that wins for queues
+    /// of any name. This is a heuristic: it tests a few names that only a catch-all pattern is likely to match.
     #[must_use]
-    pub(super) fn is_for_all(&self, group: &Group) -> bool {
-        let mut of = self.ranked.iter().filter(|ranked| ranked.policy.group() == *group);
-        of.any(|ranked| ["0", "warren", "Zz.9_z-"].iter().all(|name| ranked.pattern.is_match(name)))
+    pub fn restricting(&self, vhost: &str) -> Option<&Policy> {
+        let restricts = |policy: &Policy| policy.primary_backup().is_some_and(|it| it.clients == Clients::Primary);
+        self.iter().find(|policy| policy.vhost == vhost && restricts(policy))?;
+        [QueueType::Classic, QueueType::Quorum, QueueType::Stream].into_iter().find_map(|kind| {
+            let [first, others @ ..] = ["0", "warren", "Zz.9_z-"].map(|name| self.matching(vhost, name, kind).next());
+            first.filter(|policy| restricts(policy) && others.iter().all(|other| *other == first))
+        })
     }
 
     /// The settings of a group.

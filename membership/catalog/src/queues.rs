@@ -509,6 +509,7 @@ impl State {
                 if let Some(vhost) = self.vhosts.get_mut(&queue.vhost) {
                     vhost.queues.remove(&queue.name);
                 }
+                self.clear_pause(&queue.vhost, &queue.name, changes);
             }
         }
         changes.push(Change::QueueDeleted { queue: id, vhost: queue.vhost, name: queue.name });

@@ -38,8 +38,8 @@ use super::unclean::Takeover;
 /// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`,
 /// ActiveMQ's addresses, IDs of proposals, missing partitions of topics, and topology rules.
 ///
-/// Version 10 adds impaired nodes, and the policy key `slow-replicas`. A data directory with such a catalog has storage
-/// format 5.
+/// Version 10 adds impaired nodes, the policy key `slow-replicas`, and paused queues. A data directory with such a
+/// catalog has storage format 5.
 pub const VERSION: u32 = 10;
 
 /// The first version whose nodes can read storage format 4.

@@ -63,7 +63,7 @@ pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
         for row in all[kind].as_array().into_iter().flatten() {
             match (known.get(&key(row)), says) {
                 (None, _) => new.push(row.clone()),
-                (Some(known), Some((_, says))) if **known != exported(row) => {
+                (Some(known), Some((_, says))) if exported(known) != exported(row) => {
                     differ.push(format!("{says} {}", row["name"]))
                 }
                 _ => {}
@@ -78,7 +78,7 @@ pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
     (lacking.into(), differ)
 }
 
-/// A row of a backup as a cluster exports it: without the native form of a policy.
+/// A row as all releases export it: without the native form of a policy.
 fn exported(row: &Value) -> Value {
     let mut row = row.clone();
     // An operator policy is the value of a parameter.

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
+use warren_amqp::ShortStr;
 use warren_amqp::uri::Uri;
 use warren_load::{
     Consumer, ConsumerOutcome, ConsumerPlan, Gap, Groups, LoadError, LoadPublisher, Protocol, PublisherOutcome,
@@ -22,8 +23,8 @@ use warren_load::{
 };
 use warren_local_cluster::Interrupts;
 
-use super::DrillError;
 use super::plan::{Consume, Load as LoadPlan, Plan, Roles};
+use super::{Detour, DrillError, Side};
 
 /// How often conditions are checked.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -49,23 +50,40 @@ const EXTRA: u32 = 2;
 pub(super) struct Endpoints {
     pub(super) steady: Vec<Uri>,
     pub(super) affected: Vec<Uri>,
+    /// See [`Detour`].
+    pub(super) far: Option<(Side, Vec<Uri>)>,
+    exchange: ShortStr,
 }
 
 impl Endpoints {
     /// Sorts nodes by whether they get faults. `only_leader` means that only the leader's node serves clients.
-    pub(super) fn new(plan: &Plan, roles: &Roles, nodes: Vec<(String, Uri)>, only_leader: bool) -> Self {
-        if !only_leader {
-            let affected = roles.affected(&plan.step);
-            let (affected, steady): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|(name, _)| affected.contains(name));
-            let uris = |nodes: Vec<(String, Uri)>| nodes.into_iter().map(|(_, uri)| uri).collect();
-            return Self { steady: uris(steady), affected: uris(affected) };
-        }
-        if roles.moves(&plan.step) {
-            let follow = |(_, uri)| Uri { heartbeat: Some(HEARTBEAT), ..uri };
-            return Self { steady: Vec::new(), affected: nodes.into_iter().map(follow).collect() };
-        }
-        let leaders = nodes.into_iter().filter(|(name, _)| *name == roles.leader);
-        Self { steady: leaders.map(|(_, uri)| uri).collect(), affected: Vec::new() }
+    pub(super) fn new(
+        plan: &Plan,
+        roles: &Roles,
+        nodes: Vec<(String, Uri)>,
+        only_leader: bool,
+        detour: Detour,
+    ) -> Self {
+        let following = |uris: Vec<Uri>| {
+            uris.into_iter().map(|uri| Uri { heartbeat: uri.heartbeat.or(Some(HEARTBEAT)), ..uri }).collect()
+        };
+        let uris = |nodes: Vec<(String, Uri)>| nodes.into_iter().map(|(_, uri)| uri).collect::<Vec<_>>();
+        let (steady, affected) = match detour.shared {
+            Some(shared) => (Vec::new(), following(shared)),
+            // The operator may fault any node, and its clients must find another one.
+            None if plan.involves_operator() || only_leader && roles.moves(&plan.step) => {
+                (Vec::new(), following(uris(nodes)))
+            }
+            None if only_leader => {
+                (uris(nodes.into_iter().filter(|(name, _)| *name == roles.leader).collect()), Vec::new())
+            }
+            None => {
+                let affected = roles.affected(&plan.step);
+                let (affected, steady) = nodes.into_iter().partition(|(name, _)| affected.contains(name));
+                (uris(steady), uris(affected))
+            }
+        };
+        Self { steady, affected, far: detour.far, exchange: detour.exchange.unwrap_or_default() }
     }
 
     /// The nodes that the consumer, the steady publisher and the other publisher connect to, in the
@@ -78,10 +96,15 @@ impl Endpoints {
             uris
         };
         let affected: Vec<Uri> = self.affected.iter().take(1).chain(self.steady.iter().rev()).cloned().collect();
-        match self.steady.as_slice() {
+        let [consumer, steady, affected] = match self.steady.as_slice() {
             [] => [all(1), all(0), all(2)],
             [one] => [vec![one.clone()], vec![one.clone()], affected],
             [one, other, ..] => [vec![other.clone()], vec![one.clone()], affected],
+        };
+        match self.far.clone() {
+            None => [consumer, steady, affected],
+            Some((Side::Consumer, far)) => [far, steady, affected],
+            Some((Side::Publishers, far)) => [consumer, far.clone(), far],
         }
     }
 }
@@ -137,6 +160,7 @@ impl Clients {
             id,
             uris,
             reconnect: true,
+            exchange: endpoints.exchange.clone(),
             queue: topology.queue_of(0),
             size: load_plan.size,
             window: load_plan.window,

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use warren_amqp::ShortStr;
 use warren_amqp::uri::Uri;
 use warren_http_client::model::{BalanceView, QueueRow};
+use warren_load::Topology;
 
-use crate::{Damage, Evidence, FaultError};
+use crate::{Damage, Evidence, FaultError, Plan, Roles};
 
 /// One fault or repair, of a node or of the network.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,6 +63,40 @@ pub enum Fault {
     Shrink(usize),
     /// Sets the node's wall clock this many seconds ahead of the true time.
     Jump(String, i64),
+    /// Cuts the node off from all other nodes.
+    Isolate(String),
+    /// Ends that.
+    Reconnect(String),
+    /// Makes this mirror the leader of the drill's queue.
+    HandOver(String),
+    /// Makes this node the primary of the queue's policy.
+    Switchover(String),
+    /// Makes the standby site active, and this site its standby.
+    TakeOver,
+    /// Makes this site active again.
+    GiveBack,
+    /// Observes the nodes for this long, while an operator causes a fault.
+    Watch(Duration),
+}
+
+/// How the paths of a drill's clients differ from those to single nodes.
+#[derive(Clone, Debug, Default)]
+pub struct Detour {
+    /// The addresses of all clients, if any node may be behind them.
+    pub shared: Option<Vec<Uri>>,
+    /// The clients that connect to the other end of a link, and its addresses.
+    pub far: Option<(Side, Vec<Uri>)>,
+    /// The exchange that is published to, instead of the default one.
+    pub exchange: Option<ShortStr>,
+}
+
+/// One end of the messages' path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// Its start.
+    Publishers,
+    /// Its end.
+    Consumer,
 }
 
 /// A part of the traffic between nodes.
@@ -95,6 +131,24 @@ impl Fault {
             Self::Kill(node) | Self::Stop(node) => Some(Self::Start(node.clone())),
             Self::Freeze(node) => Some(Self::Thaw(node.clone())),
             Self::Drain(node) => Some(Self::Undrain(node.clone())),
+            Self::Isolate(node) => Some(Self::Reconnect(node.clone())),
+            Self::TakeOver => Some(Self::GiveBack),
+            _ => None,
+        }
+    }
+
+    /// The node that this fault keeps from working.
+    pub(crate) fn node_down(&self) -> Option<&str> {
+        match self {
+            Self::Kill(node) | Self::Stop(node) | Self::Freeze(node) | Self::Isolate(node) => Some(node),
+            _ => None,
+        }
+    }
+
+    /// The node that this repair makes work again.
+    pub(crate) fn node_up(&self) -> Option<&str> {
+        match self {
+            Self::Start(node) | Self::Thaw(node) | Self::Reconnect(node) => Some(node),
             _ => None,
         }
     }
@@ -128,6 +182,13 @@ impl fmt::Display for Fault {
             Self::Grow(nodes) => write!(formatter, "grow to {nodes} nodes"),
             Self::Shrink(nodes) => write!(formatter, "shrink to {nodes} nodes"),
             Self::Jump(node, seconds) => write!(formatter, "set the clock of {node} to {seconds:+} s"),
+            Self::Isolate(node) => write!(formatter, "isolate {node}"),
+            Self::Reconnect(node) => write!(formatter, "reconnect {node}"),
+            Self::HandOver(node) => write!(formatter, "hand the queue over to {node}"),
+            Self::Switchover(node) => write!(formatter, "make {node} the primary"),
+            Self::TakeOver => write!(formatter, "activate the standby site"),
+            Self::GiveBack => write!(formatter, "activate this site again"),
+            Self::Watch(time) => write!(formatter, "watch for {} s", time.as_secs()),
         }
     }
 }
@@ -150,13 +211,13 @@ pub trait Cluster {
     /// The first panic or violated invariant that each node has logged since the drill began.
     fn bugs(&self) -> Vec<String>;
 
-    /// A queue of the default virtual host, as this node sees it at the moment.
+    /// A queue of the drill's virtual host, as this node sees it at the moment.
     ///
     /// # Errors
     /// The node did not respond.
     fn queue(&self, node: &str, queue: &str) -> Result<Option<QueueRow>, FaultError>;
 
-    /// Whether this node serves clients of the default virtual host; false if it sends them to a
+    /// Whether this node serves clients of the drill's virtual host; false if it sends them to a
     /// primary.
     ///
     /// # Errors
@@ -177,6 +238,37 @@ pub trait Cluster {
     /// # Errors
     /// The first node did not respond.
     fn balance(&self) -> Result<BalanceView, FaultError>;
+
+    /// An address that serves clients now.
+    fn serving_uri(&self) -> Option<Uri> {
+        self.nodes().into_iter().find(|(name, _)| self.accepts_clients(name).unwrap_or(false)).map(|(_, uri)| uri)
+    }
+
+    /// Adapts the drill's queues before they are declared, and creates what they need.
+    ///
+    /// # Errors
+    /// The queues cannot be used safely, or a cluster did not respond.
+    fn prepare(&mut self, _plan: &Plan, _topology: &mut Topology) -> Result<(), FaultError> {
+        Ok(())
+    }
+
+    /// Admits the drill once its queue is in sync, and says where its clients connect.
+    ///
+    /// # Errors
+    /// The cluster would not tolerate the faults, or did not respond.
+    fn admit(&mut self, _plan: &Plan, _roles: &Roles) -> Result<Detour, FaultError> {
+        Ok(Detour::default())
+    }
+
+    /// Whether a cut from all other nodes is one [`Fault::Isolate`], instead of a [`Fault::Cut`] for each path.
+    fn isolates(&self) -> bool {
+        false
+    }
+
+    /// Whether the whole cluster has recovered, if it can tell. Otherwise the drill tries a change of the catalog.
+    fn is_whole(&self) -> Option<bool> {
+        None
+    }
 }
 
 /// The queue, as seen by the first node that answers.

@@ -57,6 +57,15 @@ pub enum FaultError {
     /// A request to a node failed.
     #[error(transparent)]
     Request(#[from] ClientError),
+    /// A request of an AMQP client failed.
+    #[error(transparent)]
+    Amqp(#[from] warren_amqp_client::ClientError),
+    /// A queue could not be declared or deleted.
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    /// The drill cannot run on a deployed cluster, or would not be safe there.
+    #[error("{0}")]
+    Refused(String),
     /// An external program failed.
     #[error("{command}: {reason}")]
     Command {
@@ -151,6 +160,9 @@ pub enum Unsupported {
     /// The drill adds or removes nodes, and expects the default placement.
     #[error("the drill changes the number of nodes; omit --data, --policy and --witness")]
     Resizes,
+    /// The drill's operations are implemented for clusters that are reached through their API.
+    #[error("the drill runs on a deployed cluster; name one with --node")]
+    NeedsDeployment,
     /// The process is not privileged.
     #[error("creating network namespaces and disks requires root")]
     NeedsRoot,

@@ -4,7 +4,9 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use warren_http_client::model::DrainView;
 use warren_local_cluster::Interrupts;
+use warren_replication::plural;
 
 use crate::FaultError;
 
@@ -42,6 +44,18 @@ impl Observation {
     /// An observation of a state that may still change.
     pub(crate) const fn of(is_effect: bool, state: String) -> Self {
         if is_effect { Self::Effect(state) } else { Self::Pending(state) }
+    }
+
+    /// An observation of a drain, or of its end. A drain is done when the node leads nothing that others could lead.
+    pub(crate) fn of_drain(view: &DrainView, is_wanted: bool) -> Self {
+        let left = view.moving + view.waiting;
+        match view.drained {
+            true => Self::of(
+                is_wanted && left == 0,
+                format!("the node is drained, and has {} left to hand over", plural(left, "queue")),
+            ),
+            false => Self::of(!is_wanted, "the node is not drained".to_owned()),
+        }
     }
 
     /// An observation of a final state.

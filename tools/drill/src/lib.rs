@@ -1,5 +1,5 @@
 //! Drills: fault injection under load, with every message accounted for. A drill sees its cluster
-//! only through [`Cluster`], which [`Local`] implements for clusters on this machine.
+//! only through [`Cluster`], which [`Local`] implements for clusters on this machine, and [`Deployed`] for any other.
 //!
 //! - `plan`: the steps and the load of a drill; `run` executes them
 //! - `evidence`: the observed effect that every fault must have
@@ -12,6 +12,7 @@
 pub mod chaos;
 mod clients;
 mod cluster;
+mod deployed;
 mod error;
 mod evidence;
 mod html;
@@ -25,7 +26,8 @@ mod repeat;
 mod report;
 mod run;
 
-pub use cluster::{Cluster, Fault, Traffic};
+pub use cluster::{Cluster, Detour, Fault, Side, Traffic};
+pub use deployed::{Address, Commands, Deployed, Deployment, Login};
 pub use error::{DrillError, FaultError, Unsupported};
 pub use evidence::Evidence;
 pub use html::page;
@@ -33,5 +35,5 @@ pub use journal::Journal;
 pub use local::{Damage, Local};
 pub use plan::{Consume, Load, Plan, Roles, Step, Who};
 pub use repeat::{Repeated, Spread};
-pub use report::{Rates, Report};
+pub use report::{Rates, Report, Thresholds};
 pub use run::Drill;

@@ -187,6 +187,16 @@ pub enum Step {
     Jump { nodes: Who, seconds: i64 },
     /// Restarts one node after the other, waiting each time until all replicas are in sync.
     Roll {},
+    /// Makes a mirror the leader of the drill's queue.
+    HandOver { to: Who },
+    /// Makes a node the primary of the queue's primary-backup policy.
+    Switchover { to: Who },
+    /// Makes the standby site active.
+    TakeOver {},
+    /// Makes the drill's site active again.
+    GiveBack {},
+    /// Reports the nodes that fail and return, while an operator causes the faults.
+    Watch { time: Period },
     /// Publishes this many messages, as fast as possible.
     Publish { messages: u64 },
     /// Waits while the load continues.
@@ -225,6 +235,10 @@ const CATALOGUE: &[&str] = &[
     include_str!("../../../deploy/drills/slow-network.toml"),
     include_str!("../../../deploy/drills/slow-mirror.toml"),
     include_str!("../../../deploy/drills/clock-jump.toml"),
+    include_str!("../../../deploy/drills/handover.toml"),
+    include_str!("../../../deploy/drills/switchover.toml"),
+    include_str!("../../../deploy/drills/standby-takeover.toml"),
+    include_str!("../../../deploy/drills/watch.toml"),
 ];
 
 impl Plan {
@@ -297,6 +311,19 @@ impl Plan {
         self.sizes().count() > 1
     }
 
+    /// Whether the drill has steps that only a [`Deployed`](crate::Deployed) cluster takes.
+    #[must_use]
+    pub fn needs_deployment(&self) -> bool {
+        self.involves_operator()
+            || self.step.iter().any(|step| matches!(step, Step::HandOver { .. } | Step::Switchover { .. }))
+    }
+
+    /// Whether the drill needs an operator or disconnects all applications, so that it runs only if it is named.
+    #[must_use]
+    pub fn involves_operator(&self) -> bool {
+        self.step.iter().any(|step| matches!(step, Step::TakeOver {} | Step::GiveBack {} | Step::Watch { .. }))
+    }
+
     /// All drills that are built in.
     ///
     /// # Errors
@@ -364,6 +391,7 @@ impl Roles {
     pub fn moves(&self, steps: &[Step]) -> bool {
         let drained = |step: &Step| match step {
             Step::Drain { nodes } => self.of(*nodes).contains(&self.leader),
+            Step::HandOver { .. } | Step::Switchover { .. } => true,
             _ => false,
         };
         self.affected(steps).contains(&self.leader) || steps.iter().any(drained)
@@ -396,7 +424,8 @@ impl Step {
             | Self::Slow { nodes, .. }
             | Self::Lose { nodes, .. }
             | Self::Jump { nodes, .. } => vec![nodes],
-            Self::Roll {} => vec![&Who::All],
+            Self::HandOver { to } | Self::Switchover { to } => vec![to],
+            Self::Roll {} | Self::TakeOver {} | Self::GiveBack {} | Self::Watch { .. } => vec![&Who::All],
             Self::Rebalance { .. }
             | Self::Grow { .. }
             | Self::Shrink { .. }
@@ -420,6 +449,8 @@ impl Step {
             // Clients of a drained node stay connected, and no client depends on its node's clock.
             Self::Drain { .. }
             | Self::Undrain { .. }
+            | Self::HandOver { .. }
+            | Self::Switchover { .. }
             | Self::Start { .. }
             | Self::Thaw { .. }
             | Self::Free { .. }
@@ -446,6 +477,9 @@ impl Step {
             Self::Fill { nodes } => format!("fill the disk of {}", names(nodes)),
             Self::Free { nodes } => format!("free the disk of {}", names(nodes)),
             Self::Cut { from, to, one_way: true } => format!("drop all packets from {} to {}", names(from), names(to)),
+            Self::Cut { from, to: Who::All, .. } => {
+                format!("drop all packets between {} and the other nodes", names(from))
+            }
             Self::Cut { from, to, .. } => format!("drop all packets between {} and {}", names(from), names(to)),
             Self::Heal {} => "restore the network".to_owned(),
             Self::Flap { from, to, times, every } => {
@@ -472,6 +506,11 @@ impl Step {
                 format!("check that replicas and leaders per node are within {within_percent}% of the mean")
             }
             Self::Roll {} => "restart the nodes one by one".to_owned(),
+            Self::HandOver { to } => format!("hand the queue over to {}", names(to)),
+            Self::Switchover { to } => format!("make {} the primary", names(to)),
+            Self::TakeOver {} => "activate the standby site".to_owned(),
+            Self::GiveBack {} => "activate this site again".to_owned(),
+            Self::Watch { time: period } => format!("watch for {}: cause and repair a fault now", time(period)),
             Self::Publish { messages } => format!("publish {}", plural(messages, "message")),
             Self::Wait { time: period } => format!("wait {}", time(period)),
             Self::InSync {} => "wait until all replicas are in sync".to_owned(),

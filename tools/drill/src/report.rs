@@ -23,6 +23,17 @@ pub struct Rates {
     pub after: u64,
 }
 
+/// The longest times that a drill accepts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Thresholds {
+    /// See [`Report::longest_confirm_gap_ms`].
+    pub confirm_gap: Option<Duration>,
+    /// See [`Report::longest_delivery_gap_ms`].
+    pub delivery_gap: Option<Duration>,
+    /// See [`Report::back_in_sync_ms`].
+    pub recovery: Option<Duration>,
+}
+
 /// The findings of one run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Report {
@@ -40,6 +51,8 @@ pub struct Report {
     pub roles: Roles,
     /// Whether there were nodes without faults. Their clients must notice at most a pause.
     pub steady: bool,
+    /// Whether the messages passed a link. Links deliver at least once, and may repeat or reorder after a failure.
+    pub is_linked: bool,
     /// The queue's leader at the end.
     pub leader: Option<String>,
     /// The queue's epoch at the beginning.
@@ -67,6 +80,8 @@ pub struct Report {
     pub duplicated_by_reconnect: u64,
     /// Duplicate deliveries after one of `takeovers` lost acknowledgements or confirms.
     pub duplicated_by_takeover: u64,
+    /// Duplicate deliveries through a link, where no client lost its connection.
+    pub duplicated_by_link: u64,
     /// Messages delivered after a later one of the same publisher, and of the same group if there are groups.
     pub out_of_order: u64,
     /// Messages delivered while another one of their group was unacknowledged.
@@ -120,6 +135,8 @@ impl Report {
                 self.duplicated_by_reconnect += duplicated;
             } else if !self.takeovers.is_empty() {
                 self.duplicated_by_takeover += duplicated;
+            } else if self.is_linked {
+                self.duplicated_by_link += duplicated;
             } else {
                 self.duplicated += duplicated;
             }
@@ -151,7 +168,7 @@ impl Report {
         }
     }
 
-    pub(super) fn evaluate(&mut self, published: &[PublisherOutcome], timeout: Duration, max_gap: Option<Duration>) {
+    pub(super) fn evaluate(&mut self, published: &[PublisherOutcome], timeout: Duration, limits: Thresholds) {
         let mut failures = std::mem::take(&mut self.failures);
         let mut none = |count: u64, noun: &str, what: &str| {
             if count > 0 {
@@ -159,7 +176,7 @@ impl Report {
             }
         };
         none(self.duplicated, "message", "duplicated although no client lost its connection");
-        none(self.out_of_order, "message", "delivered out of order");
+        none(if self.is_linked { 0 } else { self.out_of_order }, "message", "delivered out of order");
         none(self.overlapping, "message", "delivered while its group had an unacknowledged message");
         none(self.steady_connections_lost, "connection", "lost on unaffected nodes");
         let unanswered = |publisher: &PublisherOutcome| {
@@ -170,11 +187,13 @@ impl Report {
         if self.back_in_sync_ms.is_none() {
             failures.push(format!("not all replicas were in sync after {} s", timeout.as_secs()));
         }
-        if let Some(most) = max_gap.map(millis).filter(|most| *most < self.longest_confirm_gap_ms) {
-            failures.push(format!(
-                "the longest confirm gap was {} ms; the limit is {most} ms",
-                self.longest_confirm_gap_ms
-            ));
+        for (what, time, limit) in [
+            ("longest confirm gap", self.longest_confirm_gap_ms, limits.confirm_gap),
+            ("longest delivery gap", self.longest_delivery_gap_ms, limits.delivery_gap),
+            ("time to sync after the last repair", self.back_in_sync_ms.unwrap_or(0), limits.recovery),
+        ] {
+            let exceeded = limit.map(millis).filter(|limit| *limit < time);
+            failures.extend(exceeded.map(|limit| format!("the {what} was {time} ms; the limit is {limit} ms")));
         }
         self.passed = failures.is_empty();
         self.failures = failures;
@@ -250,7 +269,9 @@ mod tests {
         let done = Done { published, consumed: consumed(seen), shared: warren_load::Shared::new(0).into() };
         report.count(&done, 100);
         change(&mut report);
-        report.evaluate(&done.published, Duration::from_secs(9), Some(Duration::from_secs(1)));
+        let limit = Some(Duration::from_secs(1));
+        let thresholds = Thresholds { confirm_gap: limit, delivery_gap: limit, recovery: limit };
+        report.evaluate(&done.published, Duration::from_secs(9), thresholds);
         report
     }
 
@@ -302,5 +323,7 @@ mod tests {
         let report = evaluated(published(), &ALL, |report| report.back_in_sync_ms = None);
         assert_eq!(report.failures, ["not all replicas were in sync after 9 s"]);
         assert!(!evaluated(published(), &ALL, |report| report.longest_confirm_gap_ms = 1001).passed);
+        assert!(!evaluated(published(), &ALL, |report| report.longest_delivery_gap_ms = 1001).passed);
+        assert!(!evaluated(published(), &ALL, |report| report.back_in_sync_ms = Some(1001)).passed);
     }
 }

@@ -17,7 +17,7 @@ use super::cluster::{find_queue, is_in_sync};
 use super::idle::{self, Idle};
 use super::plan::{Load, Plan, Roles, Step, Who};
 use super::recorder::Recorder;
-use super::report::{Rates, Report, millis, uneven};
+use super::report::{Rates, Report, Thresholds, millis, uneven};
 use super::{Cluster, DrillError, Evidence, Fault, FaultError, Journal};
 
 /// How long an unused queue of a drill is kept, in milliseconds: one day. An interrupted drill
@@ -37,8 +37,8 @@ pub struct Drill {
     pub queue_prefix: String,
     /// How long to wait for the cluster, such as for mirrors to be in sync.
     pub timeout: Duration,
-    /// The steady publisher fails the drill if it waits longer than this for a confirm.
-    pub max_gap: Option<Duration>,
+    /// The pauses that fail the drill.
+    pub thresholds: Thresholds,
     /// The first interrupt ends the drill.
     pub interrupts: Interrupts,
 }
@@ -109,14 +109,15 @@ impl Drill {
         let Load { groups, partitions, .. } = self.plan.load;
         arguments.extend(groups.map(|_| ("x-message-groups".to_owned(), Value::Bool(true))));
         arguments.extend(partitions.map(|count| ("x-partitions".to_owned(), Value::I32(count.get().into()))));
-        let topology = Topology {
+        let mut topology = Topology {
             prefix: format!("{}-{run:08x}", self.queue_prefix),
             queues: 1 + self.plan.load.extra_queues as usize,
             durable: true,
             arguments,
         };
+        cluster.prepare(&self.plan, &mut topology)?;
         let queue = topology.queue_of(0).to_string();
-        let uri = self.until("a node that accepts clients", || serving_node(cluster))?;
+        let uri = self.until("a node that accepts clients", || cluster.serving_uri())?;
         self.request(runtime, "the queue to be declared", topology.declare(&uri))?;
         if self.plan.queues > 0 {
             log(&format!("declaring {}", plural(self.plan.queues, "idle queue")));
@@ -137,12 +138,13 @@ impl Drill {
             let takes = nodes.iter().map(|(name, _)| cluster.accepts_clients(name));
             takes.collect::<Result<Vec<_>, _>>().ok().map(|takes| takes.contains(&false))
         })?;
-        let endpoints = Endpoints::new(&self.plan, &roles, nodes, only_leader);
+        let endpoints = Endpoints::new(&self.plan, &roles, nodes, only_leader, cluster.admit(&self.plan, &roles)?);
         let mut report = Report {
             drill: self.plan.name.clone(),
             queue: queue.clone(),
             roles: roles.clone(),
             steady: !endpoints.steady.is_empty(),
+            is_linked: endpoints.far.is_some(),
             epoch_before: begun.epoch,
             ..Report::default()
         };
@@ -190,7 +192,8 @@ impl Drill {
         let has_messages = |queue: String| {
             find_queue(cluster, &queue).is_none_or(|row| row.state != "running" || row.ready + row.unacked > 0)
         };
-        let is_left = || queue_names(&topology).any(has_messages);
+        // Messages on a link, or at its other end, are in no queue here.
+        let is_left = || report.is_linked || queue_names(&topology).any(has_messages);
         let done = load.stop(self.timeout, runtime, is_left);
         report.watch = recorder.end();
         result?;
@@ -203,8 +206,8 @@ impl Drill {
         report.most_memory = cluster.nodes().iter().filter_map(|(name, _)| cluster.peak_memory(name)).max();
         report.takeovers = takeovers.into_values().collect();
         report.count(&done, self.plan.load.size);
-        report.evaluate(&done.published, self.timeout, self.max_gap);
-        let uri = self.until("a node that accepts clients", || serving_node(cluster))?;
+        report.evaluate(&done.published, self.timeout, self.thresholds);
+        let uri = self.until("a node that accepts clients", || cluster.serving_uri())?;
         self.request(runtime, "the queue to be deleted", topology.delete(&uri))?;
         Ok(report)
     }
@@ -238,11 +241,6 @@ impl Drill {
 /// The queues under load.
 fn queue_names(topology: &Topology) -> impl Iterator<Item = String> {
     (0..topology.queues).map(|nth| topology.queue_of(nth).to_string())
-}
-
-/// A node that serves clients, to declare and delete queues.
-fn serving_node(cluster: &impl Cluster) -> Option<Uri> {
-    cluster.nodes().into_iter().find(|(name, _)| cluster.accepts_clients(name).unwrap_or(false)).map(|(_, uri)| uri)
 }
 
 /// The queue and its nodes' roles, once it has a leader and all its mirrors are in sync.
@@ -326,6 +324,11 @@ impl<C: Cluster> Execution<'_, C> {
                 }
                 Ok(())
             }
+            Step::HandOver { to } => self.each(*to, Fault::HandOver),
+            Step::Switchover { to } => self.each(*to, Fault::Switchover),
+            Step::TakeOver {} => self.inject(&[Fault::TakeOver]),
+            Step::GiveBack {} => self.inject(&[Fault::GiveBack]),
+            Step::Watch { time } => self.inject(&[Fault::Watch(time.get())]),
             Step::Publish { messages } => self.load.publish(*messages, self.runtime),
             Step::Wait { time } => self.load.wait(time.get()),
             Step::InSync {} => self.in_sync(),
@@ -337,6 +340,9 @@ impl<C: Cluster> Execution<'_, C> {
     }
 
     fn cut(&mut self, from: Who, to: Who, one_way: bool) -> Result<(), DrillError> {
+        if self.cluster.isolates() && to == Who::All && !one_way {
+            return self.each(from, Fault::Isolate);
+        }
         let (from, to, mut cuts) = (self.roles.of(from), self.roles.of(to), Vec::new());
         for (one, other) in from.iter().flat_map(|one| to.iter().map(move |other| (one, other))) {
             if one != other {
@@ -351,7 +357,8 @@ impl<C: Cluster> Execution<'_, C> {
         self.first_fault.get_or_insert_with(Instant::now);
         let results = self.cluster.inject(faults);
         self.last_change = (Instant::now(), self.load.shared.counts());
-        for (fault, result) in faults.iter().zip(results) {
+        // One repair of the network may be several repairs of nodes.
+        for (fault, result) in faults.iter().cycle().zip(results) {
             let evidence = match (fault, result) {
                 (Fault::Kill(node), Err(FaultError::NotRunning(_))) if self.may_be_down.contains(node) => {
                     Evidence { fault: fault.to_string(), observed: "an earlier fault has ended the process".to_owned() }
@@ -387,8 +394,11 @@ impl<C: Cluster> Execution<'_, C> {
 
     /// Whether the catalog can be changed. Without a majority, nodes keep reporting the last in-sync sets.
     fn has_majority(&self, timeout: Duration) -> bool {
+        if let Some(is_whole) = self.cluster.is_whole() {
+            return is_whole;
+        }
         let probe = Topology { prefix: format!("{}-probe", self.topology.prefix), queues: 1, ..self.topology.clone() };
-        serving_node(self.cluster).is_some_and(|uri| {
+        self.cluster.serving_uri().is_some_and(|uri| {
             let change = async { probe.declare(&uri).await.is_ok() && probe.delete(&uri).await.is_ok() };
             self.runtime.block_on(async { tokio::time::timeout(timeout, change).await }).unwrap_or(false)
         })

@@ -27,6 +27,9 @@ pub struct PublisherPlan {
     pub uris: Vec<Uri>,
     /// Whether it reconnects at all.
     pub reconnect: bool,
+    /// The exchange to publish to, with the queue's name as the routing key. Only AMQP 0-9-1 supports another than the
+    /// default one.
+    pub exchange: ShortStr,
     /// The queue to publish to.
     pub queue: ShortStr,
     /// Size of a body in bytes.

@@ -185,6 +185,7 @@ impl Run<'_> {
                 id: u32::try_from(number).unwrap_or(u32::MAX),
                 protocol: workload.protocol,
                 uris: workload.uris_from(2 * number),
+                exchange: Default::default(),
                 reconnect: false,
                 queue: workload.topology.queue_of(number),
                 size: workload.size,

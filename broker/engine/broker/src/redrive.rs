@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
 use warren_catalog::{State, Verb};
-use warren_convert::amqp091;
-use warren_message::Message;
+use warren_convert::{CODEC, amqp091};
+use warren_message::{Message, Sender};
 use warren_replication::message::SettleReason;
 use warren_replication::types::QueueId;
 
@@ -151,6 +151,20 @@ fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueI
         return Err(Obstacle::NotUpgraded(name.to_string()));
     }
     Ok((queue, message))
+}
+
+/// Publishes stored messages of one queue to another, unchanged. Returns for each whether the target has stored it. All
+/// nodes must read storage format 4.
+pub async fn copy(broker: Arc<dyn Broker>, messages: Vec<Message>, to: QueueId) -> Vec<bool> {
+    let publishes = messages.into_iter().map(|mut message| {
+        let mut envelope = CODEC.envelope_of(&message);
+        // Neither its publisher's identity, a deduplication key nor a selector may keep the queue from storing it.
+        envelope.annotations.sender = Sender { history: Some(transfer::moved_now()), ..Sender::default() };
+        message.envelope = envelope.encode();
+        (vec![to], message)
+    });
+    let outcomes = LocalChannel::open(broker).publish_each(publishes.collect()).await;
+    outcomes.into_iter().map(|outcome| outcome == Outcome::Kept).collect()
 }
 
 /// Runs a redrive. It processes at most as many messages as the queue held at the start.

@@ -225,7 +225,7 @@ pub struct ChannelReport {
     pub consumers: Vec<ConsumerReport>,
 }
 
-/// The settings of a consumer.
+/// The settings and the progress of a consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerReport {
     /// The consumer's number, which is unique within the node's process.
@@ -244,4 +244,19 @@ pub struct ConsumerReport {
     pub timeout: Duration,
     /// Its arguments.
     pub arguments: FieldTable,
+    /// Its deliveries with the redelivered flag.
+    pub redelivered: u64,
+    /// Its unacknowledged deliveries, if it has any.
+    pub holdings: Option<Holdings>,
+}
+
+/// The deliveries that a consumer has not acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub struct Holdings {
+    /// Their number.
+    pub count: u64,
+    /// The time since the first of them.
+    pub oldest: Duration,
+    /// The time since the last of them.
+    pub newest: Duration,
 }

@@ -142,6 +142,8 @@ pub(crate) struct Consumers<K> {
     single: bool,
     /// See [`Rules::preempts`].
     preempts: bool,
+    /// No consumer has room ([`Rules::paused`]).
+    pub(crate) is_paused: bool,
     active: Option<u32>,
     /// All attached consumers, in the order in which they would become the active one.
     successors: BTreeSet<(Reverse<i32>, u64, u32)>,
@@ -166,6 +168,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             shared: false,
             single: false,
             preempts: false,
+            is_paused: false,
             active: None,
             successors: BTreeSet::new(),
             next_order: 0,
@@ -349,12 +352,12 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     /// The link of this site whose turn it is.
     pub(crate) fn front_of(&self, site: u32) -> Option<u32> {
-        self.links.get(site as usize)?.wait_list.front()
+        self.links.get(site as usize).filter(|_| !self.is_paused)?.wait_list.front()
     }
 
     /// How many more messages may be reserved for the links of this site now.
     pub(crate) fn room_of(&self, site: u32) -> u64 {
-        let Some(links) = self.links.get(site as usize) else { return 0 };
+        let Some(links) = self.links.get(site as usize).filter(|_| !self.is_paused) else { return 0 };
         let room = |slot: u32| {
             let holder = self.get(slot)?;
             let consumer = holder.consumer.as_ref().filter(|consumer| consumer.options.priority != ONLY_RESERVED)?;
@@ -368,6 +371,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.single = rules.single_active;
         self.preempts = rules.preempts;
         self.shared = rules.shared;
+        self.is_paused = rules.paused;
     }
 
     /// Chooses the next active consumer if there is none: of those with the highest priority, the

@@ -80,6 +80,8 @@ pub struct Rules {
     /// The queue belongs to a standby site. It refuses publishes, and no message expires or is transferred or
     /// delivered.
     pub standby: bool,
+    /// An operator has paused the deliveries to consumers, gets and other sites. Browsers are served.
+    pub paused: bool,
     /// The events of each message are traced.
     pub traced: bool,
     /// The same as `deduplicate` for messages that come through a deduplicating exchange. Empty for most queues.

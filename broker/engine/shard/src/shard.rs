@@ -24,7 +24,7 @@ use crate::partitioned::Partitioned;
 use crate::settings::Settings;
 use crate::standby::Contents;
 use crate::status;
-use crate::step::{Effects, Input, Scheduled, ToChannel};
+use crate::step::{Effects, Input, Listed, Scheduled, Selection, ToChannel};
 use crate::timers::Timers;
 use crate::wakeup::Wakeup;
 
@@ -129,6 +129,13 @@ impl Shard {
         let (found, replica) = (local.leader()?.scheduled(after, limit)?, &local.copy()?.replica);
         let place = |(due, offset)| Scheduled { due, offset, entry: replica.locate(Offset(offset)) };
         Some(found.into_iter().map(place).collect())
+    }
+
+    /// The selected messages of a queue, ascending. `None` unless this process leads the queue and knows its messages.
+    #[must_use]
+    pub fn list(&self, queue: QueueId, selection: &Selection) -> Option<Vec<Listed>> {
+        let local = self.queues.get(&queue)?;
+        local.leader()?.list(selection, &local.copy()?.replica)
     }
 
     /// The positions in `from`, a queue of another cluster or of a backup, whose messages have been copied to `queue`.
@@ -341,6 +348,9 @@ impl Shard {
             }
             Input::Deferred(queue, epoch, deferrals) => {
                 self.with_existing(queue, effects, |local, turn| local.deferred(epoch, deferrals, turn))
+            }
+            Input::Remove(queue, offsets, exit) => {
+                self.with_existing(queue, effects, |local, turn| local.remove(offsets, exit, turn))
             }
             Input::Follow(queue, update) => {
                 self.with_existing(queue, effects, |local, turn| local.follow(*update, turn))

@@ -7,7 +7,7 @@ use warren_replication::replica::{MirrorState, MirrorStatus, Replica};
 use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster::Cluster;
-use crate::leader::Blocker;
+use crate::leader::{Backlog, Blocker};
 use crate::local_queue::{LocalQueue, LocalReplica};
 use crate::sleeper::Sleeper;
 use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
@@ -27,6 +27,7 @@ pub(crate) struct Summary {
     inherited: Totals,
     sole_consumer: Option<Box<SoleConsumer>>,
     head_timestamp: Option<u64>,
+    backlog: Backlog,
     sites: Vec<SiteStatus>,
     log: (u64, u64, u64),
     checkpoint: u64,
@@ -57,6 +58,7 @@ impl Summary {
             inherited,
             sole_consumer: leader.and_then(|leader| leader.sole_consumer()),
             head_timestamp: leader.and_then(|leader| leader.head_timestamp()),
+            backlog: leader.zip(replica).map(|(leader, replica)| leader.backlog(replica)).unwrap_or_default(),
             sites: sites.unwrap_or_default(),
             log: replica.map_or((0, 0, 0), |replica| (replica.last().index.0, replica.durable().0, replica.commit().0)),
             checkpoint: replica.map_or(0, |replica| replica.base().index.0),
@@ -106,8 +108,11 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
         (
             "short",
             format!(
-                "only {in_sync} of the required {wanted} replicas in sync: publishers get no confirms until \
-                 another replica has caught up"
+                "only {in_sync} of the required {wanted} replicas in sync: publishers get no confirms until {}",
+                match assignment.replicas.len() < wanted {
+                    true => "the queue has more nodes, or its policy a lower min-in-sync",
+                    false => "another replica is running and has caught up",
+                }
             ),
         )
     } else {
@@ -171,6 +176,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
         wanting,
         sole_consumer: summary.sole_consumer,
         head_timestamp: summary.head_timestamp,
+        backlog: summary.backlog.status(local.is_paused(), cluster),
         sites: summary.sites,
         log: summary.log,
         checkpoint: summary.checkpoint,

@@ -3,6 +3,7 @@
 mod alarm;
 mod channel;
 mod job;
+mod listing;
 
 pub use job::Job;
 mod status;
@@ -26,7 +27,8 @@ use warren_replication::types::{
 use crate::standby::Update;
 pub use alarm::{AlarmKind, IncidentKind};
 pub use channel::{Local, ToChannel};
-pub use status::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
+pub use listing::{Listed, MessageState, Selection};
+pub use status::{BacklogStatus, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers, exit_of};
 pub use warren_queue::{GroupSummary, TopGroups};
 
@@ -85,6 +87,9 @@ pub enum Input {
     Transferred(QueueId, Epoch, Vec<Offset>, Option<Exit>),
     /// These [`Transfer`]s cannot be completed now. The leader of this epoch retries them later.
     Deferred(QueueId, Epoch, Vec<Deferral>),
+    /// An operator deletes these messages, or has moved them. It is ignored unless this process leads the queue and may
+    /// deliver, so the sender repeats it until [`Shard::list`](crate::Shard::list) no longer has them.
+    Remove(QueueId, Vec<Offset>, Exit),
     /// Answer to a [`ReadRequest`].
     Read {
         /// [`ReadRequest::request`].

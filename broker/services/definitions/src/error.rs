@@ -63,8 +63,8 @@ pub enum InputError {
     /// A policy has a key whose feature is denied.
     #[error("Validation failed\n\nuse of deprecated {0} argument is not permitted\n")]
     DeniedKey(&'static str),
-    /// The native form of a policy is damaged, or the other fields were edited.
-    #[error("`{NATIVE_POLICY}` does not match this policy: remove the field to import the other settings")]
+    /// The native form of a policy is damaged.
+    #[error("`{NATIVE_POLICY}` is damaged: remove the field to import the other settings")]
     NativePolicy,
     /// A policy is invalid.
     #[error("Validation failed\n\n{0}\n")]

@@ -14,6 +14,8 @@ pub(crate) const EXPORTED_BY: &str = "Exported by Warren";
 /// The field of a quorum queue whose number of replicas an operator has changed. It is no argument, because clients
 /// declare the queue with their original arguments. RabbitMQ and earlier releases ignore it.
 pub(crate) const REPLICAS: &str = "warren_replicas";
+/// The field of a paused queue. RabbitMQ and earlier releases ignore it.
+pub(crate) const PAUSED: &str = "warren_paused";
 
 /// The definitions of the cluster. With a vhost, only those in that vhost, without users.
 #[must_use]
@@ -80,6 +82,9 @@ pub fn export(catalog: &State, configured_name: &str, version: &str, only: Optio
             });
             if let Some(replicas) = queue.assigned_size() {
                 row[REPLICAS] = replicas.get().into();
+            }
+            if let Some(pause) = catalog.pause(queue) {
+                row[PAUSED] = json!(pause);
             }
             queues.push(row);
         }

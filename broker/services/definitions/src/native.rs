@@ -3,13 +3,12 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use warren_catalog::State;
 use warren_http_client::model::NATIVE_POLICY;
 use warren_policy::Policy;
 
 use crate::error::InputError;
-use crate::fields::Body;
 use crate::policies;
 
 /// Adds the native form to every policy in an export that an import would otherwise change.
@@ -23,7 +22,7 @@ pub fn attach_native_policies(catalog: &State, definitions: &mut Value) {
             definitions["policies"].as_array_mut().into_iter().flatten().find(is_named)
         };
         let Some(Value::Object(row)) = row else { continue };
-        if !is_complete(catalog, policy, row)
+        if !policies::is_complete(catalog, policy)
             && let Ok(encoded) = postcard::to_stdvec(policy)
         {
             row.insert(NATIVE_POLICY.to_owned(), STANDARD.encode(encoded).into());
@@ -31,27 +30,10 @@ pub fn attach_native_policies(catalog: &State, definitions: &mut Value) {
     }
 }
 
-/// Whether importing a policy's exported entry would restore all its settings.
-pub(crate) fn is_complete(catalog: &State, policy: &Policy, row: &Map<String, Value>) -> bool {
-    let imported = Body::of(row.clone(), policies::FIELDS)
-        .and_then(|body| policies::read(&policy.vhost, &policy.name, policy.operator, &body));
-    imported.is_ok_and(|(imported, _)| imported.for_version(catalog.version()) == *policy)
-}
-
 /// Reads the native form in a policy's entry, if it has one.
 pub(crate) fn read(row: &Map<String, Value>) -> Result<Option<Policy>, InputError> {
     let Some(encoded) = row.get(NATIVE_POLICY) else { return Ok(None) };
     let bytes = encoded.as_str().and_then(|text| STANDARD.decode(text).ok());
     let policy = bytes.and_then(|bytes| postcard::from_bytes::<Policy>(&bytes).ok());
-    // Edits of the readable fields must not be ignored.
-    let matches = |policy: &Policy| {
-        let readable = [
-            ("pattern", json!(policy.pattern)),
-            ("priority", json!(policy.priority)),
-            ("apply-to", json!(policy.apply_to.name())),
-            ("definition", json!(policy.definition())),
-        ];
-        readable.iter().all(|(key, value)| row.get(*key) == Some(value))
-    };
-    policy.filter(matches).map(Some).ok_or(InputError::NativePolicy)
+    policy.map(Some).ok_or(InputError::NativePolicy)
 }

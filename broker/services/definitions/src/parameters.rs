@@ -3,8 +3,7 @@
 use serde_json::{Map, Value, json};
 use warren_broker::owned::Owned;
 use warren_broker::vhosts;
-use warren_catalog::State;
-use warren_catalog::standby;
+use warren_catalog::{State, pause, standby};
 use warren_service::globals;
 
 use crate::{limits, policies};
@@ -19,7 +18,14 @@ fn row(component: &str, vhost: &str, name: &str, value: &Value) -> Value {
 /// The parameters that RabbitMQ shows. Limits and operator policies are among them, other
 /// policies are not. Those of links have the additional field `owner`.
 pub fn all(catalog: &State) -> Vec<Value> {
-    let hidden = [globals::COMPONENT, standby::COMPONENT, vhosts::COMPONENT, policies::COMPONENT, policies::OPERATORS];
+    let hidden = [
+        globals::COMPONENT,
+        standby::COMPONENT,
+        vhosts::COMPONENT,
+        policies::COMPONENT,
+        policies::OPERATORS,
+        pause::COMPONENT,
+    ];
     let kept = catalog.parameters().iter().filter(|(key, _)| !hidden.contains(&key.component.as_str()));
     let parsed = kept.map(|(key, stored)| {
         let Owned { owner, value } = Owned::parse(stored);

@@ -1,5 +1,6 @@
 //! Single policies in RabbitMQ's format. Only the catalog's compiled set of policies has an effect. Each
-//! policy is also stored as it was written, so that it can be returned unchanged.
+//! policy is also stored as it was written, so that it can be returned unchanged. A policy that is written again keeps
+//! the settings that RabbitMQ's keys cannot express.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,6 @@ use warren_broker::ports::{CatalogAccess, ProposalError};
 use warren_broker::update::change_policies;
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 pub(crate) use warren_catalog::policy_change::key;
-use warren_catalog::policy_change::key_of;
 use warren_catalog::{DeprecatedFeature, PolicyChange, Queue, Removal, State};
 use warren_policy::Policy;
 use warren_policy_file::InvalidPolicy;
@@ -27,7 +27,11 @@ pub const FIELDS: &[Field] = &[
     required("definition", Kind::Object, "its keys, such as max-length"),
     optional("priority", Kind::Number, "the matching policy with the highest priority applies"),
     optional("apply-to", Kind::Text, "all, queues, exchanges, classic_queues, quorum_queues or streams"),
+    optional(SETTINGS, Kind::Object, "the mode and its table, as in a policy file; if absent, they stay as they are"),
 ];
+
+/// The field with the settings that RabbitMQ's keys cannot express.
+const SETTINGS: &str = "settings";
 
 /// The policy keys of the features that can be denied.
 const DEPRECATED_KEYS: [(&str, DeprecatedFeature); 2] = [
@@ -116,33 +120,82 @@ impl PolicyIndex {
     }
 }
 
-/// The key of the parameter that stores a policy as it was written.
 /// A policy's definition: as it was written, if that is what is in effect; otherwise in RabbitMQ's
 /// keys, as far as these can express it.
 fn definition(catalog: &State, policy: &Policy) -> Map<String, Value> {
     let written = catalog.parameters().get(&key(&policy.vhost, &policy.name, policy.operator));
     let written = written.and_then(|text| serde_json::from_str::<Map<String, Value>>(text).ok());
     let is_in_effect = |written: &Map<String, Value>| {
-        compile(&policy.vhost, &policy.name, policy.operator, written)
-            .is_ok_and(|compiled| compiled.for_version(catalog.version()) == *policy)
+        compile(&policy.vhost, &policy.name, policy.operator, written).is_ok_and(|compiled| {
+            let compiled = compiled.for_version(catalog.version());
+            compiled == *policy || merge(policy, derived(policy), compiled).is_ok_and(|merged| merged == *policy)
+        })
     };
     match written.filter(is_in_effect).and_then(|mut written| written.remove("definition")) {
         Some(Value::Object(definition)) => definition,
-        // Its keys and values always have a JSON form.
-        _ => match serde_json::to_value(policy.definition()) {
-            Ok(Value::Object(definition)) => definition,
-            _ => Map::new(),
-        },
+        _ => derived(policy),
     }
 }
 
-/// Compiles the policy that a body describes.
+/// A policy in RabbitMQ's keys, as far as these can express it.
+pub(crate) fn derived(policy: &Policy) -> Map<String, Value> {
+    // Its keys and values always have a JSON form.
+    if let Value::Object(definition) = json!(policy.definition()) { definition } else { Map::new() }
+}
+
+/// The fields of a request that gives a policy this definition.
+fn fields(policy: &Policy, definition: Map<String, Value>) -> Map<String, Value> {
+    let fields = [
+        ("pattern", policy.pattern.as_str().into()),
+        ("priority", policy.priority.into()),
+        ("apply-to", policy.apply_to.name().into()),
+        ("definition", Value::Object(definition)),
+    ];
+    fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+/// Compiles the policy that a body describes. An empty definition gives a policy without settings.
 fn compile(vhost: &str, name: &str, operator: bool, body: &Map<String, Value>) -> Result<Policy, InvalidPolicy> {
-    let mut source = body.clone();
-    source.insert("vhost".to_owned(), vhost.into());
-    source.insert("name".to_owned(), name.into());
-    source.insert("operator".to_owned(), operator.into());
-    warren_policy_file::from_json(Value::Object(source))
+    let mut source = Value::Object(body.clone());
+    if source["definition"].as_object().is_some_and(Map::is_empty) {
+        source["definition"]["trace"] = false.into();
+    }
+    source["vhost"] = vhost.into();
+    source["name"] = name.into();
+    source["operator"] = operator.into();
+    warren_policy_file::from_json(source)
+}
+
+/// Applies an edit of the definition that was `shown` for a policy.
+pub(crate) fn merge(current: &Policy, shown: Map<String, Value>, edited: Policy) -> Result<Policy, InvalidPolicy> {
+    let shown = compile(&current.vhost, &current.name, current.operator, &fields(current, shown))?;
+    warren_policy_file::merge(current, &shown, edited)
+}
+
+/// Whether a policy's definition expresses all its settings.
+pub(crate) fn is_complete(catalog: &State, policy: &Policy) -> bool {
+    let shown = compile(&policy.vhost, &policy.name, policy.operator, &fields(policy, definition(catalog, policy)));
+    shown.is_ok_and(|shown| shown.for_version(catalog.version()) == *policy)
+}
+
+/// The body of a request that sets a policy exactly as it is, with its `settings`.
+#[must_use]
+pub fn with_settings(catalog: &State, policy: &Policy) -> Value {
+    let (settings, definition) = if is_complete(catalog, policy) {
+        (Map::new(), definition(catalog, policy))
+    } else {
+        let (settings, rest) = warren_policy_file::split(policy);
+        (settings, derived(&rest))
+    };
+    let mut body = fields(policy, definition);
+    body.insert(SETTINGS.to_owned(), settings.into());
+    body.into()
+}
+
+/// The policy in effect with this name.
+#[must_use]
+pub fn find<'a>(catalog: &'a State, vhost: &str, name: &str, operator: bool) -> Option<&'a Policy> {
+    catalog.policies().iter().find(|policy| (&*policy.vhost, &*policy.name, policy.operator) == (vhost, name, operator))
 }
 
 /// All policies as RabbitMQ shows them.
@@ -159,15 +212,67 @@ pub fn rows(catalog: &State, operators: bool) -> Vec<Value> {
     policies.into_iter().map(row).collect()
 }
 
-/// Reads the policy in a body. Returns it compiled, and as it was written.
-///
-/// # Errors
-/// The policy is invalid.
-pub fn read(vhost: &str, name: &str, operator: bool, body: &Body) -> Result<(Policy, Map<String, Value>), InputError> {
-    let definition = body.object("definition");
-    if definition.is_empty() {
-        return Err(InputError::EmptyPolicy);
+/// A policy that a request or an import asks for.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    /// The policy, with the settings that it keeps from its predecessor.
+    pub policy: Policy,
+    /// The fields as they were written.
+    pub(crate) written: Map<String, Value>,
+}
+
+impl Wanted {
+    /// Reads the policy in a body, as an edit of the catalog's policy with the same name.
+    ///
+    /// # Errors
+    /// The policy is invalid, or contradicts a setting that it keeps.
+    pub fn read(catalog: &State, vhost: &str, name: &str, operator: bool, body: &Body) -> Result<Self, InputError> {
+        let (edited, written) = read(vhost, name, operator, body)?;
+        let current = find(catalog, vhost, name, operator);
+        let policy = match (body.any(SETTINGS), current) {
+            (Value::Object(settings), _) => {
+                let mut policy = warren_policy_file::with_settings(edited, &settings, current)?;
+                // RabbitMQ's key rounds an age to seconds.
+                let age = |policy: &Policy| derived(policy).remove("max-age");
+                if let Some(current) = current.filter(|current| age(current) == age(&policy)) {
+                    policy.max_age = current.max_age;
+                }
+                policy
+            }
+            (_, Some(current)) if !is_complete(catalog, current) => {
+                merge(current, definition(catalog, current), edited)?
+            }
+            _ => edited,
+        };
+        let is_empty = body.object("definition").is_empty() && warren_policy_file::split(&policy).0.is_empty();
+        if is_empty { Err(InputError::EmptyPolicy) } else { Ok(Self { policy, written }) }
     }
+
+    /// Whether the catalog has this policy, and shows it as it was written.
+    pub(crate) fn is_in_effect(&self, catalog: &State) -> bool {
+        let Policy { vhost, name, operator, .. } = &self.policy;
+        find(catalog, vhost, name, *operator).is_some_and(|current| {
+            let is_shown = |definition| fields(current, definition) == self.written;
+            *current == self.policy.clone().for_version(catalog.version())
+                && (is_shown(definition(catalog, current))
+                    || with_settings(catalog, current)["definition"] == self.written["definition"])
+        })
+    }
+
+    /// The entry of a [`PolicyChange`] that sets the policy.
+    pub(crate) fn into_entry(self) -> (Policy, Option<String>) {
+        (self.policy, Some(Value::Object(self.written).to_string()))
+    }
+}
+
+/// Reads the RabbitMQ fields of a body. Returns the policy that they alone describe, and the fields as written.
+pub(crate) fn read(
+    vhost: &str,
+    name: &str,
+    operator: bool,
+    body: &Body,
+) -> Result<(Policy, Map<String, Value>), InputError> {
+    let definition = body.object("definition");
     let unknown = definition.keys().find(|key| operator && !OPERATOR_KEYS.contains(&key.as_str()));
     if let Some(key) = unknown {
         return Err(InputError::OperatorKey { key: key.clone(), allowed: &OPERATOR_KEYS });
@@ -178,16 +283,6 @@ pub fn read(vhost: &str, name: &str, operator: bool, body: &Body) -> Result<(Pol
     });
     let written = if let Value::Object(written) = written { written } else { Map::new() };
     Ok((compile(vhost, name, operator, &written)?, written))
-}
-
-/// Whether a policy in effect exports exactly as `written`. Then it must stay as it is: it may have
-/// settings that RabbitMQ's keys cannot express, and tools write back what they have read.
-pub(crate) fn exports_as(catalog: &State, policy: &Policy, written: &Map<String, Value>) -> bool {
-    let has = |key: &str, value: Value| written.get(key) == Some(&value);
-    has("pattern", policy.pattern.as_str().into())
-        && has("priority", policy.priority.into())
-        && has("apply-to", policy.apply_to.name().into())
-        && has("definition", Value::Object(definition(catalog, policy)))
 }
 
 /// Why a policy was not set or removed.
@@ -207,36 +302,26 @@ pub enum ChangeError {
 /// Creates or replaces a policy, and returns whether it is new.
 ///
 /// # Errors
-/// The policy is invalid, or the catalog does not accept the change.
-pub async fn set(
-    cluster: &dyn CatalogAccess,
-    by: &str,
-    vhost: String,
-    name: String,
-    operator: bool,
-    body: &Body,
-) -> Result<bool, ChangeError> {
-    let (policy, written) = read(&vhost, &name, operator, body)?;
+/// The policy has a denied key or an unsupported setting, or the catalog does not accept the change.
+pub async fn set(cluster: &dyn CatalogAccess, by: &str, wanted: Wanted) -> Result<bool, ChangeError> {
     let is_new = {
-        let (catalog, key) = (cluster.catalog(), key_of(&policy));
-        let current = catalog.policies().iter().find(|other| key_of(other) == key);
-        if current.is_some_and(|current| exports_as(&catalog, current, &written)) {
+        let (catalog, policy) = (cluster.catalog(), &wanted.policy);
+        if wanted.is_in_effect(&catalog) {
             return Ok(false);
         }
-        let definition = body.object("definition");
+        let definition = &wanted.written["definition"];
         let denied = DEPRECATED_KEYS
             .into_iter()
-            .find(|(key, feature)| definition.contains_key(*key) && catalog.denies(*feature));
+            .find(|(key, feature)| definition.get(key).is_some() && catalog.denies(*feature));
         if let Some((key, _)) = denied {
             return Err(InputError::DeniedKey(key).into());
         }
         if policy.clone().for_version(catalog.version()).version() > catalog.version() {
-            return Err(ChangeError::Unsupported(name));
+            return Err(ChangeError::Unsupported(policy.name.clone()));
         }
-        current.is_none()
+        find(&catalog, &policy.vhost, &policy.name, policy.operator).is_none()
     };
-    let set = vec![(policy, Some(Value::Object(written).to_string()))];
-    change_policies(cluster, by, PolicyChange { set, remove: Removal::None }).await?;
+    change_policies(cluster, by, PolicyChange { set: vec![wanted.into_entry()], remove: Removal::None }).await?;
     Ok(is_new)
 }
 
@@ -252,7 +337,7 @@ pub async fn remove(
     operator: bool,
 ) -> Result<bool, ChangeError> {
     let key = key(vhost, name, operator);
-    let exists = cluster.catalog().policies().iter().any(|policy| key_of(policy) == key);
+    let exists = find(&cluster.catalog(), vhost, name, operator).is_some();
     if exists {
         change_policies(cluster, by, PolicyChange { set: Vec::new(), remove: Removal::One(key) }).await?;
     }

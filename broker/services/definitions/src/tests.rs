@@ -147,12 +147,18 @@ async fn policies_of_a_file_are_restored_unchanged_in_a_new_cluster() {
     let is_native = |index: usize| saved["policies"][index].get("warren_policy").is_some();
     assert_eq!([0, 1, 2].map(is_native), [true, true, false]);
 
-    for (key, value) in [("priority", json!(7)), ("warren_policy", json!("AAAA"))] {
-        let mut edited = saved.clone();
-        edited["policies"][0][key] = value;
-        let error = load(&new, edited.to_string()).await.unwrap_err().to_string();
-        assert!(error.contains("policies[0]: `warren_policy` does not match"), "{error}");
-    }
+    let mut edited = saved.clone();
+    edited["policies"][0]["warren_policy"] = json!("AAAA");
+    let error = load(&new, edited.to_string()).await.unwrap_err().to_string();
+    assert!(error.contains("policies[0]: `warren_policy` is damaged"), "{error}");
+    edited["policies"] = saved["policies"].clone();
+    edited["policies"][1]["priority"] = json!(7);
+    import(&new, &edited).await;
+    assert_eq!(
+        new.catalog().policies().iter().next(),
+        Some(&warren_policy::Policy { priority: 7, ..policies[1].clone() })
+    );
+
     import(&new, &saved).await;
     assert_eq!(new.catalog().policies().iter().cloned().collect::<Vec<_>>(), policies);
     assert_eq!(import(&new, &saved).await.changes, 0);

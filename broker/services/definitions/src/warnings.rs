@@ -8,7 +8,7 @@ use warren_catalog::{Pattern, State};
 use warren_http_client::model::{EXPORT_WARNINGS, ExportWarning};
 use warren_policy::Policy;
 
-use crate::{native, policies};
+use crate::policies;
 
 /// How many objects one warning names.
 const MAX_OBJECTS: usize = 100;
@@ -171,10 +171,10 @@ impl Warnings {
                 );
             }
         }
-        if !native::is_complete(catalog, policy, settings) {
+        if !policies::is_complete(catalog, policy) {
             let problem =
-                "The file lacks settings that RabbitMQ's keys cannot express, such as `min-in-sync` or `multi-active`";
-            self.add(object, problem, "Keep the policy file; in RabbitMQ, use quorum queues, shovels or federation");
+                "RabbitMQ ignores the settings that its keys cannot express, such as `min-in-sync` or `multi-active`";
+            self.add(object, problem, "In RabbitMQ, use quorum queues, shovels or federation");
         }
     }
 

@@ -1,6 +1,7 @@
 //! A node's metrics: periodic samples, their history, the Prometheus exposition, and the timeline of
 //! cluster events.
 
+pub mod backlog;
 pub mod history;
 pub mod node_metrics;
 mod prometheus;

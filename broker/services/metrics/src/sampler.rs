@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use warren_catalog::balance::{Weight, Weights};
-use warren_http_client::model::{Count, QueueStats, Rates};
+use warren_http_client::model::{Backlog, Count, QueueStats, Rates};
 use warren_membership::Membership;
 use warren_policy::QueueType;
 use warren_replication::exit::{Exit, Exits};
@@ -16,6 +16,7 @@ use warren_replication::types::{Process, QueueId};
 use warren_service::{Cluster, Queues};
 use warren_shard::step::{QueueStatus, Totals};
 
+use crate::backlog::{Activity, Progress};
 use crate::history::{self, Samples, Series, Span};
 use crate::node_metrics::{self, NodeMetrics};
 
@@ -25,7 +26,8 @@ const PERIOD: Duration = Duration::from_secs(history::PERIOD);
 /// How long queues may take to report their status before the last reading is used instead.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// How many queues can have samples: the most recently active ones.
+/// How many led queues can have samples: the most recently active ones. As many mirrors have them, so that the past of
+/// a queue outlives its leader.
 const MAX_SAMPLED_QUEUES: usize = 500;
 
 /// How many processes that have ended are remembered, and for how many seconds.
@@ -70,6 +72,10 @@ struct Readings {
     /// Totals of all queues of each type since this process started. They never fall.
     totals: [[u64; COUNTERS]; TYPES],
     exits: Exits,
+    /// For each replica with messages in its past: the sum of its counters, and `sampled` when that last changed.
+    activity: BTreeMap<QueueId, (u64, u64)>,
+    /// The messages that each other site has taken from a shared queue, and their rate.
+    sites: BTreeMap<(QueueId, String), (u64, f64)>,
     /// Samples of busy queues: ready and unacknowledged messages, then the counters.
     series: BTreeMap<QueueId, Series>,
     /// The node's metrics at the last reading, and samples of them.
@@ -91,8 +97,7 @@ struct Reading {
     /// Ready and unacknowledged messages, and how fast these numbers change.
     lengths: [u64; 2],
     growth: [f64; 2],
-    /// `Readings::sampled` at its last activity.
-    busy: Option<u64>,
+    progress: Progress,
 }
 
 /// What this node has added to a counter since its last reading. Other leaders counted the `inherited` part. A
@@ -125,7 +130,7 @@ impl Sampler {
 
     /// The size and traffic of the queues that were led here at the last reading.
     fn weights(&self) -> Weights {
-        let last = self.last.lock().clone().unwrap_or_default();
+        let last = self.last_statuses();
         let weigh = |status: &QueueStatus| {
             let Rates { publish, deliver, .. } = self.rates(status.queue);
             (status.queue, Weight { bytes: status.bytes, rate: (publish + deliver).round() as u64 })
@@ -163,7 +168,7 @@ impl Sampler {
         let led: Vec<_> = led.map(|status| (status, type_of(cluster, status.queue))).collect();
         let mut readings = self.readings.lock();
         let seconds = readings.at.map_or(0.0, |at| now.duration_since(at).as_secs_f64());
-        let mut queues = BTreeMap::new();
+        let (mut queues, sites_before) = (BTreeMap::new(), std::mem::take(&mut readings.sites));
         for (status, kind) in led {
             let totals = counters(&status.totals);
             let lengths = [status.ready, status.unacked];
@@ -171,20 +176,24 @@ impl Sampler {
             let (inherited, last) = (counters(&status.inherited), before.unwrap_or_default().totals);
             let fresh: [u64; COUNTERS] = std::array::from_fn(|nth| increase(totals[nth], last[nth], inherited[nth]));
             let rate = |change: f64| if before.is_some() && seconds > 0.0 { change / seconds } else { 0.0 };
-            let before = before.unwrap_or_default();
+            let (is_first, before) = (before.is_none(), before.unwrap_or_default());
             let exits = status.totals.exits;
             for (exit, count) in exits.taken() {
                 readings.exits[exit] += increase(count, before.exits[exit], status.inherited.exits[exit]);
             }
-            let mut busy = before.busy;
-            if fresh.iter().any(|count| *count > 0) {
-                busy = Some(readings.sampled);
-                let totals = &mut readings.totals[kind as usize];
-                totals.iter_mut().zip(fresh).for_each(|(total, fresh)| *total += fresh);
+            readings.totals[kind as usize].iter_mut().zip(fresh).for_each(|(total, fresh)| *total += fresh);
+            for site in &status.sites {
+                let key = (status.queue, site.site.clone());
+                let moved = increase(site.moved, sites_before.get(&key).map_or(0, |(moved, _)| *moved), 0);
+                readings.sites.insert(key, (site.moved, rate(moved as f64)));
             }
             let rates = fresh.map(|count| rate(count as f64));
-            let growth = std::array::from_fn(|nth| rate(lengths[nth] as f64 - before.lengths[nth] as f64));
-            queues.insert(status.queue, Reading { totals, rates, exits, lengths, growth, busy });
+            let growth: [f64; 2] = std::array::from_fn(|nth| rate(lengths[nth] as f64 - before.lengths[nth] as f64));
+            let [_, delivered, settled, _, got, got_nothing, redelivered, acked] = fresh;
+            let (polled, sum) = (got + got_nothing, growth[0] + growth[1]);
+            let activity = Activity { seconds, delivered, settled, acked, redelivered, polled, growth: sum };
+            let progress = before.progress.after(&status.backlog, (!is_first).then_some(activity));
+            queues.insert(status.queue, Reading { totals, rates, exits, lengths, growth, progress });
         }
         readings.queues = queues;
         readings.at = Some(now);
@@ -220,12 +229,21 @@ impl Sampler {
     /// Takes samples of busy queues, and of the node's metrics.
     fn sample(&self, statuses: &[QueueStatus], metrics: &[u64], at: u64) {
         let mut readings = self.readings.lock();
-        let Readings { queues, sampled, series, node, .. } = &mut *readings;
+        let Readings { activity, sampled, series, node, .. } = &mut *readings;
         *sampled += 1;
-        let wanted = latest(queues, series);
+        let last_change = |status: &QueueStatus| {
+            let sum = counters(&status.totals).into_iter().fold(0, u64::wrapping_add);
+            let unchanged = activity.get(&status.queue).filter(|(before, _)| *before == sum);
+            (sum > 0).then(|| (status.queue, unchanged.copied().unwrap_or((sum, *sampled))))
+        };
+        *activity = statuses.iter().filter_map(last_change).collect();
+        let of_role = |is_leading: bool| {
+            let replicas = statuses.iter().filter(|status| status.leading == is_leading);
+            latest(replicas.filter_map(|status| Some((status.queue, activity.get(&status.queue)?.1))), series)
+        };
+        let wanted = &of_role(true) | &of_role(false);
         series.retain(|queue, _| wanted.contains(queue));
-        let led = || statuses.iter().filter(|status| status.leading);
-        for status in led().filter(|status| wanted.contains(&status.queue)) {
+        for status in statuses.iter().filter(|status| wanted.contains(&status.queue)) {
             let counters = counters(&status.totals);
             let series = series.entry(status.queue).or_insert_with(Series::short);
             series.take(at, &[&[status.ready, status.unacked], &counters[..]].concat());
@@ -277,6 +295,21 @@ impl Sampler {
         self.reading(queue).growth
     }
 
+    /// Assesses the backlog of a queue that is led here.
+    pub fn backlog(&self, status: &QueueStatus) -> Backlog {
+        self.reading(status.queue).progress.assess(status)
+    }
+
+    /// The status of the replicas at the last reading, sorted by queue. Empty mirrors are left out.
+    pub fn last_statuses(&self) -> Arc<Vec<QueueStatus>> {
+        self.last.lock().clone().unwrap_or_default()
+    }
+
+    /// The messages per second that another site takes from a shared queue.
+    pub fn site_rate(&self, queue: QueueId, site: &str) -> f64 {
+        self.readings.lock().sites.get(&(queue, site.to_owned())).map_or(0.0, |(_, rate)| *rate)
+    }
+
     /// A queue's rates at the last reading.
     pub fn rates(&self, queue: QueueId) -> Rates {
         let Reading { rates, .. } = self.reading(queue);
@@ -314,7 +347,7 @@ impl Sampler {
         self.readings.lock().exits
     }
 
-    /// Samples of a queue that is led here: ready and unacknowledged messages, then counters.
+    /// Samples of a queue that has a replica here: ready and unacknowledged messages, then counters.
     pub fn samples(&self, queue: QueueId, span: Span) -> Samples {
         self.readings.lock().series.get(&queue).map(|series| series.over(span, now())).unwrap_or_default()
     }
@@ -349,10 +382,8 @@ impl Sampler {
 
 /// The most recently active queues, at most [`MAX_SAMPLED_QUEUES`]. Those that have samples are preferred to
 /// others that were busy in the same period.
-fn latest(queues: &BTreeMap<QueueId, Reading>, series: &BTreeMap<QueueId, Series>) -> BTreeSet<QueueId> {
-    let place =
-        |(queue, reading): (&QueueId, &Reading)| Some((Reverse(reading.busy?), !series.contains_key(queue), *queue));
-    let mut busy: Vec<_> = queues.iter().filter_map(place).collect();
+fn latest(changed: impl Iterator<Item = (QueueId, u64)>, series: &BTreeMap<QueueId, Series>) -> BTreeSet<QueueId> {
+    let mut busy: Vec<_> = changed.map(|(queue, at)| (Reverse(at), !series.contains_key(&queue), queue)).collect();
     if busy.len() > MAX_SAMPLED_QUEUES {
         busy.select_nth_unstable(MAX_SAMPLED_QUEUES);
         busy.truncate(MAX_SAMPLED_QUEUES);
@@ -426,6 +457,16 @@ mod tests {
         assert_eq!(sampler.samples(QueueId(1), span).values().next_back(), Some(&vec![0, 0, 2, 0, 0, 0, 0, 0, 0, 0]));
         assert!(sampler.samples(QueueId(2), span).is_empty());
         assert_eq!(sampler.samples_of_node(span).values().next_back(), Some(&vec![7]));
+    }
+
+    #[test]
+    fn a_mirror_keeps_its_samples_when_it_takes_over() {
+        let (sampler, at) = (Sampler::default(), now());
+        let totals = Totals { published: 3, ..Totals::default() };
+        for (leading, at) in [(false, at - 5), (true, at)] {
+            sampler.sample(&[QueueStatus { leading, totals, ..status(QueueId(1)) }], &[], at);
+        }
+        assert!(sampler.samples(QueueId(1), Span { age: 60, incr: 5 }).contains_key(&(at - 5)));
     }
 
     #[test]

@@ -1,13 +1,74 @@
 //! Warnings about policies that are valid, but may not do what was intended.
 
 use warren_amqp::uri::Uri;
-use warren_policy::{ApplyTo, Link, Mode, Policy, QueueType, Replicas};
+use warren_catalog::{State, VOTES_ONLY};
+use warren_policy::{ApplyTo, Link, MinInSync, Mode, Policy, QueueType, Replicas};
+use warren_replication::plural;
 use warren_replication::types::Durability;
 
-/// Warns of valid policies whose consequences an operator may not expect.
+/// The nodes of the cluster that policies are checked against.
+#[derive(Clone, Debug)]
+pub struct Nodes {
+    names: Vec<String>,
+    /// The number of nodes that are not witnesses.
+    storing: usize,
+}
+
+impl Nodes {
+    /// Collects nodes from their names and zones.
+    pub fn new<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        let (names, zones): (Vec<&str>, Vec<&str>) = nodes.into_iter().unzip();
+        let storing = zones.into_iter().filter(|zone| *zone != VOTES_ONLY).count();
+        Self { names: names.into_iter().map(str::to_owned).collect(), storing }
+    }
+
+    /// The nodes of a catalog.
+    #[must_use]
+    pub fn of(catalog: &State) -> Self {
+        Self::new(catalog.nodes().map(|node| (node.name.as_str(), node.addresses.zone.as_str())))
+    }
+
+    /// Warns of policies that name unknown nodes, or need more nodes than there are.
+    #[must_use]
+    pub fn warnings(&self, policies: &[Policy]) -> Vec<String> {
+        let mut warnings = strangers(policies, &self.names.iter().map(String::as_str).collect::<Vec<_>>());
+        warnings.extend(policies.iter().filter_map(|policy| self.shortage(policy)));
+        warnings
+    }
+
+    /// Explains why the queues of a policy can never confirm a publish on these nodes.
+    #[must_use]
+    pub fn shortage(&self, policy: &Policy) -> Option<String> {
+        let (listed, minimum) = match policy.mode.as_ref()? {
+            Mode::Mirror(mirror) => match &mirror.replicas {
+                Replicas::Nodes(names) => (names.as_slice(), mirror.min_in_sync),
+                Replicas::Count(_) | Replicas::All => (&[][..], mirror.min_in_sync),
+            },
+            Mode::PrimaryBackup(settings) => (settings.nodes.as_slice(), settings.min_in_sync),
+        };
+        let MinInSync::Count(minimum) = minimum else { return None };
+        let is_known = |name: &&String| {
+            warren_catalog::resolve_listed(self.names.iter().map(String::as_str), listed, name).is_some()
+        };
+        // A list without any known node is ignored.
+        let known = Some(listed.iter().filter(is_known).count()).filter(|known| *known > 0);
+        let usable = known.unwrap_or(self.storing).min(self.storing);
+        (minimum as usize > usable).then(|| {
+            format!(
+                "policy {:?}: min-in-sync is {minimum}, but the cluster has only {} for its queues, so no publish is \
+                 confirmed; add nodes, or lower min-in-sync",
+                policy.name,
+                plural(usable, "node")
+            )
+        })
+    }
+}
+
+/// Warns of valid policies whose consequences an operator may not expect. `nodes` is `None` if no cluster is at hand.
 #[must_use]
-pub fn warnings(policies: &[Policy]) -> Vec<String> {
+pub fn warnings(policies: &[Policy], nodes: Option<&Nodes>) -> Vec<String> {
     let mut warnings = shadowed(policies);
+    warnings.extend(nodes.into_iter().flat_map(|nodes| nodes.warnings(policies)));
     for policy in policies {
         warnings.extend(open_passwords(policy));
         let (replicas, minimum, durability) = match &policy.mode {
@@ -32,13 +93,15 @@ pub fn warnings(policies: &[Policy]) -> Vec<String> {
                  are lost if its disk fails"
             )),
             (2, minimum) => {
-                // The file does not say how many nodes keep the catalog, so this only explains what
-                // two of them would mean (§6.9).
-                warnings.push(format!(
-                    "policy {name:?}: two replicas. A two-node cluster cannot tolerate a node failure: the \
-                     remaining node is not a catalog majority, so the queues are unavailable until both \
-                     nodes are up. Add a third node, which can be a witness without queues"
-                ));
+                // Two replicas are enough if a third node keeps the catalog's majority (§6.9).
+                if nodes.is_none_or(|nodes| nodes.names.len() < 3) {
+                    let advice = if nodes.is_some() { "Add" } else { "If the cluster has only two nodes, add" };
+                    warnings.push(format!(
+                        "policy {name:?}: two replicas. A two-node cluster cannot tolerate a node failure: the \
+                         remaining node is not a catalog majority, so the queues are unavailable until both \
+                         nodes are up. {advice} a third node, which can be a witness without queues"
+                    ));
+                }
                 if minimum == 2 {
                     warnings.push(format!(
                         "policy {name:?}: min-in-sync is 2 of 2 replicas, so nothing is confirmed while one \
@@ -72,8 +135,7 @@ fn open_passwords(policy: &Policy) -> Vec<String> {
 }
 
 /// Warns of policies that name nodes which are not among `nodes`.
-#[must_use]
-pub fn strangers(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
+fn strangers(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
     let mut warnings = Vec::new();
     for policy in policies {
         let names = match &policy.mode {
@@ -224,22 +286,31 @@ mod tests {
             let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../deploy").join(sample);
             let policies = read(&sample).unwrap().policies;
             assert!(!policies.is_empty());
-            assert_eq!(warnings(&policies), Vec::<String>::new());
+            assert_eq!(warnings(&policies, None), Vec::<String>::new());
         }
     }
 
     #[test]
     fn two_voters_are_warned_of() {
         let policies = policies(GOOD);
-        let warnings = warnings(&policies);
+        let warnings = warnings(&policies, None);
         assert_eq!(warnings.len(), 1);
         assert!(warnings[0].contains("not a catalog majority"), "{warnings:?}");
     }
 
     #[test]
+    fn advice_fits_the_nodes_of_the_cluster() {
+        let on = |nodes: &[(&str, &str)]| warnings(&policies(GOOD), Some(&Nodes::new(nodes.iter().copied())));
+        assert_eq!(on(&[("a", ""), ("b", ""), ("c", VOTES_ONLY)]), Vec::<String>::new());
+        assert!(on(&[("a", ""), ("b", "")])[0].contains("Add a third node"));
+        let short = on(&[("a", ""), ("b", VOTES_ONLY), ("c", VOTES_ONLY)]);
+        assert!(short[0].contains("min-in-sync is 2, but the cluster has only 1 node"), "{short:?}");
+    }
+
+    #[test]
     fn one_memory_is_warned_of() {
         let text = GOOD.replace("min-in-sync = 2", "min-in-sync = 1, durability = \"memory\"");
-        let warnings = warnings(&policies(&text));
+        let warnings = warnings(&policies(&text), None);
         assert!(warnings[0].contains("lost if it crashes"), "{warnings:?}");
     }
 

@@ -2,9 +2,11 @@
 
 use warren_catalog::State;
 use warren_catalog::policies::Policies;
-use warren_http_client::model::{Change, PlanDiff, PolicyDiff, PolicyRow};
-use warren_policy::{Leaders, Link, Mode, Policy, Prepared, Synchronization};
+use warren_http_client::model::{Change, PolicyDiff, PolicyRow};
+use warren_policy::{Clients, FailBack, Leaders, Link, Mode, Policy, Prepared, Synchronization};
 use warren_replication::types::Durability;
+
+use crate::effects;
 
 /// Describes what a confirm waits for, how mirrors are synchronised, and when a replica that is not
 /// in sync may take over.
@@ -46,14 +48,23 @@ fn definition(policy: &Policy) -> Vec<String> {
                 None => format!("{nodes}; in sync at least {}", settings.min_in_sync),
                 Some(max_lag) => format!("{nodes}; trailing by at most {max_lag}"),
             });
+            definition.extend((settings.fail_back == FailBack::Auto).then(|| "fail-back auto".to_owned()));
+            definition.extend((settings.clients == Clients::Any).then(|| "clients any".to_owned()));
             let (after, after_stop) = (settings.unclean_after, settings.unclean_after_stop);
             definition.extend(terms(settings.durability, settings.synchronization, after, after_stop));
         }
         None => {}
     }
+    definition.extend(policy.limits.listed().iter().map(|(key, value)| format!("{key} {value}")));
+    definition.extend(beyond_plan(policy));
+    definition
+}
+
+/// The settings of a policy that the plan of a queue does not contain, in words.
+pub(crate) fn beyond_plan(policy: &Policy) -> Vec<String> {
+    let mut definition = Vec::new();
     definition.extend(policy.waits_for_slow_replicas.then(|| "waits for slow replicas".to_owned()));
     definition.extend(policy.link.as_ref().map(Link::explain));
-    definition.extend(policy.limits.listed().iter().map(|(key, value)| format!("{key} {value}")));
     definition.extend(policy.keeps_dead_letters.then(|| "dead-letter-strategy at-least-once".to_owned()));
     definition.extend(policy.alternate_exchange.as_ref().map(|name| format!("alternate-exchange {name}")));
     definition.extend(policy.max_age.map(|age| format!("max-age {age} ms")));
@@ -136,17 +147,6 @@ pub fn diff(catalog: &State, mut wanted: Vec<Policy>, is_visible: &dyn Fn(&str) 
         let now = now.map(lines).unwrap_or_default();
         diff.policies.push(Change { of: label(policy), now, then: lines(policy) });
     }
-    let wanted = Policies::new(0, wanted);
-    for (_, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
-        let then = catalog.plan_under(&wanted, queue);
-        if then != *queue.plan {
-            diff.queues.push(PlanDiff {
-                queue: queue.name.clone(),
-                vhost: queue.vhost.clone(),
-                now: queue.plan.explain(),
-                then: then.explain(),
-            });
-        }
-    }
+    effects::describe(catalog, &Policies::new(0, wanted), is_visible, &mut diff);
     diff
 }

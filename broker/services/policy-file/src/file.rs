@@ -83,6 +83,12 @@ pub enum InvalidPolicy {
     /// A pattern or URI is malformed.
     #[error("{}: {}", .0.path.join("."), .0.reason)]
     Syntax(Problem),
+    /// An edit contradicts another part of the policy.
+    #[error("{0}")]
+    Conflict(&'static str),
+    /// The `settings` of an edit have a key that belongs elsewhere, or nowhere.
+    #[error("`settings` has the key `{0}`, expected one of {keys}", keys = crate::settings::SETTINGS.join(", "))]
+    UnknownSetting(String),
 }
 
 /// Parses one policy from JSON with the keys of a `[[policy]]` table.

@@ -3,13 +3,17 @@
 mod advice;
 mod apply;
 mod describe;
+mod edit;
+mod effects;
 mod explain;
 mod file;
+mod settings;
 mod watch;
 
-pub use advice::{strangers, ties, warnings};
+pub use advice::{Nodes, ties, warnings};
 pub use apply::{Others, apply, result};
 pub use describe::{diff, row};
+pub use edit::{is_privileged, merge, split, with_settings};
 pub use explain::{explain, explain_queue};
 pub use file::{InvalidPolicy, PolicyFile, PolicyFileError, from_json, parse, read};
 pub use watch::watch;

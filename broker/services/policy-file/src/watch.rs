@@ -176,8 +176,8 @@ impl Watcher {
                     for policy in applied.removed.iter().flatten() {
                         tracing::warn!(file = path, policy, "removed a policy that the policy file does not contain");
                     }
-                    let notes = advice::warnings(&file.policies).into_iter().chain(applied.warnings);
-                    notes.for_each(|warning| tracing::warn!(file = path, "{warning}"));
+                    let warnings = advice::warnings(&file.policies, Some(&advice::Nodes::of(&cluster.catalog())));
+                    warnings.iter().for_each(|warning| tracing::warn!(file = path, "{warning}"));
                     file.notes.iter().for_each(|note| tracing::info!(file = path, "{note}"));
                     let (revision, policies) = (applied.revision, applied.policies);
                     tracing::info!(file = path, revision, policies, changed = applied.changed, "policies applied");

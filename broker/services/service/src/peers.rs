@@ -6,7 +6,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The node is not alive, so no request was sent.
-    #[error("is down: start it")]
+    #[error("is down or unreachable")]
     Down,
     /// The response did not arrive in time.
     #[error("did not answer within {} s", .0.as_secs())]

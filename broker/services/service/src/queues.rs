@@ -1,9 +1,10 @@
-//! Inspection of this node's queue replicas.
+//! Inspection of this node's queue replicas, and the removal of chosen messages.
 
-use warren_broker::shard::{ScheduledMessage, Shards, StreamPositions};
+use warren_broker::shard::{Browse, Page, ScheduledMessage, Shards, StreamPositions};
 use warren_broker::traces::TraceRecord;
+use warren_replication::exit::Exit;
 use warren_replication::types::QueueId;
-use warren_shard::step::{QueueStatus, TopGroups};
+use warren_shard::step::{Listed, QueueStatus, TopGroups};
 
 use crate::BoxFuture;
 
@@ -27,6 +28,15 @@ pub trait Queues: Send + Sync {
 
     /// Up to `limit` of a queue's deepest and oldest message groups. `None` unless this node leads the queue.
     fn top_groups(&self, queue: QueueId, limit: usize) -> BoxFuture<'_, Option<TopGroups>>;
+
+    /// See [`Shards::browse`].
+    fn browse(&self, queue: QueueId, browse: Browse) -> BoxFuture<'_, Option<Page>>;
+
+    /// See [`Shards::find`].
+    fn find(&self, queue: QueueId, offsets: Vec<u64>) -> BoxFuture<'_, Option<Vec<Listed>>>;
+
+    /// See [`Shards::remove`].
+    fn remove(&self, queue: QueueId, offsets: Vec<u64>, exit: Exit) -> BoxFuture<'_, Vec<u64>>;
 
     /// The bounds and stored positions of those of these streams that have a replica here.
     fn positions(&self, streams: Vec<QueueId>) -> BoxFuture<'_, Vec<StreamPositions>>;
@@ -55,6 +65,18 @@ impl Queues for Shards {
 
     fn top_groups(&self, queue: QueueId, limit: usize) -> BoxFuture<'_, Option<TopGroups>> {
         Box::pin(Self::top_groups(self, queue, limit))
+    }
+
+    fn browse(&self, queue: QueueId, browse: Browse) -> BoxFuture<'_, Option<Page>> {
+        Box::pin(Self::browse(self, queue, browse))
+    }
+
+    fn find(&self, queue: QueueId, offsets: Vec<u64>) -> BoxFuture<'_, Option<Vec<Listed>>> {
+        Box::pin(Self::find(self, queue, offsets))
+    }
+
+    fn remove(&self, queue: QueueId, offsets: Vec<u64>, exit: Exit) -> BoxFuture<'_, Vec<u64>> {
+        Box::pin(Self::remove(self, queue, offsets, exit))
     }
 
     fn positions(&self, streams: Vec<QueueId>) -> BoxFuture<'_, Vec<StreamPositions>> {

@@ -292,6 +292,18 @@ impl Queues for FakeCluster {
         Box::pin(std::future::ready(Some(Default::default())))
     }
 
+    fn browse(&self, _: QueueId, _: warren_broker::shard::Browse) -> BoxFuture<'_, Option<warren_broker::shard::Page>> {
+        Box::pin(std::future::ready(Some(Default::default())))
+    }
+
+    fn find(&self, _: QueueId, _: Vec<u64>) -> BoxFuture<'_, Option<Vec<warren_shard::step::Listed>>> {
+        Box::pin(std::future::ready(Some(Vec::new())))
+    }
+
+    fn remove(&self, _: QueueId, _: Vec<u64>, _: warren_replication::exit::Exit) -> BoxFuture<'_, Vec<u64>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// Every stream is empty, and has one group at its start.
     fn positions(&self, streams: Vec<QueueId>) -> BoxFuture<'_, Vec<StreamPositions>> {
         let position = StoredPosition::default();

@@ -89,7 +89,12 @@ fn digest_of(definitions: &Definitions) -> Result<Vec<u8>, StandbyError> {
 /// The commands that would make a catalog's definitions.
 fn describe(catalog: &State) -> Vec<Command> {
     let mut all = vec![Command::ApplyPolicies { revision: 0, policies: catalog.policies().iter().cloned().collect() }];
-    let parameters = catalog.parameters().iter();
+    // Other queues end with their node or their connection.
+    let lasting = |id| catalog.queue(id).filter(|queue: &&Queue| queue.durable && queue.exclusive.is_none());
+    let parameters = catalog.parameters().iter().filter(|(key, _)| {
+        key.component != warren_catalog::pause::COMPONENT
+            || catalog.queue_named(&key.vhost, &key.name).is_ok_and(|(id, _)| lasting(id).is_some())
+    });
     all.extend(parameters.map(|(key, value)| Command::SetParameter { key: key.clone(), value: value.to_owned() }));
     for (name, known) in catalog.users() {
         let user = || name.to_owned();
@@ -108,8 +113,6 @@ fn describe(catalog: &State) -> Vec<Command> {
             }
         }
     }
-    // Other queues end with their node or their connection.
-    let lasting = |id| catalog.queue(id).filter(|queue: &&Queue| queue.durable && queue.exclusive.is_none());
     for (vhost, known) in catalog.vhosts() {
         all.push(Command::PutVhost { name: vhost.to_owned() });
         all.push(known.limits.command(vhost.to_owned()));

@@ -1,12 +1,10 @@
 //! Role changes. In a planned takeover the active site steps down, the standby fetches the rest and
 //! becomes active, and then it has the other site follow. A forced one begins with the third step.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use warren_catalog::Addresses;
 use warren_http_client::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
 
 use crate::error::StandbyError;
@@ -245,18 +243,14 @@ pub(crate) async fn demote(Pair { service, site, other, remote }: Pair<'_>) -> R
     }
     let encrypts = service.cluster.listeners().iter().any(|(protocol, _)| *protocol == "https");
     let scheme = if encrypts { "https" } else { "http" };
-    let nodes =
-        service.cluster.catalog().nodes().map(|node| format!("{scheme}://{}", reachable(&node.addresses))).collect();
+    let nodes = service
+        .cluster
+        .catalog()
+        .nodes()
+        .map(|node| format!("{scheme}://{}", node.addresses.reachable(&node.addresses.http)))
+        .collect();
     // This site has copied the users, so the same login is good in both directions.
     let access = SiteAccess { nodes, ..other.access.clone() };
     let request = Follow { access, discard: false, own_policies: site.own_policies };
     remote.call(move |node| node.put(STANDBY, &request)).await
-}
-
-/// A node's HTTP address. One that listens everywhere is reached where the other nodes reach it.
-fn reachable(addresses: &Addresses) -> String {
-    match (addresses.http.parse::<SocketAddr>(), addresses.peer.parse::<SocketAddr>()) {
-        (Ok(http), Ok(peer)) if http.ip().is_unspecified() => SocketAddr::new(peer.ip(), http.port()).to_string(),
-        _ => addresses.http.clone(),
-    }
 }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use serde_json::json;
 use warren_config::Period;
 use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, STOP_TIMEOUT, process};
-use warren_policy_file::PolicyFileError;
+use warren_policy_file::{Nodes, PolicyFileError};
 use warren_replication::plural;
 
 use super::{CliError, note_removed, output};
@@ -85,6 +85,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
     };
     show_addresses(&layout, args.detach)?;
+    warn_of_policies(&layout);
     if args.detach {
         return Ok(ExitCode::SUCCESS);
     }
@@ -97,6 +98,14 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let clean = ended.iter().all(|(_, end)| *end == process::End::Clean);
     output::say(if clean { "all nodes have stopped" } else { "some nodes did not stop in time and were killed" })?;
     Ok(if clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Reports the policies of the cluster's file that need more nodes than it has.
+fn warn_of_policies(layout: &Layout) {
+    let Ok(file) = warren_policy_file::read(&layout.directory.join("policy.toml")) else { return };
+    let nodes = Nodes::new(layout.nodes.iter().map(|node| (node.name.as_str(), "")));
+    let shortages = file.policies.iter().filter_map(|policy| nodes.shortage(policy));
+    shortages.for_each(|shortage| output::complain(&format!("warning: {shortage}")));
 }
 
 /// Shows how to connect, how to see the status and how to stop.

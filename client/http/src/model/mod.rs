@@ -1,5 +1,6 @@
 //! The JSON types of the management API, for its server and for the `warren` commands.
 
+mod backlogs;
 mod backup;
 mod balance;
 mod control;
@@ -19,6 +20,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use warren_config::Secret;
 
+pub use backlogs::*;
 pub use backup::*;
 pub use balance::*;
 pub use control::*;
@@ -83,6 +85,9 @@ pub struct ClusterView {
     /// Descriptions of the objects that the mode of their policy does not support.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mode_conflicts: Vec<String>,
+    /// Descriptions of the policies that need more nodes than the cluster has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsatisfiable_policies: Vec<String>,
 }
 
 /// One node of the cluster.
@@ -247,7 +252,7 @@ pub struct PoliciesApplied {
     /// The policies that were removed, as `name in vhost v`. Nodes of earlier releases do not report them.
     #[serde(default)]
     pub removed: Option<Vec<String>>,
-    /// Warnings about policies that name nodes which the cluster does not have.
+    /// Warnings about policies that name nodes which the cluster does not have, or need more than it has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -280,6 +285,12 @@ pub struct PolicyDiff {
     pub policies: Vec<Change>,
     /// Queues whose plan would change.
     pub queues: Vec<PlanDiff>,
+    /// Effects on clients, messages, links and exchanges, in sentences.
+    #[serde(default)]
+    pub effects: Vec<String>,
+    /// Warnings that the new policies would cause, and the current ones do not.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// A queue whose plan would change.
@@ -418,6 +429,9 @@ pub struct Outbound {
     /// Messages that a limit of the buffer has discarded, so that the site will never receive them.
     #[serde(default)]
     pub dropped: u64,
+    /// Messages that the site has fetched. For a shared queue, the count starts again with each leader.
+    #[serde(default)]
+    pub moved: u64,
     /// Messages per second that the site has fetched recently.
     pub rate: f64,
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::{Backlog, PauseRow};
+
 /// One queue, cluster-wide.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct QueueRow {
@@ -13,6 +15,9 @@ pub struct QueueRow {
     pub vhost: String,
     /// Its id. A queue that is declared again under the same name gets another one.
     pub id: u64,
+    /// `classic`, `quorum` or `stream`.
+    #[serde(default, rename = "type")]
+    pub kind: String,
     /// The mode of its plan, such as `mirror`.
     pub mode: String,
     /// The node that leads it, if one does.
@@ -21,6 +26,9 @@ pub struct QueueRow {
     pub mirrors: Vec<String>,
     /// The in-sync set: the nodes that have all of it, including the leader.
     pub in_sync: Vec<String>,
+    /// How many nodes must be in sync for a confirm. Nodes of earlier releases do not report it.
+    #[serde(default)]
+    pub min_in_sync: Option<u32>,
     /// Nodes that its policy does not want it on. They keep their copies until the new replicas are
     /// in sync.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -42,8 +50,14 @@ pub struct QueueRow {
     pub epoch: u64,
     /// `running`, or one word that says why it is not.
     pub state: String,
-    /// Why it is not running normally, and why mirrors are not in sync.
+    /// Why it is not running normally, why mirrors are not in sync, and why its backlog needs attention.
     pub why: String,
+    /// Set while its deliveries are paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<PauseRow>,
+    /// How well its consumers keep up.
+    #[serde(default)]
+    pub backlog: Backlog,
     /// Messages ready to be delivered.
     pub ready: u64,
     /// Messages delivered and not acknowledged.
@@ -122,9 +136,9 @@ pub struct LaggingRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueAction {
     /// `sync`, `cancel_sync`, `elect` (any replica may become the leader), `acknowledge` (takeovers), `restart`,
-    /// `add_replica` or `delete_replica`.
+    /// `hand_over`, `add_replica` or `delete_replica`.
     pub action: String,
-    /// The node of the replica, or the preferred leader after a restart.
+    /// The node of the replica, or the next leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
 }
@@ -227,6 +241,9 @@ pub struct LocalQueue {
     /// The property `timestamp` of the next message, if the leader has that in memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub head_timestamp: Option<u64>,
+    /// How well the consumers keep up. Nodes of earlier releases do not report it.
+    #[serde(default)]
+    pub backlog: Backlog,
     /// Dead letters, due messages and notifications that wait for a target queue or a route.
     #[serde(default)]
     pub deferred: u64,
@@ -257,7 +274,7 @@ pub struct SoleConsumerRow {
 }
 
 /// The part of a queue that is reserved for another site.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SiteShare {
     /// The site's name.
     pub site: String,
@@ -265,4 +282,10 @@ pub struct SiteShare {
     pub consigned: u64,
     /// Whether a link of the site is connected to the queue.
     pub linked: bool,
+    /// Messages that the site has taken over since the queue's last change of leader.
+    #[serde(default)]
+    pub moved: u64,
+    /// The same per second, recently.
+    #[serde(default)]
+    pub rate: f64,
 }

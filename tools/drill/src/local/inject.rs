@@ -77,6 +77,13 @@ impl Local {
             Fault::Grow(nodes) => self.grow(*nodes),
             Fault::Shrink(nodes) => self.shrink(*nodes),
             Fault::Jump(node, seconds) => clock::jump(self.node(node)?, *seconds),
+            Fault::Isolate(_)
+            | Fault::Reconnect(_)
+            | Fault::HandOver(_)
+            | Fault::Switchover(_)
+            | Fault::TakeOver
+            | Fault::GiveBack
+            | Fault::Watch(_) => Err(FaultError::Refused(format!("only a drill with --node can {fault}"))),
         }
     }
 }

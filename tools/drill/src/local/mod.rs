@@ -72,6 +72,9 @@ impl Local {
     /// The missing prerequisite.
     pub fn check_prerequisites(plan: &Plan, data: Option<&Path>) -> Result<(), Unsupported> {
         let clocks = jumps(plan);
+        if plan.needs_deployment() {
+            return Err(Unsupported::NeedsDeployment);
+        }
         if (plan.network || plan.disk.is_some() || clocks) && data.is_some() {
             return Err(Unsupported::NeedsOwnNodes);
         }

@@ -24,16 +24,7 @@ impl Local {
         let client = Client::with_timeout(self.node(name)?.target(), PROCESS_TIMEOUT);
         let path = format!("/api/nodes/{}/drain", encode(name));
         let _: DrainView = if is_drained { client.put(&path, &())? } else { client.delete(&path, &[])? };
-        Ok(check(move |_| {
-            let view: DrainView = client.get(&path, &[])?;
-            let left = view.moving + view.waiting;
-            Ok(if view.drained {
-                let state = format!("the node is drained, and has {} left to hand over", plural(left, "queue"));
-                Observation::of(is_drained && left == 0, state)
-            } else {
-                Observation::of(!is_drained, "the node is not drained".to_owned())
-            })
-        }))
+        Ok(check(move |_| Ok(Observation::of_drain(&client.get(&path, &[])?, is_drained))))
     }
 
     /// Starts new nodes until there are `count`.

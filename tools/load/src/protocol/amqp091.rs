@@ -32,7 +32,11 @@ impl Publishing {
         let properties = groups.map_or_else(|| vec![plain.encode()], |groups| groups.properties(&plain));
         Ok(Self {
             client,
-            publish: basic::Publish { routing_key: plan.queue.clone(), ..Default::default() },
+            publish: basic::Publish {
+                exchange: plan.exchange.clone(),
+                routing_key: plan.queue.clone(),
+                ..Default::default()
+            },
             properties,
         })
     }

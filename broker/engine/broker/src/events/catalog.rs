@@ -129,8 +129,14 @@ fn limited(
 
 fn has_no_parameter_event(key: &ParameterKey) -> bool {
     // A site's role contains a password. The audit log records its changes instead.
-    [POLICY_COMPONENT, OPERATOR_POLICY_COMPONENT, vhosts::COMPONENT, standby::COMPONENT]
-        .contains(&key.component.as_str())
+    [
+        POLICY_COMPONENT,
+        OPERATOR_POLICY_COMPONENT,
+        vhosts::COMPONENT,
+        standby::COMPONENT,
+        warren_catalog::pause::COMPONENT,
+    ]
+    .contains(&key.component.as_str())
 }
 
 /// The fields that name a parameter. Global parameters have no virtual host.

@@ -230,7 +230,10 @@ impl Access {
         let (group, primary) = catalog.rejecting_group(&self.vhost, node).filter(|_| !self.is_link)?;
         let (vhost, policy) = (&self.vhost, &group.policy);
         let advice = match primary {
-            Some(primary) => format!("connect to its primary '{}' at {}", primary.name, primary.addresses.amqp),
+            Some(primary) => {
+                let address = primary.addresses.reachable(&primary.addresses.amqp);
+                format!("connect to its primary '{}' at {address}", primary.name)
+            }
             None => "it has no primary now".to_owned(),
         };
         Some(format!("this node is a backup of policy '{policy}' in vhost '{vhost}'; {advice}"))

@@ -7,11 +7,13 @@
 //! - `reader.rs`: threads that read logs, so that no turn waits for the disk
 //! - `recovery.rs`: loads the queues from the store at startup
 //! - `repairs.rs`: reports the damage that other readers of logs find
-//! - `scheduled.rs`: lists the messages of delay queues
+//! - `lookup.rs`: reads chosen messages, for `browsing.rs` and for the delay queues that `scheduled.rs` lists
 //! - `standby.rs`: reads queues for a standby site, and updates its copies
 
+mod browsing;
 mod driver;
 mod longest_turn;
+mod lookup;
 mod mailbox;
 mod positions;
 mod reader;
@@ -47,6 +49,7 @@ use mailbox::{Mail, Mailbox};
 use reader::Readers;
 use throttle::Throttle;
 
+pub use browsing::{Browse, Browsed, Page};
 pub use positions::StreamPositions;
 pub use recovery::RecoveryFailure;
 pub use scheduled::ScheduledMessage;

@@ -1,23 +1,17 @@
 //! Lists the messages in the delay queue of a delayed-message exchange. The shard knows each message's due time and
-//! approximate position. The other fields are read from the log here, so that no turn waits for the disk.
+//! approximate position. The other fields are read from the log.
 
-use std::time::Duration;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use warren_convert::CODEC;
 use warren_message::Message;
-use warren_replication::record;
-use warren_replication::types::{Index, QueueId};
+use warren_replication::types::QueueId;
 use warren_shard::step::Scheduled;
 use warren_store::StoreError;
 
 use super::Shards;
+use super::lookup::look_up;
 use crate::integrity::LogReader;
-
-/// The size of one read of the log, in bytes. A read returns at least one entry.
-const READ_BYTES: usize = 1 << 20;
-/// How long to wait for the repair of an entry. The node that forwarded the request waits a little longer.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message in a delay queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,65 +34,22 @@ impl Shards {
     pub async fn scheduled(&self, queue: QueueId, after: (u64, u64), limit: usize) -> Option<Vec<ScheduledMessage>> {
         let found =
             self.of(queue).inspect(move |shard| shard.scheduled(queue, after, limit).zip(shard.stored_log(queue)));
-        let ((wanted, log), shards) = (found.await?, self.clone());
-        let reading = tokio::task::spawn_blocking(move || {
-            read(LogReader::new(&*shards.inner.store, &shards, queue, log).with_repair_timeout(REPAIR_TIMEOUT), wanted)
-        });
-        reading.await.ok()?.ok()
+        let (wanted, log) = found.await?;
+        self.read_log(queue, log, |reader| read(reader, wanted)).await
     }
 }
 
 /// Reads the remaining fields of these messages. Skips messages that have left the queue meanwhile.
-fn read(mut reader: LogReader<'_>, mut wanted: Vec<Scheduled>) -> Result<Vec<ScheduledMessage>, StoreError> {
+fn read(reader: LogReader<'_>, mut wanted: Vec<Scheduled>) -> Result<Vec<ScheduledMessage>, StoreError> {
     wanted.sort_unstable_by_key(|wanted| wanted.offset);
-    let mut found = Vec::with_capacity(wanted.len());
-    let mut entries = Vec::new();
-    let mut next = Index(0);
-    for Scheduled { due, offset, entry } in wanted {
-        // One read serves all messages that are close together.
-        loop {
-            match find(&entries, offset) {
-                Lookup::Found(message) => {
-                    found.push(summarize(due, offset, &message));
-                    break;
-                }
-                Lookup::Gone => break,
-                Lookup::Further => {}
-            }
-            let from = next.max(entry);
-            // The log may have been released past the message, which means that it is settled.
-            entries = reader.read(from, READ_BYTES)?;
-            let Some(last) = entries.last().and_then(|entry| record::position(entry).ok()) else { break };
-            next = last.index.next();
-        }
-    }
-    found.sort_unstable();
-    Ok(found)
-}
-
-enum Lookup {
-    Found(Message),
-    /// The message is no longer in the log.
-    Gone,
-    /// The message may be in a later entry.
-    Further,
-}
-
-fn find(entries: &[Bytes], offset: u64) -> Lookup {
-    for entry in entries {
-        let mut entry = entry.clone();
-        record::add_envelopes(&mut entry, CODEC);
-        let Ok(messages) = record::messages(&entry) else { return Lookup::Gone };
-        for (at, message) in messages {
-            if at.0 == offset {
-                return Lookup::Found(message);
-            }
-            if at.0 > offset {
-                return Lookup::Gone;
-            }
-        }
-    }
-    Lookup::Further
+    let mut all = Vec::with_capacity(wanted.len());
+    let visit = |Scheduled { due, offset, .. }, found: Option<(Message, u64)>| {
+        all.extend(found.map(|(message, _)| summarize(due, offset, &message)));
+        ControlFlow::Continue(())
+    };
+    look_up(reader, wanted, |wanted| (wanted.offset, wanted.entry), visit)?;
+    all.sort_unstable();
+    Ok(all)
 }
 
 fn summarize(due: u64, offset: u64, message: &Message) -> ScheduledMessage {
@@ -118,13 +69,14 @@ fn summarize(due: u64, offset: u64, message: &Message) -> ScheduledMessage {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use warren_amqp::PropertiesBuilder;
-    use warren_replication::record::{Entry, Record};
+    use warren_replication::record::{self, Entry, Record};
     use warren_replication::step::Write;
-    use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Position, Process, Session};
+    use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, Session};
     use warren_store::{LogStore, MemoryStore};
 
     use super::*;
     use crate::integrity::testing::FakeRepairs;
+    use crate::shard::lookup::READ_BYTES;
 
     #[test]
     fn scheduled_messages_are_found_and_removed_ones_are_skipped() {

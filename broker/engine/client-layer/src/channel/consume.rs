@@ -48,6 +48,8 @@ pub(super) struct Consumer {
     pub(super) link: Option<LinkOptions>,
     /// The renewal of the connection's routes at which the permission was last checked.
     pub(super) authorized_at: u64,
+    /// The deliveries with the redelivered flag.
+    pub(super) redelivered: u64,
     _retained: Retained,
     exclusive: bool,
     arguments: FieldTable,
@@ -72,6 +74,8 @@ impl Consumer {
             prefetch: self.prefetch,
             timeout,
             arguments: self.arguments.clone(),
+            redelivered: self.redelivered,
+            holdings: None,
         }
     }
 }
@@ -168,6 +172,7 @@ impl Channel {
                 prefetch,
                 link,
                 authorized_at,
+                redelivered: 0,
                 _retained: retained,
                 exclusive,
                 arguments,

@@ -64,7 +64,7 @@ impl Channel {
             ctx.batch.settle(queue, offset, SettleReason::Acked);
             self.unacked.next_tag()
         } else {
-            self.unacked.insert(UnackedDelivery { queue, offset, consumer: None, is_requeued: false })
+            self.unacked.insert(UnackedDelivery { queue, offset, consumer: None, is_requeued: false, at: ctx.stamp() })
         };
         ctx.trace_delivery(self.number, &message, &name, redelivered);
         self.count(ctx, |counters| {
@@ -117,12 +117,19 @@ impl Channel {
     pub(super) fn deliver(&mut self, ctx: &mut Context, sink: &mut impl Sink, arrival: Arrival) {
         let Arrival { consumer: number, queue, offset, floor, redelivered, count, is_in_window, mut message } = arrival;
         self.add_sent_time(sink, &mut message);
-        let Some(consumer) = self.consumers.get(&number) else { return };
+        let Some(consumer) = self.consumers.get_mut(&number) else { return };
+        consumer.redelivered += u64::from(redelivered);
         let no_ack = consumer.no_ack;
         let tag = if no_ack {
             self.unacked.next_tag()
         } else {
-            self.unacked.insert(UnackedDelivery { queue, offset, consumer: Some(number), is_requeued: false })
+            self.unacked.insert(UnackedDelivery {
+                queue,
+                offset,
+                consumer: Some(number),
+                is_requeued: false,
+                at: ctx.stamp(),
+            })
         };
         if ctx.is_traced() {
             ctx.trace_delivery(self.number, &message, &consumer.queue_name, redelivered);

@@ -44,6 +44,7 @@ use warren_replication::types::{Offset, Session};
 use warren_shard::shares::Shares;
 use warren_shard::step::ToChannel;
 
+pub(crate) use self::unacked::Stamp;
 pub use crate::confirms::Confirm;
 use crate::confirms::ConfirmTracker;
 use crate::context::{Context, ProposalResult, QueueEvent};
@@ -363,8 +364,10 @@ impl Channel {
     }
 
     pub(crate) fn report(&self, ctx: &Context) -> ChannelReport {
-        let report = |(number, consumer): (&u64, &Consumer)| {
-            consumer.report(*number, self.consumer_timeout(ctx, consumer.queue, Some(*number)))
+        let holdings = self.unacked.holdings();
+        let report = |(number, consumer): (&u64, &Consumer)| ConsumerReport {
+            holdings: holdings.get(number).copied(),
+            ..consumer.report(*number, self.consumer_timeout(ctx, consumer.queue, Some(*number)))
         };
         let mut consumers: Vec<ConsumerReport> = self.consumers.iter().map(report).collect();
         consumers.sort_by_key(|consumer| consumer.number);

@@ -1,11 +1,13 @@
 //! The delivery tags of one channel, and the unacknowledged messages that its client holds.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use warren_replication::types::{Offset, QueueId};
 
 use crate::error::ChannelError;
+use crate::report::Holdings;
 
 /// The capacity that a channel keeps after a burst, in messages.
 const MAX_SPARE: usize = 16_384;
@@ -21,6 +23,22 @@ pub(super) struct UnackedDelivery {
     pub(super) consumer: Option<u64>,
     /// The queue requeued it when its consumer was cancelled. The client may still settle it, without effect.
     pub(super) is_requeued: bool,
+    /// When it was delivered.
+    pub(super) at: Stamp,
+}
+
+/// A time in hundredths of a second, which fits into the padding of a delivery. Ages wrap around after 497 days.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stamp(u32);
+
+impl Stamp {
+    pub(crate) fn now() -> Self {
+        Self((warren_broker::clock::now().0 / 10_000) as u32)
+    }
+
+    fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(u64::from(self.0.wrapping_sub(earlier.0)) * 10)
+    }
 }
 
 /// The unsettled deliveries of a channel, by delivery tag. Tags count from 1.
@@ -163,6 +181,17 @@ impl Unacked {
         self.entries.iter().filter_map(|(tag, delivery)| Some((*tag, delivery.as_ref()?)))
     }
 
+    /// The holdings of each consumer that holds a message.
+    pub(super) fn holdings(&self) -> FxHashMap<u64, Holdings> {
+        let (mut all, now) = (FxHashMap::<u64, Holdings>::default(), Stamp::now());
+        for (_, delivery) in self.iter().filter(|(_, delivery)| !delivery.is_requeued) {
+            let (Some(consumer), age) = (delivery.consumer, now.since(delivery.at)) else { continue };
+            let holdings = all.entry(consumer).or_insert(Holdings { count: 0, oldest: age, newest: age });
+            (holdings.count, holdings.newest) = (holdings.count + 1, age);
+        }
+        all
+    }
+
     /// Removes all messages.
     pub(super) fn take_all(&mut self, mut each: impl FnMut(u64, UnackedDelivery)) {
         for (tag, delivery) in self.entries.drain(..).filter_map(|(tag, delivery)| Some((tag, delivery?))) {
@@ -216,6 +245,7 @@ mod tests {
             offset: Offset(offset),
             consumer: offset.is_multiple_of(2).then_some(1),
             is_requeued: false,
+            at: Stamp::default(),
         }
     }
 

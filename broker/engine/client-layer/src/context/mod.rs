@@ -29,6 +29,7 @@ use warren_queue_messages::ConsumerKey;
 use warren_replication::types::{Process, QueueId, Session, SessionKind};
 use warren_shard::step::ToChannel;
 
+use crate::channel::Stamp;
 use crate::clients::Clients;
 use crate::confirms::Unconfirmed;
 use crate::events::ConnectionEvents;
@@ -105,6 +106,8 @@ pub struct Context {
     /// The number of sessions that were started.
     sessions: u32,
     pub(crate) session_kind: SessionKind,
+    /// The time of this turn's deliveries, so that the clock is read once for all.
+    stamp: Option<Stamp>,
     /// Set while the virtual host is traced.
     firehose: Option<Box<Firehose>>,
     /// Set while the node has no lease.
@@ -144,6 +147,7 @@ impl Context {
             queue_events: None,
             routes: RouteCache::new(broker.routing(), broker.exchange_stats()),
             replies: Vec::new(),
+            stamp: None,
             inbox: None,
             outbox: Outbox::default(),
             pause: None,
@@ -287,10 +291,17 @@ impl Context {
             && !matches!(event, ToChannel::Confirmed(..) | ToChannel::Refused(..) | ToChannel::Missed(..))
     }
 
+    /// The time of this turn.
+    #[inline]
+    pub(crate) fn stamp(&mut self) -> Stamp {
+        *self.stamp.get_or_insert_with(Stamp::now)
+    }
+
     /// Publishes the counters, and sends the collected requests to the queues and the other messages to their recipients.
     pub(crate) fn flush(&mut self) {
         self.protocol_counters.take(&mut self.counters);
         self.routes.flush_counters();
+        self.stamp = None;
         if !self.batch.is_empty() {
             if self.queue_events.is_none() {
                 let (sender, receiver) = mpsc::unbounded_channel();

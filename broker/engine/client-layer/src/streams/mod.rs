@@ -220,6 +220,13 @@ impl Stream {
         &self.0.name
     }
 
+    /// Whether an operator has paused the stream's deliveries. A protocol then passes no fetched message to a consumer.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        let catalog = self.0.streams.0.clients.broker.catalog();
+        catalog.queue(self.0.id).is_some_and(|stream| catalog.pause(stream).is_some())
+    }
+
     /// Records an incident: a reader has left out the message or batch at this offset, because it is unreadable.
     pub fn report_skipped(&self, offset: Offset, reader: &str, cause: impl std::fmt::Display) {
         self.0.streams.0.clients.broker.incidents().skipped(self.0.id, offset, reader, cause);

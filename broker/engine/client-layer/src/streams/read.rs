@@ -10,6 +10,8 @@ use super::{Bounds, Fetch, Fetched, Isolation, Start, Stream, StreamError, Verb}
 
 /// How long each fetch of a [`Reader`] waits, in milliseconds. A revoked permission is noticed within this time.
 const READER_WAIT: u32 = 10_000;
+/// How often the reader of a paused stream looks for the end of the pause.
+const PAUSE_POLL: Duration = Duration::from_millis(250);
 
 type Fetching = Pin<Box<dyn Future<Output = Result<Fetched, StreamError>> + Send + Sync>>;
 
@@ -110,17 +112,23 @@ impl Reader {
         Box::pin(self.stream.fetch(Fetch { max_bytes, ..self.fetch.clone() }))
     }
 
-    /// Waits for the next messages, however long the stream is empty or unavailable. Messages that retention removes
-    /// meanwhile are skipped. Cancel safe.
+    /// Waits for the next messages, however long the stream is empty, unavailable or paused. Messages that retention
+    /// removes meanwhile are skipped. Cancel safe.
     ///
     /// # Errors
     /// The stream was deleted, or the user may no longer read it.
     pub async fn next(&mut self) -> Result<Fetched, StreamError> {
         loop {
+            while self.is_placed && self.stream.is_paused() {
+                self.fetching = None;
+                tokio::time::sleep(PAUSE_POLL).await;
+            }
             let fetching = self.fetching.take().unwrap_or_else(|| self.start());
             let result = self.fetching.insert(fetching).await;
             self.fetching = None;
             let (next, fetched) = match (result, self.fetch.from) {
+                // The pause has begun while the fetch waited.
+                (Ok(fetched), _) if !fetched.messages.is_empty() && self.stream.is_paused() => continue,
                 (Ok(fetched), _) => (fetched.next, Some(fetched)),
                 (Err(StreamError::OutOfRange(it)), Start::Offset(offset)) => (offset.clamp(it.first, it.stable), None),
                 (Err(StreamError::Unavailable), _) => {

@@ -30,6 +30,9 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     /// The slot of the consumer with this selection whose turn it is.
     #[inline]
     pub(crate) fn front_in(&self, selection: Option<SelectionId>) -> Option<u32> {
+        if self.is_paused {
+            return None;
+        }
         if self.single {
             let active = self.get(self.active?)?.consumer.as_ref()?;
             let is_waiting = active.ticket.is_some() && active.selection == selection;
@@ -45,7 +48,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     /// Whether a consumer without a negative priority has room, or would ask its channel for a share.
     pub(crate) fn is_wanting(&self) -> bool {
         let has_room = |rotation: &Rotation| rotation.range(..=Reverse(0)).any(|(_, wait_list)| !wait_list.is_empty());
-        self.awaiting_shares > 0 || has_room(&self.rotation) || self.selective.values().any(|it| has_room(&it.rotation))
+        let is_selecting = || self.selective.values().any(|it| has_room(&it.rotation));
+        !self.is_paused && (self.awaiting_shares > 0 || has_room(&self.rotation) || is_selecting())
     }
 
     /// The priority and the ticket of a consumer that has room.

@@ -95,7 +95,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Ends a consumer's credit unless messages are waiting for it. Returns whether it has no credit left.
     pub fn drain(&mut self, key: &K) -> bool {
         let has_more = self.has_candidate_for(key).unwrap_or_else(|| self.head().is_some());
-        if !has_more || self.sole_consumer().is_some_and(|sole| sole != *key) {
+        if !has_more || self.consumers.is_paused || self.sole_consumer().is_some_and(|sole| sole != *key) {
             self.consumers.change_credit(key, Credit::drain);
         }
         self.consumers.credit(key).is_none_or(|left| left == 0)

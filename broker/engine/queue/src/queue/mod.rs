@@ -287,6 +287,19 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.front().is_some()
     }
 
+    /// Whether a new message would be delivered at once: a consumer has room, or no message waits for one.
+    #[must_use]
+    pub fn has_capacity(&self) -> bool {
+        let has_room = || self.has_room() || self.selections().any(|id| self.consumers.front_in(Some(id)).is_some());
+        self.consumers.attached() > 0 && !self.consumers.is_paused && (self.ready.unblocked().is_empty() || has_room())
+    }
+
+    /// The number of messages that consumers, gets and links hold.
+    #[must_use]
+    pub fn held(&self) -> u64 {
+        self.holds.len() as u64 - self.leaving_holds
+    }
+
     /// The lowest ready message that is not below `offset`.
     #[must_use]
     pub fn first_ready_from(&self, offset: u64) -> Option<u64> {
@@ -308,7 +321,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// The next message to deliver, if it may be delivered.
     #[must_use]
     pub fn deliverable(&self) -> Option<u64> {
-        if !self.open && self.ready.floor.is_none() {
+        if !self.open && self.ready.floor.is_none() || self.consumers.is_paused {
             return None;
         }
         self.ready.head().filter(|offset| *offset < self.watermark)
@@ -514,7 +527,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             if self.delayed.is_delay_queue { (self.delayed.len(), 0) } else { (0, self.delayed.len()) };
         Counts {
             ready: self.ready.all().len() + waiting,
-            unacked: self.holds.len() as u64 - self.leaving_holds + self.reserved.idle() + delayed,
+            unacked: self.held() + self.reserved.idle() + delayed,
             consumers: self.consumers.attached(),
             bytes: self.sizes.bytes(),
             wanting: self.ready.unblocked().is_empty() && self.consumers.is_wanting(),

@@ -199,6 +199,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.reserved.contains(offset)
     }
 
+    /// The site whose link holds this message, unless the message is leaving.
+    #[must_use]
+    pub fn holding_site(&self, offset: u64) -> Option<u32> {
+        self.holds.get(&offset).filter(|hold| hold.stage == Stage::Held)?;
+        Some(self.reserved.reservations.get(&offset)?.site)
+    }
+
     /// The messages that are reserved for any site, and wait for one of its links.
     pub fn waiting_for_sites(&self) -> impl Iterator<Item = u64> {
         self.reserved.sites.iter().flat_map(|site| site.waiting.iter().flatten())

@@ -220,6 +220,11 @@ impl<K: Copy + Eq + Hash> Readers<K> {
         reader.credit.left() == 0
     }
 
+    /// Ends the credit of a reader that gets no messages now.
+    pub fn revoke(&mut self, key: &K) {
+        self.readers.get_mut(key).into_iter().for_each(|reader| reader.credit.drain());
+    }
+
     /// Messages below `end` may be read from now on.
     pub fn extend(&mut self, end: u64) {
         if end <= self.end {

@@ -61,6 +61,7 @@ impl Leader {
                 settings.codec,
             );
             retirement.arrived(first);
+            shared.statistics.arrivals.stored(first, state.time(), || state.live().first().unwrap_or(first));
         }
         shared.queue.set_watermark(committed.watermark.0);
         retirement.settled(committed.settled, shared, state, budget);

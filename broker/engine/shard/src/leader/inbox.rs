@@ -121,7 +121,10 @@ impl Leader {
             ToLeader::Cancel { consumer } => lifecycle.consumer_left(dispatch.cancel(consumer, shared, cluster.now)),
             ToLeader::Share { consumer, share } => dispatch.demand.set_share(consumer, share, &mut shared.queue),
             ToLeader::Flow { consumer, received, flow } => dispatch.set_flow(consumer, received, &flow, shared),
-            ToLeader::Settle { offsets, reason } => retirement.settle(from, offsets, reason, takeover, shared, log),
+            ToLeader::Settle { offsets, reason } => {
+                dispatch.sites.count_moved(&offsets, &shared.queue);
+                retirement.settle(from, offsets, reason, takeover, shared, log);
+            }
             ToLeader::Return { offsets, unused } => retirement.requeue(from, offsets, unused, shared, log),
             ToLeader::Release { offsets } => {
                 for (offset, count) in offsets {

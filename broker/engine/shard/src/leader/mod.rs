@@ -18,7 +18,9 @@ mod admission;
 mod annotations;
 mod dispatch;
 mod events;
+mod gauges;
 mod inbox;
+mod inspection;
 mod intake;
 mod lifecycle;
 mod pump;
@@ -47,6 +49,7 @@ use crate::step::{SiteStatus, SoleConsumer};
 use crate::wakeup::Wakeup;
 use admission::Admission;
 use dispatch::Dispatch;
+pub(crate) use inspection::Backlog;
 use lifecycle::Lifecycle;
 use retirement::Retirement;
 use shared::{Shared, Stage};
@@ -195,7 +198,8 @@ impl Leader {
 
     /// Frees the memory that only a busy queue needs.
     pub(crate) fn shrink(&mut self) {
-        let Shared { common, queries, bodies, queue, .. } = &mut self.shared;
+        let Shared { common, queries, bodies, queue, statistics, .. } = &mut self.shared;
+        statistics.arrivals.shrink();
         common.waiting.shrink_to_fit();
         queries.shrink();
         bodies.shrink();

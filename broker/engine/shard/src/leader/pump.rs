@@ -44,6 +44,7 @@ impl Leader {
         let cx = &mut dispatch::Context { shared: &mut self.shared, log, budget, cluster };
         self.dispatch.run(&self.retirement, cx).continue_value()?;
         self.enforce_and_reply(log, budget, cluster);
+        self.shared.statistics.capacity.set(self.shared.queue.has_capacity(), cluster.now);
         self.hand_off(log, budget, cluster)
     }
 

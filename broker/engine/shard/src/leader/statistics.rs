@@ -10,6 +10,7 @@ use warren_replication::record;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Moment, Offset};
 
+use super::gauges::{Arrivals, Capacity};
 use crate::bodies::Bodies;
 use crate::seek::{ReadTarget, Seek};
 
@@ -21,6 +22,8 @@ pub(super) struct Statistics {
     /// A message that was the next one when the log was last read, and its property `timestamp`.
     head: Option<(u64, Option<u64>)>,
     not_before: Moment,
+    pub(super) arrivals: Arrivals,
+    pub(super) capacity: Capacity,
     pub(super) seek: Seek,
 }
 
@@ -63,6 +66,13 @@ impl Statistics {
         }
         if let Some((offset, message)) = messages.iter().find(|(offset, _)| Some(offset.0) == queue.head()) {
             self.head = Some((offset.0, message.envelope().timestamp));
+        }
+        let holds_head =
+            |entry: &&Bytes| record::offsets(entry).is_ok_and(|it| queue.head().is_some_and(|head| it.contains(&head)));
+        if let Some(entry) = entries.iter().find(holds_head)
+            && let (Ok(offsets), Ok(time)) = (record::offsets(entry), record::time(entry))
+        {
+            self.arrivals.inherited(offsets.start, time);
         }
         if !queue.unweighed().is_empty() {
             let sample: Vec<(u64, u32)> =

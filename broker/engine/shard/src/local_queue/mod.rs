@@ -174,6 +174,10 @@ impl LocalQueue {
         self.rules.partition.is_partitioned()
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        self.rules.paused
+    }
+
     pub(crate) fn is_leading(&self) -> bool {
         self.leading.is_some()
     }
@@ -434,6 +438,14 @@ impl LocalQueue {
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
             leader.deferred(deferrals, &mut log);
+        }
+    }
+
+    /// An operator deletes these messages, or has moved them.
+    pub(crate) fn remove(&mut self, offsets: Vec<Offset>, exit: Exit, turn: &mut Turn<'_>) {
+        if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy) {
+            let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
+            leader.remove(offsets, exit, &mut log, turn.cluster);
         }
     }
 

@@ -40,6 +40,8 @@ pub struct QueueStatus {
     pub sole_consumer: Option<Box<SoleConsumer>>,
     /// Leader only: the property `timestamp` of the next message, once that has been read.
     pub head_timestamp: Option<u64>,
+    /// Leader only: how well the consumers keep up.
+    pub backlog: BacklogStatus,
     /// Leader only: the other sites that share the queue.
     pub sites: Vec<SiteStatus>,
     /// Last index, durable index and commit index here.
@@ -54,10 +56,31 @@ pub struct QueueStatus {
     pub lagging: Vec<Lagging>,
     /// Leader only: how far each trailing mirror is behind what is confirmed (§4.2).
     pub lags: Vec<(NodeId, Lag)>,
-    /// Leader only: the queue's counters.
+    /// The queue's counters. A mirror has those of the last entry that it has applied.
     pub totals: Totals,
     /// The part of `totals` that earlier leaders counted.
     pub inherited: Totals,
+}
+
+/// The signs of a backlog, and of its cause.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BacklogStatus {
+    /// The milliseconds since the oldest message was stored. `None` for streams, delay queues and empty queues.
+    pub oldest_age: Option<u64>,
+    /// The microseconds of this epoch in which a new message would have been delivered at once.
+    pub capacity_time: u64,
+    /// Whether that is so now.
+    pub has_capacity: bool,
+    /// The messages that clients hold. Unlike `unacked`, it excludes those that are delayed or wait for another site.
+    pub held: u64,
+    /// The offset of the message that was returned most often, and how often.
+    pub most_returned: Option<(u64, u32)>,
+    /// Whether the queue has a consumer. Unlike `consumers`, every partition reports it.
+    pub has_consumers: bool,
+    /// Whether a consumer has a selector, or has declined a message.
+    pub is_selective: bool,
+    /// Whether an operator has paused the deliveries.
+    pub is_paused: bool,
 }
 
 /// The numbers of rows in the tables of §4.10 and §4.12.
@@ -113,10 +136,16 @@ impl Totals {
         Self { delivered, delivered_no_ack, redelivered, got, got_nothing, ..Self::default() }
     }
 
-    /// All counters of a queue that this replica leads.
+    /// All counters of a leader, or the last ones in a mirror's log.
     pub(crate) fn of(replica: &Replica) -> Self {
-        let Some((&Counters { published, exits, engine, .. }, _)) = replica.counters() else { return Self::default() };
-        Self { published, settled: replica.settled(), exits, ..Self::from_log(&engine) }
+        let state = replica.queue_state();
+        let noted = || {
+            let counters = state.notes()?.counters()?;
+            Some((counters, counters.stored.saturating_sub(state.live().len())))
+        };
+        let known = replica.counters().map(|(current, _)| (*current, replica.settled())).or_else(noted);
+        let Some((Counters { published, exits, engine, .. }, settled)) = known else { return Self::default() };
+        Self { published, settled, exits, ..Self::from_log(&engine) }
     }
 }
 
@@ -145,4 +174,6 @@ pub struct SiteStatus {
     pub reserved: u64,
     /// Whether a link of the site is attached.
     pub linked: bool,
+    /// Messages that the site has taken over in this epoch.
+    pub moved: u64,
 }

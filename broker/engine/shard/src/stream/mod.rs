@@ -376,9 +376,15 @@ impl Stream {
         {
             self.common.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
         }
-        self.serve_readers(log.replica, cluster);
+        // Fetches also serve operators and the broker itself, so the protocols apply a pause to theirs.
+        if !self.rules.paused {
+            self.serve_readers(log.replica, cluster);
+        }
         self.serve_fetches(log.replica, budget, cluster);
         if let Some(readers) = &mut self.readers {
+            if self.rules.paused {
+                self.common.drains.consumers().for_each(|reader| readers.revoke(reader));
+            }
             self.common.drains.report(&mut self.common.outboxes, |reader| readers.drain(reader));
         }
         if self.readers.as_ref().is_none_or(Readers::is_empty) {

@@ -32,6 +32,9 @@ const EXEMPT: [&str; 6] = [
     "/api/operator-policies/{vhost}/{name}/diff",
 ];
 
+/// Routes that change nothing, but show the contents of messages.
+const READS: [&str; 1] = ["/api/queues/{vhost}/{name}/messages"];
+
 /// The audit entry of a request in progress. It is also an extension of that request.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry(Arc<Fields>);
@@ -44,13 +47,16 @@ struct Fields {
     path: String,
     /// Unset until the request is authenticated. Failed logins are logged elsewhere.
     user: OnceLock<String>,
+    /// The objects that the body names, without characters that could break a line of the log.
+    detail: OnceLock<String>,
     is_read_only: AtomicBool,
 }
 
 /// Begins the entry of a request; `None` if it is not audited.
 pub(crate) fn begin(route: &str, parts: &mut Parts) -> Option<Entry> {
     // A forwarded request is audited by the node that received it from the user.
-    if parts.method.is_safe() || EXEMPT.contains(&route) || parts.extensions.get::<FromPeer>().is_some() {
+    let is_exempt = if parts.method.is_safe() { !READS.contains(&route) } else { EXEMPT.contains(&route) };
+    if is_exempt || parts.extensions.get::<FromPeer>().is_some() {
         return None;
     }
     let ConnectInfo(caller) = parts.extensions.get::<ConnectInfo<Caller>>()?;
@@ -59,6 +65,7 @@ pub(crate) fn begin(route: &str, parts: &mut Parts) -> Option<Entry> {
         method: parts.method.clone(),
         path: parts.uri.path().to_owned(),
         user: OnceLock::new(),
+        detail: OnceLock::new(),
         is_read_only: AtomicBool::new(false),
     }));
     parts.extensions.insert(entry.clone());
@@ -69,6 +76,12 @@ impl Entry {
     pub(crate) fn set_user(&self, user: &str) {
         // A request has one user.
         let _ = self.0.user.set(user.to_owned());
+    }
+
+    /// Names the objects that the request has changed, where its path does not.
+    pub(crate) fn set_detail(&self, detail: String) {
+        // A request has one result.
+        let _ = self.0.detail.set(detail);
     }
 
     /// Notes that the request has changed nothing, so that it is not logged.
@@ -90,7 +103,7 @@ impl Entry {
     }
 
     fn write(&self, api: &Api, status: StatusCode) {
-        let Fields { client, method, path, user, is_read_only } = &*self.0;
+        let Fields { client, method, path, user, detail, is_read_only } = &*self.0;
         let Some(user) = user.get().filter(|_| !is_read_only.load(Relaxed)) else { return };
         let status = status.as_u16();
         let (outcome, key) = match status {
@@ -98,7 +111,8 @@ impl Entry {
             400..500 => ("refused", "audit.refused"),
             _ => ("failed", "audit.failed"),
         };
-        info!(target: "audit", user = user.as_str(), client = %client, outcome, status, "{method} {path}");
+        let detail = detail.get().map(String::as_str);
+        info!(target: "audit", user = user.as_str(), client = %client, outcome, status, detail, "{method} {path}");
         api.cluster.events().emit(|| {
             let fields = [
                 ("method", Value::text(method.as_str())),
@@ -106,14 +120,15 @@ impl Entry {
                 ("status", Value::I64(status.into())),
                 ("peer_host", Value::text(client.to_string())),
             ];
-            Event::new(key, fields).by(user)
+            let detail = detail.map(|detail| ("detail", Value::text(detail)));
+            Event::new(key, fields.into_iter().chain(detail).collect::<Vec<_>>()).by(user)
         });
         let verb = match *method {
             Method::DELETE => "deleted",
             Method::PUT => "set",
             _ => "requested",
         };
-        if outcome == "done" && !path.starts_with("/api/login") {
+        if outcome == "done" && !method.is_safe() && !path.starts_with("/api/login") {
             api.metrics.timeline.changed(user, verb, path.trim_start_matches("/api/"));
         }
     }

@@ -1,5 +1,5 @@
 //! Actions on one queue, at RabbitMQ's path for them: synchronising copies (§5.3), electing a
-//! leader that may lack messages (§6.3), acknowledging takeovers, restarting the leader, and adding or
+//! leader that may lack messages (§6.3), acknowledging takeovers, restarting or changing the leader, and adding or
 //! deleting a replica (§6.6).
 
 use axum::body::Bytes;
@@ -38,7 +38,11 @@ pub(crate) async fn act(
         return Ok(StatusCode::NO_CONTENT);
     }
     let commands = match action.as_str() {
+        "restart" if api.cluster.catalog().queue_named(&vhost, &name)?.1.is_classic() => {
+            return Err(ApiError::conflict("only quorum queues and streams can be restarted"));
+        }
         "restart" => restarts(&api.cluster.catalog(), &vhost, &name, node, &live)?,
+        "hand_over" => handovers(&api.cluster.catalog(), &vhost, &name, node, &live)?,
         _ => commands(&api.cluster.catalog(), &vhost, &name, &action, &live)?,
     };
     for command in commands {
@@ -91,12 +95,29 @@ fn restarts(
     live: &[Process],
 ) -> ApiResult<Vec<Command>> {
     let (id, queue) = catalog.queue_named(vhost, name)?;
-    if queue.is_classic() {
-        return Err(ApiError::conflict("only quorum queues and streams can be restarted"));
-    }
     let live = live.iter().copied().collect();
     let commands: Option<_> = catalog.partitions(id).map(|(id, _)| catalog.restart(id, preferred, &live)).collect();
     commands.ok_or_else(|| ApiError::conflict(format!("{} has no leader", queue.resource())))
+}
+
+/// The commands that have each partition's leader hand over to an in-sync mirror (§6.5).
+fn handovers(
+    catalog: &State,
+    vhost: &str,
+    name: &str,
+    to: Option<NodeId>,
+    live: &[Process],
+) -> ApiResult<Vec<Command>> {
+    let to = to.ok_or_else(|| ApiError::bad_request("'hand_over' requires a `node`"))?;
+    let (id, queue) = catalog.queue_named(vhost, name)?;
+    if queue.plan.group.is_some() {
+        return Err(ApiError::conflict("the queues of a primary-backup policy move together: switch its primary"));
+    }
+    let has_copy = |queue: &Queue| live.iter().any(|it| it.node == to && queue.assignment.isr.contains(&it.member()));
+    if !catalog.partitions(id).all(|(_, partition)| has_copy(partition)) {
+        return Err(ApiError::conflict(format!("the node has no in-sync replica of {}", queue.resource())));
+    }
+    restarts(catalog, vhost, name, Some(to), live)
 }
 
 /// The catalog commands for an action, one for each partition that it concerns.
@@ -122,7 +143,8 @@ fn command(
         "cancel_sync" => return Ok(Some(synchronize(false))),
         "elect" | "acknowledge" => {}
         other => {
-            let expected = "expected sync, cancel_sync, elect, acknowledge, restart, add_replica or delete_replica";
+            let expected =
+                "expected sync, cancel_sync, elect, acknowledge, restart, hand_over, add_replica or delete_replica";
             return Err(ApiError::bad_request(format!("unknown action '{other}', {expected}")));
         }
     }

@@ -227,7 +227,7 @@ fn rows(
     let consumers = |report: &ChannelReport| {
         let channel = channel_details(api, info, report);
         let consumers = report.consumers.iter().filter(|consumer| wanted.consumes(consumer));
-        consumers.map(|report| consumer(catalog, &info.vhost, &channel, report, active)).collect::<Vec<_>>()
+        consumers.map(|report| consumer(catalog, info, &channel, report, active)).collect::<Vec<_>>()
     };
     if wanted.kind == Kind::Consumers {
         return report.channels.iter().flat_map(consumers).map(object).collect();
@@ -328,7 +328,13 @@ fn channel_details(api: &Api, info: &ConnectionInfo, report: &ChannelReport) -> 
     })
 }
 
-fn consumer(catalog: &State, vhost: &str, channel: &Value, report: &ConsumerReport, active: &Active) -> Value {
+fn consumer(
+    catalog: &State,
+    info: &ConnectionInfo,
+    channel: &Value,
+    report: &ConsumerReport,
+    active: &Active,
+) -> Value {
     let (is_active, activity) = match active.get(&report.queue) {
         None => (true, "up"),
         Some(number) if *number == Some(report.number) => (true, "single_active"),
@@ -340,8 +346,17 @@ fn consumer(catalog: &State, vhost: &str, channel: &Value, report: &ConsumerRepo
         "consumer_tag": report.tag, "ack_required": report.acks, "exclusive": report.exclusive,
         "prefetch_count": report.prefetch, "arguments": to_json(&from_wire(&report.arguments)),
         "active": is_active, "activity_status": activity, "consumer_timeout": timeout,
-        "queue": {"name": queue, "vhost": vhost}, "channel_details": channel,
+        "queue": {"name": queue, "vhost": info.vhost}, "channel_details": channel, "client_name": client_name(info),
+        "messages_unacknowledged": report.holdings.map_or(0, |held| held.count), "redelivered": report.redelivered,
+        "oldest_delivery_age": report.holdings.map(|held| held.oldest.as_secs_f64()),
+        "newest_delivery_age": report.holdings.map(|held| held.newest.as_secs_f64()),
     })
+}
+
+/// The name that a client has given itself in its protocol, or else the name of its connection.
+fn client_name(info: &ConnectionInfo) -> String {
+    let given = |key: &str| info.properties.get(key)?.as_str().filter(|name| !name.is_empty()).map(str::to_owned);
+    ["connection_name", "container_id", "client_id"].into_iter().find_map(given).unwrap_or_else(|| info.name.clone())
 }
 
 // Requests that read.

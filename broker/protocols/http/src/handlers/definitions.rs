@@ -32,6 +32,7 @@ fn exported(api: &Api, only: Option<&str>, uri: &Uri) -> Response {
         let catalog = api.cluster.catalog();
         let mut all = warren_definitions::export(&catalog, &name, api.cluster.rabbitmq_version(), only);
         warren_definitions::attach_warnings(&catalog, &mut all);
+        warren_definitions::attach_native_policies(&catalog, &mut all);
         all
     };
     let mut answer = document(all.to_string().into_bytes());

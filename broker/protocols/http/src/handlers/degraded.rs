@@ -1,16 +1,18 @@
-//! Which queues and links need an operator's attention. Queues are known from the catalog alone, so that a
-//! page can ask often.
+//! Which queues and links need an operator's attention. Queues are known from the catalog and from the
+//! leaders' last readings, so that a page can ask often.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use serde::Serialize;
 use warren_catalog::Queue;
-use warren_http_client::model::LinkRow;
+use warren_http_client::model::{Cause, LinkRow};
 use warren_links::Condition;
+use warren_replication::types::QueueId;
 
 use crate::auth::User;
 use crate::handlers::links;
+use crate::handlers::queues::reports;
 use crate::state::Api;
 
 /// How many queues of each kind are named.
@@ -36,6 +38,8 @@ struct UnwellQueues {
     unclean: Queues,
     /// Queues with a replica that is partly unreadable, until it is repaired.
     damaged: Queues,
+    /// Queues whose backlogs need attention, by cause.
+    backed_up: BTreeMap<Cause, Queues>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -62,12 +66,19 @@ impl Queues {
 
 /// `GET /api/unwell`.
 pub(crate) async fn show(user: User, api: Api) -> Json<Degraded> {
-    let mut links = links::everywhere(&api, &user.authorization, links::is_for_others).await;
-    {
-        let catalog = api.cluster.catalog();
-        links.retain(|link| link.state == Condition::Waiting.word() && user.sees(&catalog, &link.vhost));
+    let (mut links, causes) = tokio::join!(
+        links::everywhere(&api, &user.authorization, links::is_for_others),
+        reports::causes(&api, &user.authorization)
+    );
+    let mut queues = queues(&api, &user);
+    let catalog = api.cluster.catalog();
+    links.retain(|link| link.state == Condition::Waiting.word() && user.sees(&catalog, &link.vhost));
+    for (id, cause) in causes {
+        if let Some(queue) = catalog.queue(QueueId(id)).filter(|queue| user.sees(&catalog, &queue.vhost)) {
+            queues.backed_up.entry(cause).or_default().add(queue);
+        }
     }
-    Json(Degraded { queues: queues(&api, &user), links })
+    Json(Degraded { queues, links })
 }
 
 fn queues(api: &Api, user: &User) -> UnwellQueues {

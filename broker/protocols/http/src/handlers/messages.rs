@@ -229,14 +229,17 @@ pub(crate) async fn peek(user: User, api: Api, uri: Uri) -> ApiResult<Json<Value
     let truncate = query.text("truncate").and_then(|text| text.parse().ok()).unwrap_or(usize::MAX);
     user.resolve(|| queue(&api, &user, vhost, name)).await?;
     let message = channel(&api, &user, vhost).peek(name, position).await?;
-    Ok(Json(message.map_or(Value::Null, |message| {
-        // A text that is cut within a character would be shown as Base64.
-        let length = match std::str::from_utf8(&message.body[..message.body.len().min(truncate)]) {
-            Err(error) if error.error_len().is_none() && truncate < message.body.len() => error.valid_up_to(),
-            _ => truncate,
-        };
-        message_json(&message, true, length)
-    })))
+    Ok(Json(message.map_or(Value::Null, |message| shown(&message, truncate))))
+}
+
+/// A message for an operator, with up to `truncate` bytes of its body.
+pub(crate) fn shown(message: &Message, truncate: usize) -> Value {
+    // A text that is cut within a character would be shown as Base64.
+    let length = match std::str::from_utf8(&message.body[..message.body.len().min(truncate)]) {
+        Err(error) if error.error_len().is_none() && truncate < message.body.len() => error.valid_up_to(),
+        _ => truncate,
+    };
+    message_json(message, true, length)
 }
 
 fn row(fetched: &Fetched, as_text: bool, truncate: usize) -> Value {

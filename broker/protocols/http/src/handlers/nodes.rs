@@ -69,6 +69,7 @@ fn view(api: &Api) -> ClusterView {
         nodes,
         unowned_links: Vec::new(),
         mode_conflicts: Vec::new(),
+        unsatisfiable_policies: Vec::new(),
     }
 }
 
@@ -144,7 +145,14 @@ pub(crate) async fn list(user: User, api: Api, headers: HeaderMap, uri: Uri, lis
             let conflicts = catalog.link_conflicts(catalog.policies()).into_iter();
             conflicts.filter(|it| user.sees(&catalog, &it.vhost)).take(MAX_CONFLICTS).map(|it| it.to_string()).collect()
         };
-        return Ok(axum::Json(ClusterView { unowned_links, mode_conflicts, ..view(&api) }).into_response());
+        let unsatisfiable_policies = {
+            let catalog = api.cluster.catalog();
+            let nodes = warren_policy_file::Nodes::of(&catalog);
+            let visible = catalog.policies().iter().filter(|policy| user.sees(&catalog, &policy.vhost));
+            visible.filter_map(|policy| nodes.shortage(policy)).take(MAX_CONFLICTS).collect()
+        };
+        let view = ClusterView { unowned_links, mode_conflicts, unsatisfiable_policies, ..view(&api) };
+        return Ok(axum::Json(view).into_response());
     }
     user.require(Tag::Monitoring)?;
     let mut rows = rows(&api, &user).await;

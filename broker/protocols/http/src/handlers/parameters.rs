@@ -108,8 +108,14 @@ pub(crate) async fn clear(user: User, api: Api, Path((component, vhost, name)): 
         return limits::change::<VhostLimits>(&api, &user.name, vhost, &lifted).await;
     }
     let key = ParameterKey { component, vhost, name };
-    let is_own = [globals::COMPONENT, vhosts::COMPONENT, policies::COMPONENT, policies::OPERATORS]
-        .contains(&key.component.as_str());
+    let is_own = [
+        globals::COMPONENT,
+        vhosts::COMPONENT,
+        policies::COMPONENT,
+        policies::OPERATORS,
+        warren_catalog::pause::COMPONENT,
+    ]
+    .contains(&key.component.as_str());
     if is_own || api.cluster.catalog().parameters().get(&key).is_none() {
         return Err(ApiError::missing(format!("no parameter '{}'", key.name)));
     }

@@ -10,7 +10,6 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use serde::Deserialize;
 use warren_broker::sites;
-use warren_catalog::links::LinkConflict;
 use warren_catalog::policies::Policies;
 use warren_catalog::standby;
 use warren_catalog::{Command, Node, State};
@@ -103,9 +102,7 @@ pub(crate) async fn move_primary(user: User, api: Api, body: Bytes) -> ApiResult
 pub(crate) async fn apply(user: User, api: Api, body: Bytes) -> ApiResult<Json<PoliciesApplied>> {
     let request: PolicyText = parse_json(&body)?;
     let (policies, others) = parse(&request)?;
-    if let Some(conflict) = new_conflict(&api.cluster.catalog(), &policies, others) {
-        return Err(ApiError::bad_request(format!("{conflict}; narrow the policy's `pattern` or `apply-to`")));
-    }
+    check_conflicts(&api.cluster.catalog(), &policies, others)?;
     let applied = warren_policy_file::apply(&*api.cluster, &user.name, &policies, others, request.revision).await?;
     let (file, revision, changed) = (request.file, applied.revision, applied.changed);
     for policy in applied.removed.iter().flatten() {
@@ -115,13 +112,18 @@ pub(crate) async fn apply(user: User, api: Api, body: Bytes) -> ApiResult<Json<P
     Ok(Json(applied))
 }
 
-/// The first existing object that these policies would put into a mode that does not support it.
-fn new_conflict(catalog: &State, policies: &[Policy], others: Others) -> Option<LinkConflict> {
+/// Refuses policies that would put an existing object into a mode that does not support it.
+pub(super) fn check_conflicts(catalog: &State, policies: &[Policy], others: Others) -> ApiResult<()> {
     let known = catalog.link_conflicts(catalog.policies());
     let known: BTreeSet<_> = known.iter().filter(|it| it.is_refused).map(|it| (&it.vhost, &it.object)).collect();
     let wanted = warren_policy_file::result(catalog, policies.to_vec(), others);
     let mut conflicts = catalog.link_conflicts(&Policies::new(0, wanted)).into_iter();
-    conflicts.find(|it| it.is_refused && !known.contains(&(&it.vhost, &it.object)))
+    match conflicts.find(|it| it.is_refused && !known.contains(&(&it.vhost, &it.object))) {
+        Some(conflict) => {
+            Err(ApiError::bad_request(format!("{conflict}; narrow the policy's `pattern` or `apply-to`")))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Parses the text of a policy file that a client has read.

@@ -46,6 +46,9 @@ pub(crate) async fn redrive(
     })?;
     {
         let catalog = api.cluster.catalog();
+        if catalog.queue(from).is_some_and(|queue| catalog.pause(queue).is_some()) {
+            return Err(ApiError::conflict(format!("queue '{name}' is paused: resume it first")));
+        }
         if let Some(to) = &redrive.to {
             let found = catalog.queue_named(&vhost, to);
             let (target, _) =

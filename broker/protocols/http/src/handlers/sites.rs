@@ -41,7 +41,8 @@ pub(crate) async fn list(user: User, api: Api) -> Json<SitesView> {
     let queues: Vec<QueueRow> = seen.map(|(id, queue)| queues::row(&catalog, id, queue, &responses)).collect();
     // A site that no policy names any more may still have messages reserved for it.
     for (queue, share) in queues.iter().flat_map(|queue| queue.sites.iter().map(move |share| (queue, share))) {
-        if !sites.iter().any(|row| row.site == share.site && row.vhost == queue.vhost) {
+        let is_pending = share.linked || share.consigned > 0;
+        if is_pending && !sites.iter().any(|row| row.site == share.site && row.vhost == queue.vhost) {
             sites.push(SiteRow {
                 site: share.site.clone(),
                 vhost: queue.vhost.clone(),
@@ -62,13 +63,15 @@ pub(crate) async fn list(user: User, api: Api) -> Json<SitesView> {
         row.outbound = for_them
             .map(|(id, queue)| {
                 let reports = responses.values().filter_map(|queues| queues.as_ref().ok()?.get(&id.0));
-                let dropped = reports.flat_map(|report| report.discarded.values()).sum();
+                let dropped = reports.clone().flat_map(|report| report.discarded.values()).sum();
+                let moved = reports.map(|report| report.stats.acked.count).sum();
                 let queue = queues::row(&catalog, id, queue, &responses);
                 Outbound {
                     scope: "exchange".to_owned(),
                     lag: queue.ready + queue.unacked,
                     connected: queue.consumers > 0,
                     dropped,
+                    moved,
                     queue: queue.name,
                     state: queue.state,
                     rate: queue.rates.deliver,
@@ -82,9 +85,10 @@ pub(crate) async fn list(user: User, api: Api) -> Json<SitesView> {
                 lag: share.consigned,
                 connected: share.linked,
                 dropped: 0,
+                moved: share.moved,
                 queue: queue.name.clone(),
                 state: queue.state.clone(),
-                rate: 0.0,
+                rate: share.rate,
             }));
         }
     }

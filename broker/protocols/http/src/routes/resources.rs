@@ -5,6 +5,7 @@ use warren_definitions::fields::{Field, Kind, optional};
 use crate::auth::access::{
     ADMINISTRATOR, DECLARE, MANAGE, OBSERVE, OPERATOR_POLICY, PEER, POLICYMAKER, SET_OPERATOR_POLICY, SET_POLICY,
 };
+use crate::handlers::queues::contents;
 use crate::handlers::{
     actions, backup, bindings, exchanges, leaders, policies, policy_file, queues, redrive, scheduled, spans,
 };
@@ -14,8 +15,12 @@ use crate::routes::operations::Operations;
 const FOR_A_QUEUE: &[Field] =
     &[optional("vhost", Kind::Text, "the queue's virtual host"), optional("queue", Kind::Text, "the queue's name")];
 const ACTION: &[Field] = &[
-    optional("action", Kind::Text, "sync, cancel_sync, elect, acknowledge, restart, add_replica or delete_replica"),
-    optional("node", Kind::Text, "the node of the replica, or the preferred leader after a restart"),
+    optional(
+        "action",
+        Kind::Text,
+        "sync, cancel_sync, elect, acknowledge, restart, hand_over, add_replica or delete_replica",
+    ),
+    optional("node", Kind::Text, "the node of the replica, or the next leader"),
 ];
 
 pub(super) fn add(operations: Operations) -> Operations {
@@ -73,6 +78,21 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get(queues::groups::LOCAL, PEER, "Internal: message groups on this node", queues::groups::local)
         .get("/api/queues/{vhost}/{name}/groups", MANAGE, "The deepest and oldest message groups", queues::groups::list)
         .query(&[queues::groups::QUERY])
+        .get("/api/queues/{vhost}/{name}/explain", OBSERVE, "Explains why messages wait", queues::explain::explain)
+        .put("/api/queues/{vhost}/{name}/pause", MANAGE, "Pauses a queue's deliveries", queues::pause::pause)
+        .delete("/api/queues/{vhost}/{name}/pause", MANAGE, "Resumes a queue's deliveries", queues::pause::resume)
+        .post(queues::leader::LOCAL, PEER, "Internal: browses or removes messages on this node", queues::leader::local)
+        .get("/api/queues/{vhost}/{name}/messages", MANAGE, "Browses messages without taking them", contents::browse)
+        .query(&[contents::PAGE])
+        .post("/api/queues/{vhost}/{name}/messages/delete", MANAGE, "Deletes chosen messages", contents::delete)
+        .body(contents::DELETE)
+        .post(
+            "/api/queues/{vhost}/{name}/messages/move",
+            MANAGE,
+            "Moves chosen messages to a queue",
+            contents::transfer,
+        )
+        .body(contents::MOVE)
         .delete("/api/queues/{vhost}/{name}/contents", MANAGE, "Purges a queue", queues::change::purge)
         .post("/api/queues/{vhost}/{name}/redrive", MANAGE, "Moves dead letters back to their queues", redrive::redrive)
         .body(redrive::REDRIVE)
@@ -125,6 +145,7 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/api/policies/{vhost}", MANAGE, "Policies in a virtual host", policies::of_vhost)
         .query(&[LIST])
         .get("/api/policies/{vhost}/{name}", POLICYMAKER, "A policy", policies::one)
+        .get("/api/policies/{vhost}/{name}/settings", POLICYMAKER, "A policy with all its settings", policies::settings)
         .put("/api/policies/{vhost}/{name}", SET_POLICY, "Creates or updates a policy", policies::put)
         .body(warren_definitions::policies::FIELDS)
         .delete("/api/policies/{vhost}/{name}", POLICYMAKER, "Deletes a policy", policies::delete)

@@ -32,6 +32,8 @@ struct Part {
     aborted: Vec<(u64, Offset)>,
     /// Whether the partition has reached a size limit.
     is_full: bool,
+    /// Whether an operator has paused the partition, so that it reports only its bounds.
+    is_paused: bool,
 }
 
 /// A request in progress.
@@ -90,8 +92,11 @@ impl<'a> Reading<'a> {
     /// The cursor of an active partition, if a read may add to its part.
     fn unread(&self, index: usize) -> Option<&Cursor> {
         let (part, cursor) = (&self.parts[index], self.cursors.all.get(&self.cursors.active[index])?);
-        (cursor.stream.is_some() && !part.is_full && !cursor.is_idle(part.next, self.cursors.isolation))
-            .then_some(cursor)
+        (cursor.stream.is_some()
+            && !part.is_full
+            && !part.is_paused
+            && !cursor.is_idle(part.next, self.cursors.isolation))
+        .then_some(cursor)
     }
 
     /// Reads every active partition once, unless it is idle. Partitions are read concurrently only as far as their limits
@@ -99,7 +104,13 @@ impl<'a> Reading<'a> {
     async fn read_available(&mut self) {
         for key in &self.cursors.active[self.parts.len()..] {
             let next = self.cursors.all.get(key).map_or(0, |cursor| cursor.offset);
-            self.parts.push(Part { next, served: Served::new(next), aborted: Vec::new(), is_full: false });
+            self.parts.push(Part {
+                next,
+                served: Served::new(next),
+                aborted: Vec::new(),
+                is_full: false,
+                is_paused: false,
+            });
         }
         let mut indexes = (0..self.parts.len()).peekable();
         while indexes.peek().is_some() {
@@ -109,10 +120,13 @@ impl<'a> Reading<'a> {
             while let Some(index) = indexes.next_if(|_| reserved < room || room == 0) {
                 let Some(Cursor { stream: Some(stream), max_bytes, .. }) = self.unread(index) else { continue };
                 let Part { next, served, .. } = &self.parts[index];
-                let max_bytes = max_bytes.saturating_sub(served.size()).min(room - reserved);
+                let is_paused = stream.is_paused();
+                let max_bytes =
+                    if is_paused { 0 } else { max_bytes.saturating_sub(served.size()).min(room - reserved) };
                 reserved += max_bytes;
                 let (from, isolation) = (Start::Offset(Offset(*next)), self.cursors.isolation);
                 reads.push((index, stream.fetch(Fetch { max_bytes: max_bytes as u32, isolation, ..Fetch::new(from) })));
+                self.parts[index].is_paused = is_paused;
             }
             let deadline = Instant::now() + SLOW_PARTITION;
             for (index, read) in reads {
@@ -133,7 +147,7 @@ impl<'a> Reading<'a> {
         };
         cursor.bounds = fetched.bounds;
         part.aborted.extend(fetched.aborted);
-        if self.size >= self.max_bytes {
+        if self.size >= self.max_bytes || part.is_paused {
             return;
         }
         self.scratch.reserve(Served::SCRATCH_PER_BATCH * fetched.messages.len());

@@ -18,7 +18,6 @@ use std::error::Error;
 
 use serde_json::{Map, Value, json};
 use warren_broker::events;
-use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Command, Owner, ParameterKey, Pattern, Refusal, State, Subject};
 use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
 use warren_policy::Policy;
@@ -106,8 +105,8 @@ pub struct Import {
     limits: Vec<(Location, String, Map<String, Value>)>,
     /// These wait for the file's exchanges.
     unbound_topics: Vec<UnboundTopics>,
-    /// The numbers of replicas of new quorum queues. These wait for the queues.
-    sizes: Vec<(Location, SuperStreamCommand)>,
+    /// The commands for fields of new queues, which must follow their declarations.
+    of_new_queues: Vec<(Location, &'static str, Command)>,
 }
 
 impl Import {
@@ -135,7 +134,7 @@ impl Import {
             for_scram: warren_broker::scram::is_enabled(cluster),
             limits: Vec::new(),
             unbound_topics: Vec::new(),
-            sizes: Vec::new(),
+            of_new_queues: Vec::new(),
         };
         // RabbitMQ exports operator policies among the parameters.
         let operators: Vec<(usize, Map<String, Value>)> = match all.get("parameters") {
@@ -185,7 +184,7 @@ impl Import {
         }
         plan.note_unknown_lists(&all);
         plan.next_phase();
-        plan.resize_queues();
+        plan.complete_queues();
         plan.bind_topic_permissions();
         for (location, vhost, wanted) in std::mem::take(&mut plan.limits) {
             if let Err(error) = plan.limit(vhost, wanted, location) {

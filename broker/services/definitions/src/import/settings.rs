@@ -3,13 +3,13 @@
 use serde_json::{Map, Value};
 use warren_broker::authorization::Principal;
 use warren_broker::owned::Owned;
-use warren_catalog::policy_change::key_of;
 use warren_catalog::{Command, ParameterKey, PolicyChange, Removal};
 use warren_links::ParameterError;
 use warren_policy::Policy;
 use warren_service::globals;
 
 use super::{EntryError, Import, NAMED, Step};
+use crate::error::InputError;
 use crate::fields::{Body, Field, Kind, required};
 use crate::location::Location;
 use crate::{native, notes, parameters, policies};
@@ -60,25 +60,29 @@ impl Import {
         let body = Body::of(row, &[&[NAMED], policies::FIELDS].concat())?;
         let name = body.text_or_empty("name").to_owned();
         let key = policies::key(&vhost, &name, operator);
-        if let Some(policy) = native {
-            // Like all policies of a policy file, it has no parameter with its written form.
-            let policy = Policy { vhost, name, operator, ..policy };
+        if let Some(native) = native {
+            let native = Policy { vhost: vhost.clone(), name: name.clone(), operator, ..native };
+            // The readable fields may have been edited since the export.
+            let (edited, written) = policies::read(&vhost, &name, operator, &body)?;
+            let policy = policies::merge(&native, policies::derived(&native), edited).map_err(InputError::from)?;
+            // Like all policies of a policy file, it needs no parameter with its written form.
+            let is_derived = body.object("definition") == policies::derived(&policy);
+            let written = (!is_derived).then(|| Value::Object(written).to_string());
             match self.trial.policies().iter().any(|known| *known == policy) {
                 true => self.policies.remove(&key),
-                false => self.policies.insert(key, (policy, None)),
+                false => self.policies.insert(key, (policy, written)),
             };
             return Ok(());
         }
-        let (policy, written) = policies::read(&vhost, &name, operator, &body)?;
+        let wanted = policies::Wanted::read(&self.trial, &vhost, &name, operator, &body)?;
         if let Ok(definition) = serde_json::from_value(body.any("definition")) {
-            for (key, meaning) in notes::of_policy(&definition, &policy) {
+            for (key, meaning) in notes::of_policy(&definition, &wanted.policy) {
                 self.note(location, format!("`{key}`: {meaning}"));
             }
         }
-        let known = self.trial.policies().iter().find(|known| known.name == name && key_of(known) == key);
-        match known.is_some_and(|known| policies::exports_as(&self.trial, known, &written)) {
+        match wanted.is_in_effect(&self.trial) {
             true => self.policies.remove(&key),
-            false => self.policies.insert(key, (policy, Some(Value::Object(written).to_string()))),
+            false => self.policies.insert(key, wanted.into_entry()),
         };
         Ok(())
     }

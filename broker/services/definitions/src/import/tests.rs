@@ -23,7 +23,8 @@ fn policy(name: &str) -> Value {
 
 async fn set_policy(cluster: &dyn CatalogAccess, name: &str) {
     let body = Body::read(policy(name).to_string().as_bytes(), policies::FIELDS).unwrap();
-    policies::set(cluster, "", "/".to_owned(), name.to_owned(), false, &body).await.unwrap();
+    let wanted = policies::Wanted::read(&cluster.catalog(), "/", name, false, &body).unwrap();
+    policies::set(cluster, "", wanted).await.unwrap();
 }
 
 fn policy_names(cluster: &FakeCluster) -> Vec<String> {

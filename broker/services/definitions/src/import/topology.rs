@@ -5,12 +5,13 @@ use std::num::NonZeroU32;
 use serde_json::{Map, Value};
 use warren_broker::vhosts::with_default_type;
 use warren_catalog::kinds::check_headers_binding;
+use warren_catalog::pause::Pause;
 use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Refusal};
 
 use super::{EntryError, Import, NAMED, Step};
 use crate::error::InputError;
-use crate::export::REPLICAS;
+use crate::export::{PAUSED, REPLICAS};
 use crate::fields::{Body, Field, Kind, optional, required};
 use crate::location::Location;
 use crate::{arguments, notes};
@@ -113,20 +114,33 @@ impl Import {
                 Ok(current) if current == replicas => {}
                 // An old file that is loaded at every start must not take replicas from a queue with messages.
                 Ok(_) => self.note(location, format!("`{REPLICAS}` is ignored: the queue already exists")),
-                Err(_) => self.sizes.push((location, SuperStreamCommand::Resize { vhost, name, replicas })),
+                Err(_) => {
+                    let resize = Command::SuperStream(SuperStreamCommand::Resize { vhost, name, replicas });
+                    self.of_new_queues.push((location, REPLICAS, resize));
+                }
+            }
+        }
+        // An old file that is loaded at every start must not pause a queue again that was resumed.
+        if body.has(PAUSED) && self.trial.queue_named(&declare.vhost, &declare.name).is_err() {
+            match serde_json::from_value::<Pause>(body.any(PAUSED)) {
+                Ok(pause) if self.trial.supports_pauses() => {
+                    self.of_new_queues.push((location, PAUSED, pause.command(&declare.vhost, &declare.name)));
+                }
+                Ok(_) => self.warn(location, format!("`{PAUSED}` is ignored until all nodes are upgraded")),
+                Err(error) => self.warn(location, format!("`{PAUSED}` is ignored: {error}")),
             }
         }
         self.stage(location, Command::DeclareQueue(declare));
         Ok(())
     }
 
-    /// Gives the new quorum queues their numbers of replicas, unless this cluster's policies or rules demand others.
-    pub(super) fn resize_queues(&mut self) {
-        for (location, resize) in std::mem::take(&mut self.sizes) {
-            let command = Command::SuperStream(resize);
+    /// Gives the new queues their pauses, and their numbers of replicas unless this cluster's policies or rules demand
+    /// others.
+    pub(super) fn complete_queues(&mut self) {
+        for (location, field, command) in std::mem::take(&mut self.of_new_queues) {
             match self.trial.apply(&command).0 {
                 Ok(_) => self.push(Step::Command(location, Box::new(command))),
-                Err(refusal) => self.warn(location, format!("`{REPLICAS}` is ignored: {refusal}")),
+                Err(refusal) => self.warn(location, format!("`{field}` is ignored: {refusal}")),
             }
         }
     }

@@ -2,6 +2,7 @@
 //! `rabbitmq.rs`, with RabbitMQ's.
 
 mod backends;
+mod backlogs;
 mod balance;
 mod consumer_groups;
 mod exits;
@@ -81,6 +82,7 @@ impl Metrics {
             balance::register(own, &*self.cluster).await;
             queues(own, self, &statuses, &led);
             exits::register(own, self, &led);
+            backlogs::register(own, self, &led);
             groups::register(own, self, &led);
             tables::register(own, self, &led);
             consumer_groups::register(own, self, &led, group_topics).await;

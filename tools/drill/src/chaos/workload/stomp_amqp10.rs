@@ -32,6 +32,7 @@ async fn publish(mut client: Client, protocol: Protocol) -> Result<(), ClientErr
     let plan = PublisherPlan {
         id: 0,
         protocol,
+        exchange: Default::default(),
         uris: vec![client.uri.clone()],
         reconnect: false,
         queue: ShortStr::truncated(client.name()),

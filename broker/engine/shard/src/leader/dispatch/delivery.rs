@@ -64,7 +64,7 @@ impl Context<'_, '_> {
     /// Answers the gets that are due, in order.
     pub(super) fn serve_gets(&mut self) {
         // The messages of a delay queue go only to their exchange.
-        let has_messages = !self.shared.is_delay_queue();
+        let has_messages = !self.shared.is_delay_queue() && !self.shared.rules.paused;
         while let Some(key) = self.shared.queries.first_get() {
             if has_messages && let Some((message, count)) = self.take_head() {
                 let Some(to) = self.shared.queue.get(key, weight(&message), count) else { return };

@@ -19,9 +19,16 @@ use crate::bodies::Destination;
 use crate::leading::{Log, weight};
 use crate::step::SiteStatus;
 
-/// The names of the sites. The queue knows each by its index here.
+/// The sites. The queue knows each by its index here.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Sites(Vec<Bytes>);
+pub(crate) struct Sites(Vec<Site>);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Site {
+    name: Bytes,
+    /// The messages that it has acknowledged in this epoch.
+    moved: u64,
+}
 
 impl Sites {
     pub(super) fn is_empty(&self) -> bool {
@@ -34,9 +41,9 @@ impl Sites {
 
     /// The index of a site, which is added at its first use.
     pub(super) fn number(&mut self, site: &Bytes) -> u32 {
-        let index = self.0.iter().position(|known| known == site).unwrap_or_else(|| {
+        let index = self.0.iter().position(|known| known.name == site).unwrap_or_else(|| {
             // Copied, because a slice would keep a whole peer frame alive.
-            self.0.push(Bytes::copy_from_slice(site));
+            self.0.push(Site { name: Bytes::copy_from_slice(site), moved: 0 });
             self.0.len() - 1
         });
         index as u32
@@ -52,14 +59,25 @@ impl Sites {
         self.numbers().any(|site| queue.deliverable_to(site).is_some())
     }
 
-    /// The sites that have a link or reserved messages.
+    /// Counts the messages of links among those that are about to be settled.
+    #[inline]
+    pub(crate) fn count_moved(&mut self, offsets: &[Offset], queue: &Queue<ConsumerKey>) {
+        if !self.is_empty() {
+            for site in offsets.iter().filter_map(|offset| queue.holding_site(offset.0)) {
+                self.0.get_mut(site as usize).into_iter().for_each(|site| site.moved += 1);
+            }
+        }
+    }
+
+    /// The sites that have a link, or have reserved or taken messages.
     pub(crate) fn statuses(&self, queue: &Queue<ConsumerKey>, state: &QueueState) -> Vec<SiteStatus> {
         let statuses = self.0.iter().zip(0..).map(|(site, number)| SiteStatus {
-            site: String::from_utf8_lossy(site).into_owned(),
-            reserved: state.reserved().count(site),
+            site: String::from_utf8_lossy(&site.name).into_owned(),
+            reserved: state.reserved().count(&site.name),
+            moved: site.moved,
             linked: queue.is_linked(number),
         });
-        statuses.filter(|status| status.linked || status.reserved > 0).collect()
+        statuses.filter(|status| status.linked || status.reserved > 0 || status.moved > 0).collect()
     }
 
     /// Ends obsolete reservations, makes new ones, and delivers the messages whose reservation is committed.
@@ -69,7 +87,7 @@ impl Sites {
         }
         // Sites without a link lose their unsent messages, and lost sites lose all.
         let mut reclaimed = cx.shared.queue.take_unsent();
-        for (_, site) in self.0.iter().zip(0..).filter(|(name, _)| cx.cluster.lost.contains(*name)) {
+        for (_, site) in self.0.iter().zip(0..).filter(|(site, _)| cx.cluster.lost.contains(&site.name)) {
             reclaimed.extend(cx.shared.queue.take_reserved(site).unwrap_or_default());
         }
         if !reclaimed.is_empty() {
@@ -101,7 +119,7 @@ impl Sites {
             if mutation::on(Mutation::ReserveUncommitted) {
                 offsets.iter().for_each(|offset| queue.reserved(offset.0));
             }
-            log.propose(Proposal::Reserve { site: self.0[site as usize].clone(), offsets });
+            log.propose(Proposal::Reserve { site: self.0[site as usize].name.clone(), offsets });
         }
     }
 }

@@ -210,6 +210,30 @@ impl Retirement {
         self.discard(retired, reason, shared, log);
     }
 
+    /// Removes messages for an operator, whoever holds them. Those that belong to another site stay.
+    pub(crate) fn remove(
+        &mut self,
+        me: Process,
+        mut offsets: Vec<Offset>,
+        exit: Exit,
+        shared: &mut Shared,
+        log: &mut Log<'_>,
+    ) {
+        offsets.retain(|offset| !shared.queue.is_reserved(offset.0) && !shared.queue.is_leaving(offset.0));
+        // A message that has moved keeps its request for a notification.
+        if exit == Exit::Purged && shared.queue.has_watched() {
+            let watched: Vec<Offset> = offsets.extract_if(.., |offset| shared.queue.is_watched(offset.0)).collect();
+            self.retire_for_client(me, &watched, Reason::Purged, shared, log);
+        }
+        offsets.retain(|offset| shared.queue.settle(offset.0) == Leave::Leaving);
+        if !offsets.is_empty() {
+            offsets.sort_unstable();
+            shared.traces.all(offsets.iter().copied().map(only), &TraceEvent::Leaves(exit.in_log()));
+            log.propose(Proposal::Settle { offsets, exit });
+            log.propose(Proposal::Flush);
+        }
+    }
+
     /// Removes all ready messages. The purge is answered when their settles are committed.
     pub(crate) fn purge(&mut self, from: Process, request: u64, shared: &mut Shared, log: &mut Log<'_>) {
         if shared.queries.is_purging(from, request) {

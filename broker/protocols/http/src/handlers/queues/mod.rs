@@ -5,10 +5,18 @@
 //! - `row.rs`: a queue with Warren's own fields; `rabbitmq.rs`: RabbitMQ's fields; `partitions.rs`: sums
 //! - `reports.rs`: the reports of leaders; `change.rs`: declares, deletes and purges queues
 //! - `groups.rs`: the deepest and the oldest message groups
+//! - `explain.rs`: why a queue backs up, with `diagnosis.rs` and `forecast.rs`
+//! - `pause.rs`: pauses deliveries; `contents.rs`: browses, deletes and moves messages, which `leader.rs` carries out
 
 pub(crate) mod change;
+pub(crate) mod contents;
+mod diagnosis;
+pub(crate) mod explain;
+mod forecast;
 pub(crate) mod groups;
+pub(crate) mod leader;
 pub(crate) mod partitions;
+pub(crate) mod pause;
 mod rabbitmq;
 pub(crate) mod reports;
 mod row;
@@ -25,7 +33,7 @@ use serde_json::{Map, Value, json};
 use warren_catalog::{Queue, State};
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_definitions::policies::PolicyIndex;
-use warren_http_client::model::{LocalQueues, QueueRow};
+use warren_http_client::model::{LocalQueue, LocalQueues, QueueRow};
 use warren_metrics::history::{self, Samples, Span};
 use warren_replication::types::{Process, QueueId};
 use warren_service::node_name;
@@ -127,10 +135,21 @@ impl Shown {
         row::unserved(row(catalog, id, queue, &self.responses), &self.copies, self.outage.as_deref(), &down)
     }
 
+    /// One queue with all its partitions, and Warren's own fields.
+    fn whole(&self, catalog: &State, id: QueueId) -> Option<QueueRow> {
+        let rows = catalog.partitions(id).map(|(id, partition)| self.replicated(catalog, id, partition));
+        partitions::combine_rows(catalog, id, rows.collect())
+    }
+
+    /// The reports of the leaders of a queue's partitions.
+    fn reports(&self, catalog: &State, id: QueueId) -> impl Iterator<Item = &LocalQueue> {
+        let leaders: Vec<_> = catalog.partitions(id).filter_map(|(id, it)| Some((id, it.assignment.leader?))).collect();
+        leaders.into_iter().filter_map(|(id, leader)| self.responses.get(&leader.node)?.as_ref().ok()?.get(&id.0))
+    }
+
     /// One queue with Warren's own fields and RabbitMQ's.
     fn show(&self, catalog: &State, id: QueueId, queue: &Queue) -> Map<String, Value> {
-        let rows = catalog.partitions(id).map(|(id, partition)| self.replicated(catalog, id, partition));
-        let Some(row) = partitions::combine_rows(catalog, id, rows.collect()) else { return Map::new() };
+        let Some(row) = self.whole(catalog, id) else { return Map::new() };
         let mut shown = rabbitmq::declared(catalog, queue, &row, &self.live, &self.policies);
         if self.detail.no_stats {
             let keep = ["type", "durable", "auto_delete", "exclusive", "arguments", "node", "policy", "slave_nodes"];
@@ -149,10 +168,7 @@ impl Shown {
             }
             return shown;
         }
-        let reports = catalog.partitions(id).filter_map(|(id, partition)| {
-            self.responses.get(&partition.assignment.leader?.node)?.as_ref().ok()?.get(&id.0)
-        });
-        shown.extend(rabbitmq::counts(&row, &partitions::combine_reports(reports)));
+        shown.extend(rabbitmq::counts(&row, &partitions::combine_reports(self.reports(catalog, id))));
         // Text and numbers can always be written as JSON.
         extend(&mut shown, serde_json::to_value(&row).unwrap_or_default());
         shown
@@ -312,14 +328,21 @@ async fn samples(api: &Api, user: &User, queue: QueueId, span: Span) -> Samples 
     partitions::combine_samples(all)
 }
 
-/// Asks a partition's leader for samples of its counters.
+/// Asks a partition's replicas for samples of its counters. Those of mirrors fill the gaps in the leader's.
 async fn samples_of_partition(api: &Api, user: &User, queue: QueueId, span: Span) -> Samples {
-    let leader = api.cluster.catalog().queue(queue).and_then(|queue| queue.assignment.leader);
-    let Some(leader) = leader else { return Samples::new() };
+    let Some(assignment) = api.cluster.catalog().queue(queue).map(|queue| Arc::clone(&queue.assignment)) else {
+        return Samples::new();
+    };
+    let leader = assignment.leader.map(|leader| leader.node);
     let path = format!("{LOCAL}?samples={}&samples_age={}&samples_incr={}", queue.0, span.age, span.incr);
-    let paths = [(leader.node, path)].into_iter().collect();
+    // A mirror that is not in sync has outdated counters, and may not answer.
+    let paths = assignment.isr.iter().map(|member| member.node).chain(leader).map(|node| (node, path.clone()));
     let here = async { api.metrics.sampler.samples(queue, span) };
-    api.peers.get_each(&user.authorization, paths, here).await.into_values().find_map(Result::ok).unwrap_or_default()
+    let mut responses = api.peers.get_each(&user.authorization, paths.collect(), here).await;
+    let own = leader.and_then(|leader| responses.remove(&leader));
+    let until = own.iter().flatten().filter_map(|own| own.keys().next_back().copied()).next().unwrap_or(u64::MAX);
+    let all = responses.into_values().chain(own).filter_map(Result::ok).flatten();
+    all.filter(|(at, _)| *at <= until).collect()
 }
 
 /// Adds samples to the fields that have them in RabbitMQ. Their counters are in the sampler's

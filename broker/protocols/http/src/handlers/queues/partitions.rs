@@ -1,9 +1,10 @@
 //! Combines the partitions of a queue into one row.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use warren_catalog::{Partitions, State};
-use warren_http_client::model::{Count, LocalQueue, PartitionRow, QueueRow, QueueStats, Rates};
+use warren_http_client::model::{Backlog, Count, LocalQueue, PartitionRow, QueueRow, QueueStats, Rates};
 use warren_metrics::history::Samples;
 use warren_replication::types::QueueId;
 
@@ -43,6 +44,7 @@ fn sum(partitioning: &Partitions, rows: Vec<QueueRow>) -> QueueRow {
         whole.unacked += row.unacked;
         whole.bytes += row.bytes;
         whole.rates = add_rates(whole.rates, row.rates);
+        whole.backlog = worse(std::mem::take(&mut whole.backlog), &row.backlog);
         if severity(&row.state) > severity(&whole.state) {
             whole.state.clone_from(&row.state);
         }
@@ -57,6 +59,18 @@ fn sum(partitioning: &Partitions, rows: Vec<QueueRow>) -> QueueRow {
         explain(&mut whole, "new partitions deliver groups after the old ones have delivered their earlier messages");
     }
     whole
+}
+
+/// The backlog with the more urgent cause, and the older message of both.
+fn worse(one: Backlog, other: &Backlog) -> Backlog {
+    let urgency = |it: &Backlog| (it.needs_attention, it.cause.map(Reverse));
+    let oldest_message_age = one.oldest_message_age.into_iter().chain(other.oldest_message_age).reduce(f64::max);
+    let consumer_capacity = one.consumer_capacity.min(other.consumer_capacity);
+    Backlog {
+        oldest_message_age,
+        consumer_capacity,
+        ..if urgency(other) > urgency(&one) { other.clone() } else { one }
+    }
 }
 
 /// Adds up the reports of the partitions' leaders.

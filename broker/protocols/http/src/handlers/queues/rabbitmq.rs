@@ -113,7 +113,13 @@ pub(crate) fn counts(row: &QueueRow, local: &LocalQueue) -> Map<String, Value> {
         "exclusive_consumer_tag": tag(true), "single_active_consumer_tag": tag(false),
         "message_stats": message_stats,
     });
-    if let Value::Object(counts) = counts { counts } else { Map::new() }
+    let mut counts = if let Value::Object(counts) = counts { counts } else { Map::new() };
+    if row.kind != QueueType::Stream.name() {
+        for name in ["consumer_capacity", "consumer_utilisation"] {
+            counts.insert(name.to_owned(), row.backlog.consumer_capacity.into());
+        }
+    }
+    counts
 }
 
 /// Computes one number of a queue that this node leads.

@@ -7,7 +7,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
-use warren_http_client::model::LocalQueues;
+use warren_http_client::model::{Cause, LocalQueues};
 use warren_metrics::history::Samples;
 use warren_replication::types::{NodeId, QueueId};
 use warren_shard::step::QueueStatus;
@@ -33,6 +33,9 @@ pub(crate) async fn local(api: Api, uri: Uri) -> Response {
     let query = Query::parse(uri.query());
     if let Some(measure) = query.text("measure").and_then(rabbitmq::measure) {
         return document(json_of(measured_here(&api, measure).await).await);
+    }
+    if query.text("measure") == Some(CAUSES) {
+        return document(json_of(causes_here(&api)).await);
     }
     if let Some(queue) = query.text("samples").and_then(|id| id.parse().ok()) {
         let samples = match spans::parse(&query, "samples") {
@@ -66,13 +69,16 @@ pub(crate) async fn statuses(api: &Api, only: Option<&[QueueId]>) -> Vec<QueueSt
 async fn led_here(api: &Api, only: Option<&[QueueId]>) -> LocalQueues {
     let mut statuses = statuses(api, only).await;
     statuses.retain(|status| status.leading);
-    let mut led = LocalQueues::new();
+    let (mut led, resources) = (LocalQueues::new(), api.cluster.stats().resources);
+    let disk_room = resources.disk_free.saturating_sub(resources.disk_free_limit);
     while !statuses.is_empty() {
         // Changes to the catalog wait while it is locked.
         let part = statuses.split_off(statuses.len().saturating_sub(PART));
         {
             let catalog = api.cluster.catalog();
-            led.extend(part.into_iter().map(|status| (status.queue.0, row::local_row(api, &catalog, status))));
+            led.extend(
+                part.into_iter().map(|status| (status.queue.0, row::local_row(api, &catalog, status, disk_room))),
+            );
         }
         tokio::task::yield_now().await;
     }
@@ -85,6 +91,31 @@ pub(crate) async fn measured_here(api: &Api, measure: rabbitmq::Measure) -> Meas
     led.map(|status| (status.queue.0, measure(&api.metrics.sampler, status)))
         .filter(|(_, value)| *value != 0.0)
         .collect()
+}
+
+/// The value of `measure` that asks for the causes of backlogs.
+const CAUSES: &str = "causes";
+
+/// The queues that were led here at the last reading and whose backlogs need attention, by their id.
+fn causes_here(api: &Api) -> BTreeMap<u64, Cause> {
+    let cause = |status: &QueueStatus| {
+        let backlog = api.metrics.sampler.backlog(status);
+        Some((status.queue.base().0, backlog.cause.filter(|_| backlog.needs_attention)?))
+    };
+    let statuses = api.metrics.sampler.last_statuses();
+    let waiting = statuses.iter().filter(|it| it.leading && (it.backlog.oldest_age.is_some() || it.backlog.is_paused));
+    waiting.filter_map(cause).collect()
+}
+
+/// The queues of all nodes whose backlogs need attention, with the causes.
+pub(crate) async fn causes(api: &Api, authorization: &str) -> BTreeMap<u64, Cause> {
+    // A node of an earlier release would answer with a report of all its queues.
+    if !api.cluster.catalog().supports_pauses() {
+        return BTreeMap::new();
+    }
+    let path = format!("{LOCAL}?measure={CAUSES}");
+    let responses = api.peers.get_all(authorization, &path, async { causes_here(api) }).await;
+    responses.into_values().filter_map(Result::ok).flatten().collect()
 }
 
 /// Asks every live node for the queues that it leads, or for those of them that are in `only`.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_catalog::{Queue, State, Takeover};
 use warren_http_client::model::{
-    LagRow, LaggingRow, LocalQueue, LocalQueues, QueueRow, SiteShare, SoleConsumerRow, UncleanRow,
+    Backlog, LagRow, LaggingRow, LocalQueue, LocalQueues, PauseRow, QueueRow, SiteShare, SoleConsumerRow, UncleanRow,
 };
 use warren_policy::{Placement, Replicas};
 use warren_replication::exit::Exit;
@@ -16,9 +16,13 @@ use warren_shard::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer};
 use crate::peers::Responses;
 use crate::state::Api;
 
-/// This node's report about a queue that it leads.
-pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> LocalQueue {
-    let of = status.log.0;
+/// This node's report about a queue that it leads. `disk_room` is the free space above the alarm's limit, in bytes.
+pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus, disk_room: u64) -> LocalQueue {
+    let (of, backlog) = (status.log.0, api.metrics.sampler.backlog(&status));
+    let share = |SiteStatus { site, reserved, linked, moved }| {
+        let rate = api.metrics.sampler.site_rate(status.queue, &site);
+        SiteShare { site, consigned: reserved, linked, moved, rate }
+    };
     let lagging = status.lagging.into_iter().map(|Lagging { node, state: (state, why), durable }| {
         (node_name(catalog, node), LaggingRow { state: state.to_owned(), why, entry: durable, of })
     });
@@ -42,6 +46,7 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus) -> Loca
             SoleConsumerRow { node: key.process.node.0, number: key.number, tag, is_exclusive }
         }),
         head_timestamp: status.head_timestamp,
+        backlog: Backlog { disk_room: backlog.needs_attention.then_some(disk_room), ..backlog },
         deferred: status.deferred,
         groups: status.groups,
         discarded: exits.taken().filter(|(exit, _)| exit.is_discard()).map(named).collect(),
@@ -126,17 +131,20 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, responses: &Respo
     }
     why.extend(stands_in(catalog, queue));
     why.extend(assignment.damaged_replicas().map(|(process, damage)| damaged(*damage, &name(process.node))));
-    why.retain(|why| !why.is_empty());
     let blank = LocalQueue::default();
     let local = local.and_then(Result::ok).unwrap_or(&blank);
+    why.extend(local.backlog.cause.filter(|_| local.backlog.needs_attention).map(|cause| cause.summary().to_owned()));
+    why.retain(|why| !why.is_empty());
     QueueRow {
         name: queue.name.clone(),
         vhost: queue.vhost.clone(),
         id: id.0,
+        kind: queue.kind().name().to_owned(),
         mode: queue.plan.mode().to_owned(),
         leader: leader.map(name),
         mirrors,
         in_sync,
+        min_in_sync: Some(assignment.min_in_sync),
         leaving: queue.leaving().map(name).collect(),
         trailing,
         lagging: local.lagging.clone(),
@@ -145,6 +153,8 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, responses: &Respo
         epoch: assignment.epoch.0,
         state,
         why: why.join("; "),
+        paused: catalog.pause(queue).map(|pause| PauseRow { by: pause.by, since: pause.since }),
+        backlog: local.backlog.clone(),
         ready: local.ready,
         unacked: local.unacked,
         consumers: local.consumers,
@@ -153,10 +163,6 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, responses: &Respo
         sites: local.sites.clone(),
         partitions: Vec::new(),
     }
-}
-
-fn share(status: SiteStatus) -> SiteShare {
-    SiteShare { site: status.site, consigned: status.reserved, linked: status.linked }
 }
 
 fn lag_row(lag: &Lag, max: Option<&Lag>) -> LagRow {
@@ -186,7 +192,8 @@ pub(crate) fn says(catalog: &State, takeover: &Takeover) -> String {
     let former = takeover.former.map_or_else(|| "an unknown node".to_owned(), |node| node_name(catalog, node));
     let missing = match takeover.kept.0 {
         0 => "any previously confirmed message may be missing".to_owned(),
-        kept => format!("messages with offsets from {kept} up to {} may be missing", takeover.next.0 - 1),
+        // `next` is far above every offset that was in use, so it says nothing about their number.
+        kept => format!("messages that were confirmed before the takeover may be missing, from offset {kept} on"),
     };
     let bound = takeover.at_most.map_or_else(String::new, |lag| format!(", at most {lag} of them"));
     format!("unclean takeover from {former} to {node}: {missing}{bound}")

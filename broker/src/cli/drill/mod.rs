@@ -1,5 +1,7 @@
-//! `warren drill`: injects faults into a cluster on this machine under load, and accounts for every
-//! message.
+//! `warren drill`: injects faults into a cluster under load, and accounts for every message.
+
+mod deployed;
+mod report;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -7,7 +9,9 @@ use std::sync::Arc;
 
 use warren_catalog::policies::Policies;
 use warren_config::Period;
-use warren_drill::{Drill, DrillError, Journal, Local, Plan, Repeated, Report, Roles, Spread, Unsupported, page};
+use warren_drill::{
+    Drill, DrillError, Journal, Local, Plan, Repeated, Report, Roles, Step, Thresholds, Unsupported, page,
+};
 use warren_http_client::model::DrillRow;
 use warren_load::STAMP_SIZE;
 use warren_local_cluster::Interrupts;
@@ -15,6 +19,7 @@ use warren_policy::QueueType;
 use warren_policy_file as policy;
 
 use super::{CliError, output};
+use report::{show_run, summary};
 
 /// The virtual host of a drill's queue.
 const VHOST: &str = "/";
@@ -25,7 +30,7 @@ const VHOST: &str = "/";
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
     disable_help_subcommand = true,
-    after_help = "Without --data, each drill runs on three temporary nodes. If the policy allows message loss in a \
+    after_help = "Without --data or --node, each drill runs on three temporary nodes. If the policy allows message loss in a \
                   failover, the loss must stay within the policy's limit and match what the cluster reports."
 )]
 pub(super) struct Args {
@@ -43,8 +48,9 @@ pub(super) struct Args {
     /// Use a running cluster that `warren cluster up` created in this directory.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// A policy file for the temporary nodes, which are named node-1 to node-3.
-    #[arg(long, value_name = "FILE", conflicts_with = "data")]
+    /// A policy file for the temporary nodes, which are named node-1 to node-3. With --node: the name of the cluster's
+    /// policy to test.
+    #[arg(long, value_name = "FILE|NAME", conflicts_with = "data")]
     policy: Option<PathBuf>,
     /// Make node-3 a witness. The policy must place the queues on the other two nodes.
     #[arg(long, requires = "policy")]
@@ -76,12 +82,20 @@ pub(super) struct Args {
     /// Fail if a client of an unaffected node waits longer than this for a confirm.
     #[arg(long, value_name = "TIME")]
     max_gap: Option<Period>,
+    /// Fail if the consumer waits longer than this for a delivery.
+    #[arg(long, value_name = "TIME")]
+    max_delivery_gap: Option<Period>,
+    /// Fail if the replicas are not in sync this long after the last repair.
+    #[arg(long, value_name = "TIME")]
+    max_recovery: Option<Period>,
     /// Prefix of the queue name.
     #[arg(long, value_name = "TEXT", default_value = "drill")]
     queue_prefix: String,
     /// Write an HTML report with charts.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
+    #[command(flatten)]
+    deployment: deployed::Args,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -118,6 +132,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         )));
     }
     let plans = plans(args)?;
+    if args.deployment.is_given() {
+        return deployed::run(args, plans);
+    }
     if let Some(file) = &args.policy {
         check(file, &args.queue_prefix)?;
     }
@@ -144,9 +161,14 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
         done.push(found);
     }
-    output::show(&done, |done| if done.len() > 1 || args.repeat > 1 { summary(done) } else { Ok(()) })?;
+    conclude(args, &done)
+}
+
+/// Shows the summary and writes the page. The exit status says whether any drill failed.
+fn conclude(args: &Args, done: &[Repeated]) -> Result<ExitCode, CliError> {
+    output::show(done, |done| if done.len() > 1 || args.repeat > 1 { summary(done) } else { Ok(()) })?;
     if let Some(file) = &args.html {
-        std::fs::write(file, page(&done)).map_err(CliError::file("write", file))?;
+        std::fs::write(file, page(done)).map_err(CliError::file("write", file))?;
     }
     Ok(if done.iter().any(Repeated::has_failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
@@ -162,7 +184,8 @@ fn plans(args: &Args) -> Result<Vec<Plan>, CliError> {
     let mut plans = Vec::new();
     for name in &args.drills {
         if name == "all" {
-            plans.extend(catalogue.iter().cloned());
+            let is_left_out = if args.deployment.is_given() { Plan::involves_operator } else { Plan::needs_deployment };
+            plans.extend(catalogue.iter().filter(|plan| !is_left_out(plan)).cloned());
         } else if let Some(plan) = catalogue.iter().find(|plan| plan.name == *name) {
             plans.push(plan.clone());
         } else if Path::new(name).is_file() {
@@ -172,6 +195,11 @@ fn plans(args: &Args) -> Result<Vec<Plan>, CliError> {
         }
     }
     for plan in &mut plans {
+        for step in &mut plan.step {
+            if let Step::Watch { time } = step {
+                *time = args.deployment.watch_time.unwrap_or(*time);
+            }
+        }
         let load = &mut plan.load;
         load.rate = args.rate.unwrap_or(load.rate);
         load.window = args.window.map_or(load.window, |window| window as usize);
@@ -209,19 +237,25 @@ fn dry_run(plan: &Plan, args: &Args) -> Result<(), CliError> {
     }
 }
 
+fn drill(plan: &Plan, args: &Args, interrupts: &Interrupts) -> Drill {
+    let [confirm_gap, delivery_gap, recovery] =
+        [args.max_gap, args.max_delivery_gap, args.max_recovery].map(|limit| limit.map(Period::get));
+    Drill {
+        plan: plan.clone(),
+        queue_prefix: args.queue_prefix.clone(),
+        timeout: args.patience.get(),
+        thresholds: Thresholds { confirm_gap, delivery_gap, recovery },
+        interrupts: interrupts.clone(),
+    }
+}
+
 fn repeat(
     plan: &Plan,
     args: &Args,
     runtime: &tokio::runtime::Runtime,
     interrupts: &Interrupts,
 ) -> Result<Repeated, CliError> {
-    let drill = Drill {
-        plan: plan.clone(),
-        queue_prefix: args.queue_prefix.clone(),
-        timeout: args.patience.get(),
-        max_gap: args.max_gap.map(Period::get),
-        interrupts: interrupts.clone(),
-    };
+    let drill = drill(plan, args, interrupts);
     let create = || Local::create(&drill, args.policy.as_deref(), args.witness, output::complain);
     let mut cluster = match &args.data {
         Some(folder) => Local::open(&drill, folder, output::complain)?,
@@ -263,92 +297,4 @@ fn repeat(
         cluster.keep();
     }
     Ok(found)
-}
-
-fn show_run(report: &Report) -> Result<(), CliError> {
-    let optional = |millis: Option<u64>| millis.map_or_else(|| "never".to_owned(), |millis| format!("{millis} ms"));
-    let rates = report.confirmed_per_second;
-    let rows = [
-        ("attempted", report.attempted.to_string()),
-        ("confirmed", report.confirmed.to_string()),
-        ("rejected", report.refused.to_string()),
-        ("delivered", report.delivered.to_string()),
-        ("lost (confirmed, never delivered)", report.lost.to_string()),
-        ("lost within the policy's limit, and reported", report.lost_as_told.to_string()),
-        ("duplicated", report.duplicated.to_string()),
-        ("duplicated after a lost connection", report.duplicated_by_reconnect.to_string()),
-        ("duplicated after an unclean takeover", report.duplicated_by_takeover.to_string()),
-        ("out of order", report.out_of_order.to_string()),
-        ("marked as redelivered", report.redelivered.to_string()),
-        ("connections lost on unaffected nodes", report.steady_connections_lost.to_string()),
-        ("connections lost on faulted nodes", report.hurt_connections_lost.to_string()),
-        ("longest confirm gap", format!("{} ms", report.longest_confirm_gap_ms)),
-        ("longest confirm gap on a faulted node", format!("{} ms", report.longest_confirm_gap_of_hurt_client_ms)),
-        ("longest delivery gap", format!("{} ms", report.longest_delivery_gap_ms)),
-        ("time to sync after the last repair", optional(report.back_in_sync_ms)),
-        ("time to sync after the first fault", optional(report.back_in_sync_since_fault_ms)),
-        ("confirms/s before the first fault", rates.before.to_string()),
-        ("confirms/s during catch-up", rates.catching_up.map_or_else(|| "-".to_owned(), |rate| rate.to_string())),
-        ("confirms/s after recovery", rates.after.to_string()),
-        ("peak memory of a node", report.most_memory.map_or_else(|| "-".to_owned(), output::bytes)),
-    ];
-    let (led, leads) = (&report.roles.leader, report.leader.as_deref().unwrap_or("none"));
-    output::table(
-        [&format!("{}: leader {led} before, {leads} after", report.drill), ""],
-        rows.map(|(name, value)| [name.to_owned(), value]),
-    )?;
-    if !report.nodes.is_empty() {
-        let rows =
-            report.nodes.iter().map(|node| [node.name.clone(), node.replicas.to_string(), node.leaders.to_string()]);
-        output::table(["node", "replicas", "leaders"], rows)?;
-    }
-    for takeover in &report.takeovers {
-        output::say(&takeover.says)?;
-    }
-    for failure in &report.failures {
-        output::say(&format!("failed: {failure}"))?;
-    }
-    if report.passed { output::say("passed") } else { Ok(()) }
-}
-
-/// Shows a row per drill, with median and worst of its runs.
-fn summary(drills: &[Repeated]) -> Result<(), CliError> {
-    let figure = |figure: Option<Spread>| {
-        figure.map_or_else(|| "-".to_owned(), |figure| format!("{} / {}", figure.median, figure.worst))
-    };
-    let rows = drills.iter().map(|drill| {
-        let outcome = match (&drill.skipped, drill.passed) {
-            (Some(_), _) => "skipped",
-            (None, true) => "passed",
-            (None, false) => "failed",
-        };
-        [
-            drill.drill.clone(),
-            outcome.to_owned(),
-            drill.runs.len().to_string(),
-            drill.sum(|run| run.confirmed).to_string(),
-            drill.sum(|run| run.lost).to_string(),
-            drill.sum(|run| run.lost_as_told).to_string(),
-            drill.sum(|run| run.duplicated).to_string(),
-            drill.sum(|run| run.out_of_order).to_string(),
-            figure(drill.confirm_gap_ms),
-            figure(drill.delivery_gap_ms),
-            figure(drill.redundancy_ms),
-        ]
-    });
-    output::say("median / worst of the runs, in milliseconds:")?;
-    let header = [
-        "drill",
-        "outcome",
-        "runs",
-        "confirmed",
-        "lost",
-        "allowed loss",
-        "duplicated",
-        "out of order",
-        "confirm gap",
-        "delivery gap",
-        "time to sync",
-    ];
-    output::table(header, rows)
 }

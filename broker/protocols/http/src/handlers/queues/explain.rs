@@ -1,0 +1,96 @@
+//! `GET /api/queues/{vhost}/{name}/explain`: collects the facts about a backlog from the leader and the consumers' nodes.
+
+use axum::Json;
+use axum::extract::Path;
+use serde_json::Value;
+use warren_catalog::Queue;
+use warren_http_client::model::{ConsumerProgress, Diagnosis};
+use warren_metrics::history::{Samples, Span};
+use warren_policy::{Limits, Overflow};
+
+use super::{Shown, diagnosis, forecast, partitions, samples};
+use crate::auth::User;
+use crate::error::{ApiError, ApiResult};
+use crate::handlers::clients;
+use crate::state::Api;
+
+/// The period over which rates are averaged.
+const RECENT: Span = Span { age: 60, incr: 5 };
+
+pub(crate) async fn explain(
+    user: User,
+    api: Api,
+    Path((vhost, name)): Path<(String, String)>,
+) -> ApiResult<Json<Diagnosis>> {
+    let id = api.cluster.catalog().queue_named(&vhost, &name).map_err(|it| ApiError::missing(it.to_string()))?.0;
+    let only = [id];
+    let (shown, samples, consumers) = tokio::join!(
+        Shown::of(&api, &user, &only),
+        samples(&api, &user, id, RECENT),
+        clients::consumers_of(&api, &user, id)
+    );
+    let catalog = api.cluster.catalog();
+    let (Some(queue), Some(row)) = (catalog.queue(id), shown.whole(&catalog, id)) else {
+        return Err(ApiError::missing(format!("no queue '{name}' in vhost '{vhost}'")));
+    };
+    let report = partitions::combine_reports(shown.reports(&catalog, id));
+    let [publish_rate, removal_rate, redelivery_rate] =
+        [(2, row.rates.publish), (4, row.rates.settle), (8, report.stats.redelivered.rate)]
+            .map(|(counter, latest)| rate(&samples, counter, latest));
+    let mut diagnosis = Diagnosis {
+        queue: name,
+        vhost,
+        cause: None,
+        explanation: String::new(),
+        remedies: Vec::new(),
+        forecast: None,
+        ready: row.ready,
+        unacked: row.unacked,
+        publish_rate,
+        removal_rate,
+        redelivery_rate,
+        backlog: row.backlog.clone(),
+        consumers: consumers.into_iter().filter_map(progress).collect(),
+    };
+    diagnosis::complete(&mut diagnosis, &row, &report);
+    diagnosis.forecast = forecast::of(&diagnosis, &row, &limits(queue));
+    Ok(Json(diagnosis))
+}
+
+/// The rate of a counter since it was last idle, or 0 if it is idle now. `latest` is the rate of the last period.
+fn rate(samples: &Samples, counter: usize, latest: f64) -> f64 {
+    let points: Vec<(u64, u64)> =
+        samples.iter().filter_map(|(at, counts)| Some((*at, *counts.get(counter)?))).collect();
+    // Three unchanged periods end the average, so that it follows a consumer that has stopped or started.
+    let idle = points.windows(4).rposition(|window| window[0].1 == window[3].1).map_or(0, |start| start + 3);
+    match points[idle..] {
+        [(from, first), .., (to, last)] => last.saturating_sub(first) as f64 / (to - from) as f64,
+        _ => latest,
+    }
+}
+
+fn progress(mut row: Value) -> Option<ConsumerProgress> {
+    row["connection_name"] = row["channel_details"]["connection_name"].take();
+    let mut consumer: ConsumerProgress = serde_json::from_value(row).ok()?;
+    if consumer.client_name.is_empty() {
+        consumer.client_name.clone_from(&consumer.connection_name);
+    }
+    Some(consumer)
+}
+
+/// The limits that a queue has from its arguments and its policy.
+fn limits(queue: &Queue) -> Limits {
+    let policy = &queue.plan.limits;
+    let number = |key: &str| u64::try_from(queue.arguments.get(key)?.as_integer()?).ok();
+    let lower = |key: &str, policy: Option<u64>| number(key).into_iter().chain(policy).min();
+    let overflow = queue.arguments.get("x-overflow").and_then(|overflow| overflow.as_str());
+    let overflow = overflow
+        .map(|name| if name == Overflow::DropHead.as_str() { Overflow::DropHead } else { Overflow::RejectPublish });
+    Limits {
+        message_ttl: lower("x-message-ttl", policy.message_ttl),
+        max_length: lower("x-max-length", policy.max_length),
+        max_length_bytes: lower("x-max-length-bytes", policy.max_length_bytes),
+        overflow: overflow.or(policy.overflow),
+        ..Limits::default()
+    }
+}

@@ -1,0 +1,243 @@
+//! The operator's commands for faults of processes and of the network. A command is a list of arguments, and no shell
+//! reads it.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde::Deserialize;
+use warren_config::{SourceFile, list};
+use warren_http_client::model::NodeRow;
+
+use super::site::host_of;
+use crate::{FaultError, Step};
+
+/// How long a command may run.
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// The most bytes of a failed command's output that are reported.
+const MAX_OUTPUT: u64 = 2_000;
+
+type Arguments = Option<Vec<String>>;
+
+/// A file of commands. `{node}` in an argument stands for the node's name, and `{host}` for its host.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Commands {
+    kill: Arguments,
+    stop: Arguments,
+    /// Without it, a supervisor starts the nodes again.
+    start: Arguments,
+    freeze: Arguments,
+    thaw: Arguments,
+    isolate: Arguments,
+    reconnect: Arguments,
+    /// The value of `{host}` for each node. The default is the host of its HTTP address.
+    hosts: BTreeMap<String, String>,
+}
+
+/// The purpose of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Kill,
+    Stop,
+    Start,
+    Freeze,
+    Thaw,
+    Isolate,
+    Reconnect,
+}
+
+impl Action {
+    /// The commands that a step needs.
+    pub(super) const fn of(step: &Step) -> &'static [Self] {
+        match step {
+            Step::Kill { .. } => &[Self::Kill],
+            Step::Stop { .. } => &[Self::Stop],
+            Step::Start { .. } => &[Self::Start],
+            Step::Roll {} => &[Self::Stop, Self::Start],
+            Step::Freeze { .. } => &[Self::Freeze],
+            Step::Thaw { .. } => &[Self::Thaw],
+            Step::Cut { .. } => &[Self::Isolate],
+            Step::Heal {} => &[Self::Reconnect],
+            Step::Flap { .. } => &[Self::Isolate, Self::Reconnect],
+            _ => &[],
+        }
+    }
+}
+
+/// Whether a value is safe in any argument, also for a shell at the other end of `ssh`.
+fn is_plain(value: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@:".contains(c);
+    !value.is_empty() && !value.starts_with('-') && value.chars().all(is_allowed)
+}
+
+impl Commands {
+    /// Reads a file of commands.
+    ///
+    /// # Errors
+    /// The file is unreadable or invalid, or has a fault without its repair.
+    pub fn read(path: &Path) -> Result<Self, FaultError> {
+        let source = SourceFile::read(path).map_err(|error| FaultError::Refused(error.to_string()))?;
+        let commands: Self = source.extract().map_err(|problems| FaultError::Refused(list(&problems)))?;
+        let invalid = |problem: String| Err(FaultError::Refused(format!("{}: {problem}", path.display())));
+        for (fault, repair) in [(Action::Freeze, Action::Thaw), (Action::Isolate, Action::Reconnect)] {
+            if let ((fault, Some(_)), (repair, None)) = (commands.get(fault), commands.get(repair)) {
+                return invalid(format!("`{fault}` needs `{repair}`, which undoes it"));
+            }
+        }
+        let all = [
+            Action::Kill,
+            Action::Stop,
+            Action::Start,
+            Action::Freeze,
+            Action::Thaw,
+            Action::Isolate,
+            Action::Reconnect,
+        ];
+        for (key, arguments) in all.map(|action| commands.get(action)) {
+            // A command for a fixed node would fault another one than the drill expects.
+            if arguments.is_some_and(|all| !all.iter().any(|it| it.contains("{node}") || it.contains("{host}"))) {
+                return invalid(format!("`{key}` must contain {{node}} or {{host}}"));
+            }
+        }
+        Ok(commands)
+    }
+
+    /// The key of a command, and its arguments.
+    pub(super) fn get(&self, action: Action) -> (&'static str, Option<&[String]>) {
+        let (key, arguments) = match action {
+            Action::Kill => ("kill", &self.kill),
+            Action::Stop => ("stop", &self.stop),
+            Action::Start => ("start", &self.start),
+            Action::Freeze => ("freeze", &self.freeze),
+            Action::Thaw => ("thaw", &self.thaw),
+            Action::Isolate => ("isolate", &self.isolate),
+            Action::Reconnect => ("reconnect", &self.reconnect),
+        };
+        (key, arguments.as_deref())
+    }
+
+    /// The commands of a step, with their placeholders.
+    pub(super) fn describe(&self, step: &Step) -> Option<String> {
+        let describe = |action: &Action| {
+            self.get(*action)
+                .1
+                .map_or_else(|| "its supervisor starts it".to_owned(), |all| format!("`{}`", all.join(" ")))
+        };
+        let commands: Vec<String> = Action::of(step).iter().map(describe).collect();
+        (!commands.is_empty()).then(|| commands.join(", then "))
+    }
+
+    /// Checks that the file fits the cluster, and that no name can be taken for an option or for shell syntax.
+    pub(super) fn check_nodes(&self, nodes: &[NodeRow]) -> Result<(), FaultError> {
+        if let Some(name) = self.hosts.keys().find(|name| nodes.iter().all(|node| node.name != **name)) {
+            return Err(FaultError::Refused(format!("`hosts` has '{name}', but the cluster has no such node")));
+        }
+        let actions = [Action::Kill, Action::Stop, Action::Freeze, Action::Isolate];
+        nodes.iter().try_for_each(|node| actions.iter().try_for_each(|action| self.expand(*action, node).map(drop)))
+    }
+
+    fn expand(&self, action: Action, node: &NodeRow) -> Result<Vec<String>, FaultError> {
+        let host =
+            self.hosts.get(&node.name).map_or_else(|| host_of(&node.http).trim_matches(['[', ']']), String::as_str);
+        let mut arguments = self.get(action).1.unwrap_or_default().to_vec();
+        for (placeholder, value) in [("{node}", node.name.as_str()), ("{host}", host)] {
+            for argument in arguments.iter_mut().filter(|argument| argument.contains(placeholder)) {
+                if !is_plain(value) {
+                    return Err(FaultError::Refused(format!(
+                        "{value:?} cannot stand for {placeholder} in a command: it may have only letters, digits and \
+                         . _ - @ :, and must not start with -"
+                    )));
+                }
+                *argument = argument.replace(placeholder, value);
+            }
+        }
+        Ok(arguments)
+    }
+
+    /// Runs a command for a node. A missing command does nothing.
+    pub(super) fn run(&self, action: Action, node: &NodeRow) -> Result<(), FaultError> {
+        let arguments = self.expand(action, node)?;
+        let Some((program, rest)) = arguments.split_first() else { return Ok(()) };
+        execute(Command::new(program).args(rest))
+            .unwrap_or_else(|error| Err(error.to_string()))
+            .map_err(|reason| FaultError::Command { command: arguments.join(" "), reason })
+    }
+}
+
+/// Runs a program to its end. The inner error says how it failed.
+fn execute(command: &mut Command) -> std::io::Result<Result<(), String>> {
+    // A pipe would stay open in a server that the command starts. In a process group of its own, the command is not
+    // cut short by Ctrl-C, which would leave its effect unknown.
+    let mut output = tempfile::tempfile()?;
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(output.try_clone()?)
+        .stderr(output.try_clone()?)
+        .process_group(0)
+        .spawn()?;
+    let deadline = Instant::now() + TIMEOUT;
+    let status = loop {
+        match child.try_wait()? {
+            Some(status) => break status,
+            None if Instant::now() > deadline => {
+                kill_process_group(Pid::from_child(&child), Signal::KILL)?;
+                child.wait()?;
+                return Ok(Err(format!("it did not end within {} s", TIMEOUT.as_secs())));
+            }
+            None => std::thread::sleep(Duration::from_millis(5)),
+        }
+    };
+    if status.success() {
+        return Ok(Ok(()));
+    }
+    let mut text = Vec::new();
+    output.rewind()?;
+    output.take(MAX_OUTPUT).read_to_end(&mut text)?;
+    Ok(Err(format!("{status}; {}", String::from_utf8_lossy(&text).trim()).trim_end_matches("; ").to_owned()))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn node(name: &str) -> NodeRow {
+        let row = json!({
+            "name": name, "id": "", "incarnation": "", "boot": 1, "version": null, "alive": true, "raft": "", "amqp": "",
+            "http": "10.0.0.1:15672", "leads": 0, "alarms": [],
+        });
+        serde_json::from_value(row).unwrap()
+    }
+
+    #[test]
+    fn the_samples_are_valid() {
+        let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/drill-commands");
+        for name in ["systemd.toml", "compose.toml", "kubectl.toml"] {
+            let arguments = Commands::read(&samples.join(name)).unwrap().expand(Action::Kill, &node("node-1")).unwrap();
+            assert!(arguments.iter().any(|it| it == "node-1" || it == "10.0.0.1"), "{arguments:?}");
+        }
+    }
+
+    #[test]
+    fn a_name_that_a_shell_or_a_program_would_interpret_is_refused() {
+        let commands = Commands { kill: Some(vec!["ssh".into(), "{node}".into()]), ..Commands::default() };
+        for name in ["a;reboot", "$(id)", "-oProxyCommand=x", "a b", "{host}"] {
+            assert!(commands.check_nodes(&[node(name)]).is_err(), "{name}");
+        }
+        assert!(commands.check_nodes(&[node("rabbit@warren-0.example")]).is_ok());
+    }
+
+    #[test]
+    fn a_failed_command_reports_its_output() {
+        let commands = Commands { kill: Some(vec!["ls".into(), "/missing/{node}".into()]), ..Commands::default() };
+        let error = commands.run(Action::Kill, &node("a")).unwrap_err().to_string();
+        assert!(error.starts_with("ls /missing/a: exit status: 2; ls: "), "{error}");
+    }
+}

@@ -1,0 +1,218 @@
+//! Decides whether a deployed cluster is fit for a drill, and tolerates its faults.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use warren_http_client::model::{QueueRow, Role, StandbyView};
+use warren_local_cluster::Interrupts;
+use warren_replication::plural;
+
+use super::Deployed;
+use super::commands::Action;
+use super::scope::Path;
+use super::site::Site;
+use crate::{FaultError, Plan, Roles, Step, Who};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The categories of `/api/unwell` in which a queue lacks a replica, and the others that make a cluster degraded.
+const UNSYNCED: [(&str, &str); 3] =
+    [("down", "without a leader"), ("short", "below min-in-sync"), ("behind", "with a replica out of sync")];
+const SUSPECT: [(&str, &str); 2] =
+    [("unclean", "with an unacknowledged unclean takeover"), ("damaged", "with a damaged replica")];
+
+fn refuse(reason: impl Into<String>) -> Result<(), FaultError> {
+    Err(FaultError::Refused(reason.into()))
+}
+
+/// What keeps the cluster from tolerating a failure. With `is_strict`, also what `warren status --strict` adds.
+fn problems(site: &Site, is_strict: bool) -> Result<Vec<String>, FaultError> {
+    let (view, mut problems) = (site.view()?, Vec::new());
+    problems.extend(view.raft_leader.is_none().then(|| "the catalog has no leader".to_owned()));
+    for node in &view.nodes {
+        problems.extend((!node.alive).then(|| format!("{} is down", node.name)));
+        if is_strict {
+            problems.extend(node.drained.then(|| format!("{} is drained", node.name)));
+            problems.extend(node.alarms.iter().map(|alarm| format!("{} has an alarm: {alarm}", node.name)));
+        }
+    }
+    let unwell: Value = site.ask(|client| client.get("/api/unwell", &[]))?;
+    for (category, state) in UNSYNCED.iter().chain(SUSPECT.iter().filter(|_| is_strict)) {
+        let count = unwell["queues"][category]["count"].as_u64().filter(|count| *count > 0);
+        problems.extend(count.map(|count| format!("{} {state}", plural(count, "queue"))));
+    }
+    let links = unwell["links"].as_array().map(Vec::len).filter(|links| is_strict && *links > 0);
+    problems.extend(links.map(|links| format!("{} unable to connect", plural(links, "link"))));
+    Ok(problems)
+}
+
+/// Whether all nodes run, and all queues have all their replicas in sync.
+pub(super) fn is_in_sync(site: &Site) -> bool {
+    problems(site, false).is_ok_and(|problems| problems.is_empty())
+}
+
+pub(super) fn await_health(site: &Site, timeout: Duration, interrupts: &Interrupts) -> Result<(), FaultError> {
+    await_none(timeout, interrupts, || problems(site, true))
+}
+
+/// Like [`await_health`], between two faults of a drill: its own drains and the alarms that it has caused do not count.
+pub(super) fn await_sync(site: &Site, timeout: Duration, interrupts: &Interrupts) -> Result<(), FaultError> {
+    await_none(timeout, interrupts, || problems(site, false))
+}
+
+fn await_none(
+    timeout: Duration,
+    interrupts: &Interrupts,
+    problems: impl Fn() -> Result<Vec<String>, FaultError>,
+) -> Result<(), FaultError> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let problems = problems().unwrap_or_else(|error| vec![error.to_string()]);
+        match () {
+            () if interrupts.count() > 0 => return Err(FaultError::Interrupted),
+            () if problems.is_empty() => return Ok(()),
+            () if Instant::now() >= deadline => {
+                return refuse(format!("the cluster is degraded: {}", problems.join("; ")));
+            }
+            () => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+/// Checks that `other` is a healthy standby of `here`.
+pub(super) fn check_standby(here: &Site, other: &Site) -> Result<(), FaultError> {
+    let [active, standby] = [here, other].map(|site| site.ask(|client| client.get::<StandbyView>("/api/standby", &[])));
+    let (active, standby) = (active?, standby?);
+    if active.role != Role::Active || standby.role != Role::Standby || standby.other.as_ref() != Some(&active.site) {
+        return refuse(format!("site '{}' is not the standby of site '{}'", standby.site.name, active.site.name));
+    }
+    let problems = [standby.problems, problems(other, false)?].concat();
+    if problems.is_empty() { Ok(()) } else { refuse(format!("the standby site is degraded: {}", problems.join("; "))) }
+}
+
+/// The separately replicated parts of all queues, each with its number of replicas.
+fn parts(site: &Site) -> Result<Vec<(QueueRow, usize)>, FaultError> {
+    let queues: Vec<QueueRow> = site.ask(|client| client.get("/api/queues", &[]))?;
+    Ok(queues.iter().flat_map(QueueRow::parts).map(|part| (part.clone(), part.mirrors.len() + 1)).collect())
+}
+
+/// A warning about the queues that no replica protects.
+pub(super) fn single_replicas(site: &Site) -> Result<Option<String>, FaultError> {
+    let count = parts(site)?.iter().filter(|(_, replicas)| *replicas == 1).count();
+    Ok((count > 0).then(|| {
+        format!(
+            "warning: {} without a mirror will be unavailable while the node is down, or lost if transient",
+            plural(count, "queue")
+        )
+    }))
+}
+
+/// The most nodes that a drill keeps from working at the same time.
+fn most_faulted(plan: &Plan, roles: &Roles) -> usize {
+    let (mut ended, mut frozen, mut isolated, mut most) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new(), 0);
+    for step in &plan.step {
+        let mut briefly = Vec::new();
+        match step {
+            Step::Kill { nodes } | Step::Stop { nodes } => ended.extend(roles.of(*nodes)),
+            Step::Start { nodes } => roles.of(*nodes).iter().for_each(|node| _ = ended.remove(node)),
+            Step::Freeze { nodes } => frozen.extend(roles.of(*nodes)),
+            Step::Thaw { nodes } => roles.of(*nodes).iter().for_each(|node| _ = frozen.remove(node)),
+            Step::Cut { from, .. } => isolated.extend(roles.of(*from)),
+            Step::Heal {} => isolated.clear(),
+            Step::Flap { from, .. } => briefly = roles.of(*from),
+            Step::Roll {} => briefly.push(String::new()),
+            _ => {}
+        }
+        most = most.max(ended.iter().chain(&frozen).chain(&isolated).chain(&briefly).collect::<BTreeSet<_>>().len());
+    }
+    most
+}
+
+impl Deployed {
+    /// Checks that a drill can run on this cluster, and that the cluster tolerates its faults.
+    ///
+    /// # Errors
+    /// [`FaultError::Refused`] with the reason, or the cluster does not answer.
+    pub fn check(&self, plan: &Plan) -> Result<(), FaultError> {
+        let is_plain = plan.load.extra_queues == 0 && plan.load.groups.is_none();
+        if plan.queues > 0 || plan.disk.is_some() || plan.resizes() || !plan.settings.is_empty() {
+            return refuse("the drill needs nodes that are made for it; omit --node");
+        }
+        if self.scope.path != Path::Local && !is_plain {
+            return refuse("links do not carry the drill's message groups and extra queues");
+        }
+        plan.step.iter().try_for_each(|step| self.check_step(step))?;
+        self.here.check_login(&self.runtime)?;
+        let others = self.here.nodes().into_iter().skip(3).map(|(name, _)| name).collect();
+        self.check_tolerance(plan, &Roles { others, ..Roles::unknown() })
+    }
+
+    fn check_step(&self, step: &Step) -> Result<(), FaultError> {
+        let is_pair = self.scope.mode == "primary-backup";
+        match step {
+            Step::Cut { to: Who::All, one_way: false, .. } | Step::Flap { to: Who::All, .. } => {}
+            Step::Cut { .. } | Step::Flap { .. } => return refuse("commands can only cut a node off from all others"),
+            Step::HandOver { .. } if is_pair => return refuse("a primary-backup policy needs the drill `switchover`"),
+            Step::Switchover { .. } if !is_pair => return refuse("name a primary-backup policy with --policy"),
+            Step::TakeOver {} if self.scope.path != Path::Local => return refuse("name a policy without a link"),
+            Step::TakeOver {} => check_standby(&self.here, self.other()?)?,
+            Step::Wipe { .. }
+            | Step::Tear { .. }
+            | Step::Fill { .. }
+            | Step::Free { .. }
+            | Step::Slow { .. }
+            | Step::Lose { .. }
+            | Step::Jump { .. }
+            | Step::Rebalance { .. }
+            | Step::Publish { .. } => {
+                return refuse(format!("the step '{}' is for nodes on this machine", step.describe(&Roles::unknown())));
+            }
+            _ => {}
+        }
+        let commands = Action::of(step).iter().filter(|action| **action != Action::Start);
+        match commands.map(|action| self.deployment.commands.get(*action)).find(|(_, arguments)| arguments.is_none()) {
+            Some((key, _)) => refuse(format!("it needs a file with the command `{key}`: give one with --commands")),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the catalog keeps its majority, and that every mirrored queue keeps enough replicas for confirms.
+    pub(super) fn check_tolerance(&self, plan: &Plan, roles: &Roles) -> Result<(), FaultError> {
+        let faulted = most_faulted(plan, roles);
+        if faulted == 0 {
+            return Ok(());
+        }
+        let too_many = |what: String| refuse(format!("it faults {} at a time, but {what}", plural(faulted, "node")));
+        let voters =
+            self.here.view()?.nodes.iter().filter(|node| ["leader", "follower"].contains(&&*node.raft)).count();
+        if 2 * faulted >= voters {
+            return too_many(format!("the catalog needs a majority of its {}", plural(voters, "voter")));
+        }
+        for (queue, replicas) in parts(&self.here)?.into_iter().filter(|(_, replicas)| *replicas > 1) {
+            let needed = queue.min_in_sync.map_or(replicas / 2 + 1, |needed| needed as usize);
+            if faulted + needed > replicas {
+                let QueueRow { name, vhost, .. } = queue;
+                return too_many(format!(
+                    "queue '{name}' in vhost '{vhost}' needs {needed} of its {replicas} replicas"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_that_overlap_are_counted_together() {
+        let plans = Plan::catalogue().unwrap();
+        let most = |name: &str| most_faulted(plans.iter().find(|plan| plan.name == name).unwrap(), &Roles::unknown());
+        let names =
+            ["drain", "kill-leader", "rolling-restart", "partition-leader", "kill-two", "fall-behind", "kill-all"];
+        assert_eq!(names.map(most), [0, 1, 1, 1, 2, 2, 3]);
+    }
+}
