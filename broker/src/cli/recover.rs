@@ -1,9 +1,14 @@
 //! `warren recover`: rebuilds a cluster from one disk after most others are lost.
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
+use rustix::process::{Gid, Uid};
 use warren_catalog::recovery::{Copy, Kept};
 use warren_replication::plural;
+use warren_store::Preview;
 
 use super::server::Settings;
 use super::{CliError, output};
@@ -25,7 +30,15 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let config = args.settings.load()?;
     let failed = |error: String| CliError::Node(error);
     let options = warren_store::Options::new(&config.node.name);
-    let database = warren_store::open(&config.node.data, &options).map_err(|error| failed(error.to_string()))?;
+    let data = &config.node.data;
+    let preview = (!args.yes).then(|| Preview::open(data, &options)).transpose();
+    let preview = preview.map_err(|error| failed(error.to_string()))?;
+    let database = if let Some(preview) = &preview {
+        Arc::clone(&preview.database)
+    } else {
+        become_owner(data).map_err(|error| failed(format!("cannot use {}: {error}", data.display())))?;
+        warren_store::open(data, &options).map_err(|error| failed(error.to_string()))?
+    };
     let recovery = warren_membership::recovery(database).map_err(|error| failed(error.to_string()))?;
     let name = &config.node.name;
     output::say(&format!(
@@ -58,6 +71,17 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     recovery.carry_out(&address).map_err(|error| failed(error.to_string()))?;
     output::say(&format!("Done. Start {name}; `warren queues` reports what may be missing."))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Makes root continue as the directory's owner, so that the service can read the files that the recovery writes. The
+/// store's threads inherit the identity from this one.
+fn become_owner(data: &Path) -> std::io::Result<()> {
+    let owner = data.metadata()?;
+    if rustix::process::geteuid().is_root() && owner.uid() != 0 {
+        rustix::thread::set_thread_gid(Gid::from_raw(owner.gid()))?;
+        rustix::thread::set_thread_uid(Uid::from_raw(owner.uid()))?;
+    }
+    Ok(())
 }
 
 fn names(queues: &[&Kept], limit: usize) -> String {

@@ -112,17 +112,21 @@ pub struct Database {
 /// node, a [resource shortage](crate::is_shortage), or [`StoreError::Unusable`]. A database that has lost acknowledged
 /// writes still opens; [`Database::check_age`] reports the loss.
 pub fn open(data: impl AsRef<Path>, options: &Options) -> Result<Arc<Database>, StoreError> {
-    let data = data.as_ref();
-    let rebuilds = rebuild::is_due(data);
-    match try_open(data, options, rebuilds) {
-        // The damage may be confined to deleted rows.
-        Err(error) if is_table_damage(&error) && !rebuilds => try_open(data, options, true),
-        opened => opened,
-    }
-    .map_err(|error| error.with_advice(data))
+    open_copy(data.as_ref(), data.as_ref(), options)
 }
 
-fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Database>, StoreError> {
+/// Opens the database in `data`, and replays the segments of `original`, which are only read.
+pub(crate) fn open_copy(data: &Path, original: &Path, options: &Options) -> Result<Arc<Database>, StoreError> {
+    let rebuilds = rebuild::is_due(data);
+    match try_open(data, original, options, rebuilds) {
+        // The damage may be confined to deleted rows.
+        Err(error) if is_table_damage(&error) && !rebuilds => try_open(data, original, options, true),
+        opened => opened,
+    }
+    .map_err(|error| error.with_advice(original))
+}
+
+fn try_open(data: &Path, original: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Database>, StoreError> {
     let path = data.join("db");
     let space = reserve::make_room(data);
     if let Some(space) = space.filter(|space| space.free < MIN_FREE_BYTES) {
@@ -161,7 +165,7 @@ fn try_open(data: &Path, options: &Options, rebuilds: bool) -> Result<Arc<Databa
     [META, RAFT_LOG, RAFT_STATE].into_iter().try_for_each(|family| verify(&db, family, !rebuilds))?;
     let clean = identity::clean_boots(&db)?;
     // The batches in the frames refer to the column family that a rebuild replaces.
-    segments::replay(&directory, &db)?;
+    segments::replay(&original.join("segments"), &db)?;
     if rebuilds {
         rebuild::request(data)?;
         rebuild::run(&mut db, data, family)?;

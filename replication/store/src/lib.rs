@@ -23,6 +23,7 @@ mod lock;
 mod logs;
 mod manifest;
 mod memory;
+mod preview;
 mod probe;
 mod rebuild;
 mod reserve;
@@ -41,6 +42,7 @@ pub use group_commit::{COMMIT_BOUNDS, CommitStats, Done, GroupCommit, Submission
 pub use identity::{ClusterId, node_id};
 pub use lock::DirectoryLock;
 pub use memory::MemoryStore;
+pub use preview::Preview;
 pub use probe::DiskProbe;
 pub use reserve::{DiskSpace, make_room};
 pub use snapshot::{QueueSnapshot, StoreSnapshot};

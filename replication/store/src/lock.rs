@@ -11,7 +11,7 @@ use crate::error::StoreError;
 use crate::{files, rebuild, reserve};
 
 /// RocksDB's lock file.
-const LOCK: &str = "db/LOCK";
+pub(crate) const LOCK: &str = "db/LOCK";
 
 /// RocksDB's lock on a data directory. It belongs to the process, which can therefore still open the database.
 #[derive(Debug)]
