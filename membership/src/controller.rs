@@ -132,9 +132,7 @@ async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Pr
 
 fn names(core: &Core, processes: &[Process]) -> String {
     let state = core.catalog.state();
-    let name =
-        |process: &Process| state.node(process.node).map_or_else(|| process.node.to_string(), |node| node.name.clone());
-    processes.iter().map(name).collect::<Vec<_>>().join(", ")
+    processes.iter().map(|process| state.name_of(process.node)).collect::<Vec<_>>().join(", ")
 }
 
 fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Process>) -> View {
@@ -239,7 +237,8 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
         };
         if let Some(learner) = learners.into_iter().find(caught_up) {
             core.until_deposed(raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true)).await?;
-            tracing::info!(node = %NodeId(learner), "promoted a node to catalog voter");
+            let node = core.catalog.state().name_of(NodeId(learner));
+            tracing::info!(node, "promoted a node to catalog voter");
         }
         return Ok(());
     }

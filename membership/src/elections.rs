@@ -231,7 +231,8 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
             Next::Campaign => {
                 match observed.leader {
                     Some(leader) => {
-                        tracing::info!(node = %leader, "the catalog leader is down: starting an election")
+                        let node = core.catalog.state().name_of(leader);
+                        tracing::info!(node, "the catalog leader is down: starting an election");
                     }
                     None => tracing::info!("the catalog has no leader: starting an election"),
                 }

@@ -221,7 +221,8 @@ pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
     let refused = is_port_closed(&core, suspect.node).await;
     liveness.suspicions.lock().probing.remove(&suspect);
     if refused {
-        tracing::info!(node = %suspect.node, "node is down: its streams were reset and its port is closed");
+        let node = core.catalog.state().name_of(suspect.node);
+        tracing::info!(node, "node is down: its streams were reset and its port is closed");
         liveness.mark_dead(suspect);
         report_to_leader(&core, suspect).await;
     }

@@ -25,8 +25,8 @@ pub(crate) type Client = CatalogClient<Channel>;
 
 /// The node's address is not known yet.
 #[derive(Debug, thiserror::Error)]
-#[error("no usable address of node {0} is known")]
-pub(crate) struct NoAddress(pub(crate) NodeId);
+#[error("the node has no known address yet")]
+pub(crate) struct NoAddress;
 
 /// The known addresses. Channels are created when first used, and then shared.
 pub(crate) struct Peers {
@@ -106,13 +106,13 @@ impl Peers {
     /// # Errors
     /// If no usable address is known.
     pub(crate) fn client(&self, node: NodeId) -> Result<Client, NoAddress> {
-        let address = self.address(node).ok_or(NoAddress(node))?;
+        let address = self.address(node).ok_or(NoAddress)?;
         let mut entries = self.entries.lock();
         let entry = entries.entry(node).or_default();
         match &entry.client {
             Some((at, client)) if *at == address => Ok(client.clone()),
             _ => {
-                let client = connect(&address, &self.trust, self.connect_timeout).ok_or(NoAddress(node))?;
+                let client = connect(&address, &self.trust, self.connect_timeout).ok_or(NoAddress)?;
                 entry.client = Some((address, client.clone()));
                 Ok(client)
             }

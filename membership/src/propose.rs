@@ -178,9 +178,10 @@ async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result
             Err(Denied::Unavailable("the response has the wrong length".to_owned()))
         }
     };
-    tokio::time::timeout_at(until, answered)
-        .await
-        .unwrap_or_else(|_| Err(Denied::Unavailable(format!("no response from the leader, node {leader}"))))
+    tokio::time::timeout_at(until, answered).await.unwrap_or_else(|_| {
+        let leader = core.catalog.state().name_of(leader);
+        Err(Denied::Unavailable(format!("no response from the leader, {leader}")))
+    })
 }
 
 impl Core {

@@ -135,7 +135,10 @@ impl Core {
         let grant = {
             let state = self.catalog.state();
             if !state.is_registered(&process) {
-                return Err(Denied::Unavailable(format!("node {} has not registered this boot", process.node)));
+                return Err(Denied::Unavailable(format!(
+                    "{} has not registered this boot",
+                    state.name_of(process.node)
+                )));
             }
             self.leases.change(|table| {
                 table.begin_term(term, clock::now());
@@ -192,7 +195,7 @@ impl Core {
             return Err(Denied::Unavailable("its catalog leader is being reset".to_owned()));
         }
         if warren_store::node_id(name) != process.node {
-            return Err(Denied::Refused(format!("`{name}` is not the name of node {}", process.node)));
+            return Err(Denied::Refused(format!("the node ID of `{name}` does not match its name")));
         }
         if let Some(node) = self.catalog.state().node(process.node).filter(|node| node.name != name) {
             return Err(Denied::Refused(format!(
@@ -278,8 +281,7 @@ impl Core {
             return Err(Denied::Refused("it is the only voter; remove the other nodes first".to_owned()));
         }
         let state = self.catalog.state();
-        let name = |id: &NodeId| state.node(*id).map_or_else(|| id.to_string(), |node| node.name.clone());
-        let names: Vec<String> = down.iter().map(name).collect();
+        let names: Vec<String> = down.iter().map(|id| state.name_of(*id)).collect();
         Err(Denied::Refused(format!(
             "the remaining nodes would have no majority; start or remove {} first",
             names.join(" or ")

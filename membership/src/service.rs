@@ -53,7 +53,8 @@ impl Service {
     fn addressed(&self, header: Option<Header>) -> Result<Header, Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("no header"))?;
         if header.to != 0 && header.to != self.core.node().0 {
-            return Err(Status::unavailable(format!("this is {}, not node {}", self.core.config.node_name, header.to)));
+            let wanted = self.core.catalog.state().name_of(NodeId(header.to));
+            return Err(Status::unavailable(format!("this is {}, not {wanted}", self.core.config.node_name)));
         }
         Ok(header)
     }

@@ -214,11 +214,6 @@ impl PeerEvents {
         Self { shards, membership, direct, subscribers, linked: Mutex::default() }
     }
 
-    fn name(&self, node: NodeId) -> String {
-        let catalog = self.membership.state();
-        catalog.node(node).map_or_else(|| format!("{:016x}", node.0), |node| node.name.clone())
-    }
-
     fn update_links(&self, change: impl FnOnce(&mut BTreeSet<Process>)) {
         let mut linked = self.linked.lock();
         change(&mut linked);
@@ -227,6 +222,10 @@ impl PeerEvents {
 }
 
 impl LinkEvents for PeerEvents {
+    fn name(&self, node: NodeId) -> String {
+        self.membership.state().name_of(node)
+    }
+
     fn up(&self, process: Process, link: LinkHandle) {
         self.update_links(|linked| {
             linked.insert(process);

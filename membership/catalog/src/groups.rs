@@ -144,7 +144,7 @@ impl State {
             return Err(Refusal::Policy(format!("'{}' is not a primary-backup policy", group.policy)));
         };
         let Some(node) = self.nodes.get(&to).filter(|node| self.is_listed(&settings.nodes, node)) else {
-            return Err(Refusal::Policy(format!("node {to} is not listed in policy '{}'", group.policy)));
+            return Err(Refusal::Policy(format!("{} is not listed in policy '{}'", self.name_of(to), group.policy)));
         };
         if !live.contains(&node.process) {
             return Err(Refusal::Stale(format!("node '{}' is down", node.name)));

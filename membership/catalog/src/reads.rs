@@ -124,6 +124,12 @@ impl State {
         self.nodes.get(&node)
     }
 
+    /// A node's name, for messages. A node that has not joined yet or was removed has none.
+    #[must_use]
+    pub fn name_of(&self, node: NodeId) -> String {
+        self.node(node).map_or_else(|| "an unknown node".to_owned(), |node| node.name.clone())
+    }
+
     /// A node by its name.
     #[must_use]
     pub fn node_named(&self, name: &str) -> Option<&Node> {

@@ -46,7 +46,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
         if !self.is_registered(&process) {
-            return Err(Refusal::Node(format!("node {} has restarted or was removed", process.node)));
+            return Err(Refusal::Node(format!("{} has restarted or was removed", self.name_of(process.node))));
         }
         if !self.receipts.contains_key(&process) {
             let nodes = &self.nodes;

@@ -71,7 +71,7 @@ impl State {
         let leads = queue.assignment.leader.is_none_or(|leader| leader.node == node);
         let wanted = !queue.leaving().any(|leaving| leaving == node);
         if leads || wanted || !is_target_in_sync(queue) || !can_retire(self, id, queue, node) {
-            return Err(Refusal::Stale(format!("node {node} cannot leave queue {id} now")));
+            return Err(Refusal::Stale(format!("{} cannot leave queue {id} now", self.name_of(node))));
         }
         self.amend(id, changes, |_, assignment| {
             let isr = assignment.isr.iter().filter(|member| member.node != node).copied().collect();

@@ -159,7 +159,7 @@ impl State {
             let current = self.nodes.get(&member.node).is_some_and(stays);
             !current || !assignment.replicas.contains(&member.node)
         });
-        invalid.map(|member| format!("node {} is not a replica, or its disk was replaced", member.node))
+        invalid.map(|member| format!("{} is not a replica, or its disk was replaced", self.name_of(member.node)))
     }
 
     /// Elects a leader for every queue that needs one, and removes dead processes from the in-sync

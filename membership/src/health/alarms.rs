@@ -18,7 +18,7 @@ impl Core {
         let found = latest.assessment.findings.iter().map(|finding| (finding.node, describe(finding, &state)));
         let unheard = latest.unheard().map(|peer| {
             let (own, theirs, port) =
-                (name(self.node(), &state), name(peer, &state), ports(peer, Port::Membership, &state));
+                (state.name_of(self.node()), state.name_of(peer), ports(peer, Port::Membership, &state));
             let text = format!("unreachable: {own} receives no gossip from {theirs} on UDP {port}");
             (if sees_majority { peer } else { self.node() }, text)
         });
@@ -26,7 +26,7 @@ impl Core {
         // This node may not have reached the controller's conclusion yet.
         for (process, impairment) in state.impairments().iter().filter(|(_, it)| **it != Impairment::Down) {
             if alarms.iter().all(|(node, _)| *node != process.node) {
-                let (kind, name) = (impairment.name(), name(process.node, &state));
+                let (kind, name) = (impairment.name(), state.name_of(process.node));
                 alarms.push((
                     process.node,
                     format!("{kind}: {name} gets its roles back when it has been healthy for a while"),
@@ -68,15 +68,15 @@ pub(super) fn log_changes(core: &Core, before: &Observation, now: &Observation) 
 }
 
 fn describe(Finding { node, symptom }: &Finding, state: &State) -> String {
-    let own = name(*node, state);
-    let between = |peer: NodeId| format!("between {own} and {}", name(peer, state));
+    let own = state.name_of(*node);
+    let between = |peer: NodeId| format!("between {own} and {}", state.name_of(peer));
     match *symptom {
         Symptom::SlowDisk { sync, usual } => {
             format!("slow-disk: {own} syncs in {}, the others in {}", millis(sync), millis(usual))
         }
         Symptom::NoLease => format!("no-lease: {own} gets no lease from the catalog leader"),
         Symptom::Unreachable { peer, port } => {
-            format!("unreachable: {own} cannot reach {} on {}", name(peer, state), ports(peer, port, state))
+            format!("unreachable: {own} cannot reach {} on {}", state.name_of(peer), ports(peer, port, state))
         }
         Symptom::DropsLargePackets { peer } => {
             format!("unreachable: large packets {} are lost, as with a wrong MTU", between(peer))
@@ -92,10 +92,6 @@ fn describe(Finding { node, symptom }: &Finding, state: &State) -> String {
             millis(usual)
         ),
     }
-}
-
-fn name(node: NodeId, state: &State) -> String {
-    state.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
 }
 
 fn ports(node: NodeId, port: Port, state: &State) -> String {

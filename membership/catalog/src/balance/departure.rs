@@ -161,7 +161,7 @@ impl State {
         // Nodes stop one at a time, so that the catalog keeps its majority.
         let is_busy = self.balancing.decommissions.values().any(|decommission| decommission.dismissed);
         if is_busy || !self.is_evacuated(node) {
-            return Err(Refusal::Stale(format!("node {node} cannot be dismissed now")));
+            return Err(Refusal::Stale(format!("{} cannot be dismissed now", self.name_of(node))));
         }
         self.balancing.decommissions.entry(node).and_modify(|decommission| decommission.dismissed = true);
         changes.push(Change::Drained(node));

@@ -10,7 +10,7 @@ use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
 use warren_peer::subscribers::{self, Notice};
 use warren_peer::turns::Decoder;
 use warren_peer::{direct, messages};
-use warren_replication::types::Process;
+use warren_replication::types::{NodeId, Process};
 
 use super::state::{Stale, Taken};
 use super::{Inner, PROTOCOL};
@@ -126,7 +126,8 @@ fn check(hello: &Hello, links: &Inner) -> Result<Process, Status> {
         )));
     }
     if hello.to != me.node.0 {
-        return Err(Status::failed_precondition(format!("this is node {}, not {}", me.node, hello.to)));
+        let [own, wanted] = [me.node, NodeId(hello.to)].map(|node| links.peers.name(node));
+        return Err(Status::failed_precondition(format!("this is {own}, not {wanted}")));
     }
     match hello.from.map(messages::process_in) {
         Some(from) if from.node != me.node => Ok(from),

@@ -98,6 +98,11 @@ impl LinkConfig {
 
 /// Receives the events of links. The calls for one peer are made in order and must not block.
 pub trait LinkEvents: Send + Sync + 'static {
+    /// A node's name, for messages.
+    fn name(&self, node: NodeId) -> String {
+        format!("node {node}")
+    }
+
     /// The link to this process is up. Messages for it go to `link`.
     fn up(&self, process: Process, link: LinkHandle);
 

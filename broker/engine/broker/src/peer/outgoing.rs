@@ -255,15 +255,15 @@ pub(super) enum DialError {
     Refused(#[from] Status),
     #[error("the answer names no process")]
     NoWelcome,
-    #[error("the address belongs to node {0}")]
-    OtherNode(NodeId),
+    #[error("the address belongs to {0}")]
+    OtherNode(String),
     #[error(transparent)]
     Stale(#[from] super::state::Stale),
     #[error("the peer is not reading: more than {0} bytes have been queued for too long")]
     Overflow(usize),
-    #[error("it ended the stream")]
+    #[error("the peer closed the connection")]
     Ended,
-    #[error("its own stream ended")]
+    #[error("the connection from the peer has closed")]
     ReverseStreamEnded,
 }
 
@@ -313,7 +313,7 @@ async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
         let (error, is_accepted) = (error.to_string(), outgoing.is_accepted);
         // Log the same error only once, not at every attempt.
         if is_accepted || error != last_error {
-            tracing::warn!(%node, %address, %error, "no link to peer");
+            tracing::warn!(node = links.peers.name(node), %address, %error, "no link to peer");
             last_error = error;
         }
         if is_accepted {
@@ -357,7 +357,7 @@ impl Outgoing<'_> {
         let Self { links, node, .. } = *self;
         let process = messages::process_in(answer.welcome.ok_or(DialError::NoWelcome)?);
         if process.node != node {
-            return Err(DialError::OtherNode(process.node));
+            return Err(DialError::OtherNode(self.links.peers.name(process.node)));
         }
         let _guard = Guard { links, node, stream: links.peers.outgoing_accepted(process, waiting.clone())? };
         self.is_accepted = true;

@@ -33,7 +33,7 @@ pub struct LinkView {
 /// The error for a process or stream that has been replaced by a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Stale {
-    #[error("node {} has already connected with boot number {newer}; this is boot number {}", .process.node, .process.boot)]
+    #[error("the node has already connected with boot number {newer}; this is boot number {}", .process.boot)]
     OlderBoot { process: Process, newer: u64 },
     #[error("the stream has been replaced by another one")]
     Replaced,
@@ -71,6 +71,10 @@ struct Peer {
 impl Peers {
     pub(super) fn new(events: Arc<dyn LinkEvents>) -> Self {
         Self { events, peers: Mutex::default() }
+    }
+
+    pub(super) fn name(&self, node: NodeId) -> String {
+        self.events.name(node)
     }
 
     /// A process has accepted our stream.

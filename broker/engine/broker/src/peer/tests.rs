@@ -407,7 +407,7 @@ async fn invalid_hellos_are_rejected_with_the_reason() {
     let cases: [(Mutation, &str); 6] = [
         (|hello| hello.cluster = 78, "belongs to cluster 000000000000004d, not to 000000000000004e"),
         (|hello| hello.protocol = 99, "this node uses protocol version 1, not 99"),
-        (|hello| hello.to = 5, "this is node 1, not 5"),
+        (|hello| hello.to = 5, "this is node 1, not node 5"),
         (|hello| hello.from = Some(messages::process_out(process(1, 9))), "two nodes have the same name"),
         (
             |hello| hello.from = Some(messages::process_out(process(2, 0))),
