@@ -128,6 +128,13 @@ groups:
         annotations:
           summary: "The running rebalance has moved no queue for an hour"
           runbook: "A queue may grow faster than the bandwidth limit. See docs/scaling.md#limit-the-bandwidth"
+      - alert: WarrenMessagesWaitTooLong
+        expr: max by (job, vhost, queue) (warren_queue_oldest_message_age_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages in {{ $labels.queue }} have waited for more than 15 minutes"
+          runbook: "`warren queues explain QUEUE` names the cause. See docs/troubleshooting.md#a-queue-grows"
       - alert: WarrenConsumerGroupFallsBehind
         expr: >-
           sum by (job, vhost, group, topic) (warren_consumer_group_lag) > 10000

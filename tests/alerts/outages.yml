@@ -175,3 +175,19 @@ tests:
             exp_annotations:
               summary: The site has stepped down, and has not become a standby
               runbook: "Run `warren standby take-over` at the standby, or `warren standby take-over --force` at this site."
+
+  - name: one queue backs up across a failover, and another is long but moves
+    interval: 1m
+    input_series:
+      - {series: 'warren_queue_oldest_message_age_seconds{job="warren", instance="a", vhost="/", queue="stuck"}', values: 910 970 1030 stale}
+      - {series: 'warren_queue_oldest_message_age_seconds{job="warren", instance="b", vhost="/", queue="stuck"}', values: _ _ _ 1090+60x3}
+      - {series: 'warren_queue_oldest_message_age_seconds{job="warren", instance="a", vhost="/", queue="busy"}', values: 120x6}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: WarrenMessagesWaitTooLong, exp_alerts: []}
+      - eval_time: 6m
+        alertname: WarrenMessagesWaitTooLong
+        exp_alerts:
+          - exp_labels: {severity: warning, job: warren, vhost: /, queue: stuck}
+            exp_annotations:
+              summary: Messages in stuck have waited for more than 15 minutes
+              runbook: "`warren queues explain QUEUE` names the cause. See docs/troubleshooting.md#a-queue-grows"

@@ -416,6 +416,13 @@ WARREN_ONLY = [
     put(f"{SCHEDULED}/$scheduled-message", {"delay": 80_000_000}, USE, refused_as=REFUSED_PUBLISH),
     delete(f"{SCHEDULED}/$cancelled-message", USE, needs=(schedule("$cancelled-message"),), refused_as=REFUSED_PUBLISH),
     post("queues/$vhost/$dead-letters/redrive", {"to": "$work-queue"}, USE, needs=(publish("$dead-letters"),)),
+    get("queues/$vhost/$queue/explain", OBSERVE),
+    put("queues/$vhost/$scratch-queue/pause", None, USE, needs=(SCRATCH_QUEUE,)),
+    delete("queues/$vhost/$scratch-queue/pause", USE, needs=(SCRATCH_QUEUE,)),
+    get("queues/$vhost/$queue/messages", USE),
+    post("queues/$vhost/$queue/messages/delete", {"ids": ["0-0"]}, USE),
+    post("queues/$vhost/$queue/messages/move", {"ids": ["0-0"], "to": "$work-queue"}, USE),
+    get("policies/$vhost/$policy/settings", CONFIGURE, shows="$setting-pattern"),
     post("queues/$vhost/$queue/restore?cluster=1&queue=1", None, ADMINISTER),
     post("queues/$vhost/$queue/actions", {"action": "sync"}, ADMINISTER),
     *(get(f"stream/{kind}", ANY_TAG) for kind in ("connections", "publishers", "consumers")),
@@ -506,6 +513,7 @@ WARREN_ONLY = [
     delete("local/links?kind=shovel&vhost=theirs-vhost&name=missing", NODES_ONLY),
     post("local/backup", {"queues": [], "hold": 0}, NODES_ONLY),
     post("local/verify", {"state": {"queue": 1, "at": None}}, NODES_ONLY),
+    post("local/messages", None, NODES_ONLY),
     post("local/standby/changes", None, NODES_ONLY),
 ]
 

@@ -14,7 +14,7 @@ const PAGE: usize = 1_000;
 
 /// Which messages to show.
 #[derive(Debug, clap::Args)]
-pub(super) struct Browse {
+pub(super) struct Selection {
     /// Maximum number of messages.
     #[arg(long, value_name = "N", default_value = "10", value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
@@ -77,7 +77,7 @@ pub(super) fn explain(client: &Client, queue: &str) -> Result<(), CliError> {
     })
 }
 
-pub(super) fn browse(client: &Client, queue: &str, options: &Browse) -> Result<(), CliError> {
+pub(super) fn browse(client: &Client, queue: &str, options: &Selection) -> Result<(), CliError> {
     let (mut all, truncate) =
         (MessagePage { messages: Vec::new(), next: options.after.clone() }, options.truncate.to_string());
     // With a selector, pages may be empty before the end.

@@ -224,7 +224,7 @@ fn run(command: &Command) -> Result<ExitCode, CliError> {
         Command::Recover(args) => recover::run(args),
         Command::Salvage(args) => salvage::run(args),
         Command::Bench(args) => bench::run(args),
-        Command::Drill(args) => drill::run(*args),
+        Command::Drill(args) => drill::run(args),
         Command::Completion(args) => manual::complete(args),
         Command::Manual(args) => manual::write(args),
     }

@@ -59,7 +59,7 @@ enum Action {
         #[command(flatten)]
         queue: Named,
         #[command(flatten)]
-        options: backlog::Browse,
+        options: backlog::Selection,
     },
     /// Move chosen messages to another queue. A message is removed only after that queue has confirmed it.
     Move {
