@@ -13,4 +13,4 @@ bin=$PWD/node_modules/.bin
 page=$(realpath ../../broker/protocols/http/page)
 "$bin/prettier" --log-level warn --config prettier.config.js --check . "$page/**/*.js"
 (cd ../.. && "$bin/eslint" --config tests/page/eslint.config.js "$page" tests/page/*.js)
-node --test --test-reporter spec "$@" page.test.js
+node --test --test-reporter spec --test-concurrency 1 "$@" ./*.test.js

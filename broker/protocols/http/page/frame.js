@@ -23,7 +23,7 @@ const menu = () => [
   [
     'Messaging',
     [
-      ['Queues', 'queues', ['queue']],
+      ['Queues', 'queues', ['queue', 'messages']],
       ['Streams', 'streams', ['stream', 'records']],
       ['Exchanges', 'exchanges', ['exchange']],
       ['Connections', 'connections', ['connection']],

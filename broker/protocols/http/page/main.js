@@ -24,6 +24,7 @@ const VIEWS = {
   '': 'overview',
   queues: 'queues',
   queue: 'queue',
+  messages: 'contents',
   streams: 'streams',
   stream: 'stream',
   records: 'records',
@@ -77,7 +78,7 @@ async function refresh() {
   try {
     const [route = '', vhost] = here().parts;
     await checkPermissions(
-      ['queue', 'stream', 'records', 'exchange', 'group'].includes(route)
+      ['queue', 'messages', 'stream', 'records', 'exchange', 'group'].includes(route)
         ? vhost
         : (here().query.get('vhost') ?? undefined),
     );

@@ -14,6 +14,7 @@ import { h } from './dom.js';
  * @property {boolean} [required]
  * @property {(string | [string, string])[]} [options] the choices of a select, or the suggested keys of pairs with hints
  * @property {boolean} [code] use a monospace font
+ * @property {(values: Record<string, any>) => boolean} [when] show the field only while this holds
  */
 
 let fields = 0;
@@ -104,6 +105,9 @@ export function valueOf(text) {
   }
 }
 
+/** @param {any} value */
+const textOf = (value) => (typeof value === 'string' ? value : JSON.stringify(value));
+
 /**
  * An editor for any number of key-value pairs.
  * @param {Field} field
@@ -135,11 +139,10 @@ function pairs({ label, options = [], value = {} }, id, help) {
         if (name.value && !rows.lastElementChild?.querySelector('input')?.matches(':placeholder-shown')) add();
       },
     });
-    const text = given === '' || typeof given === 'string' ? given : JSON.stringify(given);
     const content = h('input', {
       'aria-label': `${label}: value`,
       placeholder: 'value',
-      value: text,
+      value: textOf(given),
       spellcheck: 'false',
       class: 'code',
       autocomplete: 'off',
@@ -148,9 +151,11 @@ function pairs({ label, options = [], value = {} }, id, help) {
   };
   Object.entries(value ?? {}).forEach(([key, given]) => add(key, given));
   add();
+  // An unchanged value keeps its type: the string "42" must not become a number.
+  const parsed = (key = '', text = '') => (value && text === textOf(value[key]) ? value[key] : valueOf(text));
   const read = () => {
     const found = [...rows.children].map((row) => [...row.querySelectorAll('input')].map((one) => one.value));
-    return Object.fromEntries(found.filter(([key]) => key).map(([key, given]) => [key, valueOf(given ?? '')]));
+    return Object.fromEntries(found.filter(([key]) => key).map(([key, given]) => [key, parsed(key, given)]));
   };
   return { element: h('fieldset', { class: 'field' }, h('legend', null, label), rows, list, help), read };
 }
@@ -170,19 +175,25 @@ function pairs({ label, options = [], value = {} }, id, help) {
 export function ask({ title, about, fields = [], verb = 'Close', danger, wide, act, done }) {
   /** @type {[string, () => any][]} */
   const reads = [];
+  /** @type {[HTMLElement, NonNullable<Field['when']>][]} */
+  const conditional = [];
   const shown = fields.map((field) => {
     if (!field || typeof field !== 'object' || field instanceof Node || Array.isArray(field))
       return /** @type {Child} */ (field);
     const { element, read } = input(field);
     reads.push([field.name, read]);
+    if (field.when) conditional.push([element, field.when]);
     return element;
   });
+  const readAll = () => Object.fromEntries(reads.map(([name, read]) => [name, read()]));
+  const reveal = () => conditional.forEach(([element, when]) => (element.hidden = !when(readAll())));
+  reveal();
   const wrong = h('p', { class: 'wrong', role: 'alert' });
   const more = h('div', { class: 'more' });
   const button = h('button', { class: danger ? 'danger' : 'main', type: 'submit' }, verb);
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
-    const values = Object.fromEntries(reads.map(([name, read]) => [name, read()]));
+    const values = readAll();
     button.disabled = true;
     wrong.textContent = '';
     try {
@@ -204,7 +215,7 @@ export function ask({ title, about, fields = [], verb = 'Close', danger, wide, a
     { class: wide ? 'wide' : null, 'aria-label': title, onclose: () => box.remove() },
     h(
       'form',
-      { onsubmit: submit },
+      { onsubmit: submit, onchange: reveal },
       h('h2', null, title),
       about && h('div', { class: 'about' }, about),
       shown,

@@ -54,6 +54,9 @@ export function span(seconds) {
   return (part(Math.floor(n / 86400), 'd') + (n < 864000 ? part(Math.floor(n / 3600) % 24, 'h') : '')).trim();
 }
 
+/** A duration that may be unknown. @param {number | null | undefined} seconds */
+export const age = (seconds) => (typeof seconds === 'number' ? span(seconds) : '–');
+
 /**
  * A relative time, with the exact time as a tooltip.
  * @param {number} at Unix time in milliseconds

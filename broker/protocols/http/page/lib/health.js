@@ -1,6 +1,7 @@
 // Checks the cluster's health and lists the problems with advice, the most severe first.
 
 import { ask, get, or } from './api.js';
+import { causeOf } from './backlog.js';
 import { h } from './dom.js';
 import { count, plural } from './format.js';
 import { to } from './place.js';
@@ -158,6 +159,12 @@ function findings(view, unwell, broken, site) {
         ? `Synchronization resumes when ${down.join(' and ')} ${plural(down.length, 'is', 'are')} running again.`
         : 'Replicas normally synchronize automatically. Open a queue to see whether action is needed.',
     ]);
+  }
+  for (const shortage of view.unsatisfiable_policies ?? [])
+    warn(h('a', { href: to(['policies']) }, 'A policy cannot be satisfied'), shortage);
+  for (const [cause, queues] of Object.entries(unwell.backed_up ?? {})) {
+    const { one, many, advice } = causeOf(cause);
+    warn(count(queues.count, `queue ${one}`, `queues ${many}`), [named(queues, 'messages'), advice]);
   }
   if (broken.length) {
     const [first] = broken;

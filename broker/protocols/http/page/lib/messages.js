@@ -1,4 +1,4 @@
-// The dialogs to publish and get messages. Message content is always rendered as text.
+// The dialogs to publish and get messages, and the parts of a displayed message. Message content is always rendered as text.
 
 import { ask, path } from './api.js';
 import * as dialog from './dialog.js';
@@ -90,36 +90,79 @@ export const fetchFrom = (vhost, queue) =>
   });
 
 /** @param {any} one */
-function message(one) {
-  const { headers = {}, ...properties } = one.properties;
+const message = (one) =>
+  h(
+    'article',
+    { class: 'message' },
+    properties(one),
+    one.redelivered && h('span', { class: 'tag' }, 'redelivered'),
+    payload(one, null),
+  );
+
+/** The routing, properties and headers of a message. @param {any} one */
+export function properties(one) {
+  const { headers = {}, ...others } = one.properties;
   const rows = [
     ['Exchange', one.exchange || '(AMQP default)'],
     ['Routing key', one.routing_key],
-    ...Object.entries(properties),
+    ...Object.entries(others),
     ...Object.entries(headers).map(([name, value]) => [`Header ${name}`, value]),
   ];
   return h(
-    'article',
-    { class: 'message' },
-    h(
-      'dl',
-      null,
-      rows.map(([name, value]) =>
-        h('div', null, h('dt', null, name), h('dd', null, typeof value === 'string' ? value : JSON.stringify(value))),
+    'dl',
+    null,
+    rows.map(([name, value]) =>
+      h(
+        'div',
+        null,
+        h('dt', null, literal(name)),
+        h('dd', null, literal(typeof value === 'string' ? value : JSON.stringify(value))),
       ),
     ),
-    one.redelivered && h('span', { class: 'tag' }, 'redelivered'),
-    h('small', null, `${bytes(one.payload_bytes)}${one.payload_encoding === 'base64' ? ', base64-encoded' : ''}`),
-    h('pre', { tabindex: 0 }, pretty(one)),
   );
 }
 
-/** @param {any} one */
-function pretty({ payload, payload_encoding }) {
-  if (payload_encoding !== 'string' || !/^\s*[[{]/.test(payload)) return payload;
+/** @param {any} one @param {string | null} whole the URL that shows more of a truncated payload */
+export function payload({ payload: text, payload_bytes: size, payload_encoding: encoding }, whole) {
+  const isBinary = encoding === 'base64';
+  const isTruncated = (isBinary ? atob(text).length : new Blob([text]).size) < size;
+  return [
+    h(
+      'small',
+      null,
+      bytes(size),
+      isBinary && ', base64-encoded',
+      isTruncated && [', truncated ', whole && h('a', { href: whole }, 'Show more')],
+    ),
+    size > 0 && h('pre', { tabindex: 0 }, literal(isBinary ? text : indented(text))),
+  ];
+}
+
+/** Characters that change the direction of text are shown by their code, so that they cannot disguise it. @param {string} text */
+export const literal = (text) =>
+  text
+    .split(/([\u202a-\u202e\u2066-\u2069])/)
+    .map((part, nth) =>
+      nth % 2 ? h('span', { class: 'tag' }, `U+${part.charCodeAt(0).toString(16).toUpperCase()}`) : part,
+    );
+
+/** Deeper levels of JSON are not indented further, which bounds the size of the output. */
+const MAX_DEPTH = 16;
+
+/** Indents a JSON object or array. Its tokens are kept, because parsing would round large numbers. @param {string} text */
+function indented(text) {
+  if (!/^\s*[[{]/.test(text)) return text;
   try {
-    return JSON.stringify(JSON.parse(payload), null, 2);
+    JSON.parse(text);
   } catch {
-    return payload;
+    return text;
   }
+  let depth = 0;
+  const line = (/** @type {number} */ change) => `\n${'  '.repeat(Math.min((depth += change), MAX_DEPTH))}`;
+  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|\s+/g, (token) => {
+    if (token === '{' || token === '[') return token + line(1);
+    if (token === '}' || token === ']') return line(-1) + token;
+    if (token === ',') return token + line(0);
+    return token === ':' ? ': ' : token.trim();
+  });
 }

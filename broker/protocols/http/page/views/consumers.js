@@ -1,6 +1,7 @@
 // The list of consumers.
 
 import { path } from '../lib/api.js';
+import { CLIENT, PROGRESS, PROGRESS_FIELDS } from '../lib/consumers.js';
 import { h } from '../lib/dom.js';
 import { number } from '../lib/format.js';
 import { list, paged } from '../lib/list.js';
@@ -15,21 +16,18 @@ const COLUMNS = [
     small: true,
     show: (row) => h('a', { href: to(['queue', row.queue.vhost, row.queue.name]) }, row.queue.name),
   },
+  CLIENT,
   { name: 'Consumer tag', sort: 'consumer_tag', show: (row) => h('code', null, row.consumer_tag) },
   {
     name: 'Channel',
     sort: 'channel_details.name',
+    off: true,
     show: (row) => h('a', { href: to(['channel', row.channel_details.name]) }, row.channel_details.name),
   },
-  { name: 'User', sort: 'channel_details.user', small: true, show: (row) => row.channel_details.user },
+  { name: 'User', sort: 'channel_details.user', show: (row) => row.channel_details.user },
   { name: 'Node', sort: 'channel_details.node', show: (row) => row.channel_details.node },
-  { name: 'Ack required', show: (row) => (row.ack_required ? 'yes' : 'no') },
-  {
-    name: 'Prefetch',
-    sort: 'prefetch_count',
-    number: true,
-    show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'unlimited'),
-  },
+  { name: 'Ack required', off: true, show: (row) => (row.ack_required ? 'yes' : 'no') },
+  ...PROGRESS,
   {
     name: 'Ack timeout',
     sort: 'consumer_timeout',
@@ -38,7 +36,7 @@ const COLUMNS = [
     show: (row) => (row.consumer_timeout ? `${number(row.consumer_timeout)} ms` : 'none'),
   },
 ];
-const FIELDS = ['queue', 'consumer_tag', 'channel_details', 'ack_required', 'prefetch_count', 'consumer_timeout'];
+const FIELDS = ['queue', 'consumer_tag', 'channel_details', 'ack_required', 'consumer_timeout', ...PROGRESS_FIELDS];
 const ORDER = { sort: 'queue.name' };
 
 export default () => ({

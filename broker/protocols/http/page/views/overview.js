@@ -46,7 +46,7 @@ const tile = (name, value, more, href) =>
   h(href ? 'a' : 'div', { class: 'tile', href }, h('span', null, name), h('b', null, value), h('small', null, more));
 
 const LONGEST = COLUMNS.filter(({ name }) =>
-  ['Name', 'Replicas', 'Ready', 'Unacked', 'Incoming', 'Deliver / get', 'Consumers'].includes(name),
+  ['Name', 'Replicas', 'State', 'Ready', 'Unacked', 'Incoming', 'Deliver / get', 'Consumers'].includes(name),
 );
 
 /** Message counters, in the order of a message's lifecycle. @type {[string, string][]} */

@@ -4,8 +4,10 @@ import { ask, get, or, path } from '../lib/api.js';
 import { shownArguments } from '../lib/bindings.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { count, number } from '../lib/format.js';
+import { count, number, plural } from '../lib/format.js';
+import { cluster } from '../lib/health.js';
 import { list, local } from '../lib/list.js';
+import { modeFields, settingsOf } from '../lib/modes.js';
 import { to } from '../lib/place.js';
 import { may, vhostField, vhostForNew, who } from '../lib/who.js';
 
@@ -51,13 +53,17 @@ const ORDER = { sort: 'priority', desc: true };
 
 /** Renders the preview of a policy change. @param {any} diff */
 export function difference(diff) {
-  const { policies, queues } = diff;
-  if (!policies.length && !queues.length) return h('p', null, 'No changes.');
+  const { policies, queues, effects = [], warnings = [] } = diff;
+  if ([policies, queues, effects, warnings].every((some) => !some.length)) return h('p', null, 'No changes.');
   const unlike = (/** @type {string[]} */ some, /** @type {string[]} */ others) =>
     some.filter((line) => !others.includes(line));
   return h(
     'div',
     { class: 'difference' },
+    warnings.length > 0 && h('h3', null, plural(warnings.length, 'Warning')),
+    warnings.map((/** @type {string} */ line) => h('p', { class: 'warn' }, line)),
+    effects.length > 0 && h('h3', null, plural(effects.length, 'Effect')),
+    effects.map((/** @type {string} */ line) => h('p', null, line)),
     h(
       'h3',
       null,
@@ -104,26 +110,41 @@ const withPreview = (diff, act, verb) => {
 /** @param {boolean} operator */
 const resource = (operator) => (operator ? 'operator-policies' : 'policies');
 
-/** @param {boolean} operator @param {any} [row] the existing policy, when editing */
-function edit(operator, row) {
+/** Opens the form. @param {boolean} operator @param {any} [row] the existing policy, when editing */
+const edit = (operator, row) =>
+  dialog.run(async () => {
+    if (operator) return form(true, row, []);
+    // Only administrators can read the settings of a link. The server keeps settings that a request omits.
+    const [whole, view] = await Promise.all([
+      row ? or(get(path`policies/${row.vhost}/${row.name}/settings`), null) : { settings: {} },
+      cluster(),
+    ]);
+    const nodes = view.nodes.map((/** @type {any} */ node) => node.name);
+    return form(false, row && { ...row, ...whole }, whole ? modeFields(whole.settings, nodes) : []);
+  }, '');
+
+/** @param {boolean} operator @param {any} row @param {import('../lib/dialog.js').Field[]} modes */
+function form(operator, row, modes) {
   const where = (/** @type {any} */ { name = row?.name, vhost = row?.vhost ?? vhostForNew() }) =>
     `${resource(operator)}/${path`${vhost}/${name}`}`;
-  const body = (/** @type {any} */ { pattern, definition, priority, apply }) => ({
+  const body = (/** @type {any} */ { pattern, definition, priority, apply, ...values }) => ({
     pattern,
     definition,
     priority: priority ?? 0,
     'apply-to': apply,
+    ...(modes.length > 0 && { settings: settingsOf(values) }),
   });
   dialog.ask({
     title: row ? `Edit policy ${row.name}` : operator ? 'Add operator policy' : 'Add policy',
     wide: true,
-    about:
-      operator &&
-      h(
-        'p',
-        null,
-        'An operator policy caps the values of regular policies: if both set a numeric key, the lower value applies.',
-      ),
+    about: operator
+      ? h(
+          'p',
+          null,
+          'An operator policy caps the values of regular policies: if both set a numeric key, the lower value applies.',
+        )
+      : modes.length === 0 &&
+        h('p', null, 'The mode and its settings stay as they are. Only administrators can change them.'),
     fields: [
       !row && { name: 'name', label: 'Name', required: true },
       !row && vhostField(),
@@ -149,6 +170,7 @@ function edit(operator, row) {
         value: row?.priority ?? 0,
         hint: 'If several policies match, only the one with the highest priority applies.',
       },
+      ...modes,
       {
         name: 'definition',
         label: 'Definition',

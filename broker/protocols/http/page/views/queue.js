@@ -1,10 +1,13 @@
-// One queue: message counts, replicas, charts, groups, consumers, bindings and the effective policy.
+// One queue: the diagnosis of its backlog, message counts, replicas, charts, groups, consumers, bindings and the
+// effective policy.
 
 import { ask, get, localUri, or, path } from '../lib/api.js';
 import { bind, bindings, shownArguments } from '../lib/bindings.js';
+import { CLIENT, PROGRESS, consumerKey } from '../lib/consumers.js';
+import { diagnosis, pauseButton } from '../lib/diagnosis.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, moment, number, perSecond, plural } from '../lib/format.js';
+import { age, bytes, count, moment, number, perSecond, plural } from '../lib/format.js';
 import { cluster } from '../lib/health.js';
 import { messages, samples } from '../lib/history.js';
 import { facts, table, tile } from '../lib/list.js';
@@ -22,11 +25,12 @@ export default function queue(vhost, name) {
   return {
     title: name,
     load: async () => {
-      const [one, bound, explained, view] = await Promise.all([
+      const [one, bound, explained, view, found] = await Promise.all([
         get(where, samples('lengths', 'msg_rates')),
         or(get(`${where}/bindings`), []),
         may.use(vhost) ? or(get('policies/explain', { vhost, queue: name }), null) : null,
         cluster(),
+        or(get(`${where}/explain`), null),
       ]);
       const groups = one.message_group_key && may.use(vhost) ? await or(get(`${where}/groups`), null) : null;
       return {
@@ -34,10 +38,11 @@ export default function queue(vhost, name) {
         groups,
         bound,
         explained,
+        found,
         down: view.nodes.filter((/** @type {any} */ node) => !node.alive).map((/** @type {any} */ node) => node.name),
       };
     },
-    show: (/** @type {any} */ { one, groups, bound, explained, down }) => {
+    show: (/** @type {any} */ { one, groups, bound, explained, found, down }) => {
       const stats = one.message_stats;
       const discarded = one.messages_discarded ?? {};
       const removed = one.messages_removed ?? {};
@@ -47,6 +52,7 @@ export default function queue(vhost, name) {
           'p',
           { class: 'sub' },
           h('span', { class: `tag ${stateOf(one)}` }, one.state),
+          one.paused && h('span', { class: 'tag warn' }, 'paused'),
           isStream ? 'stream' : `${one.type} queue`,
           ` in virtual host ${vhost}`,
           one.durable ? '' : ' · transient',
@@ -55,6 +61,7 @@ export default function queue(vhost, name) {
           isStream && topicLink(vhost, one),
         ),
         may.use(vhost) ? actions(where, vhost, one) : readOnly(),
+        diagnosis(one, found),
         h(
           'div',
           { class: 'tiles' },
@@ -72,6 +79,7 @@ export default function queue(vhost, name) {
             .filter((reason) => !(reason in discarded))
             .map((reason) => tile(`Removed: ${reason}`, number(removed[reason]))),
         ),
+        !isStream && found && progress(found),
         replicaSection(where, name, one, down),
         messages(one, stats, isStream),
         groups && groupSection('Deepest groups', groups.deepest),
@@ -80,7 +88,7 @@ export default function queue(vhost, name) {
           'section',
           null,
           h('div', { class: 'heading' }, h('h2', null, `Consumers (${number(one.consumer_details.length)})`)),
-          consumers(one.consumer_details),
+          consumers(one.consumer_details, found?.consumers ?? []),
         ),
         h(
           'section',
@@ -107,6 +115,17 @@ export default function queue(vhost, name) {
     },
   };
 }
+
+/** How fast messages leave the queue. @param {any} found the response of `explain` */
+const progress = ({ backlog, removal_rate: removed, redelivery_rate: redelivered }) =>
+  h(
+    'div',
+    { class: 'tiles' },
+    tile('Oldest message', age(backlog.oldest_message_age)),
+    tile('Leaving the queue', perSecond(removed)),
+    tile('Redelivered', perSecond(redelivered)),
+    tile('Consumer capacity', `${number(backlog.consumer_capacity * 100)}%`),
+  );
 
 /** @param {string} vhost @param {any} one */
 const topicLink = (vhost, { name, super_stream: parent }) =>
@@ -174,9 +193,11 @@ function actions(where, vhost, one) {
     'div',
     { class: 'acts' },
     h('button', { class: 'main', onclick: () => publish(vhost, 'amq.default', name) }, 'Publish message…'),
+    one.type !== 'stream' && h('a', { class: 'button', href: to(['messages', vhost, name]) }, 'Browse messages'),
     one.type !== 'stream' && h('button', { onclick: () => fetchFrom(vhost, name) }, 'Get messages…'),
     may.setPolicies(vhost) && h('button', { onclick: () => move(vhost, one) }, 'Move messages…'),
     one.type !== 'stream' && ready > 0 && h('button', { onclick: () => redrive(where, one) }, 'Redrive…'),
+    pauseButton(one),
     h('button', { class: 'risky apart', onclick: purge }, 'Purge…'),
     h('button', { class: 'risky', onclick: remove }, 'Delete…'),
   );
@@ -263,8 +284,10 @@ function replicaSection(where, name, one, down) {
     dialog.run(() => ask('POST', `${where}/actions`, { body: { action } }), done);
   const lagging = parts.flatMap((part) => Object.values(part.lagging ?? {}));
   const waits = lagging.some((/** @type {any} */ mirror) => mirror.state === 'unsynchronised');
-  // Reasons that concern a single replica appear in the table instead.
-  const more = one.why.split('; ').filter((/** @type {string} */ why) => why && !/ is not in sync: /.test(why));
+  // The cause of a backlog is the last reason. It appears in the diagnosis, and
+  // reasons that concern a single replica appear in the table.
+  const reasons = one.why.split('; ').slice(0, one.backlog?.needs_attention ? -1 : undefined);
+  const more = reasons.filter((/** @type {string} */ why) => why && !/ is not in sync: /.test(why));
   const takeovers = [...(one.unclean_before ?? []), one.unclean].filter(Boolean);
   return h(
     'section',
@@ -350,29 +373,35 @@ const elect = (where, name) =>
     act: () => ask('POST', `${where}/actions`, { body: { action: 'elect' } }),
   });
 
-/** @param {any[]} rows */
-export const consumers = (rows) =>
-  table(
+/** @param {any[]} rows @param {any[]} diagnosed the same consumers in the response of `explain` */
+function consumers(rows, diagnosed) {
+  const concerned = new Set(
+    diagnosed.filter((row) => row.is_concerned).map((row) => consumerKey(row.connection_name, row.consumer_tag)),
+  );
+  /** @param {any} row */
+  const mark = (row) =>
+    concerned.has(consumerKey(row.channel_details.connection_name, row.consumer_tag)) && [
+      h('span', { class: 'tag warn' }, 'see diagnosis'),
+      ' ',
+    ];
+  return table(
     'Consumers',
     [
-      { name: 'Consumer tag', small: true, show: (row) => h('code', null, row.consumer_tag) },
+      { ...CLIENT, show: (row) => [mark(row), CLIENT.show(row)] },
       {
-        name: 'Channel',
-        show: (row) => h('a', { href: to(['channel', row.channel_details.name]) }, row.channel_details.name),
+        name: 'Consumer tag',
+        show: ({ consumer_tag: tag, channel_details: { name } }) =>
+          h('a', { href: to(['channel', name]), title: `Channel ${name}` }, h('code', null, tag)),
       },
       { name: 'User', show: (row) => row.channel_details.user },
       { name: 'Node', show: (row) => row.channel_details.node },
       { name: 'Ack required', show: (row) => (row.ack_required ? 'yes' : 'no') },
-      {
-        name: 'Prefetch',
-        number: true,
-        small: true,
-        show: (row) => (row.prefetch_count ? number(row.prefetch_count) : 'unlimited'),
-      },
+      ...PROGRESS,
     ],
     rows,
     'No consumers.',
   );
+}
 
 /** @param {any} one @param {any} explained null if the user cannot read the policies of the virtual host */
 const policy = (one, explained) =>

@@ -2,9 +2,10 @@
 // does not grow with the number of queues.
 
 import { ask, get, path } from '../lib/api.js';
+import { backlogTag } from '../lib/backlog.js';
 import * as dialog from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, number, perSecond } from '../lib/format.js';
+import { age, bytes, count, number, perSecond } from '../lib/format.js';
 import { Selection, list, paged } from '../lib/list.js';
 import { changed, here, replace, to } from '../lib/place.js';
 import { replicaDots } from '../lib/replicas.js';
@@ -56,7 +57,12 @@ export const COLUMNS = [
   {
     name: 'State',
     sort: 'state',
-    show: (row) => h('span', { class: `tag ${stateOf(row)}`, title: row.why }, row.state),
+    hint: 'The state of the queue, or the cause of its backlog',
+    show: (row) => {
+      const state = h('span', { class: `tag ${stateOf(row)}`, title: row.why }, row.state);
+      const backlog = backlogTag(row);
+      return backlog && row.state === 'running' ? backlog : [state, ' ', backlog];
+    },
   },
   {
     name: 'Features',
@@ -116,6 +122,14 @@ export const COLUMNS = [
     off: true,
     show: (row) => quiet(row.message_stats?.ack_details.rate, perSecond),
   },
+  {
+    name: 'Oldest message',
+    hint: 'The age of the oldest message',
+    sort: 'backlog.oldest_message_age',
+    number: true,
+    off: true,
+    show: (row) => age(row.backlog?.oldest_message_age),
+  },
   { name: 'Consumers', sort: 'consumers', number: true, show: (row) => quiet(row.consumers) },
   {
     name: 'Epoch',
@@ -134,6 +148,8 @@ export const FIELDS = [
   'type',
   'state',
   'why',
+  'paused',
+  'backlog',
   'leader',
   'mirrors',
   'in_sync',

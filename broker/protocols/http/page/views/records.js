@@ -4,6 +4,7 @@ import { Failure, get, path } from '../lib/api.js';
 import { reason } from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
 import { bytes, count, number, plural } from '../lib/format.js';
+import { literal } from '../lib/messages.js';
 import { changed, here, to } from '../lib/place.js';
 import { may, readOnly } from '../lib/who.js';
 
@@ -61,12 +62,6 @@ const dump = (binary) =>
 
 /** @param {string} text */
 const tag = (text) => h('span', { class: 'tag' }, text);
-
-/** Characters that change the direction of text are shown by their code, so that they cannot disguise it. @param {string} text */
-const literal = (text) =>
-  text
-    .split(/([\u202a-\u202e\u2066-\u2069])/)
-    .map((part, nth) => (nth % 2 ? tag(`U+${part.charCodeAt(0).toString(16).toUpperCase()}`) : part));
 
 /** A key, or a header's name or value. @param {Data | null} data @returns {Child} */
 function inline(data) {

@@ -1,0 +1,275 @@
+// Tests the operator's tasks in a real browser: diagnosing backlogs, acting on messages and editing policies.
+
+import assert from 'node:assert/strict';
+import { mkdir } from 'node:fs/promises';
+import { after, afterEach, before, test } from 'node:test';
+
+import { accessibilityViolations, launch, login, open, settled, view, wrongPlurals } from './browser.js';
+import { Cluster, until } from './cluster.js';
+import { consume } from './consumer.js';
+
+const HOSTILE = '<img src=x onerror=alert(1)>"\'&';
+
+let cluster;
+let browser;
+let page;
+const base = () => cluster.nodes[0].http;
+const button = (name) => page.getByRole('button', { name, exact: true });
+const link = (name) => page.getByRole('link', { name, exact: true });
+const dialog = () => page.getByRole('dialog');
+const diagnosis = () => page.getByRole('region', { name: 'Diagnosis' });
+
+const declare = (queue, args = {}) => cluster.api('PUT', `queues/%2F/${queue}`, { durable: true, arguments: args });
+const publish = (queue, payload, headers = {}) =>
+  cluster.api('POST', 'exchanges/%2F/amq.default/publish', {
+    routing_key: queue,
+    properties: { headers },
+    payload,
+    payload_encoding: 'string',
+  });
+const payloads = async (queue) =>
+  (await cluster.api('GET', `queues/%2F/${queue}/messages?count=100`)).messages.map(({ payload }) => payload);
+
+/** Starts a consumer for the duration of a test. It connects to another node than the page. */
+async function consumer(t, options, handle) {
+  const socket = await consume(cluster.nodes[1].amqp, options, handle);
+  t.after(() => socket.destroy());
+}
+
+/** Checks the current view in both themes and at a phone's width, and saves screenshots if PICTURES is set. */
+async function inspect(name) {
+  assert.equal(await page.locator('img[src="x"]').count(), 0, name);
+  assert.deepEqual(await wrongPlurals(page), [], name);
+  for (const colorScheme of ['dark', 'light']) {
+    await page.emulateMedia({ colorScheme });
+    assert.deepEqual(await accessibilityViolations(page), [], `${name}, ${colorScheme}`);
+    if (!process.env.PICTURES) continue;
+    await mkdir(process.env.PICTURES, { recursive: true });
+    await page.screenshot({ path: `${process.env.PICTURES}/${name}-${colorScheme}.png`, fullPage: true });
+  }
+  const size = page.viewportSize();
+  await page.setViewportSize({ width: 390, height: 844 });
+  await page.waitForFunction(() => document.documentElement.scrollWidth <= document.documentElement.clientWidth);
+  await page.setViewportSize(size);
+}
+
+before(async () => {
+  [cluster, browser] = await Promise.all([Cluster.start(process.env.WARREN), launch()]);
+  page = await open(browser);
+  // Views refresh every second, so that the tests wait less.
+  await page.addInitScript(() => localStorage.setItem('warren.pace', '0.2'));
+  await login(page, base());
+  await settled(page);
+});
+
+afterEach(async () => {
+  await page.keyboard.press('Escape');
+  assert.deepEqual(page.wrong.splice(0), []);
+});
+
+after(async () => {
+  await browser?.close();
+  await cluster?.stop();
+});
+
+test('five causes of a backlog are diagnosed, and a poison message is moved away', async (t) => {
+  const cases = [
+    { queue: 'exports', title: 'No consumer', label: 'no consumer', remedy: /Start the application/ },
+    { queue: 'invoices', title: 'Stuck consumer', label: 'stuck consumer', client: HOSTILE, remedy: /Restart/ },
+    { queue: 'images', title: 'Slow consumers', label: 'slow consumers', client: 'resizer', remedy: /Add consumers/ },
+    { queue: 'payments', title: 'Poison message', label: 'poison message', client: 'billing', remedy: /Move the/ },
+    {
+      queue: 'ledger',
+      title: 'Stuck single active consumer',
+      label: 'stuck active consumer',
+      client: 'ledger-a',
+      remedy: /next consumer/,
+    },
+  ];
+  const queues = cases.map(({ queue }) => queue);
+  await Promise.all(
+    [...queues, 'parked'].map((queue) =>
+      declare(queue, queue === 'ledger' ? { 'x-single-active-consumer': true } : {}),
+    ),
+  );
+  const poison = '{"amount":"NaN"}';
+  await publish('payments', poison);
+  await consumer(t, { name: HOSTILE, queue: 'invoices', prefetch: 3 });
+  await consumer(t, { name: 'resizer', queue: 'images', prefetch: 1 }, ({ ack }) => setTimeout(ack, 2000));
+  await consumer(t, { name: 'billing', queue: 'payments', prefetch: 1 }, ({ body, ack, requeue }) =>
+    body === poison ? setTimeout(requeue, 150) : ack(),
+  );
+  await consumer(t, { name: 'ledger-a', queue: 'ledger', prefetch: 2 });
+  await consumer(t, { name: 'ledger-b', queue: 'ledger', prefetch: 2 }, ({ ack }) => ack());
+  let published;
+  const load = setInterval(() => (published = Promise.allSettled(queues.map((queue) => publish(queue, '{}')))), 400);
+  t.after(async () => {
+    clearInterval(load);
+    await published;
+    await Promise.all(queues.map((queue) => cluster.api('DELETE', `queues/%2F/${queue}`)));
+  });
+
+  await view(page, base(), 'queues');
+  for (const { queue, label } of cases)
+    await page.getByRole('row').filter({ hasText: queue }).getByText(label, { exact: true }).waitFor();
+  await inspect('backlogs');
+  await view(page, base(), '');
+  const health = page.getByRole('region', { name: 'Cluster health' });
+  for (const queue of queues) await health.getByRole('link', { name: queue }).waitFor();
+  await health.getByRole('heading', { name: 'Cluster degraded' }).waitFor();
+  await inspect('backlogs-overview');
+
+  for (const { queue, title, client, remedy } of cases) {
+    await view(page, base(), `queue/%2F/${queue}`);
+    await diagnosis().getByRole('heading', { name: title, exact: true }).waitFor();
+    assert.deepEqual(await diagnosis().locator('dd a').allInnerTexts(), client ? [client] : []);
+    assert.match(await diagnosis().innerText(), remedy);
+    await diagnosis().getByText('Forecast').waitFor();
+  }
+  const cells = (client) => page.getByRole('row').filter({ hasText: client }).getByRole('cell').allInnerTexts();
+  assert.match((await cells('ledger-a')).slice(5).join(), /^yes,2,2,\d+\s(s|min),0$/);
+  assert.equal((await cells('ledger-b')).slice(5).join(), 'waiting,2,0,–,0');
+  await inspect('stuck');
+  await view(page, base(), 'consumers');
+  await link(HOSTILE).waitFor();
+  await inspect('consumers');
+
+  await view(page, base(), 'queue/%2F/payments');
+  assert.match(await page.locator('.tile', { hasText: 'Redelivered' }).innerText(), /[1-9].*\/s/);
+  await inspect('poison');
+  await link('Show message').click();
+  await page.locator('pre').getByText('"amount": "NaN"').waitFor();
+  await link('Back to the queue').click();
+  await button('Move message…').click();
+  await dialog().getByLabel('Destination queue').fill('parked');
+  await button('Move message').click();
+  await page.getByText('1 message moved to parked').waitFor();
+  assert.deepEqual(await payloads('parked'), [poison]);
+  await diagnosis().waitFor({ state: 'detached' });
+});
+
+test('a paused queue delivers nothing until it is resumed', async (t) => {
+  await declare('mail');
+  const received = [];
+  await consumer(t, { name: 'mailer', queue: 'mail', prefetch: 5 }, ({ body, ack }) => received.push(body) && ack());
+  await view(page, base(), 'queue/%2F/mail');
+  await button('Pause…').click();
+  await button('Pause queue').click();
+  await diagnosis().getByText('by guest').waitFor();
+  await publish('mail', 'held back');
+  await view(page, base(), 'queues');
+  await page.getByRole('row').filter({ hasText: 'mail' }).getByText('paused').waitFor();
+  await view(page, base(), '');
+  await page.getByText('1 queue is paused').waitFor();
+  await view(page, base(), 'queue/%2F/mail');
+  assert.deepEqual([received, await payloads('mail')], [[], ['held back']]);
+  await button('Resume').click();
+  await until('the message is delivered', () => received.length === 1);
+  await diagnosis().waitFor({ state: 'detached' });
+});
+
+test('messages are browsed by page, state and selector, and chosen ones are moved or deleted', async (t) => {
+  await Promise.all([declare('orders'), declare('held')]);
+  const bodies = ['{"id":12345678901234567890,"items":[],"note":"a, {b}"}', HOSTILE, 'x'.repeat(5000)];
+  while (bodies.length < 23) bodies.push(`order ${bodies.length}`);
+  for (const [nth, body] of bodies.entries()) await publish('orders', body, { nth });
+  await consumer(t, { name: 'shop', queue: 'orders', prefetch: 2 });
+  const messages = page.getByRole('article');
+  const shows = (what, expected) =>
+    until(what, async () => (await messages.locator('pre').allTextContents()).join() === expected.join());
+  const search = async (state, selector) => {
+    await page.getByLabel('State').selectOption(state);
+    await page.getByLabel('Selector').fill(selector);
+    await button('Search').click();
+  };
+  const json = '{\n  "id": 12345678901234567890,\n  "items": [],\n  "note": "a, {b}"\n}';
+
+  await view(page, base(), 'queue/%2F/orders');
+  await link('Browse messages').click();
+  await shows('the first page', [json, HOSTILE, 'x'.repeat(4096), ...bodies.slice(3, 20)]);
+  await link('Show more').click();
+  await shows('the whole payload', [bodies[2]]);
+  await link('All messages').click();
+  await link('Next page').click();
+  await shows('the second page', bodies.slice(20));
+  await search('Unacked', '');
+  await shows('the unacknowledged messages', [json, HOSTILE]);
+  await messages.first().getByRole('checkbox').check();
+  await inspect('messages');
+  await search('All', 'nth >');
+  await page.getByRole('alert').filter({ hasText: 'selector' }).waitFor();
+  await search('Ready', 'nth > 19');
+  await shows('the matching messages', bodies.slice(20));
+
+  await messages.first().getByRole('checkbox').check();
+  await button('Delete…').click();
+  await button('Delete message').click();
+  await shows('the remaining messages', bodies.slice(21));
+  await page.getByLabel('Select all on this page').check();
+  await button('Move…').click();
+  await dialog().getByLabel('Destination queue').fill('missing');
+  await button('Move messages').click();
+  await dialog().getByRole('alert').filter({ hasText: 'missing' }).waitFor();
+  await dialog().getByLabel('Destination queue').fill('held');
+  await button('Move messages').click();
+  await page.getByText('No message matches.').waitFor();
+  assert.deepEqual([await payloads('orders'), await payloads('held')], [bodies.slice(0, 20), bodies.slice(21)]);
+});
+
+const policy = (name) => cluster.api('GET', `policies/%2F/${name}/settings`);
+
+async function apply() {
+  await button('Preview changes').click();
+  await button('Apply policy').click();
+  await dialog().waitFor({ state: 'detached' });
+}
+
+test('an edit of the priority changes nothing else, in every mode', async () => {
+  const mirror = { replicas: 3, 'min-in-sync': 3, 'slow-replicas': 'wait' };
+  const modes = {
+    'primary-backup': { 'primary-backup': { nodes: ['node-1', 'node-2'], 'min-in-sync': 2, clients: 'any' } },
+    mirror: { mirror },
+    remote: { remote: { shovel: { 'dest-uri': 'amqp:///', 'dest-queue': 'copies' } }, mirror },
+    'multi-active': {
+      'multi-active': { scope: 'queue', sites: [{ name: 'paris', uri: `amqp://${cluster.nodes[2].amqp}` }] },
+    },
+  };
+  for (const [mode, tables] of Object.entries(modes)) {
+    await cluster.api('PUT', 'policies/%2F/edited', {
+      pattern: '^unused$',
+      'apply-to': 'queues',
+      definition: { 'dead-letter-exchange': '', 'dead-letter-routing-key': '42' },
+      settings: { mode, ...tables },
+    });
+    const original = await policy('edited');
+    await view(page, base(), `policies?name=edited&mode=${mode}`);
+    await button('Edit…').click();
+    assert.equal(await dialog().getByLabel('Mode', { exact: true }).inputValue(), mode);
+    await dialog().getByLabel('Priority').fill('7');
+    await apply();
+    assert.deepEqual(await policy('edited'), { ...original, priority: 7 });
+  }
+  await cluster.api('DELETE', 'policies/%2F/edited');
+});
+
+test('the preview of a policy shows its effects and warnings', async () => {
+  await view(page, base(), 'policies');
+  await button('Add policy…').first().click();
+  await dialog().getByLabel('Name', { exact: true }).fill('pair');
+  await dialog().getByLabel('Pattern').fill('^orders$');
+  await dialog().getByLabel('Mode', { exact: true }).selectOption('primary-backup');
+  await button('Preview changes').click();
+  await dialog().locator('.difference').getByRole('heading', { name: 'Effect' }).waitFor();
+  await inspect('policy');
+  await dialog().getByLabel('Mode', { exact: true }).selectOption('mirror');
+  const values = dialog().getByLabel('Settings of mirror: value');
+  await values.nth(0).fill('5');
+  await values.nth(1).fill('4');
+  await button('Apply policy').click();
+  await dialog().locator('.difference').getByRole('heading', { name: 'Warning' }).waitFor();
+  assert.deepEqual(await cluster.api('GET', 'policies'), [], 'a changed form is previewed again');
+  await button('Apply policy').click();
+  await dialog().waitFor({ state: 'detached' });
+  await view(page, base(), '');
+  await link('A policy cannot be satisfied').waitFor();
+});
