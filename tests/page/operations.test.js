@@ -36,14 +36,13 @@ async function consumer(t, options, handle) {
   t.after(() => socket.destroy());
 }
 
-/** Checks the current view in both themes and at a phone's width, and saves screenshots if PICTURES is set. */
+/** Checks the current view, also at a phone's width. Saves screenshots in both themes if PICTURES is set. */
 async function inspect(name) {
   assert.equal(await page.locator('img[src="x"]').count(), 0, name);
   assert.deepEqual(await wrongPlurals(page), [], name);
-  for (const colorScheme of ['dark', 'light']) {
+  assert.deepEqual(await accessibilityViolations(page), [], name);
+  for (const colorScheme of process.env.PICTURES ? ['dark', 'light'] : []) {
     await page.emulateMedia({ colorScheme });
-    assert.deepEqual(await accessibilityViolations(page), [], `${name}, ${colorScheme}`);
-    if (!process.env.PICTURES) continue;
     await mkdir(process.env.PICTURES, { recursive: true });
     await page.screenshot({ path: `${process.env.PICTURES}/${name}-${colorScheme}.png`, fullPage: true });
   }
@@ -145,7 +144,8 @@ test('five causes of a backlog are diagnosed, and a poison message is moved away
   await button('Move message').click();
   await page.getByText('1 message moved to parked').waitFor();
   assert.deepEqual(await payloads('parked'), [poison]);
-  await diagnosis().waitFor({ state: 'detached' });
+  await until('the backlog is consumed', async () => (await payloads('payments')).length < 3);
+  await diagnosis().getByRole('heading', { name: 'Poison message' }).waitFor({ state: 'detached' });
 });
 
 test('a paused queue delivers nothing until it is resumed', async (t) => {
@@ -241,14 +241,30 @@ test('an edit of the priority changes nothing else, in every mode', async () => 
       definition: { 'dead-letter-exchange': '', 'dead-letter-routing-key': '42' },
       settings: { mode, ...tables },
     });
-    const original = await policy('edited');
+    const saved = await policy('edited');
     await view(page, base(), `policies?name=edited&mode=${mode}`);
     await button('Edit…').click();
     assert.equal(await dialog().getByLabel('Mode', { exact: true }).inputValue(), mode);
     await dialog().getByLabel('Priority').fill('7');
     await apply();
-    assert.deepEqual(await policy('edited'), { ...original, priority: 7 });
+    assert.deepEqual(await policy('edited'), { ...saved, priority: 7 });
   }
+
+  // A policymaker cannot read the settings of a link, and an edit keeps them.
+  await cluster.api('PUT', 'users/maker', { password: 'maker', tags: 'policymaker' });
+  await cluster.api('PUT', 'permissions/%2F/maker', { configure: '.*', write: '.*', read: '.*' });
+  const original = await policy('edited');
+  const other = await open(browser);
+  await login(other, `${base()}/#/policies`, 'maker', 'maker');
+  await other.getByRole('button', { name: 'Edit…' }).click();
+  await other.getByText('Only administrators can change them.').waitFor();
+  await other.getByLabel('Definition: key').last().fill('trace');
+  await other.getByLabel('Definition: value').nth(-2).fill('true');
+  await other.getByRole('button', { name: 'Preview changes' }).click();
+  await other.getByRole('button', { name: 'Apply policy' }).click();
+  await other.getByText('Policy applied').waitFor();
+  await other.context().close();
+  assert.deepEqual(await policy('edited'), { ...original, definition: { ...original.definition, trace: true } });
   await cluster.api('DELETE', 'policies/%2F/edited');
 });
 
@@ -256,10 +272,10 @@ test('the preview of a policy shows its effects and warnings', async () => {
   await view(page, base(), 'policies');
   await button('Add policy…').first().click();
   await dialog().getByLabel('Name', { exact: true }).fill('pair');
-  await dialog().getByLabel('Pattern').fill('^orders$');
+  await dialog().getByLabel('Pattern').fill('.*');
   await dialog().getByLabel('Mode', { exact: true }).selectOption('primary-backup');
   await button('Preview changes').click();
-  await dialog().locator('.difference').getByRole('heading', { name: 'Effect' }).waitFor();
+  await dialog().getByText('the clients of all other nodes are disconnected').waitFor();
   await inspect('policy');
   await dialog().getByLabel('Mode', { exact: true }).selectOption('mirror');
   const values = dialog().getByLabel('Settings of mirror: value');

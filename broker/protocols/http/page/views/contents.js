@@ -71,7 +71,7 @@ function form(draft) {
         class: 'code',
         autocomplete: 'off',
         spellcheck: 'false',
-        placeholder: "region = 'eu' AND attempts > 3",
+        placeholder: "Any, or for example: region = 'eu' AND attempts > 3",
       }),
     ),
     h('button', { class: 'main' }, 'Search'),

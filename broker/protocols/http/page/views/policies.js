@@ -61,9 +61,9 @@ export function difference(diff) {
     'div',
     { class: 'difference' },
     warnings.length > 0 && h('h3', null, plural(warnings.length, 'Warning')),
-    warnings.map((/** @type {string} */ line) => h('p', { class: 'warn' }, line)),
+    warnings.map((/** @type {string} */ line) => h('p', { class: 'sentence warn' }, line)),
     effects.length > 0 && h('h3', null, plural(effects.length, 'Effect')),
-    effects.map((/** @type {string} */ line) => h('p', null, line)),
+    effects.map((/** @type {string} */ line) => h('p', { class: 'sentence' }, line)),
     h(
       'h3',
       null,

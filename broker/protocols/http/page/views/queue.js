@@ -17,7 +17,7 @@ import { to } from '../lib/place.js';
 import { replicas } from '../lib/replicas.js';
 import { verify } from '../lib/verify.js';
 import { may, readOnly } from '../lib/who.js';
-import { stateOf } from './queues.js';
+import { stateName, stateOf } from './queues.js';
 
 /** @param {string} vhost @param {string} name */
 export default function queue(vhost, name) {
@@ -51,7 +51,7 @@ export default function queue(vhost, name) {
         h(
           'p',
           { class: 'sub' },
-          h('span', { class: `tag ${stateOf(one)}` }, one.state),
+          h('span', { class: `tag ${stateOf(one)}` }, stateName(one)),
           one.paused && h('span', { class: 'tag warn' }, 'paused'),
           isStream ? 'stream' : `${one.type} queue`,
           ` in virtual host ${vhost}`,
@@ -274,6 +274,13 @@ const move = (vhost, one) =>
       }),
   });
 
+/** The reasons for a queue's state, without the cause of its backlog, which comes last. @param {any} one @returns {string[]} */
+const reasons = ({ why, backlog, partitions }) =>
+  why
+    .split('; ')
+    .slice(0, backlog?.needs_attention && !partitions ? -1 : undefined)
+    .filter(Boolean);
+
 /** @param {string} where @param {string} name @param {any} one @param {string[]} down */
 function replicaSection(where, name, one, down) {
   const all = replicas(one, down);
@@ -284,10 +291,8 @@ function replicaSection(where, name, one, down) {
     dialog.run(() => ask('POST', `${where}/actions`, { body: { action } }), done);
   const lagging = parts.flatMap((part) => Object.values(part.lagging ?? {}));
   const waits = lagging.some((/** @type {any} */ mirror) => mirror.state === 'unsynchronised');
-  // The cause of a backlog is the last reason. It appears in the diagnosis, and
-  // reasons that concern a single replica appear in the table.
-  const reasons = one.why.split('; ').slice(0, one.backlog?.needs_attention ? -1 : undefined);
-  const more = reasons.filter((/** @type {string} */ why) => why && !/ is not in sync: /.test(why));
+  // Reasons that concern a single replica appear in the table instead.
+  const more = reasons(one).filter((why) => !/ is not in sync: /.test(why));
   const takeovers = [...(one.unclean_before ?? []), one.unclean].filter(Boolean);
   return h(
     'section',

@@ -34,6 +34,9 @@ export const ARGUMENTS = [
 /** @param {any} queue */
 export const stateOf = (queue) => (queue.state === 'running' ? 'well' : queue.state === 'down' ? 'bad' : 'warn');
 
+/** The API calls a leader without a lease `paused`. The page keeps that word for an operator's pause. @param {any} queue */
+export const stateName = ({ state }) => (state === 'paused' ? 'no lease' : state);
+
 /** Formats a number and mutes a zero. @param {number} n @param {(n: number) => string} [how] */
 export const quiet = (n, how = number) => (n ? how(n) : h('span', { class: 'zero' }, '0'));
 
@@ -59,7 +62,7 @@ export const COLUMNS = [
     sort: 'state',
     hint: 'The state of the queue, or the cause of its backlog',
     show: (row) => {
-      const state = h('span', { class: `tag ${stateOf(row)}`, title: row.why }, row.state);
+      const state = h('span', { class: `tag ${stateOf(row)}`, title: row.why }, stateName(row));
       const backlog = backlogTag(row);
       return backlog && row.state === 'running' ? backlog : [state, ' ', backlog];
     },

@@ -9,7 +9,7 @@ import { to } from '../lib/place.js';
 import { replicaDots } from '../lib/replicas.js';
 import { may, readOnly } from '../lib/who.js';
 import { lag } from './groups.js';
-import { quiet, stateOf } from './queues.js';
+import { quiet, stateName, stateOf } from './queues.js';
 import { atLeast, retention, size, state } from './streams.js';
 
 const ORDER = { sort: 'partition' };
@@ -36,7 +36,7 @@ const partitionColumns = (vhost, name, down) => [
     name: 'State',
     sort: 'state',
     small: true,
-    show: (row) => h('span', { class: `tag ${stateOf(row)}`, title: row.why }, row.state),
+    show: (row) => h('span', { class: `tag ${stateOf(row)}`, title: row.why }, stateName(row)),
   },
   { name: 'Start', sort: 'start', number: true, hint: 'The oldest offset', show: (row) => number(row.start) },
   { name: 'End', sort: 'end', number: true, small: true, hint: 'The next offset', show: (row) => number(row.end) },
