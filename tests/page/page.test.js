@@ -602,6 +602,7 @@ test('actions are offered only in the virtual hosts where the user has permissio
     'Publish message…',
     'Get messages…',
     'Move messages…',
+    'Pause…',
     'Purge…',
     'Delete…',
     'Add binding…',
