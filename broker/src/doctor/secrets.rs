@@ -8,7 +8,7 @@ use warren_client_layer::tls;
 use warren_config::{Config, TlsConfig};
 use warren_replication::plural;
 
-use super::Finding;
+use super::{Finding, Grade};
 
 const SECRET: &str = "secret";
 const CERTIFICATE: &str = "certificate";
@@ -17,16 +17,22 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const SOON: u64 = 21;
 
 pub(super) fn look(config: &Config) -> Vec<Finding> {
-    secret(config).into_iter().chain(amqp(config)).chain(https(config)).collect()
+    // A weak secret is not reported as good for its permissions.
+    let weak = strength(config);
+    let stored = secret(config).filter(|finding| weak.is_none() || finding.grade != Grade::Ok);
+    weak.into_iter().chain(stored).chain(amqp(config)).chain(https(config)).collect()
+}
+
+fn strength(config: &Config) -> Option<Finding> {
+    let advice = "replace it with the output of `warren secret`; a secret file can be rotated without a restart";
+    let is_guessable = warren_node::trust(config).is_ok_and(|trust| trust.is_guessable());
+    is_guessable.then(|| Finding::warning(SECRET, "the cluster secret is easy to guess", advice))
 }
 
 /// `peers.rs` says whether the file can be used.
 fn secret(config: &Config) -> Option<Finding> {
     let Some(file) = &config.cluster.secret_file else {
         return Some(match config.is_reachable() {
-            _ if config.cluster.secret.as_ref().is_some_and(|secret| !secret.is_strong()) => {
-                Finding::warning(SECRET, "cluster.secret is easy to guess", "generate one with `warren secret`")
-            }
             _ if config.cluster.secret.is_some() => Finding::ok(SECRET, "cluster.secret is set"),
             false => Finding::ok(SECRET, "not needed: the inter-node ports are only reachable from this machine"),
             true => {
@@ -85,7 +91,6 @@ fn left(file: &Path, left: Option<Duration>) -> Finding {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::super::Grade;
     use super::*;
 
     #[test]

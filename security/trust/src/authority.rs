@@ -13,6 +13,7 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use crate::Keys;
 use crate::secret::Secret;
 
 /// The name in all nodes' certificates. Nodes are authenticated by the issuer, not by name.
@@ -40,7 +41,7 @@ pub(crate) fn name() -> ServerName<'static> {
 
 /// The TLS server and client configurations of a node. It presents a certificate from the first secret's
 /// authority, and accepts certificates from that of any secret.
-pub(crate) fn configs(secrets: &[Secret]) -> Result<(ServerConfig, ClientConfig), AuthorityError> {
+pub(crate) fn keys(secrets: Vec<Secret>) -> Result<Keys, AuthorityError> {
     let authorities = secrets.iter().map(authority).collect::<Result<Vec<_>, _>>()?;
     let mut trusted = RootCertStore::empty();
     for authority in &authorities {
@@ -63,13 +64,13 @@ pub(crate) fn configs(secrets: &[Secret]) -> Result<(ServerConfig, ClientConfig)
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trusted), Arc::clone(&provider)).build()?;
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(Arc::clone(&verifier))
         .with_single_cert(chain.clone(), key())?;
     let client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .with_root_certificates(trusted)
         .with_client_auth_cert(chain, key())?;
-    Ok((server, client))
+    Ok(Keys { secrets, server: Arc::new(server), client: Arc::new(client), verifier })
 }
 
 fn authority(secret: &Secret) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {

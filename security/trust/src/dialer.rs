@@ -33,7 +33,7 @@ pub async fn dial(to: &str, trust: &Trust) -> io::Result<Stream> {
     let Some(keys) = trust.keys() else { return Ok(Stream::Plain(stream)) };
     let at = stream.peer_addr()?;
     match TlsConnector::from(Arc::clone(&keys.client)).connect(authority::name(), buffered(stream)).await {
-        Ok(stream) => Ok(Stream::sealed(TlsStream::Client(stream))),
+        Ok(stream) => Ok(Stream::sealed(TlsStream::Client(stream), trust, &keys)),
         // It may be a node that has no secret yet.
         Err(_) if trust.admits_all => connect(to).await.map(Stream::Plain),
         Err(error) => {

@@ -1,8 +1,9 @@
 //! Authenticates the nodes of a cluster to each other with a shared secret.
 //!
-//! - `secret.rs`: the file, and the keys that are derived from it
+//! - `secret.rs`: the file, and the keys that are derived from it; `strength.rs`: recognizes weak secrets
 //! - `authority.rs`: the cluster's own certificate authority, whose key is one of them
 //! - `stream.rs`, `listener.rs`, `dialer.rs`: connections between nodes, by mutual TLS
+//! - `revocation.rs`: closes connections when their secret is removed
 //! - `datagrams.rs`: sealed datagrams, for gossip
 //! - `failures.rs`: logs failed authentications
 //!
@@ -17,14 +18,17 @@ mod datagrams;
 mod dialer;
 mod failures;
 mod listener;
+mod revocation;
 mod secret;
 mod stream;
+mod strength;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use warren_tls::Changes;
 
@@ -33,7 +37,7 @@ pub use dialer::{BlockingStream, dial, dialer, seal_blocking};
 pub use failures::{AuthFailure, FailureLog};
 pub use listener::connections;
 pub use secret::{draw, write_secret};
-pub use stream::{Peer, Stream};
+pub use stream::{Peer, Sealed, Stream};
 
 use secret::Secret;
 
@@ -45,6 +49,7 @@ pub struct Trust {
     admits_all: bool,
     keys: Arc<ArcSwapOption<Keys>>,
     failures: Arc<FailureLog>,
+    admitted: Arc<revocation::Admitted>,
 }
 
 #[derive(Debug)]
@@ -59,6 +64,8 @@ pub(crate) struct Keys {
     pub(crate) secrets: Vec<Secret>,
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) client: Arc<ClientConfig>,
+    /// Accepts the certificates of all secrets.
+    pub(crate) verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl std::fmt::Debug for Keys {
@@ -73,8 +80,13 @@ impl Keys {
     }
 
     fn new(secrets: Vec<Secret>) -> io::Result<Self> {
-        let (server, client) = authority::configs(&secrets).map_err(io::Error::other)?;
-        Ok(Self { secrets, server: Arc::new(server), client: Arc::new(client) })
+        if secrets.iter().any(|secret| secret.is_guessable) {
+            tracing::warn!(
+                "the cluster secret is easy to guess, and anyone who can reach the ports between nodes can test \
+                 guesses offline; replace it with the output of `warren secret`"
+            );
+        }
+        authority::keys(secrets).map_err(io::Error::other)
     }
 }
 
@@ -96,7 +108,7 @@ impl Trust {
             file: Some(Arc::new(SecretFile { path: file.to_owned(), changes })),
             admits_all,
             keys: Arc::new(ArcSwapOption::from_pointee(keys)),
-            failures: Arc::default(),
+            ..Self::default()
         })
     }
 
@@ -106,7 +118,7 @@ impl Trust {
     /// If no keys can be derived from it.
     pub fn of_secret(secret: &str, admits_all: bool) -> io::Result<Self> {
         let keys = Arc::new(ArcSwapOption::from_pointee(Keys::new(vec![Secret::new(secret)])?));
-        Ok(Self { file: None, admits_all, keys, failures: Arc::default() })
+        Ok(Self { admits_all, keys, ..Self::default() })
     }
 
     /// Whether a peer without the secret could join the cluster.
@@ -115,16 +127,23 @@ impl Trust {
         self.admits_all || self.keys.load().is_none()
     }
 
+    /// Whether an accepted secret looks typed rather than generated.
+    #[must_use]
+    pub fn is_guessable(&self) -> bool {
+        self.keys().is_some_and(|keys| keys.secrets.iter().any(|secret| secret.is_guessable))
+    }
+
     /// Reloads the file whenever it changes, so that secrets can be rotated without a restart. An invalid
-    /// file is logged, and the previous secrets stay in use.
+    /// file is logged, and the previous secrets stay in use. Connections that used a removed secret are closed.
     pub async fn follow(self) {
-        let Some(file) = self.file else { return std::future::pending().await };
+        let Some(file) = &self.file else { return std::future::pending().await };
         loop {
             file.changes.next().await;
             match Keys::read(&file.path) {
                 Ok(keys) => {
                     self.keys.store(Some(Arc::new(keys)));
                     tracing::info!("reloaded the cluster secret");
+                    self.revoke_outdated();
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot load the changed cluster secret; keeping the previous one")

@@ -75,7 +75,7 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
 }
 
 /// Finds out whether a trusted node has connected.
-async fn meet(stream: TcpStream, from: SocketAddr, keys: &Keys, trust: &Trust) -> Option<Stream> {
+async fn meet(stream: TcpStream, from: SocketAddr, keys: &Arc<Keys>, trust: &Trust) -> Option<Stream> {
     let mut first = [0];
     // Nodes also connect without sending anything, to check that this one still runs.
     if stream.peek(&mut first).await.ok()? == 0 {
@@ -83,7 +83,7 @@ async fn meet(stream: TcpStream, from: SocketAddr, keys: &Keys, trust: &Trust) -
     }
     if first == [TLS] {
         match TlsAcceptor::from(Arc::clone(&keys.server)).accept(buffered(stream)).await {
-            Ok(stream) => return Some(Stream::sealed(TlsStream::Server(stream))),
+            Ok(stream) => return Some(Stream::sealed(TlsStream::Server(stream), trust, keys)),
             Err(error) => {
                 tracing::debug!(%from, %error, "TLS handshake with a peer failed");
                 if let Some(why) = AuthFailure::of_handshake(&error) {

@@ -8,6 +8,8 @@ use std::path::Path;
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 
+use crate::strength::is_guessable;
+
 /// The minimum length of a secret, in characters.
 const SHORTEST: usize = 32;
 /// How many secrets a file may have. Two are needed while one replaces the other.
@@ -16,18 +18,21 @@ const MOST: usize = 4;
 const SALT: &[u8] = b"warren cluster secret 1";
 
 /// A secret that the nodes of a cluster share.
-pub(crate) struct Secret(Prk);
+pub(crate) struct Secret {
+    key: Prk,
+    pub(crate) is_guessable: bool,
+}
 
 impl Secret {
     pub(crate) fn new(text: &str) -> Self {
-        Self(Salt::new(HKDF_SHA256, SALT).extract(text.as_bytes()))
+        Self { key: Salt::new(HKDF_SHA256, SALT).extract(text.as_bytes()), is_guessable: is_guessable(text) }
     }
 
     /// Derives a key for a purpose. `whose` distinguishes the keys of one purpose.
     pub(crate) fn key(&self, purpose: &str, whose: &[u8]) -> [u8; 32] {
         let mut key = [0; 32];
         let info = [purpose.as_bytes(), whose];
-        let expanded = self.0.expand(&info, Length(key.len())).and_then(|made| made.fill(&mut key));
+        let expanded = self.key.expand(&info, Length(key.len())).and_then(|made| made.fill(&mut key));
         // HKDF fails only for keys that are 255 times as long as a hash.
         assert!(expanded.is_ok(), "invariant violated: keys are derived from the secret");
         key
