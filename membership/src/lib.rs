@@ -319,6 +319,9 @@ impl Membership {
         let version = self.state().version();
         self.state().check_pattern_support(&command).map_err(|error| ProposeError::Unavailable(error.to_string()))?;
         match command {
+            Command::Attributed { user, command } => {
+                Ok(Command::Attributed { user, command: Box::new(self.for_cluster_version(*command)?) })
+            }
             Command::DeclareQueue(declare) => {
                 let declare = declare.with_compatible_locator();
                 self.state().check_distribution_support(&declare).map_err(ProposeError::Refused)?;

@@ -425,6 +425,8 @@ WARREN_ONLY = [
     get("policies/$vhost/$policy/settings", CONFIGURE, shows="$setting-pattern"),
     post("queues/$vhost/$queue/restore?cluster=1&queue=1", None, ADMINISTER),
     post("queues/$vhost/$queue/actions", {"action": "sync"}, ADMINISTER),
+    # RabbitMQ has this route since 4.3, so the recording lacks it.
+    get("users/guest/queues", ANY_TAG, lists=("$queue", MONITORING)),
     *(get(f"stream/{kind}", ANY_TAG) for kind in ("connections", "publishers", "consumers")),
     *(get(f"stream/{kind}/$vhost", OBSERVE) for kind in ("connections", "publishers", "consumers")),
     get("stream/publishers/$vhost/$queue", OBSERVE),

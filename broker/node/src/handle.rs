@@ -144,6 +144,7 @@ pub(super) fn propose(
 ) -> impl Future<Output = Result<Outcome, ProposeError>> + Send + use<> {
     let (membership, events) = (membership.clone(), Arc::clone(events));
     let changing = events.has_subscribers().then(|| Changing::new(by, &membership.state(), &command));
+    let command = membership.state().attributed(by, command);
     async move {
         let Some(changing) = changing else { return membership.propose(command).await };
         let (outcome, changes) = membership.propose_with_changes(command).await?;

@@ -112,6 +112,7 @@ impl State {
             }
             Command::ChangePolicies(change) => self.change_policies(change, changes),
             Command::Identified { id, command } => self.apply_identified(*id, command, changes),
+            Command::Attributed { user, command } => self.apply_attributed(user, command, changes),
             Command::SetImpairments(impairments) => Ok(self.set_impairments(impairments, changes)),
         }
     }

@@ -172,7 +172,7 @@ pub enum Command {
         /// The hash of its password as a PHC string, made by the proposer.
         password_hash: String,
         /// `administrator`, `monitoring`, …
-        tags: BTreeSet<String>,
+        tags: Vec<String>,
     },
     /// Deletes a user and its permissions.
     DeleteUser {
@@ -565,4 +565,11 @@ pub enum Command {
     /// Replaces the impairments of all processes (§6.13). If it adds one that is down, an `Elect` must follow. Since
     /// version 10.
     SetImpairments(BTreeMap<Process, crate::health::Impairment>),
+    /// Applies a command, and records a user as the creator of its new queues. Since version 10.
+    Attributed {
+        /// The user.
+        user: String,
+        /// The command.
+        command: Box<Command>,
+    },
 }

@@ -501,6 +501,7 @@ impl State {
         self.index.remove(id, &queue);
         self.balancing.end_move(id, false);
         self.reassignments.remove(&id);
+        self.declarers.remove(&id);
         self.unbind_queue(id, &queue, changes);
         match &queue.hidden_queue_of {
             // If the queue was lost with its last copy, its exchange cannot work and is deleted too.

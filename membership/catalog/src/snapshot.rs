@@ -11,7 +11,7 @@ const FORMAT_2: u8 = 2;
 const FORMAT_3: u8 = 3;
 /// The same, followed by the quotas, reassignments and receipts, which exist since cluster version 9.
 const FORMAT_4: u8 = 4;
-/// The same, followed by the impairments, which exist since cluster version 10.
+/// The same, followed by the impairments and the creators of queues, which exist since cluster version 10.
 const FORMAT_5: u8 = 5;
 
 /// Why a snapshot cannot be encoded or decoded.
@@ -32,9 +32,10 @@ pub enum SnapshotError {
 pub fn encode(state: &State) -> Result<Vec<u8>, SnapshotError> {
     let quotas = state.quotas();
     Ok(match (state.since_one(), state.since_eight()) {
-        (Some(one), eight) if state.impairments != Impairments::default() => {
+        (Some(one), eight) if state.impairments != Impairments::default() || !state.declarers.is_empty() => {
             let since_nine = (quotas, &state.reassignments, &state.receipts);
-            postcard::to_stdvec(&(FORMAT_5, state, one, eight.unwrap_or_default(), since_nine, &state.impairments))?
+            let since_ten = (&state.impairments, &state.declarers);
+            postcard::to_stdvec(&(FORMAT_5, state, one, eight.unwrap_or_default(), since_nine, since_ten))?
         }
         (Some(one), eight) if !quotas.is_empty() || !state.reassignments.is_empty() || !state.receipts.is_empty() => {
             let since_nine = (quotas, &state.reassignments, &state.receipts);
@@ -72,10 +73,10 @@ pub fn decode_prefix(data: &[u8]) -> Result<(State, &[u8]), SnapshotError> {
         Some((&format @ (FORMAT_4 | FORMAT_5), all)) => {
             let (parts, rest) = postcard::take_from_bytes(all)?;
             let (state, since_one, since_eight, (quotas, reassignments, receipts)): (State, _, _, (_, _, _)) = parts;
-            let (impairments, rest) =
-                if format == FORMAT_5 { postcard::take_from_bytes(rest)? } else { (Impairments::default(), rest) };
+            let ((impairments, declarers), rest): ((_, _), _) =
+                if format == FORMAT_5 { postcard::take_from_bytes(rest)? } else { (Default::default(), rest) };
             let state = state.with(since_one).with_eight(since_eight).with_quotas(quotas);
-            (State { reassignments, receipts, impairments, ..state }, rest)
+            (State { reassignments, receipts, impairments, declarers, ..state }, rest)
         }
         other => return Err(SnapshotError::UnknownFormat(other.map(|(format, _)| *format))),
     };

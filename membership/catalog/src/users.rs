@@ -1,6 +1,6 @@
 //! Users and their permissions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,8 @@ use super::refusal::Refusal;
 pub struct User {
     /// The hash of its password as a PHC string.
     pub password_hash: String,
-    /// `administrator`, `monitoring`, …
-    pub tags: BTreeSet<String>,
+    /// `administrator`, `monitoring`, …; see [`State::stored_tags`] for their order.
+    pub tags: Vec<String>,
     /// Its permissions by vhost.
     pub permissions: BTreeMap<String, Permissions>,
     /// Its topic permissions by vhost and exchange. Exchanges that are not listed can be used with
@@ -126,16 +126,28 @@ impl Verb {
 }
 
 impl State {
+    /// A user's tags as the catalog stores them. They keep their order, because tools compare them as a list. Before
+    /// version 10, some nodes read them as a set, and all nodes must reach the same state.
+    #[must_use]
+    pub fn stored_tags(&self, mut tags: Vec<String>) -> Vec<String> {
+        if self.version < 10 {
+            tags.sort();
+            tags.dedup();
+        }
+        tags
+    }
+
     pub(super) fn put_user(
         &mut self,
         name: &str,
         password_hash: &str,
-        tags: &BTreeSet<String>,
+        tags: &[String],
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
+        let tags = self.stored_tags(tags.to_vec());
         let user = self.users.entry(name.to_owned()).or_default();
         user.password_hash = password_hash.to_owned();
-        user.tags.clone_from(tags);
+        user.tags = tags;
         changes.push(Change::Users);
         Ok(Outcome::Done)
     }

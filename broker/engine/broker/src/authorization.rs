@@ -6,7 +6,6 @@
 //! [`permits`] never calls an LDAP or HTTP backend. It reads the login's known answers, and refuses if one is missing.
 //! The channel or handler then asks the backend, and repeats the operation.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -60,8 +59,8 @@ impl Tag {
 
     /// Whether a user with these tags has this one.
     #[must_use]
-    pub fn is_among(self, tags: &BTreeSet<String>) -> bool {
-        self.granted_by().iter().any(|name| tags.contains(*name))
+    pub fn is_among<'a>(self, tags: impl IntoIterator<Item = &'a String>) -> bool {
+        tags.into_iter().any(|tag| self.granted_by().contains(&tag.as_str()))
     }
 }
 
@@ -263,7 +262,8 @@ mod tests {
         let names = ["management", "monitoring", "policymaker", "administrator"];
         for combination in 0..16_usize {
             let tags = names.iter().enumerate().filter(|(bit, _)| combination & (1 << bit) != 0);
-            let tags: BTreeSet<String> = tags.map(|(_, name)| (*name).to_owned()).collect();
+            let tags: Vec<String> = tags.map(|(_, name)| (*name).to_owned()).collect();
+            let has = |name: &str| tags.iter().any(|tag| tag == name);
             let mut catalog = State::default();
             for command in [
                 Command::PutVhost { name: "own".into() },
@@ -274,13 +274,13 @@ mod tests {
                 catalog.apply(&command).0.unwrap();
             }
             let user = Principal::User(Identity::internal("u"));
-            let is_administrator = tags.contains("administrator");
+            let is_administrator = has("administrator");
             for (action, in_foreign) in [
                 (Action::Connect, false),
                 (Action::Use(Verb::Read, &Resource::queue("own", "q")), false),
                 (Action::Use(Verb::Write, &Resource::exchange("own", "")), false),
                 (Action::Use(Verb::Configure, &Resource::queue("own", "q")), false),
-                (Action::Observe, is_administrator || tags.contains("monitoring")),
+                (Action::Observe, is_administrator || has("monitoring")),
                 (Action::Manage, is_administrator),
             ] {
                 assert!(permits(&catalog, &user, "own", action), "{tags:?} {action:?}");

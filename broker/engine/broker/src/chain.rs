@@ -93,7 +93,7 @@ impl Login<'_> {
         }
         if step.authn != step.authz || step.authn.is_remote() {
             let own_tags = match &identity.grants {
-                Some(grants) => Some(grants.tags.clone()),
+                Some(grants) => Some(grants.tags.iter().cloned().collect()),
                 None => catalog_tags.filter(|_| step.authn == Backend::Internal),
             };
             let (tags, password) = (own_tags.into_iter().flatten().collect(), password.map(|bytes| bytes[..].into()));

@@ -10,7 +10,7 @@ fn world() -> World {
 #[test]
 fn a_conditional_command_is_refused_once_its_subject_has_changed() {
     let parameter = ParameterKey { component: "c".into(), vhost: "/".into(), name: "n".into() };
-    let user = Command::PutUser { name: "u".into(), password_hash: "h".into(), tags: BTreeSet::new() };
+    let user = Command::PutUser { name: "u".into(), password_hash: "h".into(), tags: Vec::new() };
     let limits = VhostLimits { max_queues: Some(9), ..VhostLimits::default() };
     let cases = [
         (Subject::Policies, Command::ApplyPolicies { revision: 1, policies: Vec::new() }),

@@ -18,7 +18,7 @@ fn world(version: u32) -> World {
 }
 
 fn put_user(name: &str) -> Command {
-    Command::PutUser { name: name.into(), password_hash: "hash".into(), tags: BTreeSet::new() }
+    Command::PutUser { name: name.into(), password_hash: "hash".into(), tags: Vec::new() }
 }
 
 fn set_parameter(component: &str, vhost: &str, name: &str) -> Command {
@@ -118,6 +118,8 @@ fn assert_has_everything(state: &State, name: &str) {
         unclean: _,
         version: _,
         impairments: _,
+        // Removed with each queue.
+        declarers: _,
         // Derived from `queues`, which the invariants check.
         index: _,
         partitioned: _,

@@ -15,7 +15,7 @@ fn world() -> World {
 #[test]
 fn a_repetition_has_the_first_result_and_no_effect() {
     let mut world = world();
-    let user = || Command::PutUser { name: "u".into(), password_hash: String::new(), tags: BTreeSet::new() };
+    let user = || Command::PutUser { name: "u".into(), password_hash: String::new(), tags: Vec::new() };
     let (delete_user, put_vhost) = (Command::DeleteUser { name: "u".into() }, Command::PutVhost { name: "v".into() });
     let commands = [
         delete_user.clone(),

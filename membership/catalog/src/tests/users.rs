@@ -2,7 +2,7 @@ use super::*;
 
 fn world(permissions: [&str; 3]) -> World {
     let mut world = World::of(1);
-    world.ok(Command::PutUser { name: "bob".into(), password_hash: "$argon2id$x".into(), tags: BTreeSet::new() });
+    world.ok(Command::PutUser { name: "bob".into(), password_hash: "$argon2id$x".into(), tags: Vec::new() });
     let [configure, write, read] = permissions.map(Pattern::new);
     let permissions = Permissions { configure, write, read };
     world.ok(Command::SetPermissions { user: "bob".into(), vhost: "/".into(), permissions });
@@ -52,7 +52,7 @@ fn access_to_a_vhost_needs_permissions_in_it() {
 #[test]
 fn permissions_survive_a_password_change_but_not_their_vhost() {
     let mut world = world([".*"; 3]);
-    world.ok(Command::PutUser { name: "bob".into(), password_hash: "new".into(), tags: BTreeSet::new() });
+    world.ok(Command::PutUser { name: "bob".into(), password_hash: "new".into(), tags: Vec::new() });
     assert_eq!(world.state.user("bob").unwrap().password_hash, "new");
     assert!(world.state.may_enter("bob", "/"));
     world.ok(Command::DeleteVhost { name: "/".into() });
@@ -156,4 +156,33 @@ fn quotas_need_version_9_and_survive_the_log_and_snapshots() {
     assert_eq!(snapshot::decode(&snapshot::encode(&world.state).unwrap()).unwrap(), world.state);
     world.ok(VhostLimits::default().command("/".into()));
     assert!(world.state.quotas().is_empty());
+}
+
+#[test]
+fn tags_are_a_sorted_set_while_a_node_may_read_them_so() {
+    let mut world = World::of(1);
+    for (to, expected) in [(9, ["a", "b"]), (VERSION, ["b", "a"])] {
+        world.ok(Command::RaiseVersion { to });
+        let tags = vec!["b".to_owned(), "a".to_owned()];
+        world.ok(Command::PutUser { name: "bob".into(), password_hash: String::new(), tags });
+        assert_eq!(world.state.user("bob").unwrap().tags, expected);
+    }
+}
+
+#[test]
+fn the_creator_of_a_queue_is_stored_once_all_nodes_can_record_it() {
+    let mut world = World::of(3);
+    let declare = Command::DeclareQueue(durable("q"));
+    world.ok(Command::RaiseVersion { to: 9 });
+    assert_eq!(world.state.attributed("ann", declare.clone()), declare);
+    world.ok(Command::RaiseVersion { to: VERSION });
+    for user in ["ann", "bob"] {
+        let command = world.state.attributed(user, declare.clone());
+        world.ok(command);
+    }
+    let (queue, _) = world.state.queue_named("/", "q").unwrap();
+    assert_eq!(world.state.declarer(queue), Some("ann"));
+    assert_eq!(snapshot::decode(&snapshot::encode(&world.state).unwrap()).unwrap(), world.state);
+    world.ok(Command::DeleteQueue { queue, compared: None });
+    assert_eq!(world.state.declarer(queue), None);
 }

@@ -290,8 +290,6 @@ fn expiration_error(text: &str) -> Option<String> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use parking_lot::{RwLock, RwLockReadGuard};
     use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
     use warren_catalog::{Command, Pattern, Permissions};
@@ -367,7 +365,7 @@ mod tests {
         }
 
         fn user(&self, tags: &[&str]) {
-            let tags = tags.iter().map(|tag| (*tag).to_owned()).collect::<BTreeSet<_>>();
+            let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
             self.apply(&Command::PutUser { name: "me".into(), password_hash: String::new(), tags });
         }
 

@@ -91,7 +91,7 @@ fn the_default_exchange_routes_by_queue_name() {
 fn the_generation_increases_when_a_route_may_have_changed() {
     let mut world = World::new();
     let before = world.routes.generation();
-    world.apply(&Command::PutUser { name: "u".into(), password_hash: String::new(), tags: BTreeSet::new() });
+    world.apply(&Command::PutUser { name: "u".into(), password_hash: String::new(), tags: Vec::new() });
     assert_ne!(world.routes.generation(), before, "permissions are remembered under it, too");
     let before = world.routes.generation();
     world.apply(&Command::ApplyPolicies { revision: 1, policies: Vec::new() });

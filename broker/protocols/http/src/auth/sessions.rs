@@ -258,12 +258,10 @@ pub(crate) async fn keep(mut request: Request, next: Next) -> Response {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn user(password_hash: &str) -> Command {
-        Command::PutUser { name: "me".to_owned(), password_hash: password_hash.to_owned(), tags: BTreeSet::new() }
+        Command::PutUser { name: "me".to_owned(), password_hash: password_hash.to_owned(), tags: Vec::new() }
     }
 
     #[test]

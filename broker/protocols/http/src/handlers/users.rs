@@ -1,6 +1,6 @@
 //! Users.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::body::Bytes;
@@ -32,7 +32,7 @@ fn row(name: &str, user: &Known) -> Value {
     let view = |may: &TopicPermissions| TopicsView { write: may.write.clone(), read: may.read.clone() };
     let row = UserRow {
         name: name.to_owned(),
-        tags: user.tags.iter().cloned().collect(),
+        tags: user.tags.clone(),
         permissions: permissions.collect(),
         topics: user
             .topics
@@ -79,8 +79,11 @@ pub(crate) async fn one(api: Api, Path(name): Path<String>, list: Listing) -> Ap
     Ok(list.one(row(&name, user)))
 }
 
-pub(crate) async fn whoami(user: User) -> Json<Value> {
-    Json(json!({"name": user.name, "tags": user.tags, "is_internal_user": user.is_internal()}))
+pub(crate) async fn whoami(user: User, api: Api) -> Json<Value> {
+    let stored = api.cluster.catalog().user(&user.name).map(|known| known.tags.clone()).unwrap_or_default();
+    let mut tags = Vec::from_iter(&user.tags);
+    tags.sort_by_key(|tag| stored.iter().position(|known| known == *tag));
+    Json(json!({"name": user.name, "tags": tags, "is_internal_user": user.is_internal()}))
 }
 
 pub(crate) async fn put(user: User, api: Api, Path(name): Path<String>, bytes: Bytes) -> ApiResult<StatusCode> {
@@ -127,7 +130,7 @@ pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> ApiRes
             return Ok(None);
         }
         is_new = known.is_none();
-        put_user(name, known, body, given.as_deref()).map(Some)
+        put_user(catalog, name, body, given.as_deref()).map(Some)
     };
     update(&*api.cluster, by, Subject::User(name.to_owned()), plan).await?;
     if !wanted.is_empty() {
@@ -142,7 +145,8 @@ pub(crate) async fn make(api: &Api, by: &str, name: &str, body: &Body) -> ApiRes
 }
 
 /// The command for a request, which keeps what the request leaves out. `given` is the hash of its password.
-fn put_user(name: &str, known: Option<&Known>, body: &Body, given: Option<&str>) -> ApiResult<Command> {
+fn put_user(catalog: &State, name: &str, body: &Body, given: Option<&str>) -> ApiResult<Command> {
+    let known = catalog.user(name);
     // A request without a password keeps the old one in Warren's form, and removes it in RabbitMQ's.
     let creates = body.has("create").then(|| body.flag("create"));
     let password_hash = match (creates, known) {
@@ -154,8 +158,8 @@ fn put_user(name: &str, known: Option<&Known>, body: &Body, given: Option<&str>)
         (Some(false), Some(user)) => given.unwrap_or(&user.password_hash),
         (None, _) => given.unwrap_or_default(),
     };
-    let tags: BTreeSet<String> = match body.texts("tags") {
-        Some(tags) => tags.into_iter().collect(),
+    let tags = match body.texts("tags") {
+        Some(tags) => catalog.stored_tags(tags),
         None => known.map(|user| user.tags.clone()).unwrap_or_default(),
     };
     Ok(Command::PutUser { name: name.to_owned(), password_hash: password_hash.to_owned(), tags })

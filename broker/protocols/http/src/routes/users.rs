@@ -3,7 +3,7 @@
 use warren_catalog::{UserLimits, VhostLimits};
 
 use crate::auth::access::{ADMINISTRATOR, ANY_USER, MONITORING, OBSERVE};
-use crate::handlers::{clients, limits, overview, permissions, users, vhosts};
+use crate::handlers::{clients, limits, overview, permissions, queues, users, vhosts};
 use crate::listing::{LIST, PAGES};
 use crate::routes::operations::Operations;
 
@@ -34,6 +34,8 @@ pub(super) fn add(operations: Operations) -> Operations {
             permissions::topics_of_user,
         )
         .query(&[LIST])
+        .get("/api/users/{name}/queues", OBSERVE, "The queues that a user has created", queues::of_user)
+        .query(&[PAGES, queues::FILTER])
         .get("/api/user-limits", ANY_USER, "Lists user limits", limits::users)
         .query(&[LIST])
         .get("/api/user-limits/{name}", ANY_USER, "A user's limits", limits::user)

@@ -1,5 +1,7 @@
 //! Metrics and charts.
 
+use std::collections::BTreeSet;
+
 use warren_replication::exit::Exit;
 
 use super::*;

@@ -6,7 +6,6 @@ mod incidents;
 mod metrics;
 mod resources;
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -172,7 +171,7 @@ impl Served {
         use argon2::{Argon2, PasswordHasher, password_hash::SaltString};
         let salt = SaltString::encode_b64(b"a salt for tests").unwrap();
         let password_hash = Argon2::default().hash_password(b"secret", &salt).unwrap().to_string();
-        let tags: BTreeSet<String> = Some(tag.to_owned()).into_iter().filter(|tag| !tag.is_empty()).collect();
+        let tags = Some(tag.to_owned()).into_iter().filter(|tag| !tag.is_empty()).collect();
         self.cluster.agree(&Command::PutUser { name: name.to_owned(), password_hash, tags });
     }
 

@@ -1,7 +1,5 @@
 //! Imports virtual hosts, users and permissions.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Map, Value, json};
 use warren_broker::hashes::{self, ForeignHashError};
 use warren_broker::passwords;
@@ -57,7 +55,7 @@ impl Import {
         let body = Body::of(row, &[USER, users::FIELDS].concat())?;
         let name = body.text_or_empty("name").to_owned();
         let password_hash = self.password_hash(&name, &body, location).await?;
-        let tags: BTreeSet<String> = body.texts("tags").unwrap_or_default().into_iter().collect();
+        let tags = self.trial.stored_tags(body.texts("tags").unwrap_or_default());
         let known = self.trial.user(&name);
         let subject = Subject::User(name.clone());
         if known.is_some_and(|user| user.password_hash == password_hash) {

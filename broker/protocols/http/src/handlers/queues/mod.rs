@@ -64,16 +64,19 @@ pub(crate) const EXCLUDE_STREAMS: &str = "exclude_streams";
 #[derive(Clone, Copy, Debug, Default)]
 struct Selection<'a> {
     vhost: Option<&'a str>,
+    /// Only the queues that this user has created.
+    declarer: Option<&'a str>,
     excludes_streams: bool,
 }
 
 impl<'a> Selection<'a> {
     fn of(vhost: Option<&'a str>, query: &Query) -> Self {
-        Self { vhost, excludes_streams: query.flag(EXCLUDE_STREAMS) }
+        Self { vhost, declarer: None, excludes_streams: query.flag(EXCLUDE_STREAMS) }
     }
 
-    fn has_type_of(self, catalog: &State, id: QueueId) -> bool {
-        !self.excludes_streams || catalog.queue(id).is_some_and(|queue| !queue.is_stream())
+    fn includes(self, catalog: &State, id: QueueId) -> bool {
+        (!self.excludes_streams || catalog.queue(id).is_some_and(|queue| !queue.is_stream()))
+            && self.declarer.is_none_or(|user| catalog.declarer(id) == Some(user))
     }
 }
 
@@ -192,7 +195,7 @@ pub(crate) async fn list(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
             let catalog = api.cluster.catalog();
             let seen = |id: &QueueId| catalog.queue(*id).is_some_and(|queue| user.sees(&catalog, &queue.vhost));
             let named = named(&catalog, vhost.as_ref(), name).into_iter();
-            named.filter(seen).filter(|id| selection.has_type_of(&catalog, *id)).collect()
+            named.filter(seen).filter(|id| selection.includes(&catalog, *id)).collect()
         };
         return Ok(list.whole(rows(&api, &user, &ids, Detail::of(&query)).await));
     }
@@ -207,6 +210,13 @@ pub(crate) async fn list(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
 pub(crate) async fn of_vhost(user: User, api: Api, Path(vhost): Path<String>, uri: Uri, list: Listing) -> ApiResult {
     let query = Query::parse(uri.query());
     answer(&api, &user, Selection::of(Some(&vhost), &query), &query, &list).await
+}
+
+/// `GET /api/users/{name}/queues`. As in RabbitMQ, the user need not exist.
+pub(crate) async fn of_user(user: User, api: Api, Path(name): Path<String>, uri: Uri, list: Listing) -> ApiResult {
+    let query = Query::parse(uri.query());
+    let selection = Selection { declarer: Some(&name), ..Selection::of(query.text("vhost"), &query) };
+    answer(&api, &user, selection, &query, &list).await
 }
 
 async fn answer(api: &Api, user: &User, selection: Selection<'_>, query: &Query, list: &Listing) -> ApiResult {
@@ -231,7 +241,7 @@ fn seen(api: &Api, user: &User, selection: Selection<'_>, is_wanted: impl Fn(&st
         let rooms = vhost.exchanges.values().filter_map(|exchange| exchange.hidden_queue);
         let rooms = rooms.filter_map(|id| Some((catalog.queue(id)?.name.as_str(), id)));
         let queues = vhost.queues.iter().map(|(name, id)| (name.as_str(), *id)).chain(rooms);
-        let found = queues.filter(|(name, id)| is_wanted(name) && selection.has_type_of(&catalog, *id));
+        let found = queues.filter(|(name, id)| is_wanted(name) && selection.includes(&catalog, *id));
         let mut found: Vec<(&str, QueueId)> = found.collect();
         found.sort_unstable();
         ids.extend(found.into_iter().map(|(_, id)| id));
