@@ -101,7 +101,8 @@ class Settings(NodeTest):
         self.assertEqual(self.request(port, "/mq")[0].headers["location"], "/mq/")
         self.assertEqual(self.request(port, "/mq/")[0].status, 200)
         for origin, is_allowed in (("https://ops.example", True), ("https://other.example", False)):
-            response, _ = self.request(port, "/api/queues", "OPTIONS", Origin=origin, Access_Control_Request_Method="GET")
+            response, _ = self.request(port, "/api/queues", "OPTIONS", Origin=origin, Access_Control_Request_Method="GET",
+                                       Access_Control_Request_Headers="authorization")
             self.assertEqual("authorization" in response.headers.get("access-control-allow-headers", ""), is_allowed)
         response, body = self.request(port, "/api/health/checks/reached-target-cluster-size")
         self.assertEqual((response.status, json.loads(body)["reason"]), (503, "1 of 2 nodes have joined"))

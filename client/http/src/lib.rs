@@ -108,6 +108,7 @@ impl Client {
             .http_status_as_error(false)
             .timeout_connect(Some(timeout.min(Duration::from_secs(5))))
             .timeout_global(Some(timeout))
+            .proxy(warren_tls::proxy(&base))
             // The password is for this address only.
             .max_redirects(0);
         let agent = match base.starts_with("https:") {

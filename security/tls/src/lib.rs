@@ -4,7 +4,7 @@
 //! - `verifier.rs`: the certificates of clients, and of servers whose name is not checked
 //! - `keys.rs`: private keys, including encrypted ones
 //! - `certificate.rs`: expiry dates and X.509 v1 certificates
-//! - `https.rs`: HTTP clients, with the feature `https`
+//! - `https.rs` and `proxy.rs`: HTTP clients, with the feature `https`
 //! - `changes.rs`: notices when files change, also others than those for TLS
 
 mod certificate;
@@ -12,6 +12,8 @@ mod changes;
 #[cfg(feature = "https")]
 mod https;
 mod keys;
+#[cfg(feature = "https")]
+mod proxy;
 mod server;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -30,6 +32,8 @@ pub use changes::Changes;
 #[cfg(feature = "https")]
 pub use https::https;
 pub use keys::{identity, key};
+#[cfg(feature = "https")]
+pub use proxy::proxy;
 pub use server::{ClientAuthorities, Expiry, FileExpiry, Password, Server, ServerSettings};
 pub use verifier::AnyName;
 

@@ -72,6 +72,7 @@ fn await_ready(
     start_stopped(layout, started)?;
     let agent = ureq::Agent::config_builder()
         .http_status_as_error(false)
+        .proxy(None)
         .timeout_global(Some(Duration::from_secs(2)))
         .build()
         .new_agent();

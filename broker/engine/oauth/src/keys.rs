@@ -38,6 +38,8 @@ enum KeysError {
     InvalidSet(String),
     #[error("the JWK set has no signing key")]
     NoSigningKey,
+    #[error("the JWK set has only HMAC keys, which are secret and are accepted only from oauth.jwks-file")]
+    OnlyHmacKeys,
     #[error("{0}")]
     Task(String),
 }
@@ -208,18 +210,19 @@ impl Web {
 
     fn get(&self) -> Result<Vec<Key>, KeysError> {
         if !self.is_discovery {
-            return parse(&self.text(&self.address)?);
+            return parse_public(&self.text(&self.address)?);
         }
         let discovery: Value = serde_json::from_str(&self.text(&self.address)?)
             .map_err(|error| KeysError::InvalidDiscovery(error.to_string()))?;
         let address = discovery["jwks_uri"].as_str().ok_or(KeysError::NoJwksUri)?;
-        parse(&self.text(address)?)
+        parse_public(&self.text(address)?)
     }
 
     fn text(&self, address: &str) -> Result<String, KeysError> {
         let failed =
             |error: ureq::Error| KeysError::Request { url: address.to_owned(), reason: warren_tls::explain(error) };
-        let mut response = self.agent.get(address).call().map_err(failed)?;
+        let request = self.agent.get(address).config().proxy(warren_tls::proxy(address)).build();
+        let mut response = request.call().map_err(failed)?;
         let body = response.body_mut().with_config().limit(MAX_SIZE);
         body.read_to_string().map_err(failed)
     }
@@ -229,6 +232,13 @@ fn read(file: &Path) -> io::Result<Vec<Key>> {
     let named = |kind, reason: String| io::Error::new(kind, format!("{}: {reason}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|error| named(error.kind(), error.to_string()))?;
     parse(&text).map_err(|reason| named(io::ErrorKind::InvalidData, reason.to_string()))
+}
+
+/// The keys of a fetched set. It is fetched without credentials, so anyone could sign tokens with an HMAC key in it.
+fn parse_public(text: &str) -> Result<Vec<Key>, KeysError> {
+    let mut keys = parse(text)?;
+    keys.retain(|key| key.key.family() != Algorithm::HS256.family());
+    if keys.is_empty() { Err(KeysError::OnlyHmacKeys) } else { Ok(keys) }
 }
 
 /// The keys of a set that can check signatures. Others are for other uses.

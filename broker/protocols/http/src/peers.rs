@@ -200,13 +200,16 @@ impl Peers {
     }
 }
 
+/// Replaces the error of a response's body, whose text is a dump of nested causes.
+const BROKEN_OFF: &str = "the connection broke off";
+
 fn failed(error: &dyn std::fmt::Display) -> PeerError {
     PeerError::Failed(error.to_string())
 }
 
 impl Connections {
     fn new(trust: Trust) -> Self {
-        let earlier = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0).build();
+        let earlier = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0).proxy(None).build();
         Self { trust, channels: Mutex::default(), earlier: earlier.new_agent() }
     }
 
@@ -223,7 +226,7 @@ impl Connections {
         }
         let status = response.status();
         let body = to_bytes(response.into_body(), usize::MAX).await;
-        let body = body.map_err(|error| failed(&error))?;
+        let body = body.map_err(|_| failed(&BROKEN_OFF))?;
         match status.is_success() {
             true => Ok(body),
             false => Err(failed(&format_args!("status {status}"))),
@@ -267,7 +270,7 @@ impl Connections {
         while let Some(chunk) =
             timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(|_| PeerError::Timeout(IDLE_TIMEOUT))?
         {
-            if to.send(Ok(chunk.map_err(|error| failed(&error))?)).await.is_err() {
+            if to.send(Ok(chunk.map_err(|_| failed(&BROKEN_OFF))?)).await.is_err() {
                 break;
             }
         }

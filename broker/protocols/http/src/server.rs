@@ -108,10 +108,12 @@ impl Server {
         let mut spawn =
             |listener, router, (from, to): (String, &'static str), limit, encryption: Option<Encryption>| {
                 let router = Proxies::new(&api.settings.trusted_proxies, encryption.as_ref()).in_front_of(router);
+                let connections = connections(listener, limit, encryption);
+                let router = connections.keep_room(router);
                 let rewrite = move |request| routes::normalize_path(browsers::rebase(request, &from, to));
                 let service = MapRequest::new(router, rewrite);
                 let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
-                served.spawn(axum::serve(connections(listener, limit, encryption), service).into_future());
+                served.spawn(axum::serve(connections, service).into_future());
             };
         let limit = max_connections.div_ceil(1 + additional.secured.len());
         let strict = encryption.clone().map(|encryption| Encryption { admits_plain: false, ..encryption });

@@ -2,14 +2,24 @@
 
 use axum::extract::{Request, State};
 use axum::http::uri::PathAndQuery;
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 
 use crate::state::Api;
 
-/// The headers that other sites may send. The page's own header is not among them, so they cannot use its session.
-const ALLOWED_HEADERS: &str = "accept, authorization, content-type, origin, x-reason, x-requested-with, x-vhost";
+/// The beginnings of the headers that other sites may not send. With the page's header they could use its session, and
+/// with those of proxies they could claim another address. Browsers would read `*` as all headers.
+const RESERVED_HEADERS: [&str; 3] = ["x-warren-", "x-forwarded-", "*"];
+
+/// The headers that a preflight request names, except the reserved ones.
+fn allowed_headers(request: &HeaderMap) -> HeaderValue {
+    let lines = request.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS).iter().filter_map(|line| line.to_str().ok());
+    let names = lines.flat_map(|line| line.split(',')).filter_map(|name| HeaderName::try_from(name.trim()).ok());
+    let allowed = names.filter(|name| !RESERVED_HEADERS.iter().any(|start| name.as_str().starts_with(start)));
+    let allowed: Vec<String> = allowed.map(|name| name.as_str().to_owned()).collect();
+    HeaderValue::try_from(allowed.join(", ")).unwrap_or_else(|_| HeaderValue::from_static(""))
+}
 
 /// Replaces the leading segments `from` of a request's path with `to`.
 pub(crate) fn rebase(mut request: Request, from: &str, to: &str) -> Request {
@@ -37,9 +47,9 @@ pub(crate) async fn answer(State(api): State<Api>, request: Request, next: Next)
     let mut response = if origin.is_some() && is_preflight {
         let allowed = [
             (header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE")),
-            (header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS)),
+            (header::ACCESS_CONTROL_ALLOW_HEADERS, allowed_headers(request.headers())),
             (header::ACCESS_CONTROL_MAX_AGE, settings.cors_max_age.as_secs().into()),
-            (header::VARY, HeaderValue::from_static("origin")),
+            (header::VARY, HeaderValue::from_static("origin, access-control-request-headers")),
         ];
         (StatusCode::OK, allowed).into_response()
     } else if request.uri().path() == settings.path_prefix {

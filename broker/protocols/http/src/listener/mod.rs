@@ -1,5 +1,6 @@
 //! The listeners of the HTTP API. Each accepts a limited number of connections at a time and lets
-//! further ones wait. Connections without requests are closed after a while.
+//! further ones wait. Connections without requests are closed after a while, and at most half of the limit stays
+//! open after a response.
 //!
 //! If the node has a certificate, a connection may begin with a TLS handshake, which its first byte
 //! tells. Without one, other machines only learn whether the node is well, and browsers are sent to
@@ -16,10 +17,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::Router;
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{Next, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::serve::{IncomingStream, Listener};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -71,15 +73,30 @@ impl Caller {
 
 /// Accepts at most `most` connections at a time.
 pub(crate) fn connections(listener: TcpListener, most: usize, encryption: Option<Encryption>) -> Bounded {
-    Bounded { listener, places: Arc::new(Semaphore::new(most)), encryption, arriving: JoinSet::new() }
+    Bounded { listener, limit: most, places: Arc::new(Semaphore::new(most)), encryption, arriving: JoinSet::new() }
 }
 
 pub(crate) struct Bounded {
     listener: TcpListener,
+    limit: usize,
     places: Arc<Semaphore>,
     encryption: Option<Encryption>,
     /// Connections whose first byte or handshake is awaited.
     arriving: JoinSet<Option<(Connection, Caller)>>,
+}
+
+impl Bounded {
+    /// Closes each connection after its response while more than half of the limit is in use. Clients that keep their
+    /// connections open between requests would otherwise lock out all others.
+    pub(crate) fn keep_room(&self, router: Router) -> Router {
+        let (places, reserve) = (Arc::clone(&self.places), self.limit / 2);
+        router.layer(map_response(move |mut response: Response| {
+            if places.available_permits() < reserve {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            std::future::ready(response)
+        }))
+    }
 }
 
 impl Listener for Bounded {
