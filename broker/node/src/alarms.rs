@@ -150,9 +150,9 @@ fn total(root: &Path, process: &str) -> Option<u64> {
 fn group_limit(root: &Path, process: &str) -> Option<u64> {
     let groups = std::fs::read_to_string(root.join("proc").join(process).join("cgroup")).ok()?;
     let limit = |file: PathBuf| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
-    // Version 2 has one hierarchy, `0::/path`; version 1 has one for each controller.
+    // Version 2 has one hierarchy, `0::/path`; version 1 has one for each controller. A path may contain colons.
     let mounted = root.join("sys/fs/cgroup");
-    let (group, mount, name) = groups.lines().find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
+    let (group, mount, name) = groups.lines().find_map(|line| match line.splitn(3, ':').collect::<Vec<_>>()[..] {
         ["0", "", path] => Some((path, mounted.clone(), "memory.max")),
         [_, controllers, path] if controllers.split(',').any(|name| name == "memory") => {
             Some((path, mounted.join("memory"), "memory.limit_in_bytes"))
@@ -203,12 +203,12 @@ mod tests {
         };
         write("proc/meminfo", "MemTotal:       1000 kB\nMemFree: 1 kB\n");
         assert_eq!(total(root.path(), "self"), Some(1_024_000));
-        write("proc/self/cgroup", "0::/a/b\n");
-        write("sys/fs/cgroup/a/b/memory.max", "max\n");
+        write("proc/self/cgroup", "0::/a/b:c\n");
+        write("sys/fs/cgroup/a/b:c/memory.max", "max\n");
         assert_eq!(total(root.path(), "self"), Some(1_024_000));
         write("sys/fs/cgroup/a/memory.max", "5000\n");
         assert_eq!(total(root.path(), "self"), Some(5000));
-        write("proc/self/cgroup", "5:cpu:/x\n4:memory:/x\n");
+        write("proc/self/cgroup", "5:cpu:/x\n4:memory:/pod.slice:cri-containerd:x\n");
         write("sys/fs/cgroup/memory/memory.limit_in_bytes", "7000\n");
         assert_eq!(total(root.path(), "self"), Some(7000));
         write("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n");
