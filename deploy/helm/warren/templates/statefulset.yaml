@@ -170,8 +170,9 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
-            # A rollout does not wait for other pods that are down, so this hook does, for up to four
-            # minutes. The Service then needs time to stop sending new clients here.
+            # A rollout does not wait for other pods that are down, and older versions of Kubernetes
+            # ignore minReadySeconds. This hook waits up to four minutes for those pods and for mirrors
+            # that are catching up. The Service then needs time to stop sending new clients here.
             preStop:
               exec:
                 command:
@@ -180,7 +181,7 @@ spec:
                   - |
                     is_needed() {
                       exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/stoppable HTTP/1.0\r\n\r\n' >&3 &&
-                        read -r -t 5 _ status _ <&3 && [[ $status == 503 ]] && grep -q majority <&3
+                        read -r -t 5 _ status _ <&3 && [[ $status == 503 ]] && grep -q 'stopping this node' <&3
                     }
                     while ((SECONDS < 240)) && is_needed; do sleep 1; done
                     sleep 5

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use chrono::DateTime;
 use serde_json::{Value, json};
+use warren_catalog::Queue;
 use warren_http_client::model::{HealthView, NodeRow};
 use warren_policy::Placement;
 use warren_replication::types::{Member, NodeId};
@@ -20,6 +21,7 @@ use crate::handlers::nodes::find_row;
 use crate::state::Api;
 
 const WOULD_LOSE_MAJORITY: &str = "stopping this node would leave the cluster without a majority";
+const WOULD_LOSE_COPY: &str = "stopping this node would take a copy from a queue whose mirrors have not caught up";
 
 /// Whether the node serves clients.
 pub(crate) async fn serving(api: Api) -> ApiResult<Json<HealthView>> {
@@ -57,13 +59,38 @@ pub(crate) async fn ready(api: Api) -> Response {
     }
 }
 
-/// Fails while the majority depends on this node because other nodes are down, so that waiting for them helps.
+/// Fails while waiting for other nodes would make a stop safer: the majority depends on this node, or a queue would
+/// lose a copy before its other mirrors have caught up. The reasons begin alike, because hooks look for those words.
 pub(crate) async fn stoppable(api: Api) -> Response {
     let (voters, others) = count_voters(&api, &api.cluster.nodes());
-    match voters > 2 && others == voters / 2 && api.cluster.health().is_ok() {
-        true => failed(WOULD_LOSE_MAJORITY, json!({})),
-        false => ok().into_response(),
+    if api.cluster.health().is_err() {
+        return ok().into_response();
     }
+    if voters > 2 && others == voters / 2 {
+        return failed(WOULD_LOSE_MAJORITY, json!({}));
+    }
+    let live: BTreeSet<NodeId> = api.cluster.live().into_iter().map(|process| process.node).collect();
+    let here = api.cluster.process().node;
+    let awaits_mirrors = api.cluster.catalog().queues().any(|(_, queue)| awaits_mirror(queue, here, &live));
+    if awaits_mirrors { failed(WOULD_LOSE_COPY, json!({})) } else { ok().into_response() }
+}
+
+/// Whether a queue with an in-sync replica on this node has a mirror that is worth waiting for: one that is catching up,
+/// or one that is down while the queue cannot do without this node.
+fn awaits_mirror(queue: &Queue, here: NodeId, live: &BTreeSet<NodeId>) -> bool {
+    let assignment = &queue.assignment;
+    let has = |members: &BTreeSet<Member>, node: NodeId| members.iter().any(|member| member.node == node);
+    if assignment.leader.is_none() || !has(&assignment.isr, here) {
+        return false;
+    }
+    let is_current =
+        |node: NodeId| live.contains(&node) && (has(&assignment.isr, node) || has(&assignment.trailing, node));
+    let others = assignment.replicas.iter().filter(|node| **node != here && is_current(**node)).count();
+    let is_critical = others < assignment.min_in_sync.max(1) as usize;
+    queue.target.iter().filter(|node| **node != here && !is_current(**node)).any(|node| match live.contains(node) {
+        true => assignment.manual.as_ref().is_none_or(|allowed| has(allowed, *node)),
+        false => is_critical,
+    })
 }
 
 /// The number of the catalog's voters, and of those besides this node that are alive.

@@ -13,7 +13,7 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/health", PUBLIC, "Whether the node serves clients", health::serving)
         .get("/health/live", PUBLIC, "Liveness probe", health::live)
         .get("/health/ready", PUBLIC, "Readiness probe", health::ready)
-        .get("/health/stoppable", PUBLIC, "Whether stopping the node keeps the majority", health::stoppable)
+        .get("/health/stoppable", PUBLIC, "Whether the node can stop without waiting", health::stoppable)
         .get("/health/primary", PUBLIC, "Whether this node serves clients of a virtual host", policy_file::is_primary)
         .query(&[FOR_A_VHOST])
         .get("/metrics", METRICS, "Metrics in the Prometheus text format", metrics::show)

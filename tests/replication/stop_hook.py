@@ -1,0 +1,34 @@
+"""The `preStop` hook of the manifest and the chart, against a cluster in which a mirror is catching up."""
+
+import pathlib
+import re
+import subprocess
+import unittest
+
+from tests.support.cluster import PATIENCE, Cluster, eventually, in_sync
+
+DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
+
+
+class StopHook(unittest.TestCase):
+    def test_it_waits_for_a_mirror_that_is_catching_up(self):
+        files = ("kubernetes/warren.yaml", "helm/warren/templates/statefulset.yaml")
+        [condition] = {re.search(r"(?s)is_needed\(\) \{.*?\n +\}", (DEPLOY / file).read_text())[0] for file in files}
+
+        def waits(node) -> bool:
+            script = condition.replace("15672", str(node.http_port)) + "; is_needed"
+            return subprocess.run(["bash", "-c", script], timeout=PATIENCE, check=False).returncode == 0
+
+        # At this rate, the new mirror does not catch up during the test.
+        cluster = self.enterContext(Cluster('balancing.bandwidth="64KiB"'))
+        first = cluster.nodes[0]
+        first.declare("orders", {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1})
+        leader = cluster.named(eventually("running", in_sync(first, "orders", 1))["leader"])
+        mirror, unaffected = cluster.others(leader)
+        leader.publish("", "orders", [bytes(256 << 10)] * 128, confirm=True)
+        self.assertFalse(any(map(waits, cluster.nodes)))
+        leader.put("/api/queues/%2F/orders/actions", {"action": "add_replica", "node": mirror.name}, "POST")
+        self.assertEqual([waits(node) for node in (leader, mirror, unaffected)], [True, False, False])
+        leader.put("/api/queues/%2F/orders/contents", None, "DELETE")
+        eventually("in sync", in_sync(leader, "orders", 2))
+        self.assertFalse(waits(leader))
