@@ -83,10 +83,9 @@ impl SourceFile {
         let wrong = |message: &str, span: Option<Range<usize>>| {
             let escape =
                 if message.contains("escape") { "; backslashes need no escaping in 'single quotes'" } else { "" };
-            SourceError::Syntax {
-                place: place(path, &text, span.map_or(0, |span| span.start)),
-                reason: format!("{}{escape}", message.trim().replace('\n', "; ")),
-            }
+            let place = place(path, &text, span.map_or(0, |span| span.start));
+            let reason = format!("{}{escape}{}", message.trim().replace('\n', "; "), lookalike_at(&text, &place));
+            SourceError::Syntax { place, reason }
         };
         let document = Document::parse(text.clone()).map_err(|error| wrong(error.message(), error.span()))?;
         let values = toml::from_str(&text).map_err(|error| wrong(error.message(), error.span()))?;
@@ -114,6 +113,9 @@ impl SourceFile {
     #[must_use]
     pub fn placed(&self, problems: Vec<Problem>) -> Vec<(Place, Problem)> {
         let mut placed: Vec<_> = problems.into_iter().map(|problem| (self.locate(&problem.path), problem)).collect();
+        for (place, problem) in &mut placed {
+            problem.reason += &lookalike_at(self.text(), place);
+        }
         placed.sort_by_key(|(place, _)| (place.line, place.column));
         placed
     }
@@ -171,6 +173,11 @@ pub fn read_text(path: &Path) -> Result<String, SourceError> {
         place: place(path, &error.before, error.before.len()),
         reason: error.reason,
     })
+}
+
+/// Names a pasted character in the line of an error, which the reader could not see.
+fn lookalike_at(text: &str, place: &Place) -> String {
+    text.lines().nth(place.line - 1).map(text::lookalike_in).unwrap_or_default()
 }
 
 /// The line and column of a byte offset.

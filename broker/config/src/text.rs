@@ -1,4 +1,4 @@
-//! Decodes a text file, whichever way an editor has saved it.
+//! Decodes a text file, whichever way an editor has saved it, and recognizes the characters that pasting leaves in it.
 
 use std::char::decode_utf16;
 
@@ -48,6 +48,26 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NoText> {
         text.push(letter.map_err(|_| wrong(&text))?);
     }
     if bytes.len().is_multiple_of(2) { Ok(text) } else { Err(wrong(&text)) }
+}
+
+/// Whether a character is a space or invisible, and not ASCII. Web pages and word processors insert these.
+pub(super) fn is_pasted_space(character: char) -> bool {
+    (character.is_whitespace() && !character.is_ascii()) || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}')
+}
+
+/// The end of an error message that names the first character of a line that only looks like a space or a quote. Empty
+/// if there is none.
+pub(super) fn lookalike_in(line: &str) -> String {
+    let describe = |(column, character): (usize, char)| {
+        let (name, fix) = match character {
+            '\u{a0}' | '\u{202f}' => ("a no-break space", "an ordinary space"),
+            '\u{2018}' | '\u{2019}' | '\u{201c}'..='\u{201e}' => ("a typographic quote", "a straight quote"),
+            _ if is_pasted_space(character) => ("an invisible character", "an ordinary space"),
+            _ => return None,
+        };
+        Some(format!("; column {column} has {name} (U+{:04X}): remove it, or type {fix}", u32::from(character)))
+    };
+    (1..).zip(line.chars()).find_map(describe).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -26,6 +26,8 @@ use Class::{Ignored, InCluster, Refused, Unless, Warned};
 pub(super) const PEER_PORTS: &str =
     "nodes use the ports of peer.listen and membership.listen, by default 7100 and 7200";
 
+const LINK_TLS: &str = "shovels and federation links take their TLS options from their URIs";
+
 /// Classes, and their key prefixes separated by spaces. The longest matching prefix applies.
 const CLASSES: &[(Class, &str)] = &[
     (
@@ -33,7 +35,8 @@ const CLASSES: &[(Class, &str)] = &[
         "aws background_gc_enabled background_gc_target_interval classic_queue cluster_formation \
          cluster_keepalive_interval collect_statistics collect_statistics_interval credentials_obfuscation \
          default_worker_pool_size definitions.hashing definitions.tls delegate_count distribution erlang federation \
-         hipe_compile initial_frame_max log log_levels management.db_cache_multiplier management.delegate_count \
+         hipe_compile initial_frame_max log log_levels management.credential_encryption_secret \
+         management.db_cache_multiplier management.delegate_count \
          management.enable_queue_totals management.listener.server management.tcp management_agent \
          memory_monitor_interval message_store_shutdown_timeout metadata_store mirroring_sync_batch_size \
          mirroring_sync_max_throughput mnesia_table_loading_retry_limit mnesia_table_loading_retry_timeout \
@@ -103,7 +106,7 @@ const CLASSES: &[(Class, &str)] = &[
     (
         Ignored,
         "stream.credits_required_for_unblocking stream.initial_credits stream.num_acceptors stream.read_ahead \
-         stream.replication stream.tcp_listen_options",
+         stream.read_ahead_limit stream.replication stream.tcp_listen_options",
     ),
     (
         Ignored,
@@ -113,9 +116,47 @@ const CLASSES: &[(Class, &str)] = &[
     (Warned("handshake_timeout limits the login"), "mqtt.login_timeout stomp.login_timeout"),
     (Warned("STOMP clients log in with the headers of CONNECT"), "web_stomp.use_http_auth"),
     (
-        Warned("connection_max limits the connections of all protocols"),
-        "web_mqtt.max_connections web_stomp.max_connections",
+        Unless(&["infinity"], "max_connections limits the connections of all protocols together"),
+        "mqtt.max_connections stream.max_connections web_mqtt.max_connections web_stomp.max_connections",
     ),
+    (
+        Unless(&["infinity"], "the HTTP listeners have their own limits, which no option changes"),
+        "management.ssl.max_connections management.tcp.max_connections prometheus.ssl.max_connections \
+         prometheus.tcp.max_connections",
+    ),
+    (
+        Unless(&["65536"], "frames before the login have a fixed limit of 64 KiB"),
+        "stomp.max_frame_size_unauthenticated stream.initial_frame_max",
+    ),
+    (Unless(&["1000"], "a declaration creates at most 1,000 partitions"), "stream.max_super_stream_partitions"),
+    (
+        Warned("the node has its own limit on the batches that it unpacks"),
+        "stream.max_uncompressed_sub_entry_batch_size",
+    ),
+    (Warned("WebSocket responses have no HSTS header"), "web_mqtt.hsts web_stomp.hsts"),
+    (
+        Warned("a consumer's messages are requeued when the cluster declares its node dead"),
+        "consumer_disconnected_timeout",
+    ),
+    (
+        // Links verify their servers unless a URI says otherwise, so a link fails instead of becoming less secure.
+        Unless(&["none", "verify_peer"], LINK_TLS),
+        "amqp_client.ssl_options amqp10_client.ssl_options",
+    ),
+    (Warned(LINK_TLS), "amqp_client.ssl_options.sni amqp10_client.ssl_options.sni"),
+    (
+        Refused(&["false"], "links do not check revocation lists"),
+        "amqp_client.ssl_options.crl_check amqp10_client.ssl_options.crl_check",
+    ),
+    (
+        Unless(&["false"], "clients never receive the backend's reason for a refusal"),
+        "auth_http.authorization_failure_disclosure",
+    ),
+    (
+        Unless(&["false"], "definitions are recognized by their content, not by their file name"),
+        "management.definitions.require_json_extension",
+    ),
+    (Unless(&["false"], "responses name the allowed methods"), "management.http.hide_allow_header"),
     (Warned("WebSocket has no compression and no idle timeout; use heartbeats"), "web_mqtt.ws_opts web_stomp.ws_opts"),
     (
         Warned("the TLS versions and ciphers of ssl_options apply"),
@@ -143,9 +184,12 @@ const CLASSES: &[(Class, &str)] = &[
     (
         Warned("all categories are logged to the same outputs"),
         "log.channel.file log.connection.file log.federation.file log.mirroring.file log.queue.file log.ra.file \
-         log.upgrade.file",
+         log.upgrade.file log.user.file",
     ),
-    (Warned("there is no access log; changes are in the audit log"), "management.http_log_dir"),
+    (
+        Warned("there is no access log; changes are in the audit log"),
+        "http_dispatch.access_log_dir management.http_log_dir",
+    ),
     (
         Warned("the management page has no single sign-on"),
         "management.enable_uaa management.uaa_client_id management.uaa_location management.oauth_*",

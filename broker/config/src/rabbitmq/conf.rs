@@ -1,5 +1,7 @@
 //! Parses rabbitmq.conf: `key = value` lines, `#` comments and `include` lines.
 
+use crate::text::is_pasted_space;
+
 /// A line that is neither empty nor a comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Line {
@@ -20,8 +22,12 @@ pub(super) enum Content {
     Invalid { key: String, reason: &'static str },
 }
 
-const BLANK: [char; 2] = [' ', '\t'];
 const MULTILINE: &str = "'''";
+
+/// RabbitMQ would keep a pasted space as a part of the value, and create a user whose name nobody can type.
+fn is_blank(character: char) -> bool {
+    matches!(character, ' ' | '\t') || is_pasted_space(character)
+}
 
 /// Parses a whole file.
 pub(super) fn parse(text: &str) -> Vec<Line> {
@@ -30,7 +36,7 @@ pub(super) fn parse(text: &str) -> Vec<Line> {
     let mut parsed = Vec::new();
     while let Some((number, whole)) = lines.next() {
         // Concatenated files have a byte order mark in the middle.
-        let line = whole.trim_start_matches([' ', '\t', '\u{feff}']);
+        let line = whole.trim_start_matches(is_blank);
         if line.trim().is_empty() || line.starts_with('#') {
             continue;
         }
@@ -44,14 +50,14 @@ fn content<'a>(line: &'a str, following: &mut dyn Iterator<Item = &'a str>) -> C
     let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '\\');
     let (key, rest) = line.split_at(line.find(|c| !is_in_key(c)).unwrap_or(line.len()));
     let invalid = |reason| Content::Invalid { key: if key.is_empty() { "(no key)" } else { key }.to_owned(), reason };
-    let Some(value) = rest.trim_start_matches(BLANK).strip_prefix('=') else {
+    let Some(value) = rest.trim_start_matches(is_blank).strip_prefix('=') else {
         return match without_comment(rest) {
             pattern if key == "include" && !pattern.is_empty() => Content::Include(pattern.to_owned()),
             _ if line.starts_with(['[', '{', '%']) => {
                 invalid("expected `key = value`; Erlang terms belong in advanced.config, and comments start with #")
             }
-            _ if rest.trim_start_matches(BLANK).starts_with(|c: char| !c.is_ascii()) => {
-                invalid("expected `key = value`, found a non-ASCII character such as a no-break space")
+            _ if rest.trim_start_matches(is_blank).starts_with(|c: char| !c.is_ascii()) => {
+                invalid("expected `key = value`, found a non-ASCII character")
             }
             _ => invalid("expected `key = value`"),
         };
@@ -60,7 +66,7 @@ fn content<'a>(line: &'a str, following: &mut dyn Iterator<Item = &'a str>) -> C
         return invalid("expected a key of words that are separated by single dots");
     }
     let setting = |value: &str, is_cut| Content::Setting { key: key.to_owned(), value: value.to_owned(), is_cut };
-    let value = value.trim_start_matches(BLANK);
+    let value = value.trim_start_matches(is_blank);
     if let Some(first) = value.strip_prefix(MULTILINE) {
         return multiline(first, following).map_or_else(
             || invalid("expected ''' at the end of a line"),
@@ -89,5 +95,5 @@ fn multiline<'a>(first: &'a str, following: &mut dyn Iterator<Item = &'a str>) -
 }
 
 fn without_comment(text: &str) -> &str {
-    text.split('#').next().unwrap_or_default().trim_matches(BLANK)
+    text.split('#').next().unwrap_or_default().trim_matches(is_blank)
 }

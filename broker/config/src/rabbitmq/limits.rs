@@ -23,7 +23,7 @@ pub(super) fn translate(t: &mut Translation<'_>) {
 fn connections(t: &mut Translation<'_>) {
     t.map("heartbeat", "amqp.heartbeat", Translation::seconds);
     // For the next two keys, 0 means no limit.
-    if let Some(entry) = t.take("channel_max")
+    if let Some(entry) = renamed(t, "channel_max", "max_channels_per_connection")
         && let Some(channels) = t.number::<u16>(&entry)
     {
         t.set("amqp.channel-max", if channels == 0 { u16::MAX } else { channels }, &entry);
@@ -34,7 +34,7 @@ fn connections(t: &mut Translation<'_>) {
         t.set("amqp.frame-max", if bytes == 0 { Size::mib(128) } else { Size::bytes(bytes) }, &entry);
     }
     t.map("max_message_size", "amqp.max-message-size", Translation::bytes);
-    if let Some(entry) = t.take("connection_max").or_else(|| t.take("ranch_connection_max"))
+    if let Some(entry) = renamed(t, "connection_max", "max_connections").or_else(|| t.take("ranch_connection_max"))
         && let Some(connections) = limit(t, &entry, u32::MAX.into())
     {
         t.set("amqp.max-connections", connections, &entry);
@@ -49,6 +49,21 @@ fn connections(t: &mut Translation<'_>) {
             // Some files use a huge number for "never". A century is as good, and is safe to add to a clock.
             t.set(option, Period::millis(millis.min(36_500 * DAY)), &entry);
         }
+    }
+}
+
+/// Takes a key under both of its names. The new name wins in rabbitmq.conf, but an Erlang term has the old name and
+/// overrides that file.
+fn renamed(t: &mut Translation<'_>, old: &str, new: &str) -> Option<Entry> {
+    match (t.take(old), t.take(new)) {
+        (Some(old), _) if old.term.is_some() => Some(old),
+        (Some(old), Some(new)) => {
+            if old.value != new.value {
+                t.warn(&old, format!("no effect: {} takes precedence", new.key));
+            }
+            Some(new)
+        }
+        (old, new) => old.or(new),
     }
 }
 

@@ -8,13 +8,14 @@ use crate::validate::{PATH_PREFIX, is_header_value, is_metrics_path, is_path_pre
 use crate::{HttpConfig, Period};
 
 /// Keys, and the response headers that they set.
-const HEADERS: [(&str, &str); 7] = [
+const HEADERS: [(&str, &str); 8] = [
     ("management.csp.policy", "content-security-policy"),
     ("management.content_security_policy", "content-security-policy"),
     ("management.hsts.policy", "strict-transport-security"),
     ("management.strict_transport_security", "strict-transport-security"),
     ("management.headers.content_type_options", "x-content-type-options"),
     ("management.headers.frame_options", "x-frame-options"),
+    ("management.headers.referrer_policy", "referrer-policy"),
     ("management.headers.xss_protection", "x-xss-protection"),
 ];
 

@@ -71,6 +71,11 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     {
         t.set("oauth.verify-aud", is_on, &entry);
     }
+    if let Some(entry) = settings.take("require_exp")
+        && t.boolean(&entry) == Some(false)
+    {
+        t.warn(&entry, "no effect: tokens without an expiry time are always rejected");
+    }
     let claims = settings.take_all("preferred_username_claims");
     if let Some((_, first)) = claims.first() {
         t.set("oauth.preferred-username-claims", values(&claims), first);

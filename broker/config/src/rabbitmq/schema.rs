@@ -1,4 +1,4 @@
-//! The keys that RabbitMQ 3.10 and 4.2 accept, to distinguish a misspelled key from an unsupported one.
+//! The keys that RabbitMQ 3.10, 4.2 and 4.3 accept, to distinguish a misspelled key from an unsupported one.
 
 /// Each line is a parent key, a colon, and last segments. `$` stands for any one segment.
 const KEYS: &str = include_str!("keys.txt");

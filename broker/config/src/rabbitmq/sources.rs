@@ -10,6 +10,7 @@ use super::translation::{Entry, Translation};
 use super::{Note, advanced, bitnami};
 use crate::error::Origin;
 use crate::source::place;
+use crate::text::is_pasted_space;
 use crate::{ConfigError, Place, SourceError, read_text};
 
 /// The deepest nesting of `include` lines.
@@ -147,7 +148,7 @@ fn read_conf(t: &mut Translation<'_>, file: &Path, depth: usize) -> Result<(), C
                 if is_cut {
                     t.warn(&entry, "the value ends at #, as in RabbitMQ; put it in 'single quotes' to include the #");
                 }
-                if entry.value.contains(|c: char| c.is_whitespace() && !c.is_ascii()) {
+                if entry.value.contains(is_pasted_space) {
                     t.warn(&entry, "the value contains a non-ASCII space, which is a part of it, as in RabbitMQ");
                 }
                 t.insert(entry);

@@ -44,6 +44,13 @@ pub(super) fn translate(t: &mut Translation<'_>, prefix: &str, ports: [u16; 2], 
         }
     }
     t.map(&key("ssl.password"), &option("key-password"), Translation::secret);
+    // As in RabbitMQ, an empty list allows all origins.
+    let origins = t.take_all(&key("allow_origins"));
+    if let Some(entry) = t.take(&key("allow_origins")) {
+        t.choice(&entry, &[("none", ()), ("", ())]);
+    } else if let Some((_, first)) = origins.first() {
+        t.set(&option("origins"), origins.iter().map(|(_, entry)| &entry.value).collect::<Vec<_>>(), first);
+    }
     t.map_text(&key("ws_path"), &option("path"));
     t.map(&key("proxy_protocol"), &option("proxy-protocol"), Translation::boolean);
     t.map(&key("ws_opts.max_frame_size"), &option("max-frame-size"), Translation::bytes);

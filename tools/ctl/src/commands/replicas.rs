@@ -38,6 +38,11 @@ pub(super) const COMMANDS: &[Command] = &[
     ),
     command("restart_stream <stream> [--preferred-leader-node=<node>]", "Elects a stream's leader again", restart)
         .banner("Restarting stream {0}..."),
+    command(
+        "transfer_leadership <queue> <node>",
+        "Moves the leader of a quorum queue, or as rabbitmq-streams of a stream",
+        transfer,
+    ),
 ];
 
 /// The cluster's name of a node.
@@ -196,4 +201,25 @@ fn restart(context: &Context) -> Result {
         warn(&format!("Warning: {preferred} cannot lead the stream now; {} does", stream.leader.unwrap_or_default()));
     }
     Ok(())
+}
+
+fn transfer(context: &Context) -> Result {
+    let (kind, _) = kind(context);
+    let noun = if kind == "stream" { kind } else { "quorum queue" };
+    context.inform(&format!("Transferring leadership of {noun} {{0}} to node {{1}}..."))?;
+    let (path, node) = (queue_of_type(context, kind)?, member(context, context.arguments.at(1))?);
+    let is_leader = || -> Result<bool> {
+        let queue: QueueRow = context.node.get(&path)?;
+        let leads = |row: &QueueRow| row.leader.as_deref() == Some(node) && !super::lists::is_down_state(&row.state);
+        Ok(if queue.partitions.is_empty() { leads(&queue) } else { queue.partitions.iter().all(|it| leads(&it.row)) })
+    };
+    // RabbitMQ reports this only for a quorum queue.
+    if kind == "quorum" && is_leader()? {
+        return Err(Error::Unavailable("The target node is already the leader of this queue".to_owned()));
+    }
+    act(context, &path, "hand_over", Some(node))?;
+    match context.wait(|| Ok(is_leader()?.then_some(())))? {
+        Some(()) => context.result(node),
+        None => Err(Error::Timeout(format!("Timed out: {node} does not lead the {noun} yet"))),
+    }
 }

@@ -55,6 +55,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
         "Set auth_oauth2.signing_keys in the configuration, or use auth_oauth2.jwks_uri for keys that change.",
     ),
     ("decommission_mqtt_node", "MQTT has no membership of its own. Use `forget_cluster_node`."),
+    ("grow_to_count", "Use `grow` for each node, or set the number of replicas with a policy."),
     ("set_stream_retention_policy", "Use `set_policy` with max-age or max-length-bytes."),
 ];
 

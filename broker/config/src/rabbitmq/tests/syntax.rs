@@ -32,7 +32,7 @@ fn values_that_are_probably_mistakes_get_a_warning() {
     for (text, expected) in [
         ("default_pass = a#b", "the value ends at #"),
         ("default_user = \"a\"", "double quotes"),
-        ("default_user =\u{a0}a", "non-ASCII space"),
+        ("default_user = a\u{a0}b", "non-ASCII space"),
     ] {
         let loaded = load(&[("rabbitmq.conf", text)], &[]);
         assert!(warnings(&loaded)[0].contains(expected), "{loaded:?}");

@@ -117,7 +117,17 @@ fn handovers(
     if !catalog.partitions(id).all(|(_, partition)| has_copy(partition)) {
         return Err(ApiError::conflict(format!("the node has no in-sync replica of {}", queue.resource())));
     }
-    restarts(catalog, vhost, name, Some(to), live)
+    let live = live.iter().copied().collect();
+    let led_elsewhere = catalog.partitions(id).filter(|(_, it)| it.assignment.leader.is_none_or(|it| it.node != to));
+    // A restart chooses another successor if the preferred one cannot lead.
+    let is_wanted =
+        |command: &Command| matches!(command, Command::PlanHandovers { moves } if moves.iter().all(|it| it.2 == to));
+    let commands: Option<_> =
+        led_elsewhere.map(|(id, _)| catalog.restart(id, Some(to), &live).filter(is_wanted)).collect();
+    commands.ok_or_else(|| {
+        let causes = "the queue is down, or the node is drained, stopping, impaired or losing its replica";
+        ApiError::conflict(format!("the node cannot lead {} now: {causes}", queue.resource()))
+    })
 }
 
 /// The catalog commands for an action, one for each partition that it concerns.
