@@ -19,11 +19,13 @@ SERVER_JVM = ("-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMill
 class ApacheKafka:
     """Each node is a broker and a controller. `with` starts the nodes, and removes them with their data.
 
-    `listeners` has an additional listener for each node.
+    `listeners` has an additional listener for each node. `pom` selects another version of Kafka.
     """
 
-    def __init__(self, *settings: str, nodes: int = 3, options=SERVER_JVM, listeners: list[str] | None = None):
+    def __init__(self, *settings: str, nodes: int = 3, options=SERVER_JVM, listeners: list[str] | None = None,
+                 pom: pathlib.Path | None = None):
         self.settings, self.count, self.options, self.listeners = settings, nodes, options, listeners
+        self.pom = pom
         self.processes: list[subprocess.Popen] = []
 
     def __enter__(self):
@@ -49,10 +51,10 @@ class ApacheKafka:
                 "controller.listener.names=CONTROLLER", f"log.dirs={self.data / str(node)}",
                 f"offsets.topic.replication.factor={self.count}", "offsets.topic.num.partitions=3",
                 "group.initial.rebalance.delay.ms=0", "auto.create.topics.enable=false", *self.settings]))
-            subprocess.run(java("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", config),
+            subprocess.run(java("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", config, pom=self.pom),
                            check=True, stdout=subprocess.DEVNULL)
             with open(self.data / f"{node}.log", "wb") as log:
-                command = java("kafka.Kafka", config, options=self.options)
+                command = java("kafka.Kafka", config, options=self.options, pom=self.pom)
                 self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
         self.bootstrap = ",".join(f"127.0.0.1:{broker}" for broker, _ in ports)
         self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})

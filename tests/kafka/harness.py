@@ -123,7 +123,7 @@ def poll(consumer: Consumer, count: int) -> list:
     return records
 
 
-def java(*arguments, options=JVM) -> list:
+def java(*arguments, options=JVM, pom: pathlib.Path | None = None) -> list:
     """The command that runs a class or a source file with Kafka's jars."""
-    return ["java", *options, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", download(HERE / "pom.xml"),
+    return ["java", *options, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", download(pom or HERE / "pom.xml"),
             *map(str, arguments)]

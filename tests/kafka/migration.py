@@ -17,6 +17,7 @@ from confluent_kafka.admin import (
     ScramMechanism,
     UserScramCredentialUpsertion,
 )
+from tests.kafka.differential.program import errors
 from tests.kafka.harness import KafkaCluster, poll
 from tests.kafka.source import Load, configs, contents, create, drain, produce, reader, retried, small_kafka
 from tests.kafka.test_tools import call
@@ -57,6 +58,7 @@ class Migration(unittest.TestCase):
             "log.retention.hours=100", "log.cleaner.backoff.ms=100", "ssl.keystore.type=PEM", f"ssl.keystore.location={keystore}",
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL",
             "sasl.enabled.mechanisms=SCRAM-SHA-512", f"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={SCRAM}",
+            "connections.max.reauth.ms=2000", "quota.window.num=3",
             nodes=KAFKA_NODES, listeners=[f"SASL_SSL://127.0.0.1:{port}" for port in ports]))
         user = UserScramCredentialUpsertion("reader", ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096), b"p@ss")
         cls.kafka.admin.alter_user_scram_credentials([user])["reader"].result()
@@ -123,7 +125,7 @@ class Migration(unittest.TestCase):
 
     def test_a_group_continues_without_a_gap_or_a_repeat_after_a_migration_under_load(self):
         kafka, warren = self.kafka, self.warren
-        selection = ("--exclude-topics", "guard-.*|ignored", "--exclude-groups", "guard-.*")
+        selection = ("--exclude-topics", "guard.*|ignored", "--exclude-groups", "guard-.*")
         create(kafka, "orders", 3)
         create(kafka, "ignored")
         # An empty topic is adopted. This one has three replicas even if Kafka has one.
@@ -226,6 +228,21 @@ class Migration(unittest.TestCase):
         self.assertEqual(configs(warren.admin, "guard-used")["retention.ms"], "-1")
         self.assertEqual(offsets(warren, "guard-moved", "guard-good")[0][0], 4)
 
+    def test_a_cut_over_outlasts_a_quota_and_several_logins(self):
+        create(self.kafka, "guard_slow")
+        produce(self.kafka, "guard_slow", [{"value": os.urandom(10_000)} for _ in range(300)], {"batch.size": 50_000})
+
+        def limit(remove: bool) -> None:
+            entity = [{"entity_type": "user", "entity_name": "reader"}]
+            ops = [{"key": "consumer_byte_rate", "value": 600_000.0, "remove": remove}]
+            with Client(self.kafka.bootstrap.split(",")[0]) as client:
+                self.assertEqual(errors(call(client, "AlterClientQuotas", 1, entries=[{"entity": entity, "ops": ops}])), set())
+
+        limit(False)
+        self.addCleanup(limit, True)
+        output = self.finish(self.start("--topics", "guard_slow", "--cut-over"), 0)
+        self.assertIn("a quota limits the rate of fetches", output)
+
     def test_unsuitable_addresses_and_options_are_explained(self):
         kafka, warren = f"kafka://{self.kafka.bootstrap}", f"kafka://{self.warren.bootstrap}"
         for arguments, status, expected in [
@@ -276,3 +293,14 @@ class Following(unittest.TestCase):
         partition = {"partition_index": 0, "committed_offset": -1, "committed_leader_epoch": -1, "committed_metadata": ""}
         stored(source, generation_id_or_member_epoch=-1, member_id="", topics=[{"name": "log", "partitions": [partition]}])
         eventually("reset", lambda: copied() == [-1])
+
+    def test_topics_with_two_underscores_are_copied_only_on_request(self):
+        source, target = (self.enterContext(KafkaCluster(nodes=1)) for _ in range(2))
+        for topic in "orders", "__amazon_msk_canary", "__own":
+            source.create(topic)
+        migrate = ("migrate", f"kafka://{source.bootstrap}", "--to", f"kafka://{target.bootstrap}", "--cut-over", "--topics")
+        copied = lambda: set(target.admin.list_topics(timeout=PATIENCE).topics)
+        self.assertEqual(target.nodes[0].warren(*migrate, ".*").count("topic '__own' is left out"), 1)
+        self.assertEqual(copied(), {"orders"})
+        target.nodes[0].warren(*migrate, "__own")
+        self.assertEqual(copied(), {"orders", "__own"})

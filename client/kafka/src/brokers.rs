@@ -112,7 +112,7 @@ impl Brokers {
         }
         // The connection is kept only after a response, so a cancelled or failed exchange closes it.
         let exchange = async {
-            let mut connection = match self.connections.remove(broker) {
+            let mut connection = match self.connections.remove(broker).filter(|it| !it.is_expiring()) {
                 Some(connection) => connection,
                 None => Connection::open(&self.address, broker, self.options).await?,
             };

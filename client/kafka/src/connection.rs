@@ -1,7 +1,7 @@
 //! A connection to one broker, with one request at a time.
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -37,6 +37,8 @@ pub struct Connection {
     input: BytesMut,
     correlation_id: i32,
     versions: Vec<api_versions::ApiVersion>,
+    /// When the login began, and for how long the broker accepts it, if that is limited (KIP-368).
+    session: Option<(Instant, Duration)>,
 }
 
 impl Connection {
@@ -50,12 +52,19 @@ impl Connection {
         let transport = timeout(options.timeout, Transport::connect(&uri)).await;
         let transport = transport.map_err(|_| failed(Cause::Timeout("connecting")))?.map_err(|it| failed(it.into()))?;
         let (input, versions) = (BytesMut::new(), Vec::new());
-        let mut connection = Self { broker: uri.authority, options, transport, input, correlation_id: 0, versions };
+        let mut connection =
+            Self { broker: uri.authority, options, transport, input, correlation_id: 0, versions, session: None };
         connection.versions = connection.call(&api_versions::Request::default()).await?.api_keys;
         if !address.login.username.is_empty() {
             connection.log_in(address).await?;
         }
         Ok(connection)
+    }
+
+    /// Whether the login is about to expire. The broker then closes the connection at its next request.
+    #[must_use]
+    pub fn is_expiring(&self) -> bool {
+        self.session.is_some_and(|(since, lifetime)| since.elapsed() >= lifetime / 4 * 3)
     }
 
     async fn log_in(&mut self, address: &Address) -> Result<(), Error> {
@@ -79,11 +88,14 @@ impl Connection {
     }
 
     async fn authenticate(&mut self, message: String) -> Result<Bytes, Error> {
+        let since = Instant::now();
         let response = self.send(&sasl_authenticate::Request { auth_bytes: message.into() }).await?;
         if response.error_code != ErrorCode::NONE {
             let reason = response.error_message.unwrap_or_else(|| format!("error code {}", response.error_code.0));
             return Err(self.failed(Cause::Login(reason)));
         }
+        let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|millis| *millis > 0);
+        self.session = lifetime.map(|millis| (since, Duration::from_millis(millis)));
         Ok(response.auth_bytes)
     }
 

@@ -59,6 +59,12 @@ impl Selection {
         let matches = |pattern: &Pattern| pattern.0.is_match(name);
         self.include.as_ref().is_none_or(matches) && !self.exclude.as_ref().is_some_and(matches)
     }
+
+    /// Whether a topic is left out as a provider's own. Managed services do not mark theirs as internal, but their names
+    /// begin with two underscores. A pattern that spells these out asks for them.
+    fn omits(&self, topic: &str) -> bool {
+        topic.starts_with("__") && !self.include.as_ref().is_some_and(|pattern| pattern.0.as_str().contains("__"))
+    }
 }
 
 /// The settings of a migration.
@@ -68,7 +74,8 @@ pub struct Migration {
     pub from: Address,
     /// The Warren cluster.
     pub to: Address,
-    /// The topics to copy. Kafka's internal topics are never copied.
+    /// The topics to copy. Kafka's internal topics are never copied, and others that begin with `__` only if the
+    /// pattern contains that.
     pub topics: Selection,
     /// The groups whose offsets in these topics are copied.
     pub groups: Selection,

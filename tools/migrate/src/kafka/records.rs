@@ -3,7 +3,7 @@
 //! Only decided transactions are read. Their committed batches are copied without the producer, and the offsets of markers
 //! and aborted records stay empty. Warren therefore never has an open transaction or a producer ID of the source.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use warren_kafka::batch::{Batch, BatchError};
 use warren_kafka::messages::{fetch, import_records};
@@ -15,6 +15,11 @@ use super::{Error, Link};
 
 /// The size of a fetch in bytes. A larger batch is returned alone.
 const FETCH_BYTES: i32 = 1 << 20;
+/// How long a broker may take for a fetch, in milliseconds. Only existing offsets are fetched, so only a read from tiered
+/// storage waits. Kafka before 3.8 interrupts that read when this time is over, which can make the segment unreadable.
+const FETCH_WAIT: i32 = 20_000;
+/// The longest pause for a quota. It guards against an absurd throttle time.
+const MAX_THROTTLE: Duration = Duration::from_secs(300);
 /// The offsets that one step advances at most. The other half of the limit is for a batch that begins before them.
 const MAX_STEP: i64 = import_records::MAX_OFFSETS / 2;
 
@@ -43,10 +48,18 @@ pub(super) async fn fetch(
         ..Default::default()
     };
     let topics = vec![fetch::Topic { topic: partition.topic.name.clone(), topic_id, partitions: vec![wanted] }];
-    let request = fetch::Request { max_bytes: FETCH_BYTES, isolation_level: 1, topics, ..Default::default() };
+    let (max_wait_ms, max_bytes) = (FETCH_WAIT, FETCH_BYTES);
+    let request =
+        fetch::Request { max_wait_ms, min_bytes: 1, max_bytes, isolation_level: 1, topics, ..Default::default() };
     let response = brokers.call(leader, &request).await?;
-    // A broker that throttles the client leaves the partition out.
-    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
+    let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0)).min(MAX_THROTTLE);
+    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    // A broker that throttles the client leaves the partition out, and ignores the connection for that time (KIP-219).
+    if data.is_none() && !throttle.is_zero() {
+        tokio::time::sleep(throttle).await;
+        return Err(Error::Transient("a quota limits the rate of fetches".to_owned()));
+    }
+    let data = data.unwrap_or_default();
     committed(data, fetch_offset).map_err(|error| unreadable(partition, fetch_offset, &error))
 }
 

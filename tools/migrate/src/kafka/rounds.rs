@@ -1,6 +1,7 @@
 //! The loop of a migration. Each round surveys the source and makes one attempt at every step that is due, so an
 //! unavailable partition or group delays nothing else for longer than a timeout.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use warren_kafka::messages::metadata;
@@ -28,6 +29,8 @@ pub(super) struct Rounds<'a> {
     links: Vec<Link>,
     report: &'a dyn Fn(Event<'_>),
     topics: Topics,
+    /// The topics that were reported as a provider's own.
+    omitted: BTreeSet<String>,
     groups: Groups,
     status: Status,
     groups_read: Option<Instant>,
@@ -58,6 +61,7 @@ impl<'a> Rounds<'a> {
             links,
             report,
             topics: Topics::new(),
+            omitted: BTreeSet::new(),
             groups: Groups::new(),
             status: Status::default(),
             groups_read: None,
@@ -191,6 +195,12 @@ impl<'a> Rounds<'a> {
         self.notify(
             deleted.into_iter().map(|name| format!("topic '{name}' was deleted in the source; its copy remains")),
         );
+        let selection = &self.migration.topics;
+        for name in original.topics.iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name.as_ref()) {
+            if selection.has(name) && selection.omits(name) && self.omitted.insert(name.clone()) {
+                self.notify([format!("topic '{name}' is left out as internal; to copy it, name it in --topics")]);
+            }
+        }
         Ok(original)
     }
 

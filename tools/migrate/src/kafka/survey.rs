@@ -9,6 +9,7 @@ use warren_kafka::{ErrorCode, Uuid};
 use warren_kafka_client::Brokers;
 
 use super::configs::Configs;
+use super::verify::Progress;
 use super::{Error, Selection};
 
 /// The topics that are migrated, by name.
@@ -62,6 +63,8 @@ pub(super) struct Partition {
     pub(super) target: std::ops::Range<i64>,
     /// The end up to which the copy has been verified.
     pub(super) verified: Option<i64>,
+    /// A verification that a transient error has interrupted.
+    pub(super) verifying: Option<Box<Progress>>,
 }
 
 impl Partition {
@@ -112,6 +115,7 @@ impl Topic {
                 is_surveyed: false,
                 target: 0..0,
                 verified: None,
+                verifying: None,
             });
         }
     }
@@ -138,7 +142,9 @@ pub(super) fn adopt_source(
 ) -> Vec<String> {
     let mut earlier = std::mem::take(topics);
     for described in metadata.topics.iter().filter(|topic| !topic.is_internal) {
-        let Some(name) = described.name.as_deref().filter(|name| selection.has(name)) else { continue };
+        let Some(name) = described.name.as_deref().filter(|name| selection.has(name) && !selection.omits(name)) else {
+            continue;
+        };
         let is_same =
             |topic: &Topic| topic.identity.id == described.topic_id || described.error_code != ErrorCode::NONE;
         let known = earlier.remove(name).filter(is_same);

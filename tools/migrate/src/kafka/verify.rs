@@ -29,21 +29,61 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 /// Reads a range of offsets from one cluster.
-struct Reader<'a> {
-    brokers: &'a mut Brokers,
-    leader: Option<&'a str>,
-    topic_id: Uuid,
-    partition: &'a Partition,
+#[derive(Debug)]
+struct Reader {
     unread: Range<i64>,
     entries: VecDeque<Entry>,
 }
 
-impl Reader<'_> {
+/// A verification that has begun. It continues after a transient error, because a large partition may never be read
+/// without one.
+#[derive(Debug)]
+pub(super) struct Progress {
+    /// The readers of the source and of the copy.
+    readers: [Reader; 2],
+    comparison: Comparison,
+}
+
+impl Progress {
+    fn new(offsets: &Range<i64>, is_compacted: bool) -> Self {
+        let reader = || Reader { unread: offsets.clone(), entries: VecDeque::new() };
+        Self { readers: [reader(), reader()], comparison: Comparison { is_compacted, values: HashMap::new() } }
+    }
+
+    /// Whether it still leads to a verification of these offsets.
+    fn applies_to(&self, offsets: &Range<i64>, is_compacted: bool) -> bool {
+        let is_within = |Reader { unread, .. }: &Reader| unread.start >= offsets.start && unread.end == offsets.end;
+        self.comparison.is_compacted == is_compacted && self.readers.iter().all(is_within)
+    }
+
+    /// Compares the remaining offsets. After a transient error, it can be called again.
+    async fn run(&mut self, link: &mut Link, partition: &Partition) -> Result<(), Error> {
+        let [originals, copies] = &mut self.readers;
+        loop {
+            let source = (&mut link.source, partition.source_leader.as_deref(), partition.topic.id);
+            let target = (&mut link.target, partition.target_leader.as_deref(), Uuid::default());
+            let next = [originals.peek(source, partition).await?, copies.peek(target, partition).await?];
+            let Some(offset) = next.into_iter().flatten().min() else { return Ok(()) };
+            let take = |reader: &mut Reader| reader.entries.pop_front_if(|it| it.offset == offset);
+            self.comparison.add([take(originals), take(copies)]).map_err(|it| differs(partition.index, &it))?;
+        }
+    }
+}
+
+fn differs(index: i32, difference: &str) -> Error {
+    Error::Permanent(format!("partition {index} differs: {difference}"))
+}
+
+impl Reader {
     /// The offset of the next record.
-    async fn peek(&mut self) -> Result<Option<i64>, Error> {
+    async fn peek(
+        &mut self,
+        (brokers, leader, topic_id): (&mut Brokers, Option<&str>, Uuid),
+        partition: &Partition,
+    ) -> Result<Option<i64>, Error> {
         while self.entries.is_empty() && !self.unread.is_empty() {
-            let (partition, from) = (self.partition, self.unread.start);
-            let fetched = records::fetch((self.brokers, self.leader, self.topic_id), partition, from).await?;
+            let from = self.unread.start;
+            let fetched = records::fetch((&mut *brokers, leader, topic_id), partition, from).await?;
             if fetched.next == from {
                 return Err(Error::Transient(format!(
                     "partition {} returned nothing at offset {from}",
@@ -74,6 +114,7 @@ impl Reader<'_> {
 
 /// Compares two logs offset by offset. Each cluster compacts on its own schedule, so a compacted log may lack any record
 /// as long as each key ends with the same value in both.
+#[derive(Debug)]
 struct Comparison {
     is_compacted: bool,
     /// The offset of each key's current value in the source and in the copy.
@@ -130,33 +171,18 @@ pub(super) async fn verify(
     if copy.end != source.end || copy.start < source.start {
         return Err(Error::Transient(format!("partition {index} has changed during its verification")));
     }
-    let differs = |difference: String| Error::Permanent(format!("partition {index} differs: {difference}"));
     if copy.start > source.start && !configs.has_retention() {
-        return Err(differs(format!(
-            "it starts at offset {} in Warren, but at {} in the source",
-            copy.start, source.start
-        )));
+        let difference = format!("it starts at offset {} in Warren, but at {} in the source", copy.start, source.start);
+        return Err(differs(index, &difference));
     }
     let offsets = last.map_or(0, |last| copy.end.saturating_sub_unsigned(last)).max(copy.start)..copy.end;
-    let known = &*partition;
-    let sides = [
-        (&mut link.source, known.source_leader.as_deref(), known.topic.id),
-        (&mut link.target, known.target_leader.as_deref(), Uuid::default()),
-    ];
-    let [mut originals, mut copies] = sides.map(|(brokers, leader, topic_id)| Reader {
-        brokers,
-        leader,
-        topic_id,
-        partition: known,
-        unread: offsets.clone(),
-        entries: VecDeque::new(),
-    });
-    let mut comparison = Comparison { is_compacted: configs.is_compacted(), values: HashMap::new() };
-    while let Some(offset) = [originals.peek().await?, copies.peek().await?].into_iter().flatten().min() {
-        let pair = [&mut originals, &mut copies].map(|reader| reader.entries.pop_front_if(|it| it.offset == offset));
-        comparison.add(pair).map_err(differs)?;
+    let earlier = partition.verifying.take().filter(|it| it.applies_to(&offsets, configs.is_compacted()));
+    let mut progress = earlier.unwrap_or_else(|| Box::new(Progress::new(&offsets, configs.is_compacted())));
+    if let Err(error) = progress.run(link, partition).await {
+        partition.verifying = error.is_transient().then_some(progress);
+        return Err(error);
     }
-    comparison.finish().map_err(differs)?;
+    progress.comparison.finish().map_err(|difference| differs(index, &difference))?;
     partition.verified = Some(source.end);
     Ok((copy.start > source.start).then(|| {
         format!(
