@@ -158,6 +158,14 @@ class Groups(unittest.TestCase):
         self.cluster.admin.create_partitions([NewPartitions("log.a", 3)])["log.a"].result()
         self.wait("assigned", lambda: member.partitions() == 5)
 
+    def test_a_new_topic_is_spread_over_its_subscribers_in_one_step(self):
+        members = [self.join("late", "consumer", topic) for topic in ("late", "^la.e", "^l[a]te")]
+        described = lambda: self.cluster.admin.describe_consumer_groups(["late"])["late"]
+        self.wait("joined", lambda: not (group := described()).exception() and len(group.result().members) == 3)
+        self.cluster.create("late", 6)
+        self.wait("assigned", lambda: [member.partitions() for member in members] == [2, 2, 2])
+        self.assertEqual([member.revocations for member in members], [0, 0, 0])
+
     def test_a_static_member_restarts_without_a_rebalance(self):
         self.cluster.create("static", 2)
         join = lambda protocol, instance: self.join(f"static-by-{protocol}", protocol, "static", {"group.instance.id": instance})

@@ -185,6 +185,17 @@ class Server(unittest.TestCase):
             client.send(0, 8, client.produce_request("pipelined", batch(record(0, b"last")), acks=0))
         self.assertEqual(self.cluster.consume("pipelined", 31)[30].value(), b"last")
 
+    def test_min_insync_replicas_asks_for_no_more_replicas_than_the_topic_has(self):
+        with Client(self.cluster.address(self.cluster.nodes[0])) as client:
+            self.assertEqual(client.create("careful", replicas=1, config={"min.insync.replicas": "2"}), 0)
+            self.assertEqual(client.produce("careful", batch(record(0)))[0], 0)
+
+    def test_the_log_explains_a_request_that_is_too_old(self):
+        node = self.cluster.nodes[0]
+        with Client(self.cluster.address(node)) as client, self.assertRaises(ConnectionError):
+            client.call(1, 3, bytes(16) + array())
+        eventually("logged", lambda: "version 3 of Fetch is too old" in node.log() and "kafka_version" in node.log())
+
     def test_a_decompression_bomb_is_refused(self):
         self.cluster.create("bomb")
         with Client(self.cluster.address(self.node)) as client:

@@ -58,7 +58,8 @@ pub(crate) async fn admit(
     if let Err(failure) = check(summary) {
         return Err(Failure { records: heavy::run(|| rejected_records(&batch, check)).await?, ..failure });
     }
-    let min_in_sync = number::<usize>(arguments, streams::MIN_IN_SYNC);
+    // As in Kafka, the setting asks for no more replicas than the partition has, including those that are down.
+    let min_in_sync = number::<usize>(arguments, streams::MIN_IN_SYNC).map(|min| min.min(partition.replicas().len()));
     if acks == -1 && min_in_sync.is_some_and(|min| partition.in_sync().count() < min) {
         return Err(Failure::new(
             ErrorCode::NOT_ENOUGH_REPLICAS,

@@ -110,7 +110,10 @@ fn versions<A: Api>() -> m::api_versions::ApiVersion {
 
 /// Decodes a request of a supported version.
 pub(crate) fn decode<A: Api>(header: &Header, rest: Bytes) -> Result<A, Fault> {
-    if !A::VERSIONS.contains(&header.version) {
+    if header.version < *A::VERSIONS.start() {
+        return Err(Fault::TooOld { api: A::NAME, version: header.version, min: *A::VERSIONS.start() });
+    }
+    if header.version > *A::VERSIONS.end() {
         return Err(Fault::Unsupported { key: header.key, version: header.version });
     }
     Ok(header.request(rest)?)

@@ -25,6 +25,11 @@ pub(crate) enum Fault {
     Malformed(#[from] DecodeError),
     #[error("API {key} with version {version} is not supported")]
     Unsupported { key: i16, version: i16 },
+    #[error(
+        "version {version} of {api} is too old: like Kafka 4, Warren needs version {min} or later. Upgrade the client, \
+         or set the Kafka version that it assumes to 2.1.0 or later (kafka_version in Telegraf, Config.Version in Sarama)"
+    )]
+    TooOld { api: &'static str, version: i16, min: i16 },
     #[error("{0}")]
     Login(String),
     #[error("a produce request with acks=0 failed with error {}: {}", .0.code.0, .0.message)]

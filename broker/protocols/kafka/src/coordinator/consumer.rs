@@ -2,31 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 use warren_broker::operations::Operations;
 use warren_catalog::Verb;
-use warren_coordinator::group::{Assignor, Heartbeat, Partitions, Subscription, Topic, Topics};
+use warren_coordinator::group::{Assignor, Heartbeat, Partitions, Subscription, Topic, Topics, compile_pattern};
 use warren_kafka::messages::consumer_group_heartbeat::{self as wire, Assignment, Request, Response};
 use warren_kafka::{ErrorCode, Nullable};
 
 use crate::error::Failure;
 use crate::session::{Call, Session};
 
-/// The longest pattern that a client may send, in bytes.
-const MAX_PATTERN_BYTES: usize = 4096;
-/// The most memory that a compiled pattern may use, in bytes.
-const MAX_COMPILED_BYTES: usize = 1 << 20;
-
 /// Compiles a pattern in RE2's syntax that must match whole names.
 pub(super) fn compile(pattern: &str) -> Result<Regex, Failure> {
-    let invalid = |reason: &dyn std::fmt::Display| Failure::new(ErrorCode::INVALID_REGULAR_EXPRESSION, reason);
-    if pattern.len() > MAX_PATTERN_BYTES {
-        return Err(invalid(&format_args!("a pattern has at most {MAX_PATTERN_BYTES} bytes")));
-    }
-    RegexBuilder::new(&format!("^(?:{pattern})$"))
-        .size_limit(MAX_COMPILED_BYTES)
-        .build()
-        .map_err(|error| invalid(&error))
+    compile_pattern(pattern).map_err(|reason| Failure::new(ErrorCode::INVALID_REGULAR_EXPRESSION, reason))
 }
 
 /// The indexes of partitions by the ID of their topic.

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_kafka::ErrorCode;
 
-use super::Client;
 use super::assignor::{Assignor, Subscriber};
+use super::{Client, compile_pattern};
 use crate::limits::{
     CONSUMER_SESSION_TIMEOUT, HEARTBEAT_INTERVAL, MAX_GROUP_BYTES, MAX_MEMBERS, RECONCILING_HEARTBEAT_INTERVAL,
 };
@@ -17,6 +17,10 @@ use crate::limits::{
 const LEAVE: i32 = -1;
 /// The epoch with which a static member leaves and keeps its partitions for its successor.
 const LEAVE_TEMPORARILY: i32 = -2;
+/// The approximate stored size of one topic of a member, in bytes.
+const TOPIC_BYTES: usize = 10;
+/// The most distinct patterns of other members that one heartbeat compiles.
+const MAX_PATTERNS: usize = 16;
 
 /// Partitions, each as the ID of its topic and its index.
 pub type Partitions = BTreeSet<(u64, i32)>;
@@ -112,7 +116,7 @@ impl ConsumerMember {
         let Self { subscription, client, .. } = self;
         let texts = [&client.id, &client.host, &subscription.regex].into_iter().chain(&subscription.names);
         let texts: usize = texts.chain(&self.instance_id).chain(&self.rack_id).map(|text| text.len() + 3).sum();
-        48 + id.len() + texts + 10 * self.topics.len()
+        48 + id.len() + texts + TOPIC_BYTES * self.topics.len()
     }
 }
 
@@ -193,9 +197,7 @@ impl ConsumerGroup {
         member.assignor = if epoch == 0 { heartbeat.assignor } else { heartbeat.assignor.or(member.assignor) };
         let has_new_topics = topics.iter().any(|(id, topic)| self.topics.get(id) != Some(topic));
         let is_changed = has_new_topics || old.as_ref() != Some(&member) || old_id.as_ref() != Some(&id);
-        if is_changed {
-            self.check_admission(&id, &member, old_id.as_deref(), &topics)?;
-        }
+        let room = if is_changed { self.check_admission(&id, &member, old_id.as_deref(), &topics)? } else { 0 };
         let needs_target =
             has_new_topics || old.is_none_or(|old| old.topics != member.topics || old.assignor != member.assignor);
         if epoch == 0 {
@@ -207,6 +209,9 @@ impl ConsumerGroup {
         member.expires = now + CONSUMER_SESSION_TIMEOUT;
         if let Some(old_id) = old_id {
             self.members.remove(&old_id);
+        }
+        if has_new_topics {
+            self.share_new_topics(&topics, room);
         }
         self.members.insert(id.clone(), member);
         self.topics.extend(topics);
@@ -258,13 +263,39 @@ impl ConsumerGroup {
         }
     }
 
+    /// Adds the topics that are new to the group to each member that subscribes to them, within `room` bytes. Otherwise
+    /// the first member to notice a topic would get all of its partitions, only to give most of them up again.
+    ///
+    /// A member receives partitions only through its own heartbeat, which first replaces its topics with those that its
+    /// user may read. That heartbeat also adds any topic that the limits have left out here.
+    fn share_new_topics(&mut self, topics: &Topics, mut room: usize) {
+        let new = topics.iter().filter(|(id, _)| !self.topics.contains_key(id));
+        let new: BTreeMap<&str, u64> = new.map(|(id, topic)| (topic.name.as_str(), *id)).collect();
+        let mut by_pattern: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+        for ConsumerMember { subscription, topics, .. } in self.members.values_mut().filter(|_| !new.is_empty()) {
+            let Subscription { names, regex } = &*subscription;
+            if !regex.is_empty() && !by_pattern.contains_key(regex.as_str()) && by_pattern.len() < MAX_PATTERNS {
+                let pattern = compile_pattern(regex);
+                let matching = new.iter().filter(|(name, _)| pattern.as_ref().is_ok_and(|it| it.is_match(name)));
+                by_pattern.insert(regex, matching.map(|(_, id)| *id).collect());
+            }
+            let named = names.iter().filter_map(|name| new.get(name.as_str()));
+            for id in named.chain(by_pattern.get(regex.as_str()).into_iter().flatten()) {
+                let Some(left) = room.checked_sub(TOPIC_BYTES) else { return };
+                room = left;
+                topics.insert(*id);
+            }
+        }
+    }
+
+    /// Returns the bytes by which the group may still grow.
     fn check_admission(
         &self,
         id: &str,
         member: &ConsumerMember,
         replaces: Option<&str>,
         topics: &Topics,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<usize, ErrorCode> {
         let others = || self.members.iter().filter(|(id, _)| Some(id.as_str()) != replaces);
         let members: usize = others().map(|(id, other)| other.size(id)).sum();
         // Each partition is stored twice: in a target, and with its owner.
@@ -272,7 +303,7 @@ impl ConsumerGroup {
         let all = self.topics.iter().filter(|(id, _)| !topics.contains_key(id)).chain(topics);
         let total = members + member.size(id) + all.map(|(_, topic)| size(topic)).sum::<usize>();
         match others().count() < MAX_MEMBERS && total <= MAX_GROUP_BYTES {
-            true => Ok(()),
+            true => Ok(MAX_GROUP_BYTES - total),
             false => Err(ErrorCode::GROUP_MAX_SIZE_REACHED),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! - `classic.rs`: the join and sync barriers of groups whose leader assigns the partitions
 //! - `consumer.rs`: groups whose partitions the coordinator assigns (KIP-848); `assignor.rs`: how it assigns them
+//! - `pattern.rs`: the patterns of subscriptions
 //! - `summary.rs`: a group as operators see it
 //!
 //! The serialized fields are the durable state. A machine sets `is_dirty` when they must be stored before any reply
@@ -10,6 +11,7 @@
 mod assignor;
 mod classic;
 mod consumer;
+mod pattern;
 mod summary;
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,7 @@ pub use assignor::Assignor;
 pub use classic::ClassicGroup;
 pub(crate) use classic::{Answer, Join, Ticket};
 pub use consumer::{ConsumerGroup, ConsumerMember, Heartbeat, HeartbeatReply, Partitions, Subscription, Topic, Topics};
+pub use pattern::compile_pattern;
 pub use summary::{GroupSummary, MemberSummary};
 
 /// The client behind a member.
