@@ -61,9 +61,12 @@ pub fn view(source: &Bytes, sections: &Sections<'_>) -> Bytes {
 pub(super) fn metadata(source: &Bytes, sections: &Sections<'_>) -> Metadata {
     let Sections { header, properties, annotations, application_properties, .. } = *sections;
     let short_property = |index| short(source, properties.field(index));
-    let mut headers = Headers { source, fields: Vec::new(), converter: Converter { space: MAX_HEADERS } };
+    // As in RabbitMQ, only a binary ID is always a byte array.
+    let converter = Converter { space: MAX_HEADERS, binary: Field::Octets };
+    let mut headers = Headers { source, fields: Vec::new(), converter };
     let message_id = headers.id("x-message-id", properties.field(property::MESSAGE_ID));
     let correlation_id = headers.id("x-correlation-id", properties.field(property::CORRELATION_ID));
+    headers.converter.binary = crate::headers::of_bytes;
     annotations.fields().for_each(|(name, value)| headers.annotation(name, value));
     for (name, value) in application_properties.fields() {
         // In 0-9-1 these headers add routing keys, which only the annotation `x-cc` may do here.

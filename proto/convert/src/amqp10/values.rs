@@ -94,7 +94,7 @@ pub(super) fn entry(out: &mut BytesMut, key: Value<'_>, field: &Field) -> usize 
 
 /// Converts the entries of a map to a table; `None` if one of them has no 0-9-1 form.
 pub fn table<'a>(entries: impl Iterator<Item = (&'a [u8], Value<'a>)>) -> Option<FieldTable> {
-    Converter { space: usize::MAX }.table(entries, 0)
+    Converter { space: usize::MAX, binary: Field::Octets }.table(entries, 0)
 }
 
 /// Whether these bytes are a valid 0-9-1 short string.
@@ -107,6 +107,8 @@ pub(super) fn is_short(bytes: &[u8]) -> bool {
 pub(super) struct Converter {
     /// An underestimate of the bytes that may still be added.
     pub(super) space: usize,
+    /// Converts a binary value.
+    pub(super) binary: fn(Bytes) -> Field,
 }
 
 impl Converter {
@@ -140,7 +142,7 @@ impl Converter {
             Value::F64(number) => Field::F64(number),
             Value::Timestamp(time) => Field::Timestamp(seconds(time)),
             Value::Uuid(uuid) => Field::LongStr(uuid_urn(uuid)),
-            Value::Binary(bytes) => Field::Octets(Bytes::copy_from_slice(bytes)),
+            Value::Binary(bytes) => (self.binary)(Bytes::copy_from_slice(bytes)),
             Value::String(bytes) | Value::Symbol(bytes) => Field::LongStr(Bytes::copy_from_slice(bytes)),
             Value::Decimal(_) | Value::Char(_) => return None,
             _ if depth >= MAX_DEPTH => return None,

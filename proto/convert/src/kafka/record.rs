@@ -28,13 +28,8 @@ fn string_properties(builder: &mut PropertiesBuilder) -> [(&'static [u8], &mut O
     ]
 }
 
-/// AMQP clients decode a string as text, so other bytes become a byte array.
 fn header_value(records: &RecordSet, value: Option<&[u8]>) -> Value {
-    match value {
-        Some(text) if std::str::from_utf8(text).is_ok() => Value::LongStr(records.share(text)),
-        Some(bytes) => Value::Octets(records.share(bytes)),
-        None => Value::Void,
-    }
+    value.map_or(Value::Void, |bytes| crate::headers::of_bytes(records.share(bytes)))
 }
 
 /// The encoded properties and the body of a record from `records`. The message is persistent.

@@ -80,9 +80,7 @@ impl<'a> Headers<'a> {
         // A field also has a type and two lengths.
         let Some(space) = self.space.checked_sub(name.len() + value.len() + 6) else { return };
         if name.len() <= ShortStr::MAX && !self.fields.contains_key(name) {
-            // AMQP clients decode a string as text, so other bytes become a byte array.
-            let kind = if str::from_utf8(value).is_ok() { Value::LongStr } else { Value::Octets };
-            self.fields.insert(name, kind(Bytes::copy_from_slice(value)));
+            self.fields.insert(name, crate::headers::of_bytes(Bytes::copy_from_slice(value)));
             self.space = space;
         }
     }
