@@ -9,6 +9,8 @@ use crate::{Symbol, Symbols};
 pub const OK: u8 = 0;
 /// [`Outcome::code`] if the credentials were rejected.
 pub const AUTH: u8 = 1;
+/// The login failed because of a transient error of the server.
+pub const SYS_TEMP: u8 = 4;
 
 composite! {
     /// The mechanisms that a server offers.

@@ -112,6 +112,14 @@ pub enum LoginError {
     NotInCatalog(Backend),
 }
 
+impl LoginError {
+    /// Whether the credentials could not be checked, so that the same ones may succeed later.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Backend(BackendError::Unavailable(_)) | Self::Token(TokenError::NoKeys(_)))
+    }
+}
+
 /// Verifies an access token that is to replace a client's current token.
 ///
 /// # Errors

@@ -1,4 +1,5 @@
-//! Logs rejected clients, with user and address. The log is rate limited, so clients cannot flood it.
+//! Logs rejected clients, with user and address, and limits the lines about a connection's refused requests, so that
+//! clients cannot flood the log.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -23,7 +24,34 @@ pub fn log(user: Option<&str>, client: IpAddr, why: &str) {
     warn!(user, %client, why, "client turned away");
 }
 
+/// Limits the lines about the errors that one connection survives. Each connection has its own limit, so that it cannot
+/// hide the errors of others.
+#[derive(Default)]
+pub struct ErrorLimiter(Mutex<Limiter>);
+
+impl ErrorLimiter {
+    /// Whether the next error may be logged.
+    #[must_use]
+    pub fn admit(&self) -> bool {
+        let suppressed = self.0.lock().take(Instant::now());
+        suppressed.inspect(|count| log_suppressed(*count)).is_some()
+    }
+}
+
+impl Drop for ErrorLimiter {
+    fn drop(&mut self) {
+        log_suppressed(self.0.get_mut().suppressed);
+    }
+}
+
+fn log_suppressed(count: u64) {
+    if count > 0 {
+        warn!(left_out = count, "further errors of a connection were not logged");
+    }
+}
+
 /// Limits the number of lines.
+#[derive(Default)]
 struct Limiter {
     since: Option<Instant>,
     logged: u32,

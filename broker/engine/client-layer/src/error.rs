@@ -71,6 +71,17 @@ pub enum ChannelError {
     PartialCommit,
 }
 
+impl ChannelError {
+    /// Whether the operation's queue does not exist, or was deleted before it answered.
+    #[must_use]
+    pub const fn is_missing_queue(&self) -> bool {
+        matches!(
+            self,
+            Self::QueueDeleted(_) | Self::Operation(OperationError::Refused(Refusal::NotFound(Resource::Queue { .. })))
+        )
+    }
+}
+
 impl From<Refusal> for ChannelError {
     fn from(refusal: Refusal) -> Self {
         Self::Operation(refusal.into())
@@ -85,6 +96,10 @@ impl From<ProposalError> for ChannelError {
         }
     }
 }
+
+/// How often a subscription begins again whose queue was deleted between its declaration and the consumer's start. A
+/// short-lived subscriber on a node closer to the queue can win that race several times in a row.
+pub const MAX_SUBSCRIPTION_RESTARTS: u8 = 32;
 
 /// A limit that prevents a client from opening another connection or channel.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

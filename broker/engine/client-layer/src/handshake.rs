@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use warren_broker::auth::{self, Credentials, LoginError};
+use warren_broker::auth::{self, BackendError, Credentials, LoginError};
 use warren_broker::authorization::Principal;
 use warren_broker::operations::{Access, OperationError, Visitor};
 use warren_broker::refused;
@@ -73,6 +73,15 @@ pub enum AuthenticationError {
     LoopbackOnly,
 }
 
+impl AuthenticationError {
+    /// Whether a backend or the token signing keys were unavailable. Clients give up after wrong credentials, so a
+    /// protocol must report this differently if it can.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Rejected(error) if error.is_transient())
+    }
+}
+
 /// Why an authenticated client cannot open its connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
@@ -85,6 +94,9 @@ pub enum OpenError {
     /// The user has no permission for the virtual host.
     #[error(transparent)]
     AccessRefused(OperationError),
+    /// The backend that decides on that permission has not answered.
+    #[error(transparent)]
+    BackendUnavailable(OperationError),
     /// This node or site does not serve the virtual host at present. The text says where to connect.
     #[error("{0}")]
     Redirected(String),
@@ -218,7 +230,10 @@ impl Handshake {
         let node = broker.process().node;
         {
             let catalog = broker.catalog();
-            access.check_vhost(&catalog).map_err(OpenError::AccessRefused)?;
+            access.check_vhost(&catalog).map_err(|error| match access.decisions().and_then(|it| it.failure()) {
+                Some(BackendError::Unavailable(_)) => OpenError::BackendUnavailable(error),
+                _ => OpenError::AccessRefused(error),
+            })?;
             let rejection = access.rejection(&catalog, &settings.cluster_name, node);
             if let Some(reason) = rejection.or_else(|| self.clients.refusal(&access)) {
                 return Err(OpenError::Redirected(reason));

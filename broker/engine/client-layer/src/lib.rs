@@ -44,7 +44,7 @@ pub mod websocket;
 
 pub use advertised::Advertisement;
 pub use clients::{Clients, Outage};
-pub use error::{ChannelError, LimitError};
+pub use error::{ChannelError, LimitError, MAX_SUBSCRIPTION_RESTARTS};
 pub use events::node_name;
 pub use registry::Registry;
 pub use settings::Settings;

@@ -156,6 +156,7 @@ impl From<OpenError> for Fault {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::UnknownVhost(_) | OpenError::Limit(_) | OpenError::AccessRefused(_) => Self::not_allowed(error),
+            OpenError::BackendUnavailable(_) => Self::not_allowed(error),
             OpenError::Redirected(_) => Self::new(ReplyCode::ConnectionForced, error),
         }
     }

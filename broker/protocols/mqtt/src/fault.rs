@@ -87,6 +87,7 @@ impl From<OpenError> for Fault {
         let reason = match error {
             OpenError::UnknownVhost(_) | OpenError::AccessRefused(_) => Reason::NOT_AUTHORIZED,
             OpenError::Limit(_) => Reason::QUOTA_EXCEEDED,
+            OpenError::BackendUnavailable(_) => Reason::SERVER_UNAVAILABLE,
             OpenError::Redirected(_) => Reason::USE_ANOTHER_SERVER,
         };
         Self::new(reason, error)

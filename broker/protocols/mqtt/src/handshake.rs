@@ -106,6 +106,7 @@ async fn log_in(
     let login = handshake.authenticate(server.transport.protocol(connect.version), mechanism, Ok(credentials)).await;
     let login = login.map_err(|error| match error {
         AuthenticationError::LoopbackOnly => Fault::new(Reason::NOT_AUTHORIZED, "the login failed"),
+        _ if error.is_transient() => Fault::new(Reason::SERVER_UNAVAILABLE, "the login cannot be checked at present"),
         _ => Fault::new(Reason::BAD_USER_NAME_OR_PASSWORD, "the login failed"),
     })?;
     let max_size = server.config.max_packet_size.get().min(handshake.clients().settings().max_message_size);
@@ -243,7 +244,9 @@ async fn permitted_subscriptions(
         if let Some(failure) = connection.context.access().decisions().and_then(|decisions| decisions.failure()) {
             return Err(Fault::unavailable(failure));
         }
-        warn!(filter, %error, "removing a subscription of a resumed session");
+        if connection.context.may_log() {
+            warn!(filter, %error, "removing a subscription of a resumed session");
+        }
         bindings.unbind(&filter, None).await?;
     }
     Ok(Some(Resumed { has_revoked: permitted.len() < count, permitted, has_foreign_keys: bindings.has_foreign_keys }))

@@ -76,7 +76,7 @@ pub(crate) async fn negotiate(
         FieldTable::from([("product", Value::from("STOMP client")), ("session_id", Value::text(session.clone()))]);
     let opened = handshake.open(login, Open { vhost: &vhost, properties, tuning, visitor: None }).await;
     let mut connection = opened.map_err(|error| match error {
-        OpenError::UnknownVhost(_) | OpenError::AccessRefused(_) => {
+        OpenError::UnknownVhost(_) | OpenError::AccessRefused(_) | OpenError::BackendUnavailable(_) => {
             Fault::fatal(BAD_CONNECT, format_args!("Virtual host '{vhost}' access denied")).with_cause(error)
         }
         OpenError::Limit(_) | OpenError::Redirected(_) => Fault::fatal(BAD_CONNECT, error),

@@ -158,6 +158,7 @@ pub(crate) fn login_code(error: &AuthenticationError) -> Code {
     match error {
         AuthenticationError::Sasl(SaslError::UnknownMechanism(_)) => Code::SaslMechanismNotSupported,
         AuthenticationError::Sasl(_) => Code::SaslError,
+        _ if error.is_transient() => Code::InternalError,
         AuthenticationError::Rejected(_) => Code::AuthenticationFailure,
         AuthenticationError::LoopbackOnly => Code::AuthenticationFailureLoopback,
     }
@@ -166,7 +167,7 @@ pub(crate) fn login_code(error: &AuthenticationError) -> Code {
 fn open_code(error: &OpenError) -> Code {
     match error {
         // Clients try another node after this code, but give up after an access failure.
-        OpenError::Redirected(_) => Code::InternalError,
+        OpenError::BackendUnavailable(_) | OpenError::Redirected(_) => Code::InternalError,
         _ => Code::VirtualHostAccessFailure,
     }
 }

@@ -32,6 +32,14 @@ pub enum RenewalError {
     NoAccess(String),
 }
 
+impl RenewalError {
+    /// Whether the token signing keys were unavailable, so that the same token may succeed later.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Invalid(TokenError::NoKeys(_)))
+    }
+}
+
 /// When a token expires, on the monotonic clock.
 pub(super) fn expiry(grants: &Grants) -> Instant {
     let remaining = grants.until.duration_since(SystemTime::now()).unwrap_or_default();

@@ -23,6 +23,7 @@ use warren_broker::history;
 use warren_broker::mqtt::{Outbox, Pause};
 use warren_broker::operations::{Access, OperationError, Operations, RouteCache};
 use warren_broker::ports::{Broker, ProposalError};
+use warren_broker::refused::ErrorLimiter;
 use warren_catalog::{Command, Outcome, Owner};
 use warren_message::Message;
 use warren_queue_messages::ConsumerKey;
@@ -114,6 +115,8 @@ pub struct Context {
     lapse: Option<Box<Lapse>>,
     /// Created on first use.
     pub(crate) streams: Option<Streams>,
+    /// Created on first use.
+    log_limiter: Option<Arc<ErrorLimiter>>,
 }
 
 /// The catalog's answer to a change that a channel proposed.
@@ -169,6 +172,7 @@ impl Context {
             firehose: None,
             lapse: None,
             streams: None,
+            log_limiter: None,
             clients,
             info,
             access,
@@ -204,6 +208,16 @@ impl Context {
     #[must_use]
     pub fn access(&self) -> &Access {
         &self.access
+    }
+
+    /// Whether to log an error that leaves the connection open. A client can repeat such an error at any rate.
+    pub fn may_log(&mut self) -> bool {
+        self.log_limiter().admit()
+    }
+
+    /// The limit behind [`Self::may_log`], for work that does not borrow the connection.
+    pub fn log_limiter(&mut self) -> &Arc<ErrorLimiter> {
+        self.log_limiter.get_or_insert_default()
     }
 
     /// Sets the value of `{client_id}` in topic permissions. Call it before the first operation.

@@ -65,7 +65,7 @@ struct Opened {
     name: String,
     resource: Resource,
     verb: Verb,
-    /// A backend's last answer for `verb`. It applies while the backend is asked again.
+    /// A backend's last answer for `verb`. It lets a request complete whose answer has expired since it was authorized.
     was_permitted: AtomicBool,
     is_asking: AtomicBool,
 }
@@ -150,11 +150,25 @@ impl Streams {
     fn check(&self, verb: Verb, resource: &Resource) -> Result<(), (StreamError, bool)> {
         let Some(access) = &self.0.access else { return Ok(()) };
         let access = access.read();
-        let checked = access.check(&self.0.clients.broker.catalog(), verb, resource);
-        checked.map_err(|error| (StreamError::AccessRefused(error.to_string()), access.is_undecided()))
+        let check = || {
+            let checked = access.check(&self.0.clients.broker.catalog(), verb, resource);
+            checked.map_err(|error| (StreamError::AccessRefused(error.to_string()), access.is_undecided()))
+        };
+        match check() {
+            // Another task may have taken the open question meanwhile, which looks like a denial.
+            Err((_, false)) if access.decisions().is_some() => check(),
+            checked => checked,
+        }
+    }
+
+    /// Discards a backend's answers that are due for a recheck, which an idle connection has no turn for. Returns whether
+    /// a backend decides the user's permissions.
+    fn expire_answers(&self) -> bool {
+        self.0.access.as_ref().is_some_and(|access| access.read().decisions().map(|it| it.expire()).is_some())
     }
 
     async fn authorize(&self, verb: Verb, resource: &Resource) -> Result<(), StreamError> {
+        self.expire_answers();
         // Another task may take the open question before this one does, so one round is not always enough.
         for _ in 0..4 {
             let Err((_, true)) = self.check(verb, resource) else { break };
@@ -240,21 +254,54 @@ impl Stream {
         StreamError::NotFound(self.0.resource.clone())
     }
 
+    /// Whether an LDAP or HTTP backend must be asked before the next request. Operations do not wait for that, so a
+    /// protocol that keeps a stream open must then await [`Self::authorize`].
+    #[must_use]
+    pub fn needs_authorization(&self) -> bool {
+        self.0.streams.expire_answers() && matches!(self.decide(self.0.verb), Err((_, true)))
+    }
+
+    /// Checks the permission that the stream was opened with, and asks a backend if necessary.
+    ///
+    /// # Errors
+    /// The user no longer has the permission.
+    pub async fn authorize(&self) -> Result<(), StreamError> {
+        self.authorize_for(self.0.verb).await
+    }
+
+    async fn authorize_for(&self, verb: Verb) -> Result<(), StreamError> {
+        let result = self.0.streams.authorize(verb, &self.0.resource).await;
+        self.remember(verb, result.is_ok());
+        result
+    }
+
+    fn decide(&self, verb: Verb) -> Result<(), (StreamError, bool)> {
+        let result = self.0.streams.check(verb, &self.0.resource);
+        if !matches!(result, Err((_, true))) {
+            self.remember(verb, result.is_ok());
+        }
+        result
+    }
+
+    fn remember(&self, verb: Verb, is_permitted: bool) {
+        if verb == self.0.verb {
+            self.0.was_permitted.store(is_permitted, SeqCst);
+        }
+    }
+
     /// Checks a permission without waiting, so that operations stay in order.
     fn check(&self, verb: Verb) -> Result<(), StreamError> {
-        let refusal = match self.0.streams.check(verb, &self.0.resource) {
+        let refusal = match self.decide(verb) {
             Ok(()) => return Ok(()),
             Err((refusal, false)) => return Err(refusal),
             Err((refusal, true)) => refusal,
         };
         if !self.0.is_asking.swap(true, SeqCst) {
-            let opened = Arc::clone(&self.0);
+            let stream = self.clone();
             tokio::spawn(async move {
-                let is_permitted = opened.streams.authorize(verb, &opened.resource).await.is_ok();
-                if verb == opened.verb {
-                    opened.was_permitted.store(is_permitted, SeqCst);
-                }
-                opened.is_asking.store(false, SeqCst);
+                // The answer is remembered.
+                let _ = stream.authorize_for(verb).await;
+                stream.0.is_asking.store(false, SeqCst);
             });
         }
         match self.0.was_permitted.load(SeqCst) {

@@ -55,9 +55,9 @@ impl Stream {
                 }
                 _ => {}
             }
-            // The permission may have been revoked while the fetch waited.
-            if !wait.is_zero() && !fetched.messages.is_empty() {
-                stream.check(Verb::Read)?;
+            // The permission may have been revoked while the fetch waited, or since a backend's last answer.
+            if !fetched.messages.is_empty() && (!wait.is_zero() || stream.0.streams.expire_answers()) {
+                stream.authorize_for(Verb::Read).await?;
             }
             if let Some(stored) = fetched.messages.first_mut() {
                 stored.message.skip_to(stored.offset.0, fetched.bounds.first.0);

@@ -117,9 +117,12 @@ async fn authenticate(
         other => credentials(other, &response.unwrap_or_default(), certificate_user),
     };
     let login = handshake.authenticate(server.protocol, &mechanism, credentials).await;
-    wire.out
-        .frames
-        .sasl(&sasl::Outcome { code: if login.is_ok() { sasl::OK } else { sasl::AUTH }, additional_data: None });
+    let code = match &login {
+        Ok(_) => sasl::OK,
+        Err(error) if error.is_transient() => sasl::SYS_TEMP,
+        Err(_) => sasl::AUTH,
+    };
+    wire.out.frames.sasl(&sasl::Outcome { code, additional_data: None });
     login.map_err(|_| Failed)
 }
 
@@ -152,7 +155,7 @@ async fn open_connection(
             OpenError::UnknownVhost(_) => condition::NOT_FOUND,
             OpenError::Limit(_) => condition::RESOURCE_LIMIT_EXCEEDED,
             OpenError::AccessRefused(_) => condition::UNAUTHORIZED_ACCESS,
-            OpenError::Redirected(_) => condition::CONNECTION_FORCED,
+            OpenError::BackendUnavailable(_) | OpenError::Redirected(_) => condition::CONNECTION_FORCED,
         };
         Fault::connection(condition, error)
     })?;

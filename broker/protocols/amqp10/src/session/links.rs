@@ -142,7 +142,9 @@ impl Session {
             Ok(()) if link.has_responses() => return self.send_responses(ctx, shared, handle),
             Ok(()) => {}
             Err(fault) if fault.scope == Scope::Link || self.ending.is_some() => {
-                info!(session = self.transport.channel, handle, text = fault.error.to_string(), "link error");
+                if ctx.may_log() {
+                    info!(session = self.transport.channel, handle, text = fault.error.to_string(), "link error");
+                }
                 self.close_link(ctx, shared, handle, Some(fault.error));
             }
             Err(fault) => return Err(fault),

@@ -152,7 +152,9 @@ impl Session {
             Ok(()) => {}
             Err(fault) if fault.scope == Scope::Connection => return Err(fault),
             Err(fault) => {
-                info!(session = self.transport.channel, text = fault.error.to_string(), "session error");
+                if ctx.may_log() {
+                    info!(session = self.transport.channel, text = fault.error.to_string(), "session error");
+                }
                 self.end(ctx, shared, Some(fault.error))?;
             }
         }

@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use warren_broker::auth::{BackendError, Credentials, Identity, LoginError, Proof, identify};
+use warren_broker::auth::{Credentials, Identity, LoginError, Proof, identify};
 use warren_broker::passwords::PasswordError;
 use warren_broker::refused;
 
@@ -71,7 +71,7 @@ pub(crate) async fn log_in(parts: &Parts, api: &Api, name: &str, password: Strin
         log_refusal(parts, name, &error.to_string());
         match error {
             LoginError::Password(PasswordError::TooMany(wait)) => ApiError::too_many(error.to_string(), wait),
-            LoginError::Backend(BackendError::Unavailable(_)) => ApiError::unavailable(error.to_string()),
+            _ if error.is_transient() => ApiError::unavailable(error.to_string()),
             LoginError::Password(_) | LoginError::Backend(_) | LoginError::NotInCatalog(_) => {
                 ApiError::login("Login failed")
             }

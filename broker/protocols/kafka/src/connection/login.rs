@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use warren_broker::auth::{Credentials, LoginError, Proof};
+use warren_broker::auth::{Credentials, Proof};
 use warren_broker::scram;
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::Driver;
-use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
+use warren_client_layer::handshake::{Handshake, Open, OpenError};
 use warren_client_layer::sasl::{self, SaslError};
 use warren_config::KafkaMechanism as Mechanism;
 use warren_fields::{FieldTable, Value};
@@ -241,8 +241,8 @@ impl<'a> Login<'a> {
         credentials: Result<Credentials, SaslError>,
     ) -> Result<Connection, Refused> {
         let login = self.handshake.authenticate(&PROTOCOL, mechanism, credentials).await.map_err(|error| {
-            let is_transient = matches!(error, AuthenticationError::Rejected(LoginError::Backend(_)));
-            let text = (!is_transient).then(|| "Authentication failed: Invalid username or password".to_owned());
+            let text =
+                (!error.is_transient()).then(|| "Authentication failed: Invalid username or password".to_owned());
             Refused { fault: Fault::Rejected, text }
         })?;
         let properties = [
@@ -253,7 +253,8 @@ impl<'a> Login<'a> {
         let known = properties.into_iter().filter(|(_, value)| !value.is_empty());
         let properties: FieldTable = known.map(|(name, value)| (Bytes::from(name), Value::text(value))).collect();
         self.handshake.open(login, Open { vhost, properties, ..Open::default() }).await.map_err(|error| {
-            let is_transient = matches!(error, OpenError::Limit(_) | OpenError::Redirected(_));
+            let is_transient =
+                matches!(error, OpenError::Limit(_) | OpenError::BackendUnavailable(_) | OpenError::Redirected(_));
             Refused { fault: Fault::Rejected, text: (!is_transient).then(|| error.to_string()) }
         })
     }

@@ -109,8 +109,11 @@ impl Reauthentication {
         wire: &mut Wire,
     ) -> Result<(), Fault> {
         let Self::Verifying(header) = std::mem::take(self) else { return Ok(()) };
-        // The client layer has logged the precise reason.
-        result.map_err(|_| refuse(&header, wire, "expected a valid token for the same user and virtual host"))?;
+        // The client layer has logged the precise reason. Clients give up after an answer, but reconnect without one.
+        result.map_err(|error| match error.is_transient() {
+            true => Fault::Rejected,
+            false => refuse(&header, wire, "expected a valid token for the same user and virtual host"),
+        })?;
         let session_lifetime_ms = session_lifetime(connection);
         let response = sasl_authenticate::Response { session_lifetime_ms, ..Default::default() };
         wire.send(header.response::<sasl_authenticate::Request>(&response));

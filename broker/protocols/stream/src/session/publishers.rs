@@ -147,9 +147,22 @@ impl Session {
         });
     }
 
+    /// Handles a frame. The input pauses if an authorization backend has to be asked first.
+    pub(super) fn publish(&mut self, publish: Publish, budget: &mut usize) {
+        let stream = self.work.publishers.get(&publish.publisher).map(|publisher| &publisher.stream);
+        let Some(stream) = stream.filter(|stream| stream.needs_authorization()).cloned() else {
+            return self.check_and_stage(publish, budget);
+        };
+        // After a refusal, the append fails, which answers each entry and ends the publisher.
+        self.wait(async move { drop(stream.authorize().await) }, |session, ()| {
+            let mut budget = CHECK_BUDGET;
+            session.check_and_stage(publish, &mut budget);
+        });
+    }
+
     /// Stages the valid entries of a frame, and refuses the others. Compressed sub-batches are checked in this turn while
     /// `budget` lasts, so that small frames share an append. The input pauses for the others.
-    pub(super) fn publish(&mut self, publish: Publish, budget: &mut usize) {
+    fn check_and_stage(&mut self, publish: Publish, budget: &mut usize) {
         if !publish.has_compressed() || !self.work.publishers.contains_key(&publish.publisher) {
             return self.stage(&publish, |_, entry| check(entry));
         }
@@ -182,7 +195,7 @@ impl Session {
                 false => check(position, &entry),
             };
             if let Err(error) = checked {
-                if publisher.report.errored == 0 {
+                if publisher.report.errored == 0 && self.connection.context.may_log() {
                     warn!(stream = publisher.stream.name(), %error, "refusing a publish; further errors of this publisher are only counted");
                 }
                 publisher.report.errored += 1;

@@ -1,5 +1,7 @@
 //! Stored offsets, publishers' sequence numbers, and statistics. All of them are answered by the stream's leader.
 
+use std::sync::Arc;
+
 use tracing::warn;
 use warren_catalog::Verb;
 use warren_client_layer::streams::{Author, Fetch, Fetched, Start, Stream, StreamError};
@@ -48,7 +50,7 @@ impl Session {
     /// The protocol has no response for this, so failures are only logged.
     pub(super) fn store_offset(&mut self, reference: String, name: String, offset: u64) {
         let subscribed = self.work.subscriptions.values().find(|subscription| subscription.stream_name() == name);
-        let subscribed = subscribed.map(|subscription| subscription.stream().clone());
+        let subscribed = subscribed.map(|it| it.stream().clone()).filter(|stream| !stream.needs_authorization());
         if let Some((stream, author)) = subscribed.zip(self.streams.known_author(Verb::Read, &reference)) {
             return self.store_in(&stream, (reference, author), offset);
         }
@@ -60,20 +62,24 @@ impl Session {
         };
         self.wait(open, move |session, opened| match opened {
             Ok((stream, by)) => session.store_in(&stream, by, offset),
-            Err(error) => warn!(%error, "cannot store an offset"),
+            Err(error) if session.connection.context.may_log() => warn!(%error, "cannot store an offset"),
+            Err(_) => {}
         });
     }
 
     fn store_in(&mut self, stream: &Stream, (reference, author): (String, Author), offset: u64) {
         if !(1..=MAX_REFERENCE).contains(&reference.len()) {
-            return warn!(
-                stream = stream.name(),
-                "cannot store an offset: expected a name of 1 to {MAX_REFERENCE} bytes"
-            );
+            if self.connection.context.may_log() {
+                warn!(stream = stream.name(), "cannot store an offset: expected a name of 1 to {MAX_REFERENCE} bytes");
+            }
+            return;
         }
         let stored = stream.store_position((reference.into(), author), Offset(offset.saturating_add(1)));
-        self.work.stores.push_back(Box::pin(async {
-            if let Err(error) = stored.await {
+        let limiter = Arc::clone(self.connection.context.log_limiter());
+        self.work.stores.push_back(Box::pin(async move {
+            if let Err(error) = stored.await
+                && limiter.admit()
+            {
                 warn!(%error, "cannot store an offset");
             }
         }));

@@ -42,6 +42,7 @@ impl Session {
         match result {
             Ok(()) => self.authorize_again(reply),
             Err(RenewalError::OtherUser(_)) => self.respond_and_close(reply, Code::SaslCannotChangeUsername),
+            Err(error) if error.is_transient() => self.respond_and_close(reply, Code::InternalError),
             Err(_) => self.respond_and_close(reply, Code::AuthenticationFailure),
         }
     }

@@ -51,7 +51,9 @@ impl Session {
                 Ok(Err(error)) => (fault::of_proposal(&error), Some(error.to_string())),
                 Err(error) => (fault::of_topic(&error), Some(error.to_string())),
             };
-            if let Some(reason) = reason.filter(|_| code != Code::StreamAlreadyExists) {
+            if let Some(reason) = reason.filter(|_| code != Code::StreamAlreadyExists)
+                && session.connection.context.may_log()
+            {
                 info!(request = ?reply.key, reason, "rejected a request");
             }
             session.respond(reply, code);

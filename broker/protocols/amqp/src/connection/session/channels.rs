@@ -135,7 +135,7 @@ impl Session {
 
     pub(super) fn check_timeouts(&mut self) -> Result<(), Fault> {
         let now = Instant::now();
-        self.with_each_channel(|channel, ctx, _| channel.check_timeouts(ctx, now))
+        self.with_each_channel(|channel, ctx, out| channel.check_timeouts(ctx, out, now))
     }
 
     pub(super) fn poll_barriers(&mut self) -> Result<(), Fault> {
@@ -182,8 +182,10 @@ impl Session {
     fn close_channel(&mut self, number: u16, fault: Option<Fault>) -> Result<(), Fault> {
         match &fault {
             Some(fault) if fault.code.is_hard() => return Err(fault.clone()),
-            Some(fault) => info!(channel = number, text = fault.text, "channel error"),
-            None => {}
+            Some(fault) if self.connection.context.may_log() => {
+                info!(channel = number, text = fault.text, "channel error");
+            }
+            _ => {}
         }
         let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else { return Ok(()) };
         let (ctx, is_requested) = (&mut self.connection.context, fault.is_none());
