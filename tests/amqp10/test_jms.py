@@ -1,12 +1,13 @@
 """Transactions and subscriptions, with the failures that a JMS client cannot cause at a chosen moment."""
 
+import functools
 import unittest
 
 from tests.amqp10.activemq import ActiveMq
 from tests.amqp10.cases import attempt, bodies, declare, filled, take
 from tests.amqp10.harness import Broker
 from tests.amqp10.wire import Described, Sender, composite, long, message, symbolic, symbols, timestamp
-from tests.support.cluster import Cluster, eventually, in_sync
+from tests.support.cluster import Cluster, eventually, in_background, in_sync
 
 
 class Transaction:
@@ -110,6 +111,23 @@ class Jms(ActiveMq, unittest.TestCase):
         self.assertEqual(self.client.request("GET", "/queues/jms.durable.name%7Ctest")[1]["message_count"], 1)
         self.assertIsNone(receiver.detach().error)
         self.assertEqual(self.client.request("GET", "/queues/jms.durable.name%7Ctest")[0], 404)
+
+    def test_a_shared_subscription_is_created_again_if_its_last_consumer_leaves_during_an_attach(self):
+        def churn(client, number):
+            for turn in range(60):
+                name = {"name": f"readers|{number}-{turn}"}
+                receiver = client.receiver("news", capabilities=symbols("shared", "global", "topic"), attach=name)
+                self.assertIsNone(receiver.detach().error)
+
+        clients = [self.broker.connect() for _ in range(3)]
+        for churning in [in_background(functools.partial(churn, client, number)) for number, client in enumerate(clients)]:
+            churning.result()
+
+    def test_a_binary_property_is_a_string_in_amqp_091_unless_it_is_not_text(self):
+        sent = message(b"1", properties={"message_id": b"id"}, application={"text": b"hello", "other": b"\xff"})
+        self.assertEqual(self.client.sender(declare(self.client, "binary")).publish(sent), ["accepted"])
+        _, properties, _ = self.broker.channel().basic_get("binary", auto_ack=True)
+        self.assertEqual([properties.headers[name] for name in ("text", "other", "x-message-id")], ["hello", b"\xff", b"id"])
 
     def test_a_client_id_has_one_connection_until_that_closes_or_its_node_fails(self):
         first, second, third = (node.port for node in self.cluster.nodes)

@@ -71,6 +71,30 @@ class Devices(OnOneNode):
             hub.disconnect()
         t.connect("session")
 
+    def test_pipelined_subscriptions_take_effect_and_are_answered_in_order(self):
+        hub, topics = self.t.session(), [f"{self.t.name}/{number}" for number in range(300)]
+        requests = [packets.subscribe(V5, {topic: 1, self.t.topic: 1}, id) for id, topic in enumerate(topics, 1)]
+        hub.write(*requests, packets.subscribe(V5, {self.t.topic: 0}, 301), packets.packet(Kind.PINGREQ),
+                  *(packets.unsubscribe(V5, [topic], id) for id, topic in enumerate([*topics[1:], topics[1]], 1)),
+                  packets.subscribe(V5, {topics[2]: 2}, 302))
+        self.assertEqual([hub.expect(Kind.SUBACK, id).reasons for id in range(1, 302)], [[1, 1]] * 300 + [[0]])
+        hub.expect(Kind.PINGRESP)
+        self.assertEqual([hub.expect(Kind.UNSUBACK, id).reasons for id in range(1, 301)], [[0]] * 299 + [[0x11]])
+        self.assertEqual(hub.expect(Kind.SUBACK, 302).reasons, [2])
+        publisher = self.t.connect()
+        for topic in *topics[:4], self.t.topic:
+            publisher.publish(topic, qos=2)
+        self.assertEqual([(it.topic, it.qos) for it in hub.take(3)], [(topics[0], 1), (topics[2], 2), (self.t.topic, 0)])
+
+    def test_no_subscription_follows_one_that_closes_the_connection(self):
+        login = self.restrict("hub", ".*", "allowed")
+        for number, fatal in enumerate(["forbidden", "invalid/#/filter"]):
+            hub = self.t.session(f"hub{number}", login=login)
+            hub.write(*(packets.subscribe(V5, {topic: 1}, id) for id, topic in enumerate(["allowed/1", fatal, "allowed/2"], 1)))
+            self.assertEqual(hub.expect(Kind.SUBACK, 1).reasons, [1])
+            self.assert_closed(hub, 0x87, 0x8F)
+            self.assertEqual(self.t.session(f"hub{number}", login=login).unsubscribe("allowed/1", "allowed/2"), [0, 0x11])
+
     def test_a_client_may_publish_thousands_of_messages_before_it_reads(self):
         client = self.t.connect()
         client.write(*(packets.publish(V5, self.t.topic, qos=1, id=id) for id in range(1, 3001)))

@@ -160,6 +160,17 @@ class Server(unittest.TestCase):
         reply = self.broker.connect().call("SUBSCRIBE", destination="/queue/selected", id="s", selector="region =")
         self.assertEqual(reply.headers["message"], "precondition_failed")
 
+    def test_sloppy_headers_have_the_effect_that_they_have_in_rabbitmq(self):
+        client = self.broker.connect()
+        for number, headers in enumerate([{"auto_delete": "TRUE"}, {"x_queue_name": ""}, {"selector": "headers.kind == 'b'"}]):
+            client.subscribe(f"/topic/sloppy{number}", id=f"s{number}", **headers)
+            client.send(f"/topic/sloppy{number}", b"x", kind="a", priority=300)
+            self.assertEqual(client.next().headers["priority"], "255")
+        client.send("/queue/sloppy", b"x", auto_delete="yes")
+        self.assertFalse(self.node.queue("sloppy")["auto_delete"])
+        for text in "neither true nor false", "Spring's expression language":
+            eventually("logged", lambda text=text: text in self.node.log())
+
     def test_text_headers_control_delays_and_direct_replies(self):
         arguments = {"x-delayed-type": "fanout"}
         self.broker.channel().exchange_declare("later", "x-delayed-message", durable=True, arguments=arguments)

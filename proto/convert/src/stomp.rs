@@ -91,7 +91,8 @@ fn encode<'a>(headers: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Byt
             b"content-type" => builder.content_type = text()?,
             b"content-encoding" => builder.content_encoding = text()?,
             b"persistent" => builder.delivery_mode = matches!(value, b"true" | b"True").then_some(2),
-            b"priority" => builder.priority = Some(number(name, value)?),
+            // A queue treats every priority above its maximum alike.
+            b"priority" => builder.priority = Some(number::<i64>(name, value)?.clamp(0, 255) as u8),
             b"correlation-id" => builder.correlation_id = text()?,
             b"reply-to" => builder.reply_to = text()?,
             b"expiration" => builder.expiration = text()?,
@@ -241,7 +242,7 @@ mod tests {
         let long = "x".repeat(256);
         let mut inbound = ToProperties::default();
         for headers in
-            [format!("type:{long}\n"), format!("{long}:\n"), "priority:256\n".into(), "timestamp:-1\n".into()]
+            [format!("type:{long}\n"), format!("{long}:\n"), "priority:high\n".into(), "timestamp:-1\n".into()]
         {
             assert!((0..2).all(|_| inbound.convert(&frame(&headers), None).is_err()), "{headers}");
         }

@@ -6,10 +6,10 @@
 use warren_broker::mqtt::Subscription;
 use warren_broker::operations::{Change, OperationError, Operations};
 use warren_catalog::{Arguments, Bind, Binding, Command, Destination, DestinationName, Value, Verb};
-use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Declare;
 use warren_client_layer::context::Topology;
 use warren_client_layer::streams::QueueId;
+use warren_client_layer::{ChannelError, MAX_SUBSCRIPTION_RESTARTS};
 use warren_mqtt::topic;
 use warren_mqtt_state::queues;
 
@@ -111,9 +111,16 @@ impl Bindings {
     pub(crate) async fn create_group(&self, filter: &str) -> Result<(), ChannelError> {
         let name = queues::group_queue(filter);
         let declare = Declare { durable: true, ..declaration(&name, Some((queues::SHARE, Value::text(filter)))) };
-        self.topology.declare_queue(declare).await?;
         let subscription = Subscription { filter: without_group(filter).to_owned(), qos: 1, ..Subscription::default() };
-        self.bind_queue(&name, &subscription).await
+        let mut restarts = 0..MAX_SUBSCRIPTION_RESTARTS;
+        loop {
+            self.topology.declare_queue(declare.clone()).await?;
+            match self.bind_queue(&name, &subscription).await {
+                // Another client, which found the group without members, has deleted the queue.
+                Err(error) if error.is_missing_queue() && restarts.next().is_some() => {}
+                result => return result,
+            }
+        }
     }
 
     async fn bind_queue(&self, queue: &str, subscription: &Subscription) -> Result<(), ChannelError> {

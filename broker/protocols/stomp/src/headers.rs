@@ -7,9 +7,11 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use rand::distr::{Alphanumeric, SampleString};
+use tracing::warn;
 use warren_broker::arguments::from_wire;
-use warren_broker::operations::queue_name;
+use warren_broker::operations::{SELECTOR, queue_name, queue_selector};
 use warren_client_layer::channel::Declare;
+use warren_client_layer::context::Context;
 use warren_convert::stomp::{HeaderError, number};
 use warren_fields::{FieldTable, Value};
 use warren_stomp::{Command, Destination, Frame};
@@ -37,9 +39,12 @@ const QUEUE_ARGUMENTS: &[(&str, Parser)] = &[
 const CONSUMER_ARGUMENTS: &[(&str, Parser)] = &[
     ("x-priority", integer),
     ("x-stream-filter", list),
-    ("x-stream-match-unfiltered", |name, value| boolean(name, value).map(Value::Bool)),
+    ("x-stream-match-unfiltered", |_, value| Ok(Value::Bool(boolean(value) == Some(true)))),
     ("x-stream-offset", stream_offset),
 ];
+
+/// The headers that are `true` or `false`.
+const FLAGS: [&str; 6] = ["auto-delete", "durable", "exclusive", "persistent", "requeue", "x-stream-match-unfiltered"];
 
 fn text(_: &[u8], value: &[u8]) -> Result<Value, HeaderError> {
     Ok(Value::LongStr(Bytes::copy_from_slice(value)))
@@ -61,22 +66,45 @@ fn stream_offset(name: &[u8], value: &[u8]) -> Result<Value, HeaderError> {
     }
 }
 
-fn boolean(name: &[u8], value: &[u8]) -> Result<bool, HeaderError> {
+/// RabbitMQ ignores any other spelling. Reading `TRUE` as true would conflict with the queues that it has declared.
+fn boolean(value: &[u8]) -> Option<bool> {
     match value {
-        b"true" | b"True" => Ok(true),
-        b"false" | b"False" => Ok(false),
-        _ => Err(HeaderError::new(name, "is neither true nor false")),
+        b"true" | b"True" => Some(true),
+        b"false" | b"False" => Some(false),
+        _ => None,
     }
 }
 
 /// The value of a header that is `true` or `false`.
-pub(crate) fn flag(frame: &Frame, name: &str) -> Result<Option<bool>, HeaderError> {
-    frame.header(name).map(|value| boolean(name.as_bytes(), value)).transpose()
+pub(crate) fn flag(frame: &Frame, name: &str) -> Option<bool> {
+    frame.header(name).and_then(boolean)
 }
 
 /// The value of `durable` in `SUBSCRIBE` or `UNSUBSCRIBE`, where older clients call it `persistent`.
-pub(crate) fn is_durable(frame: &Frame) -> Result<Option<bool>, HeaderError> {
-    Ok(flag(frame, "durable")?.or(flag(frame, "persistent")?))
+pub(crate) fn is_durable(frame: &Frame) -> Option<bool> {
+    flag(frame, "durable").or_else(|| flag(frame, "persistent"))
+}
+
+/// Logs the headers that have no effect because of their values. They are no error, because RabbitMQ accepts them.
+pub(crate) fn log_ignored(ctx: &mut Context, frame: &Frame) {
+    for name in FLAGS {
+        if frame.header(name).is_some_and(|value| boolean(value).is_none()) && ctx.may_log() {
+            warn!(header = name, "ignoring a STOMP header that is neither true nor false");
+        }
+    }
+    if frame.command == Command::Subscribe && frame.header("selector").is_some_and(is_spel) && ctx.may_log() {
+        warn!("ignoring a STOMP selector in Spring's expression language: only JMS selectors filter messages");
+    }
+}
+
+/// Whether a selector is meant for Spring's simple broker, such as `headers.kind == 'a'`. Applications keep sending it
+/// after they have moved to RabbitMQ, which has no selectors.
+fn is_spel(selector: &[u8]) -> bool {
+    let is_jms = || {
+        let argument = (Bytes::from(SELECTOR), Value::LongStr(Bytes::copy_from_slice(selector)));
+        queue_selector(&from_wire(&FieldTable::from_iter([argument]))).is_some()
+    };
+    selector.windows(8).any(|part| part == b"headers." || part == b"headers[") && !is_jms()
 }
 
 fn arguments(frame: &Frame, known: &[(&'static str, Parser)]) -> Result<FieldTable, HeaderError> {
@@ -92,8 +120,8 @@ pub(crate) fn consumer_arguments(frame: &Frame, destination: &Destination) -> Re
 }
 
 fn selector(frame: &Frame) -> Option<(Bytes, Value)> {
-    let text = frame.header("selector").filter(|text| !text.trim_ascii().is_empty())?;
-    Some((Bytes::from("x-selector"), Value::LongStr(Bytes::copy_from_slice(text))))
+    let text = frame.header("selector").filter(|text| !text.trim_ascii().is_empty() && !is_spel(text))?;
+    Some((Bytes::from(SELECTOR), Value::LongStr(Bytes::copy_from_slice(text))))
 }
 
 /// The destination of a frame. Clients of Artemis mark a plain name as a topic with a further header.
@@ -117,25 +145,25 @@ pub(crate) fn configures_queue(frame: &Frame) -> bool {
 
 /// The declaration of a `/queue/` destination.
 pub(crate) fn shared_queue(frame: &Frame, name: &str) -> Result<Declare, HeaderError> {
-    let exclusive = flag(frame, "exclusive")?.unwrap_or(false);
+    let exclusive = flag(frame, "exclusive").unwrap_or(false);
     Ok(Declare {
         name: name.to_owned(),
         passive: false,
-        durable: flag(frame, "durable")?.unwrap_or(!exclusive),
+        durable: flag(frame, "durable").unwrap_or(!exclusive),
         exclusive,
-        auto_delete: flag(frame, "auto-delete")?.unwrap_or(false),
+        auto_delete: flag(frame, "auto-delete").unwrap_or(false),
         arguments: from_wire(&arguments(frame, QUEUE_ARGUMENTS)?),
     })
 }
 
 /// The declaration of the queue of a subscription to a topic or an exchange.
 pub(crate) fn subscription_queue(frame: &Frame, destination: &Destination, key: &str) -> Result<Declare, Fault> {
-    let durable = is_durable(frame)?.unwrap_or(false);
-    let auto_delete = flag(frame, "auto-delete")?.unwrap_or(true);
-    let (name, is_private) = match (frame.header("x-queue-name"), frame.header("id")) {
+    let durable = is_durable(frame).unwrap_or(false);
+    let auto_delete = flag(frame, "auto-delete").unwrap_or(true);
+    let (name, is_private) = match (frame.header("x-queue-name").filter(|name| !name.is_empty()), frame.header("id")) {
         (Some(name), _) => {
-            let name = std::str::from_utf8(name).ok().filter(|name| (1..=255).contains(&name.len()));
-            let name = name.ok_or_else(|| HeaderError::new(b"x-queue-name", "is not 1 to 255 bytes of UTF-8"))?;
+            let name = std::str::from_utf8(name).ok().filter(|name| name.len() <= 255);
+            let name = name.ok_or_else(|| HeaderError::new(b"x-queue-name", "is not UTF-8 of at most 255 bytes"))?;
             (queue_name(name), matches!(destination, Destination::Exchange(..)) && !durable)
         }
         (None, Some(id)) if durable && !auto_delete => (durable_name(key.as_bytes(), id), false),
@@ -145,7 +173,7 @@ pub(crate) fn subscription_queue(frame: &Frame, destination: &Destination, key: 
         // No later subscription can find this name, so the queue must not outlive the connection.
         (None, _) => (format!("stomp-subscription-{}", Alphanumeric.sample_string(&mut rand::rng(), 22)), true),
     };
-    let exclusive = flag(frame, "exclusive")?.unwrap_or(is_private);
+    let exclusive = flag(frame, "exclusive").unwrap_or(is_private);
     let arguments = from_wire(&arguments(frame, QUEUE_ARGUMENTS)?.iter().chain(selector(frame)).collect());
     Ok(Declare { name, passive: false, durable: durable && !exclusive, exclusive, auto_delete, arguments })
 }

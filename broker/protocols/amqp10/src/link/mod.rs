@@ -41,7 +41,7 @@ pub(crate) use inbound::Inbound;
 use inbound::Received;
 use publisher::PublishingLink;
 pub(crate) use sink::{Completed, Encoder};
-use steps::Step;
+use steps::{Restart, Step};
 
 /// The state of the connection and the session that a link works with.
 pub(crate) struct Turn<'a> {
@@ -98,6 +98,7 @@ enum Phase {
         answer: Box<Attach>,
         /// The last flow that the client has sent meanwhile.
         flow: Option<Box<Flow>>,
+        restart: Restart,
     },
     Attached,
     /// The client has sent `detach`, or the session is ending.
@@ -160,7 +161,7 @@ impl Link {
             handle: attach.handle,
             name: attach.name.clone(),
             role: Role::None,
-            phase: Phase::Attaching { answer: Box::new(plan::answer(attach)), flow: None },
+            phase: Phase::Attaching { answer: Box::new(plan::answer(attach)), flow: None, restart: Restart::default() },
             steps: VecDeque::new(),
             cleanup: Vec::new(),
             on_close: Vec::new(),
@@ -226,7 +227,7 @@ impl Link {
         match (result, &mut self.role) {
             (Err(error), Role::Management(management)) if !self.channel.is_waiting() => management.fail(error),
             (Err(error), Role::Coordinator(coordinator)) => coordinator.fail(error),
-            (result, _) => Ok(result?),
+            (result, _) => result.or_else(|error| self.restart_or_fail(error)),
         }
     }
 
@@ -368,7 +369,7 @@ impl Link {
 
     /// Sends the answer to the attach, after its last step.
     fn finish_attach(&mut self, turn: &mut Turn<'_>) -> Result<(), Fault> {
-        let Phase::Attaching { mut answer, flow } = std::mem::replace(&mut self.phase, Phase::Attached) else {
+        let Phase::Attaching { mut answer, flow, .. } = std::mem::replace(&mut self.phase, Phase::Attached) else {
             return Ok(());
         };
         let queue = self.channel.reply_address().unwrap_or_else(|| self.queue.clone());

@@ -11,7 +11,7 @@ use warren_fields::{FieldTable, ShortStr, Value as Field};
 use super::consumer::{Consumer, Kind};
 use super::coordinator::{self, Coordinator};
 use super::publisher::PublishingLink;
-use super::steps::Step;
+use super::steps::{Restart, Step};
 use super::{Inbound, Link, Phase, Role, Turn, filters, subscriptions};
 use crate::address::{Address, TOPIC_EXCHANGE};
 use crate::fault::Fault;
@@ -83,7 +83,7 @@ impl Link {
             Role::Consumer(_) => answer.snd_settle_mode = Some(sender_settle_mode::UNSETTLED),
             Role::None => {}
         }
-        self.phase = Phase::Attaching { answer: Box::new(answer), flow: None };
+        self.phase = Phase::Attaching { answer: Box::new(answer), flow: None, restart: Restart::of(&self.steps) };
         Ok(())
     }
 

@@ -1,10 +1,12 @@
 //! The operations that an attach or a detach consists of. They refer to the link's queue.
 
+use std::collections::VecDeque;
+
 use warren_amqp10::condition;
 use warren_broker::direct;
 use warren_catalog::{Bind, Verb};
-use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Consume, Declare, Delete};
+use warren_client_layer::{ChannelError, MAX_SUBSCRIPTION_RESTARTS};
 use warren_fields::{FieldTable, ShortStr};
 
 use super::{Completed, Link, Phase, Role, Turn, decided};
@@ -53,7 +55,36 @@ pub(super) enum Step {
     DeleteUnusedQueue,
 }
 
+/// The steps of an attach from the declaration of its queue on.
+#[derive(Default)]
+pub(super) struct Restart {
+    steps: Vec<Step>,
+    count: u8,
+}
+
+impl Restart {
+    pub(super) fn of(steps: &VecDeque<Step>) -> Self {
+        let rest = steps.iter().skip_while(|step| !matches!(step, Step::Declare(_) | Step::EnsureQueue { .. }));
+        Self { steps: rest.cloned().collect(), count: 0 }
+    }
+}
+
 impl Link {
+    /// Fails with the error of a step, unless an attach can declare its queue again. The queue of a shared subscription
+    /// is deleted when its last consumer leaves, which may happen between two steps.
+    pub(super) fn restart_or_fail(&mut self, error: ChannelError) -> Result<(), Fault> {
+        match &mut self.phase {
+            Phase::Attaching { restart: Restart { steps, count }, .. }
+                if error.is_missing_queue() && !steps.is_empty() && *count < MAX_SUBSCRIPTION_RESTARTS =>
+            {
+                *count += 1;
+                self.steps = steps.iter().cloned().collect();
+                Ok(())
+            }
+            _ => Err(error.into()),
+        }
+    }
+
     /// Runs steps until one has to wait, and answers the attach after the last.
     pub(super) fn run_steps(&mut self, turn: &mut Turn<'_>) -> Result<(), Fault> {
         while !self.channel.is_waiting() {
@@ -68,7 +99,7 @@ impl Link {
             };
             let result = self.start(turn, step.clone());
             match decided(&mut self.channel, turn.ctx, result) {
-                Some(result) => result?,
+                Some(result) => result.or_else(|error| self.restart_or_fail(error))?,
                 None => self.steps.push_front(step),
             }
         }

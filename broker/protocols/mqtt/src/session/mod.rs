@@ -304,7 +304,7 @@ impl Session {
                     self.state.progress.complete(offset);
                 }
             }
-            Packet::Subscribe(subscribe) => self.on_subscribe(subscribe)?,
+            Packet::Subscribe(subscribe) => self.on_subscribe(&subscribe)?,
             Packet::Unsubscribe(unsubscribe) => self.on_unsubscribe(unsubscribe),
             Packet::PingReq => self.wire.out.send(&Packet::PingResp),
             Packet::Disconnect(status) => self.on_disconnect(&status)?,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use tracing::warn;
 use warren_broker::mqtt::Subscriber;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, Consume, Delete};
@@ -37,7 +38,7 @@ pub(crate) enum Step {
     DropAbandonedGroup(String),
     /// Authorizes the subscriptions, and stores those that need a queue.
     Subscribe(Box<Request>),
-    Unsubscribe(Box<Unsubscribe>),
+    Unsubscribe(Vec<Unsubscribe>),
     /// Creates the queue of this shared filter if it is missing, and consumes from it.
     Join(String),
     ConsumeGroup(String),
@@ -53,6 +54,10 @@ pub(crate) enum Step {
     Replay(Vec<String>),
     /// Sends `SUBACK` or `UNSUBACK`, and resumes the deliveries.
     Reply(Packet),
+    /// Handles a packet that was read ahead.
+    Packet(Box<Packet>),
+    /// Logs a rejected subscription.
+    Log(Fault),
     Fail(Fault),
 }
 
@@ -104,7 +109,7 @@ impl Session {
                 let bindings = self.bindings(request.needs_queue());
                 self.start(request.run(bindings));
             }
-            Step::Unsubscribe(unsubscribe) => self.unsubscribe(&unsubscribe)?,
+            Step::Unsubscribe(packets) => self.unsubscribe(&packets)?,
             Step::Join(filter) if self.state.subscriptions.get(&filter).is_some() => {
                 let bindings = self.bindings(false);
                 self.start(async move {
@@ -156,6 +161,12 @@ impl Session {
             Step::Reply(packet) => {
                 self.wire.out.send(&packet);
                 self.state.is_paused = false;
+            }
+            Step::Packet(packet) => self.on_packet(*packet)?,
+            Step::Log(fault) => {
+                if self.connection.context.may_log() {
+                    warn!(%fault, "subscription rejected");
+                }
             }
             Step::Fail(fault) => return Err(fault),
         }

@@ -1,10 +1,9 @@
 //! Translates frames into steps. A frame is checked completely before its first step is added.
 
 use warren_broker::arguments::from_wire;
-use warren_broker::operations::OperationError;
-use warren_catalog::{Bind, Refusal, Resource};
-use warren_client_layer::ChannelError;
+use warren_catalog::Bind;
 use warren_client_layer::channel::{Consume, Disposition};
+use warren_client_layer::{ChannelError, MAX_SUBSCRIPTION_RESTARTS};
 use warren_convert::stomp::number;
 use warren_stomp::{Command, Destination, Frame};
 
@@ -14,10 +13,6 @@ use super::{Session, destinations};
 use crate::fault::Fault;
 use crate::headers;
 use crate::subscriptions::{AckMode, consumer_tag};
-
-/// The maximum number of restarts of a `SUBSCRIBE` whose queue was deleted. A short-lived subscriber on a node closer to
-/// the queue can win that race several times in a row.
-const MAX_RESTARTS: u8 = 32;
 
 impl Session {
     /// Adds the steps of the current frame.
@@ -30,6 +25,9 @@ impl Session {
     }
 
     fn on_frame(&mut self, frame: &Frame) -> Result<(), Fault> {
+        if matches!(frame.command, Command::Subscribe | Command::Unsubscribe | Command::Nack) {
+            headers::log_ignored(&mut self.connection.context, frame);
+        }
         match frame.command {
             Command::Send => return self.on_send(frame),
             Command::Ack | Command::Nack => return self.on_acknowledgement(frame),
@@ -58,8 +56,8 @@ impl Session {
         let id = self.state.subscriptions.identify(frame)?;
         let disposition = match frame.command {
             Command::Ack => Disposition::Ack,
-            _ if headers::flag(frame, "requeue")?.unwrap_or(self.state.server.config.nack_requeue) => {
-                Disposition::Requeue
+            _ if headers::flag(frame, "requeue").unwrap_or(self.state.server.config.nack_requeue) => {
+                Disposition::Return
             }
             _ => Disposition::Reject,
         };
@@ -111,14 +109,11 @@ impl Session {
     /// Starts the current `SUBSCRIBE` again if its queue has disappeared between two of its steps, as an auto-delete queue
     /// does when its last subscriber leaves. Returns whether it did.
     pub(super) fn restart_subscribe(&mut self, error: &ChannelError) -> bool {
-        let is_deleted = matches!(
-            error,
-            ChannelError::QueueDeleted(_)
-                | ChannelError::Operation(OperationError::Refused(Refusal::NotFound(Resource::Queue { .. })))
-        );
         let frame = self.current.as_ref().filter(|frame| frame.command == Command::Subscribe);
         let tag = frame.and_then(|frame| consumer_tag(frame.header("id"), frame.header("destination")).ok());
-        let Some(tag) = tag.filter(|_| is_deleted && self.restarts < MAX_RESTARTS) else { return false };
+        let Some(tag) = tag.filter(|_| error.is_missing_queue() && self.restarts < MAX_SUBSCRIPTION_RESTARTS) else {
+            return false;
+        };
         self.restarts += 1;
         self.state.subscriptions.remove(&tag);
         self.state.steps.retain(|step| matches!(step, Step::Forget(_)));
@@ -130,7 +125,7 @@ impl Session {
         let tag = consumer_tag(frame.header("id"), frame.header("destination"))?;
         let subscription = self.state.subscriptions.get(&tag);
         let subscription = subscription.ok_or_else(|| Fault::new("No subscription found", "the ID is not in use"))?;
-        let is_deleted = subscription.owns_queue && headers::is_durable(frame)? == Some(true);
+        let is_deleted = subscription.owns_queue && headers::is_durable(frame) == Some(true);
         let delete = is_deleted.then(|| Step::Delete(subscription.queue.clone()));
         self.state.steps.extend([Step::AwaitConfirms, Step::Cancel(tag.clone()), Step::Forget(tag)]);
         self.state.steps.extend(delete.into_iter().chain(Step::receipt(frame)));

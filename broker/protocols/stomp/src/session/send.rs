@@ -83,7 +83,7 @@ impl Session {
     /// use, or after its queue was deleted.
     #[inline]
     fn resolve(&mut self, frame: &Frame, destination: &[u8]) -> Result<(ShortStr, ShortStr), Fault> {
-        let (Targets { by_destination, turn, .. }, ctx) = (&mut self.targets, &self.connection.context);
+        let (Targets { by_destination, turn, .. }, ctx) = (&mut self.targets, &mut self.connection.context);
         if let Some(target) = by_destination.get_mut(destination) {
             let exists = || destinations::is_usable(ctx, target.routing_key.as_str());
             if target.checked_in.is_none_or(|checked| checked == *turn || exists()) {
@@ -91,6 +91,7 @@ impl Session {
                 return Ok((target.exchange.clone(), target.routing_key.clone()));
             }
         }
+        headers::log_ignored(ctx, frame);
         let parsed = destinations::parse(ctx, destination)?;
         let (exchange, routing_key, checked_in) = match &parsed {
             Destination::Queue(name) => {
