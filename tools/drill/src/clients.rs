@@ -269,6 +269,12 @@ impl Clients {
         }
     }
 
+    /// Ends all clients immediately, so that no load runs while an interrupted drill repairs its faults.
+    pub(super) fn abort(&self) {
+        self.publishers.iter().for_each(JoinHandle::abort);
+        self.consumers.iter().for_each(JoinHandle::abort);
+    }
+
     /// Stops the publishers first. The consumer stops when it has all confirmed messages, when
     /// nothing has come for `timeout`, or when the queue is empty (`is_left` returns false).
     pub(super) fn stop(

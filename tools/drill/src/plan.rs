@@ -324,6 +324,11 @@ impl Plan {
         self.step.iter().any(|step| matches!(step, Step::TakeOver {} | Step::GiveBack {} | Step::Watch { .. }))
     }
 
+    /// Whether the drill makes the standby site active.
+    pub(super) fn switches_sites(&self) -> bool {
+        self.step.iter().any(|step| matches!(step, Step::TakeOver {}))
+    }
+
     /// All drills that are built in.
     ///
     /// # Errors
@@ -487,7 +492,7 @@ impl Step {
                     "{}: partition {} from {} for {}, then heal for the same time",
                     plural(times, "time"),
                     names(from),
-                    names(to),
+                    if *to == Who::All { "the other nodes".to_owned() } else { names(to) },
                     time(every)
                 )
             }

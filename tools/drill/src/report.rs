@@ -53,6 +53,9 @@ pub struct Report {
     pub steady: bool,
     /// Whether the messages passed a link. Links deliver at least once, and may repeat or reorder after a failure.
     pub is_linked: bool,
+    /// Whether the drill switches sites. A site that steps down rejects publishes until it has disconnected its clients.
+    #[serde(skip)]
+    pub switches_sites: bool,
     /// The queue's leader at the end.
     pub leader: Option<String>,
     /// The queue's epoch at the beginning.
@@ -183,7 +186,7 @@ impl Report {
             publisher.attempted.saturating_sub(publisher.confirmed.len() + publisher.refused)
         };
         none(published.iter().map(unanswered).sum(), "message", "neither confirmed nor rejected");
-        none(self.refused, "message", "rejected");
+        none(if self.switches_sites { 0 } else { self.refused }, "message", "rejected");
         if self.back_in_sync_ms.is_none() {
             failures.push(format!("not all replicas were in sync after {} s", timeout.as_secs()));
         }
@@ -316,6 +319,17 @@ mod tests {
         unanswered[STEADY as usize].attempted = 4;
         let report = evaluated(unanswered, &ALL, |_| {});
         assert_eq!(report.failures, ["1 message neither confirmed nor rejected"]);
+    }
+
+    #[test]
+    fn only_a_switch_of_sites_may_reject_messages() {
+        let rejected = || {
+            let mut all = published();
+            (all[STEADY as usize].attempted, all[STEADY as usize].refused) = (4, 1);
+            all
+        };
+        assert_eq!(evaluated(rejected(), &ALL, |_| {}).failures, ["1 message rejected"]);
+        assert!(evaluated(rejected(), &ALL, |report| report.switches_sites = true).passed);
     }
 
     #[test]

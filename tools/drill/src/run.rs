@@ -145,6 +145,7 @@ impl Drill {
             roles: roles.clone(),
             steady: !endpoints.steady.is_empty(),
             is_linked: endpoints.far.is_some(),
+            switches_sites: self.plan.switches_sites(),
             epoch_before: begun.epoch,
             ..Report::default()
         };
@@ -175,6 +176,7 @@ impl Drill {
         };
         let result = execution.steps();
         if result.as_ref().is_err_and(DrillError::is_interrupt) {
+            execution.load.abort();
             return Err(DrillError::Interrupted);
         }
         execution.poll_queue();

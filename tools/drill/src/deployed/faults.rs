@@ -135,10 +135,20 @@ impl Deployed {
             }
             // A takeover that failed has left the site active.
             Fault::GiveBack if self.standby_role(here)? == Role::Active => Ok(()),
-            Fault::GiveBack => self.other()?.order("/api/standby/give-back", &json!(null), TAKEOVER_TIMEOUT),
+            Fault::GiveBack => self.give_back(),
             Fault::Watch(_) => Ok(()),
             other => Err(FaultError::Refused(format!("cannot {other} in a deployed cluster"))),
         }
+    }
+
+    /// Waits until this site has replicated the queues again, because a failback is refused before that. After the
+    /// timeout, that refusal is the best explanation.
+    fn give_back(&self) -> Result<(), FaultError> {
+        let (other, deadline) = (self.other()?, Instant::now() + self.deployment.timeout.max(EFFECT_TIMEOUT));
+        while !safety::has_caught_up(other, &self.here) && Instant::now() < deadline {
+            std::thread::sleep(WATCH_INTERVAL);
+        }
+        other.order("/api/standby/give-back", &json!(null), TAKEOVER_TIMEOUT)
     }
 
     fn observe(&mut self, fault: &Fault, interrupts: &Interrupts) -> Result<Evidence, FaultError> {

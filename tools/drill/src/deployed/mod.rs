@@ -213,7 +213,7 @@ impl Cluster for Deployed {
     }
 
     fn prepare(&mut self, plan: &Plan, topology: &mut Topology) -> Result<(), FaultError> {
-        self.is_switching = plan.step.iter().any(|step| matches!(step, Step::TakeOver {}));
+        self.is_switching = plan.switches_sites();
         self.scope.check_name(&self.here, topology)?;
         topology.arguments.push(("x-queue-type".to_owned(), self.scope.queue_type.into()));
         self.topology = Some(topology.clone());
@@ -243,7 +243,7 @@ impl Cluster for Deployed {
     }
 
     fn is_whole(&self) -> Option<bool> {
-        let is_followed = || self.other().is_ok_and(|other| safety::check_standby(&self.here, other).is_ok());
+        let is_followed = || self.other().is_ok_and(|other| safety::has_caught_up(&self.here, other));
         Some(safety::is_in_sync(&self.here) && (!self.is_switching || is_followed()))
     }
 }

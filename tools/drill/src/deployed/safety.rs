@@ -16,6 +16,9 @@ use crate::{FaultError, Plan, Roles, Step, Who};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// A standby has caught up if it lacks fewer messages. Under load, it always lacks some.
+const MAX_STANDBY_LAG: u64 = 10_000;
+
 /// The categories of `/api/unwell` in which a queue lacks a replica, and the others that make a cluster degraded.
 const UNSYNCED: [(&str, &str); 3] =
     [("down", "without a leader"), ("short", "below min-in-sync"), ("behind", "with a replica out of sync")];
@@ -89,6 +92,12 @@ pub(super) fn check_standby(here: &Site, other: &Site) -> Result<(), FaultError>
     }
     let problems = [standby.problems, problems(other, false)?].concat();
     if problems.is_empty() { Ok(()) } else { refuse(format!("the standby site is degraded: {}", problems.join("; "))) }
+}
+
+/// Whether `other` is a healthy standby of `here`, and has replicated its queues. It starts empty after each takeover.
+pub(super) fn has_caught_up(here: &Site, other: &Site) -> bool {
+    let lag = || other.ask(|client| client.get::<StandbyView>("/api/standby", &[])).ok()?.lag;
+    check_standby(here, other).is_ok() && lag().is_some_and(|lag| lag.unknown == 0 && lag.messages < MAX_STANDBY_LAG)
 }
 
 /// The separately replicated parts of all queues, each with its number of replicas.

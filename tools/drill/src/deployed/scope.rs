@@ -167,8 +167,15 @@ impl Scope {
 /// The mode of a policy, and the path of its messages. Refuses links that would touch the queues of applications.
 fn path_of(site: &Site, policy: &Listed, is_exchange: bool) -> Result<(String, Path), FaultError> {
     let name = &policy.name;
-    let whole: Value =
-        site.ask(|it| it.get(&format!("/api/policies/{}/{}/settings", encode(site.vhost()), encode(name)), &[]))?;
+    let route = format!("/api/policies/{}/{}/settings", encode(site.vhost()), encode(name));
+    let whole: Value = match site.ask(|client| client.get(&route, &[])) {
+        Err(FaultError::Request(error)) if error.status() == Some(404) => {
+            return refuse(format!(
+                "cannot read the mode of policy '{name}', which needs nodes of 0.5.0 or later: {error}"
+            ));
+        }
+        whole => whole?,
+    };
     let settings = &whole["settings"];
     let is_federated = policy.definition.keys().any(|key| key.starts_with("federation-upstream"));
     let mode = if is_federated { "remote" } else { settings["mode"].as_str().unwrap_or("mirror") };

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::Handle;
 use warren_amqp::uri::{ServerName, TlsOptions, Uri};
@@ -75,7 +76,7 @@ impl Login {
 pub(super) struct Site {
     login: Login,
     /// HTTP addresses, and the index of the last one that answered.
-    urls: Vec<(String, Client)>,
+    urls: Vec<(String, Mutex<Client>)>,
     current: AtomicUsize,
     members: Vec<NodeRow>,
     /// AMQP addresses, each with its node if that is known.
@@ -106,12 +107,12 @@ pub(super) async fn connect(uri: &Uri) -> Result<warren_amqp_client::Client, war
 impl Site {
     /// `option` starts the names of the command's options for this site.
     pub(super) fn open(address: &Address, login: &Login, option: &str) -> Result<Self, FaultError> {
-        let urls = address.nodes.iter().map(|url| (url.clone(), login.client(url, REQUEST_TIMEOUT))).collect();
+        let urls = address.nodes.iter().map(|url| (url.clone(), login.client(url, REQUEST_TIMEOUT).into())).collect();
         let amqp =
             address.uris.iter().map(|text| Ok((None, login.complete(text)?))).collect::<Result<_, FaultError>>()?;
         let mut site = Self { login: login.clone(), urls, current: AtomicUsize::new(0), members: Vec::new(), amqp };
         let Some(given) = address.nodes.first() else { return Ok(site) };
-        let views = site.urls.iter().map(|(_, client)| client.get::<ClusterView>("/api/nodes", &[]));
+        let views = site.urls.iter().map(|(_, client)| client.lock().get::<ClusterView>("/api/nodes", &[]));
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let ids = |view: &ClusterView| view.nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
         if views.iter().any(|view| ids(view) != ids(&views[0])) {
@@ -132,7 +133,7 @@ impl Site {
             let url = format!("{}://{}", if is_tls { "https" } else { "http" }, node.http);
             let view = || login.client(&url, PROBE_TIMEOUT).get::<ClusterView>("/api/nodes", &[]);
             if !address.nodes.contains(&url) && view().is_ok_and(|view| ids(&view) == ids(&views[0])) {
-                site.urls.push((url.clone(), login.client(&url, REQUEST_TIMEOUT)));
+                site.urls.push((url.clone(), login.client(&url, REQUEST_TIMEOUT).into()));
             }
         }
         Ok(site)
@@ -191,8 +192,13 @@ impl Site {
         let mut last = FaultError::Refused("the other site's API is needed: give --other-node".to_owned());
         let first = self.current.load(Relaxed);
         for index in (first..).take(self.urls.len().max(ATTEMPTS)).filter_map(|nth| nth.checked_rem(self.urls.len())) {
-            match request(&self.urls[index].1) {
-                Err(error) if error.status().is_none_or(|status| status >= 500) => last = error.into(),
+            let (url, mut client) = (&self.urls[index].0, self.urls[index].1.lock());
+            match request(&client) {
+                Err(error) if error.status().is_none_or(|status| status >= 500) => {
+                    // A load balancer keeps a connection on its node, so only a new one can reach another node.
+                    *client = self.login.client(url, REQUEST_TIMEOUT);
+                    last = error.into();
+                }
                 answered => {
                     self.current.store(index, Relaxed);
                     return Ok(answered?);
