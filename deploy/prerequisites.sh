@@ -159,6 +159,9 @@ deny)
 deb)
     need dh debhelper
     ;;
+nftables)
+    need nft nftables
+    ;;
 packages)
     need python3 python3
     need ip iproute2
