@@ -33,6 +33,12 @@ class ThreeNodes(unittest.TestCase):
             self.assertNotIn("third node", said(first, PAIR, "check"))
             self.assertIn("clients of all other nodes are disconnected", said(first, PAIR, "diff", "--merge"))
 
+            first.apply(PAIR)
+            self.assertIn("another node becomes its primary", said(first, PAIR.replace("node-1", "node-3"), "diff"))
+            plain = '[[policy]]\nname = "pair"\npattern = ".*"\ndefinition = { expires = 60000, partitions = 2 }'
+            for effect in ("loses its mode", "deletes unused queues", "cannot be undone"):
+                self.assertIn(effect, said(first, plain, "diff"))
+
             # The pair wins for no queue, so it neither promises nor has an effect.
             first.apply(DEFAULT)
             self.assertNotIn("disconnected", said(first, PAIR, "diff", "--merge"))

@@ -50,7 +50,6 @@ class PolicyEdits(unittest.TestCase):
         cls.node = cls.cluster.nodes[0]
 
     def setUp(self):
-        self.remove_all()
         self.node.apply(policy_file())
 
     def remove_all(self):
@@ -61,9 +60,12 @@ class PolicyEdits(unittest.TestCase):
         status, answer = response_to(self.node.http + path(name), "PUT", body)
         self.assertLess(status, 300, f"{name}: {answer}")
 
+    def differences(self, text):
+        (file := self.cluster.data / "expected.toml").write_text(text)
+        return self.node.report("policy", "diff", file)["policies"]
+
     def assert_unchanged(self, priority=0):
-        (file := self.cluster.data / "expected.toml").write_text(policy_file(priority))
-        self.assertEqual(self.node.report("policy", "diff", file)["policies"], [])
+        self.assertEqual(self.differences(policy_file(priority)), [])
 
     def test_a_policy_is_written_back_unchanged(self):
         for resource in ("", "/settings"):
@@ -89,10 +91,9 @@ class PolicyEdits(unittest.TestCase):
         self.remove_all()
         for name, policy in saved.items():
             self.put(name, policy)
-        # RabbitMQ's key `max-age` has whole seconds.
         self.assertEqual({name: self.node.get(path(name) + "/settings") for name in POLICIES}, saved)
-        (file := self.cluster.data / "expected.toml").write_text(policy_file().replace("1500ms", saved["tuned"]["definition"]["max-age"]))
-        self.assertEqual(self.node.report("policy", "diff", file)["policies"], [])
+        # RabbitMQ's key `max-age` has whole seconds.
+        self.assertEqual(self.differences(policy_file().replace("1500ms", saved["tuned"]["definition"]["max-age"])), [])
 
     def test_an_export_is_imported_unchanged(self):
         for resource in ("/api/definitions", "/api/definitions/%2F"):
@@ -107,18 +108,22 @@ class PolicyEdits(unittest.TestCase):
 
     def test_an_edited_export_changes_only_what_was_edited(self):
         file = self.cluster.data / "definitions.json"
-        self.node.warren("definitions", "export", file)
-        exported = json.loads(file.read_text())
-        file.write_text(json.dumps({"policies": [policy | {"priority": 4} for policy in exported["policies"]]}))
-        self.node.warren("definitions", "import", file)
-        self.assert_unchanged(4)
+        exported = self.node.get("/api/definitions")["policies"]
+        # Some tools drop the fields that they do not know.
+        plain = [{key: value for key, value in policy.items() if key != "warren_policy"} for policy in exported]
+        for priority, policies in ((4, exported), (5, plain), (6, exported)):
+            if priority == 6:
+                self.remove_all()
+            file.write_text(json.dumps({"policies": [policy | {"priority": priority} for policy in policies]}))
+            self.node.warren("definitions", "import", file)
+            self.assert_unchanged(priority)
 
     def test_rabbitmqctl_writes_back_what_it_lists(self):
         program = link_programs(self.cluster.data / "bin") / "rabbitmqctl"
         environment = os.environ | {"WARREN_CONFIG": str(self.node.folder / "config.toml"), "SYS_PREFIX": str(self.node.folder)}
 
         def ctl(*words):
-            return subprocess.check_output([program, "--silent", *words], env=environment, text=True)
+            return subprocess.run([program, "--silent", *words], env=environment, check=True, capture_output=True, text=True).stdout
 
         for line in ctl("list_policies").splitlines():
             _, name, pattern, apply_to, definition, _ = line.split("\t")
@@ -132,10 +137,10 @@ class PolicyEdits(unittest.TestCase):
 
     def test_settings_change_the_mode(self):
         pair, mirror = (self.node.get(path(name) + "/settings") for name in ("pair", "mirror"))
-        for settings in (pair["settings"], mirror["settings"]):
+        for settings, changes in ((pair["settings"], 1), (mirror["settings"], 0)):
             self.put("mirror", mirror | {"settings": settings})
             self.assertEqual(self.node.get(path("mirror") + "/settings")["settings"], settings)
-        self.assert_unchanged()
+            self.assertEqual(len(self.differences(policy_file())), changes)
 
     def test_an_invalid_edit_changes_nothing(self):
         for name, edit in [

@@ -37,7 +37,9 @@ pub(super) async fn watch(membership: Membership, shards: Shards, told: watch::S
         let before = alarm.raised.is_some();
         alarm.look(held);
         match (&alarm.raised, before) {
-            (Some(text), false) => warn!(alarm = text, "confirms are delayed: backups have reached max-lag"),
+            (Some(text), false) => {
+                warn!(alarm = text, "backups have reached max-lag, which delays confirms, or are missing")
+            }
             (None, true) => info!("backups are within max-lag again"),
             _ => {}
         }

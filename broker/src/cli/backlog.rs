@@ -109,13 +109,37 @@ fn show(QueuedMessage { id, state, returns, json, fields, .. }: &QueuedMessage) 
         output::say(&format!("  properties: {}", field("properties")))?;
     }
     let body = match json {
-        Some(json) => format!("{json:#}"),
+        Some(_) => indented(field("payload").as_str().unwrap_or_default()),
         None if field("payload_encoding") == "base64" => {
             format!("Base64: {}", field("payload").as_str().unwrap_or_default())
         }
         None => field("payload").as_str().unwrap_or_default().to_owned(),
     };
     body.lines().try_for_each(|line| output::say(&format!("  {}", crate::text::line(line))))
+}
+
+/// Indents valid JSON. Unlike a parser, it keeps the digits of numbers and the order of keys.
+fn indented(json: &str) -> String {
+    let (mut out, mut depth, mut characters) = (String::new(), 0_usize, json.chars());
+    let mut previous = ' ';
+    while let Some(character) = characters.find(|character| !character.is_ascii_whitespace()) {
+        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(character, '}' | ']'));
+        depth = (depth + usize::from(has_opened)).saturating_sub(closes.into());
+        if previous == ',' || has_opened != closes {
+            out.push('\n');
+            out.push_str(&"  ".repeat(depth));
+        }
+        out.push(character);
+        out.extend((character == ':').then_some(' '));
+        let mut is_in_string = character == '"';
+        while is_in_string && let Some(inner) = characters.next() {
+            out.push(inner);
+            out.extend((inner == '\\').then(|| characters.next()).flatten());
+            is_in_string = inner != '"';
+        }
+        previous = character;
+    }
+    out
 }
 
 /// Deletes messages, or moves them to the queue `to`. Fails if any of them was not deleted or moved.
@@ -131,7 +155,7 @@ pub(super) fn remove(client: &Client, queue: &str, ids: &[String], to: Option<&s
     let code = if all.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     output::show(all, |all| {
         output::say(&format!("{verb} {}", plural(all.done.len(), "message")))?;
-        all.failed.iter().try_for_each(|(id, why)| output::say(&format!("{id} was not {verb}: {why}")))
+        all.failed.iter().try_for_each(|(id, why)| output::say(&format!("{id} failed: {why}")))
     })?;
     Ok(code)
 }

@@ -32,6 +32,7 @@ impl State {
         };
         if self.partition_bound_by(&bind.vhost, &bind.exchange, &binding).is_some() {
             self.note_partition(&bind.vhost, &bind.exchange, &binding, true);
+            self.inherit_pause(&bind.vhost, &bind.exchange, &binding.destination, changes);
         }
         let destination = binding.destination.clone();
         changes.push(Change::Bound(binding_change(&bind.vhost, &bind.exchange, binding)));

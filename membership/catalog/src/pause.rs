@@ -3,12 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::command::Command;
 use super::outcome::Change;
 use super::parameters::ParameterKey;
 use super::queues::Queue;
 use super::refusal::Refusal;
+use super::{Destination, State};
 
 /// The component of the parameters.
 pub const COMPONENT: &str = "paused-queue";
@@ -51,6 +51,19 @@ impl State {
         let is_possible = self.supports_pauses() && queue.hidden_queue_of.is_none();
         let value = is_possible.then(|| self.parameters.get(&key(&queue.vhost, &queue.name)))??;
         Some(serde_json::from_str(value).unwrap_or_default())
+    }
+
+    /// Pauses a new partition of a topic whose other partitions are all paused.
+    pub(super) fn inherit_pause(&mut self, vhost: &str, topic: &str, new: &Destination, changes: &mut Vec<Change>) {
+        let Destination::Queue(new) = *new else { return };
+        let others = self.ordered_bindings(vhost, topic).filter(|(_, id, _)| *id != new);
+        let pauses: Option<Vec<Pause>> = others.map(|(_, _, queue)| self.pause(queue)).collect();
+        let queue = self.queue(new).filter(|queue| self.pause(queue).is_none());
+        if let Some((pause, queue)) = pauses.and_then(|mut pauses| pauses.pop()).zip(queue) {
+            let (key, value) = (key(vhost, &queue.name), serde_json::to_string(&pause).unwrap_or_default());
+            // It fails only for a queue that does not exist.
+            let _ = self.set_parameter(&key, &value, changes);
+        }
     }
 
     /// The changes of the partitions that a parameter pauses; none for other parameters.

@@ -171,7 +171,7 @@ impl State {
         };
     }
 
-    fn ordered_bindings(&self, vhost: &str, name: &str) -> impl Iterator<Item = (i64, QueueId, &Queue)> {
+    pub(super) fn ordered_bindings(&self, vhost: &str, name: &str) -> impl Iterator<Item = (i64, QueueId, &Queue)> {
         let exchange = self.exchange(vhost, name).ok().filter(|exchange| exchange.kind == ExchangeKind::Direct);
         exchange.into_iter().flat_map(|exchange| &exchange.bindings).filter_map(|binding| self.ordered(binding))
     }

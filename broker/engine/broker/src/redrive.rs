@@ -167,6 +167,14 @@ pub async fn copy(broker: Arc<dyn Broker>, messages: Vec<Message>, to: QueueId) 
     outcomes.into_iter().map(|outcome| outcome == Outcome::Kept).collect()
 }
 
+/// The number of ready messages in a queue.
+///
+/// # Errors
+/// The queue is gone.
+pub async fn ready(broker: Arc<dyn Broker>, queue: QueueId) -> Result<u64, Gone> {
+    LocalChannel::open(broker).count(queue).await
+}
+
 /// Runs a redrive. It processes at most as many messages as the queue held at the start.
 ///
 /// # Errors
@@ -218,7 +226,9 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
             } else {
                 let catalog = broker.catalog();
                 let name = catalog.queue(queue).map_or("", |queue| queue.name.as_str());
-                let why = format!("queue '{name}' rejected it: the queue is full, was deleted, or has no leader");
+                let why = format!(
+                    "queue '{name}' rejected it or has not confirmed it in time; an unconfirmed copy may still arrive"
+                );
                 *done.left.entry(why).or_default() += 1;
                 unmovable.push(place);
             }

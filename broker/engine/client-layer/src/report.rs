@@ -259,4 +259,6 @@ pub struct Holdings {
     pub oldest: Duration,
     /// The time since the last of them.
     pub newest: Duration,
+    /// The time for which it has held a delivery while its channel has settled none.
+    pub stalled: Duration,
 }

@@ -163,7 +163,9 @@ impl From<ProposalError> for ApiError {
     fn from(error: ProposalError) -> Self {
         match error {
             ProposalError::Refused(refusal) => refusal.into(),
-            unavailable @ ProposalError::Unavailable(_) => Self::unavailable(unavailable.to_string()),
+            unavailable @ ProposalError::Unavailable(_) => {
+                Self::unavailable(format!("{unavailable}; the change may still take effect"))
+            }
         }
     }
 }

@@ -110,9 +110,8 @@ impl Progress {
         let is_single = status.sole_consumer.as_ref().is_some_and(|sole| !sole.is_exclusive);
         Some(match () {
             () if is_paused => Cause::Paused,
-            () if is_served && is_looping && most_returned.is_some_and(|it| it.1 >= POISON_RETURNS) => {
-                Cause::PoisonMessage
-            }
+            // A message that crashes its consumer leaves the queue without one for most of the time.
+            () if is_looping && most_returned.is_some_and(|it| it.1 >= POISON_RETURNS) => Cause::PoisonMessage,
             () if !is_late => return None,
             () if held > 0 && self.stalled >= LATE && is_single => Cause::StuckActiveConsumer,
             () if held > 0 && self.stalled >= LATE => Cause::StuckConsumer,
@@ -152,6 +151,11 @@ mod tests {
             (holding, working, Some(Cause::SlowConsumers)),
             (BacklogStatus { oldest_age: Some(900), ..holding }, working, None),
             (returned, Activity { delivered: 9, redelivered: 9, ..idle }, Some(Cause::PoisonMessage)),
+            (
+                BacklogStatus { held: 0, has_consumers: false, ..returned },
+                Activity { delivered: 2, redelivered: 2, ..idle },
+                Some(Cause::PoisonMessage),
+            ),
             (returned, idle, Some(Cause::StuckConsumer)),
             (BacklogStatus { is_paused: true, ..holding }, idle, Some(Cause::Paused)),
         ] {

@@ -36,27 +36,19 @@ impl Nodes {
         warnings
     }
 
-    /// Explains why the queues of a policy can never confirm a publish on these nodes.
+    /// Explains why these nodes can never satisfy a policy's `min-in-sync`.
     #[must_use]
     pub fn shortage(&self, policy: &Policy) -> Option<String> {
-        let (listed, minimum) = match policy.mode.as_ref()? {
-            Mode::Mirror(mirror) => match &mirror.replicas {
-                Replicas::Nodes(names) => (names.as_slice(), mirror.min_in_sync),
-                Replicas::Count(_) | Replicas::All => (&[][..], mirror.min_in_sync),
-            },
-            Mode::PrimaryBackup(settings) => (settings.nodes.as_slice(), settings.min_in_sync),
+        let minimum = match policy.mode.as_ref()? {
+            Mode::Mirror(mirror) => mirror.min_in_sync,
+            Mode::PrimaryBackup(settings) => settings.min_in_sync,
         };
-        let MinInSync::Count(minimum) = minimum else { return None };
-        let is_known = |name: &&String| {
-            warren_catalog::resolve_listed(self.names.iter().map(String::as_str), listed, name).is_some()
-        };
-        // A list without any known node is ignored.
-        let known = Some(listed.iter().filter(is_known).count()).filter(|known| *known > 0);
-        let usable = known.unwrap_or(self.storing).min(self.storing);
+        // Other nodes substitute for listed ones that do not exist, so only the size of the cluster matters.
+        let (MinInSync::Count(minimum), usable) = (minimum, self.storing) else { return None };
         (minimum as usize > usable).then(|| {
             format!(
-                "policy {:?}: min-in-sync is {minimum}, but the cluster has only {} for its queues, so no publish is \
-                 confirmed; add nodes, or lower min-in-sync",
+                "policy {:?}: min-in-sync is {minimum}, but the cluster has only {} for its queues, so new queues \
+                 confirm no publish, and existing ones stay below that minimum; add nodes, or lower min-in-sync",
                 policy.name,
                 plural(usable, "node")
             )
@@ -151,13 +143,8 @@ fn strangers(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
         if unknown.is_empty() {
             continue;
         }
-        let instead = if unknown.len() == names.len() {
-            "so existing queues stay where they are, and new queues are placed on other nodes"
-        } else {
-            "so its queues are placed on the other listed nodes"
-        };
         warnings.push(format!(
-            "policy {:?}: the cluster has no node {}, {instead}; the nodes are {}",
+            "policy {:?}: the cluster has no node {}, so other nodes substitute if there are enough; the nodes are {}",
             policy.name,
             unknown.join(", "),
             nodes.join(", ")
@@ -320,9 +307,9 @@ mod tests {
         assert!(strangers(&named, &["a", "b", "c"]).is_empty());
         assert!(strangers(&named, &["rabbit@a", "rabbit@b"]).is_empty());
         let warnings = strangers(&named, &["a", "c"]);
-        assert!(warnings[0].contains("no node b, so its queues are placed on the other"), "{warnings:?}");
+        assert!(warnings[0].contains("no node b, so other nodes substitute"), "{warnings:?}");
         let warnings = strangers(&named, &["c"]);
-        assert!(warnings[0].contains("no node a, b, so existing queues stay where they are"), "{warnings:?}");
+        assert!(warnings[0].contains("no node a, b, so other nodes substitute"), "{warnings:?}");
     }
 
     #[test]

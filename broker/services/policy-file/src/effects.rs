@@ -17,11 +17,15 @@ const MAX_NAMED: usize = 20;
 /// Adds the effects of replacing the catalog's policies with `wanted` in the visible virtual hosts.
 pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&str) -> bool, diff: &mut PolicyDiff) {
     let current = Policies::new(0, catalog.policies().iter().filter(|it| is_visible(&it.vhost)).cloned().collect());
-    let (mut shortened, mut relinked) = (0, 0);
-    for (_, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
+    let (mut shortened, mut expiring, mut split, mut relinked) = (0, 0, 0, 0);
+    for (id, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
         let plan = catalog.plan_under(wanted, queue);
         let (now, then) = (explain(&queue.plan, &current, queue), explain(&plan, wanted, queue));
-        shortened += usize::from(discards_more(&queue.plan.limits, &plan.limits));
+        let is_younger = is_lower(current.max_age(queue), wanted.max_age(queue));
+        shortened += usize::from(discards_more(&queue.plan.limits, &plan.limits) || is_younger);
+        expiring += usize::from(is_lower(queue.plan.limits.expires, plan.limits.expires));
+        let partitions = wanted.distribution(queue).partitions.unwrap_or(1);
+        split += usize::from(partitions > catalog.partitioning(id).count().into());
         relinked += usize::from(current.queue_link(queue) != wanted.queue_link(queue));
         if plan != *queue.plan || now != then {
             diff.queues.push(PlanDiff { queue: queue.name.clone(), vhost: queue.vhost.clone(), now, then });
@@ -34,6 +38,15 @@ pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&
         let queues = plural(shortened, "queue");
         diff.effects.push(format!("messages beyond the new limits are dropped or dead-lettered in {queues}"));
     }
+    if expiring > 0 {
+        let queues = plural(expiring, "queue");
+        diff.effects
+            .push(format!("`expires` deletes unused queues with their messages, and applies sooner to {queues}"));
+    }
+    if split > 0 {
+        diff.effects.push(format!("partitions are added to {}, which cannot be undone", plural(split, "queue")));
+    }
+    diff.effects.extend(current.iter().filter_map(|now| lost_mode(now, wanted)));
     if relinked > 0 {
         diff.effects.push(format!("the links of {} start, stop or reconnect", plural(relinked, "queue")));
     }
@@ -60,16 +73,35 @@ fn explain(plan: &Plan, policies: &Policies, queue: &Queue) -> String {
 
 /// Whether a queue may have to give up messages that it keeps under its current limits.
 fn discards_more(now: &Limits, then: &Limits) -> bool {
-    let is_lower = |now: Option<u64>, then: Option<u64>| then.is_some_and(|then| now.is_none_or(|now| then < now));
     let drops = |limits: &Limits| limits.overflow.is_none_or(|overflow| overflow == Overflow::DropHead);
     let lengths = |limits: &Limits| [limits.max_length, limits.max_length_bytes].map(|it| it.filter(|_| drops(limits)));
     let is_shorter = lengths(now).into_iter().zip(lengths(then)).any(|(now, then)| is_lower(now, then));
     is_shorter || is_lower(now.message_ttl, then.message_ttl)
 }
 
+fn is_lower(now: Option<u64>, then: Option<u64>) -> bool {
+    then.is_some_and(|then| now.is_none_or(|now| then < now))
+}
+
+fn lost_mode(now: &Policy, wanted: &Policies) -> Option<String> {
+    let then = wanted.iter().find(|then| (&then.vhost, &then.name) == (&now.vhost, &now.name))?;
+    let Policy { name, vhost, .. } = now;
+    (now.mode.is_some() && then.mode.is_none())
+        .then(|| format!("policy '{name}' in vhost '{vhost}' loses its mode: its queues get the default replication"))
+}
+
 fn of_clients(vhost: &str, now: Option<&Policy>, then: Option<&Policy>) -> Option<String> {
     match (now, then) {
-        (Some(now), Some(then)) if now.name == then.name => None,
+        (Some(now), Some(then)) if now.name == then.name => {
+            let [before, after] = [now, then].map(|policy| policy.primary_backup().map(|pair| &pair.nodes));
+            (before != after).then(|| {
+                format!(
+                    "the nodes of policy '{}' change: if another node becomes its primary, the clients of vhost \
+                     '{vhost}' are disconnected",
+                    then.name
+                )
+            })
+        }
         (_, Some(then)) => Some(format!(
             "only the primary of policy '{}' serves clients of vhost '{vhost}': the clients of all other nodes are \
              disconnected, unless the policy sets clients = \"any\"",

@@ -35,6 +35,9 @@ pub trait Queues: Send + Sync {
     /// See [`Shards::find`].
     fn find(&self, queue: QueueId, offsets: Vec<u64>) -> BoxFuture<'_, Option<Vec<Listed>>>;
 
+    /// See [`Shards::lock_removals`].
+    fn lock_removals(&self, queue: QueueId) -> BoxFuture<'_, tokio::sync::OwnedMutexGuard<()>>;
+
     /// See [`Shards::remove`].
     fn remove(&self, queue: QueueId, offsets: Vec<u64>, exit: Exit) -> BoxFuture<'_, Vec<u64>>;
 
@@ -73,6 +76,10 @@ impl Queues for Shards {
 
     fn find(&self, queue: QueueId, offsets: Vec<u64>) -> BoxFuture<'_, Option<Vec<Listed>>> {
         Box::pin(Self::find(self, queue, offsets))
+    }
+
+    fn lock_removals(&self, queue: QueueId) -> BoxFuture<'_, tokio::sync::OwnedMutexGuard<()>> {
+        Box::pin(Self::lock_removals(self, queue))
     }
 
     fn remove(&self, queue: QueueId, offsets: Vec<u64>, exit: Exit) -> BoxFuture<'_, Vec<u64>> {

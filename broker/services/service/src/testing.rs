@@ -300,6 +300,10 @@ impl Queues for FakeCluster {
         Box::pin(std::future::ready(Some(Vec::new())))
     }
 
+    fn lock_removals(&self, _: QueueId) -> BoxFuture<'_, tokio::sync::OwnedMutexGuard<()>> {
+        Box::pin(Arc::new(tokio::sync::Mutex::new(())).lock_owned())
+    }
+
     fn remove(&self, _: QueueId, _: Vec<u64>, _: warren_replication::exit::Exit) -> BoxFuture<'_, Vec<u64>> {
         Box::pin(std::future::ready(Vec::new()))
     }

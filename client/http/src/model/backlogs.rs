@@ -153,6 +153,8 @@ pub struct ConsumerProgress {
     pub oldest_delivery_age: Option<f64>,
     /// The seconds since the last of them.
     pub newest_delivery_age: Option<f64>,
+    /// The seconds for which it has held messages while its channel has settled none.
+    pub stalled_for: Option<f64>,
     /// Its deliveries with the redelivered flag.
     pub redelivered: u64,
     /// Whether the diagnosis concerns it.
@@ -179,7 +181,8 @@ pub struct QueuedMessage {
     pub returns: u32,
     /// When it was stored, in milliseconds since 1970.
     pub stored_at: u64,
-    /// Its body as JSON, if that is an object or an array and was not truncated.
+    /// Its body as JSON, if that is an object or an array and was not truncated. Numbers beyond 64 bits are
+    /// rounded; `payload` is exact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub json: Option<Value>,
     /// The fields of `POST /api/queues/{vhost}/{name}/get`, such as `payload` and `properties`.

@@ -2,9 +2,12 @@
 //! delivery counts.
 
 use std::ops::ControlFlow::{Break, Continue};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep};
 use warren_convert::CODEC;
 use warren_message::{EncodedEnvelope, Message};
@@ -56,7 +59,23 @@ pub struct Page {
     pub last: Option<u64>,
 }
 
+/// A lock for each queue in which an operator is removing messages.
+pub(super) type RemovalLocks = parking_lot::Mutex<FxHashMap<QueueId, Weak<Mutex<()>>>>;
+
 impl Shards {
+    /// Waits until no other request moves or deletes messages of this queue. Two moves would otherwise both copy a
+    /// message before either has removed it.
+    pub async fn lock_removals(&self, queue: QueueId) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.inner.removals.lock();
+            locks.retain(|_, lock| lock.strong_count() > 0);
+            let lock = locks.get(&queue).and_then(Weak::upgrade).unwrap_or_default();
+            locks.insert(queue, Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
+    }
+
     /// One page of a queue's messages. `None` unless this node leads the queue and can read them.
     pub async fn browse(&self, queue: QueueId, Browse { selection, selector, count }: Browse) -> Option<Page> {
         let limit = match selection {

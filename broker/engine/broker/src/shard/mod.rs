@@ -116,6 +116,7 @@ struct Inner {
     traces: Arc<Traces>,
     throttle: Arc<Throttle>,
     longest_turn: Arc<LongestTurn>,
+    removals: browsing::RemovalLocks,
 }
 
 impl Shards {
@@ -178,6 +179,7 @@ impl Shards {
         }
         Ok(Self {
             inner: Arc::new(Inner {
+                removals: browsing::RemovalLocks::default(),
                 mailboxes,
                 longest_turn,
                 commit,

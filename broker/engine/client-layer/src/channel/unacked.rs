@@ -49,6 +49,8 @@ pub(super) struct Unacked {
     /// are removed when they are the majority.
     entries: VecDeque<(u64, Option<UnackedDelivery>)>,
     counts: Counts,
+    /// When the client last settled a delivery.
+    pub(super) settled_at: Option<Stamp>,
 }
 
 /// The numbers of unsettled deliveries.
@@ -186,7 +188,8 @@ impl Unacked {
         let (mut all, now) = (FxHashMap::<u64, Holdings>::default(), Stamp::now());
         for (_, delivery) in self.iter().filter(|(_, delivery)| !delivery.is_requeued) {
             let (Some(consumer), age) = (delivery.consumer, now.since(delivery.at)) else { continue };
-            let holdings = all.entry(consumer).or_insert(Holdings { count: 0, oldest: age, newest: age });
+            let stalled = self.settled_at.map_or(age, |at| now.since(at).min(age));
+            let holdings = all.entry(consumer).or_insert(Holdings { count: 0, oldest: age, newest: age, stalled });
             (holdings.count, holdings.newest) = (holdings.count + 1, age);
         }
         all

@@ -350,6 +350,7 @@ fn consumer(
         "messages_unacknowledged": report.holdings.map_or(0, |held| held.count), "redelivered": report.redelivered,
         "oldest_delivery_age": report.holdings.map(|held| held.oldest.as_secs_f64()),
         "newest_delivery_age": report.holdings.map(|held| held.newest.as_secs_f64()),
+        "stalled_for": report.holdings.map(|held| held.stalled.as_secs_f64()),
     })
 }
 

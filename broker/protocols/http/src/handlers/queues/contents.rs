@@ -153,6 +153,10 @@ async fn remove(
         }
     }
     let target = to.map(|to| format!(" to {}", warren_http_client::encode(to))).unwrap_or_default();
-    audit.set_detail(format!("messages [{}]{target}", result.done.join(" ")));
+    // A message whose removal has failed may be gone nevertheless, so the log names it too. Invalid IDs are a user's text.
+    let failed = result.failed.keys().filter(|id| parse_message_id(partitions[0], id).is_some());
+    let failed = failed.map(String::as_str).collect::<Vec<_>>().join(" ");
+    let failed = if failed.is_empty() { failed } else { format!("; failed [{failed}]") };
+    audit.set_detail(format!("messages [{}]{target}{failed}", result.done.join(" ")));
     Ok(Json(result))
 }

@@ -12,10 +12,16 @@ const NAMED: usize = 3;
 /// Fills in the cause, the explanation and the remedies, and marks the consumers concerned.
 pub(super) fn complete(diagnosis: &mut Diagnosis, row: &QueueRow, report: &LocalQueue) {
     // A consumer that works would have received another of the waiting messages.
-    let is_stuck =
+    let is_starved =
         |it: &ConsumerProgress| row.ready > 0 && is_full(it) && it.newest_delivery_age.is_some_and(|age| age >= LATE);
+    // Without a prefetch limit, a consumer that hangs still receives messages.
+    let is_stuck = |it: &ConsumerProgress| is_starved(it) || it.stalled_for.is_some_and(|seconds| seconds >= LATE);
     let cause = match row.backlog.cause {
         _ if !["running", "short"].contains(&row.state.as_str()) => Some(Cause::Unavailable),
+        // Some deliveries need a commit first, such as those of a new leader.
+        Some(Cause::SlowConsumers) | None if row.state == "short" && row.ready > 0 && diagnosis.removal_rate == 0.0 => {
+            Some(Cause::Unavailable)
+        }
         Some(Cause::SlowConsumers) | None if diagnosis.consumers.iter().any(is_stuck) => Some(Cause::StuckConsumer),
         cause => cause,
     };
@@ -33,6 +39,9 @@ pub(super) fn complete(diagnosis: &mut Diagnosis, row: &QueueRow, report: &Local
     }
     diagnosis.cause = cause;
     diagnosis.explanation = explain(diagnosis, row, report);
+    if row.state == "short" && cause != Some(Cause::Unavailable) {
+        diagnosis.explanation += &format!(" Publishers get no confirms: {}.", row.why);
+    }
     diagnosis.remedies = remedies(diagnosis, report).into_iter().flatten().map(str::to_owned).collect();
 }
 
@@ -73,6 +82,9 @@ fn explain(diagnosis: &Diagnosis, row: &QueueRow, report: &LocalQueue) -> String
             "No message waits for a consumer, but some have been unacknowledged for a while.".to_owned()
         }
         None => format!("No message has waited for longer than {}.", duration(LATE)),
+        Some(Cause::Unavailable) if row.state == "short" => {
+            format!("The queue has too few replicas in sync, which can also stop its deliveries: {}.", row.why)
+        }
         Some(Cause::Unavailable) => format!("The queue does not deliver: {}.", row.why),
         Some(Cause::Paused) => {
             let by = row.paused.as_ref().map_or("an operator", |pause| &pause.by);
@@ -133,6 +145,7 @@ fn remedies(diagnosis: &Diagnosis, report: &LocalQueue) -> Vec<Option<&'static s
             Some(
                 "Move the message to another queue or delete it: `warren queues move` or `warren queues delete-messages`.",
             ),
+            Some("If other messages fail too, the fault is in the consumer or in a service that it needs. Keep them."),
             Some("Set `delivery-limit` and `dead-letter-exchange` in a policy, so that such messages are set aside."),
         ],
         Some(Cause::NoConsumer) => vec![

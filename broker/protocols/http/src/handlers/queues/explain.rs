@@ -22,7 +22,16 @@ pub(crate) async fn explain(
     api: Api,
     Path((vhost, name)): Path<(String, String)>,
 ) -> ApiResult<Json<Diagnosis>> {
-    let id = api.cluster.catalog().queue_named(&vhost, &name).map_err(|it| ApiError::missing(it.to_string()))?.0;
+    let id = {
+        let catalog = api.cluster.catalog();
+        let found = catalog.queue_named(&vhost, &name).map(|(id, _)| id);
+        found.map_err(|missing| match catalog.super_stream(&vhost, &name).first() {
+            Some((_, first)) => {
+                ApiError::missing(format!("'{name}' is a topic: name one of its partitions, such as '{}'", first.name))
+            }
+            None => ApiError::missing(missing.to_string()),
+        })?
+    };
     let only = [id];
     let (shown, samples, consumers) = tokio::join!(
         Shown::of(&api, &user, &only),
@@ -53,7 +62,11 @@ pub(crate) async fn explain(
         consumers: consumers.into_iter().filter_map(progress).collect(),
     };
     diagnosis::complete(&mut diagnosis, &row, &report);
-    diagnosis.forecast = forecast::of(&diagnosis, &row, &limits(queue));
+    // Each partition has the limits of its own. The forecast assumes that they fill evenly.
+    let (each, partitions) = (limits(queue), catalog.partitions(id).count() as u64);
+    let [max_length, max_length_bytes] =
+        [each.max_length, each.max_length_bytes].map(|limit| limit.map(|limit| limit.saturating_mul(partitions)));
+    diagnosis.forecast = forecast::of(&diagnosis, &row, &Limits { max_length, max_length_bytes, ..each });
     Ok(Json(diagnosis))
 }
 
@@ -79,7 +92,7 @@ fn progress(mut row: Value) -> Option<ConsumerProgress> {
 }
 
 /// The limits that a queue has from its arguments and its policy.
-fn limits(queue: &Queue) -> Limits {
+pub(super) fn limits(queue: &Queue) -> Limits {
     let policy = &queue.plan.limits;
     let number = |key: &str| u64::try_from(queue.arguments.get(key)?.as_integer()?).ok();
     let lower = |key: &str, policy: Option<u64>| number(key).into_iter().chain(policy).min();

@@ -4,7 +4,9 @@ use warren_http_client::model::{Cause, Diagnosis, Forecast, QueueRow};
 use warren_policy::{Limits, Overflow};
 
 /// A smaller change of a backlog counts as none, in messages per second.
-const STEADY: f64 = 0.01;
+const STEADY: f64 = 0.05;
+/// A limit that is further away than a year, in seconds, says less than the rate of growth.
+const HORIZON: f64 = 31_536_000.0;
 
 /// A duration in seconds, as precise as an estimate can be.
 pub(super) fn duration(seconds: f64) -> String {
@@ -12,8 +14,7 @@ pub(super) fn duration(seconds: f64) -> String {
         ..120.0 => format!("{seconds:.0} s"),
         ..7_200.0 => format!("{:.0} min", seconds / 60.0),
         ..172_800.0 => format!("{:.0} h", seconds / 3_600.0),
-        ..63_072_000.0 => format!("{:.0} days", seconds / 86_400.0),
-        _ => format!("{:.0} years", seconds / 31_536_000.0),
+        _ => format!("{:.0} days", seconds / 86_400.0),
     }
 }
 
@@ -30,7 +31,9 @@ pub(super) fn of(diagnosis: &Diagnosis, row: &QueueRow, limits: &Limits) -> Opti
         ..1.0 => Some(0.0),
         room => (growth > STEADY).then(|| room / growth),
     };
-    let empty = (growth < -STEADY).then(|| messages / -growth);
+    // The other messages may leave, but a poison message or those of a stuck consumer do not.
+    let is_moving = diagnosis.cause == Some(Cause::SlowConsumers);
+    let empty = (is_moving && growth < -STEADY).then(|| messages / -growth);
     // The oldest message ages in real time only while no other message takes its place.
     let expiry = limits.message_ttl.zip(row.backlog.oldest_message_age).and_then(|(ttl, age)| {
         let aging = 1.0 - diagnosis.removal_rate / diagnosis.publish_rate.max(STEADY);
@@ -46,10 +49,15 @@ pub(super) fn of(diagnosis: &Diagnosis, row: &QueueRow, limits: &Limits) -> Opti
         ("empty", empty, ""),
     ];
     let due = events.into_iter().filter_map(|(event, seconds, effect)| Some((event, seconds?, effect)));
+    let due = due.filter(|(_, seconds, _)| *seconds < HORIZON);
     let Some((event, seconds, effect)) = due.min_by(|a, b| a.1.total_cmp(&b.1)) else {
-        let says = match growth > STEADY {
-            true => format!("The backlog grows by {growth:.1} messages per second, and the queue has no limit."),
-            false => "The backlog neither grows nor shrinks.".to_owned(),
+        let says = match growth {
+            STEADY.. => format!("The backlog grows by {growth:.1} messages per second. No limit is in sight."),
+            _ if growth < -STEADY && !is_moving => {
+                "The backlog shrinks, but does not end while its cause lasts.".to_owned()
+            }
+            _ if growth < -STEADY => format!("The backlog shrinks by {:.1} messages per second.", -growth),
+            _ => "The backlog neither grows nor shrinks.".to_owned(),
         };
         return Some(Forecast { event: "never".to_owned(), seconds: None, says });
     };

@@ -15,6 +15,7 @@ use warren_broker::{alarm, redrive};
 use warren_convert::amqp091;
 use warren_http_client::model::{MessagePage, MessagesRemoved, QueuedMessage};
 use warren_metrics::backlog::message_id;
+use warren_policy::Overflow;
 use warren_replication::exit::Exit;
 use warren_replication::types::QueueId;
 use warren_selector::{Dialect, Selector};
@@ -33,7 +34,9 @@ pub(crate) const LOCAL: &str = "/api/local/messages";
 /// The most messages that one page examines for a selector.
 const MAX_EXAMINED: usize = 10_000;
 
-const LEADER_CHANGED: &str = "the queue's leader is changing, or cannot read its log; try again";
+const LEADER_CHANGED: &str = "the queue's leader is changing, waits for its mirrors, or cannot read its log";
+const UNCONFIRMED: &str = "the target queue is full, was deleted, or has not confirmed it in time; in the last case, \
+                           the message may also be in the target";
 const GONE: &str = "it is no longer in the queue";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -118,7 +121,9 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
         (node, node_name(&catalog, node))
     };
     if node == api.cluster.process().node {
-        return run(api, user, order).await;
+        // A task of its own keeps a client that disconnects from ending a move between the copy and the removal.
+        let (api, user) = (api.clone(), user.clone());
+        return tokio::spawn(async move { run(&api, &user, order).await }).await.map_err(|error| error.to_string())?;
     }
     let unsure = if matches!(order.work, Work::Remove { .. }) { "; browse the queue to see what was done" } else { "" };
     // Text and numbers can always be written as JSON.
@@ -199,6 +204,7 @@ async fn remove(
     offsets: Vec<u64>,
     to: Option<QueueId>,
 ) -> Result<MessagesRemoved, String> {
+    let _turn = api.queues.lock_removals(partition).await;
     let id = |offset: u64| message_id(partition, offset);
     let mut open: BTreeSet<u64> = offsets.into_iter().collect();
     let mut result = MessagesRemoved::default();
@@ -215,6 +221,9 @@ async fn remove(
     open.into_iter().for_each(|offset| fail(offset, GONE));
     let (exit, unsure) = match to {
         Some(to) => {
+            let room = room(api, to).await.min(chosen.len());
+            let why = "the target queue has reached its length limit, and would drop its oldest messages";
+            chosen.drain(room..).for_each(|offset| fail(offset, why));
             chosen = copy(api, partition, chosen, to, &mut fail).await;
             (Exit::Moved, "it was copied, but its removal is not confirmed, so it may be in both queues")
         }
@@ -224,6 +233,17 @@ async fn remove(
     left.iter().for_each(|offset| fail(*offset, unsure));
     result.done = chosen.into_iter().filter(|offset| left.binary_search(offset).is_err()).map(id).collect();
     Ok(result)
+}
+
+/// How many messages a queue can take before its length limit removes any. A limit that rejects them is safe.
+async fn room(api: &Api, queue: QueueId) -> usize {
+    let limits = api.cluster.catalog().queue(queue).map(super::explain::limits).unwrap_or_default();
+    let Some(limit) = limits.max_length.filter(|_| limits.overflow.is_none_or(|it| it == Overflow::DropHead)) else {
+        return usize::MAX;
+    };
+    // If the queue is gone, the copy reports that.
+    let ready = redrive::ready(Arc::clone(&api.cluster) as _, queue).await.unwrap_or(0);
+    usize::try_from(limit.saturating_sub(ready)).unwrap_or(usize::MAX)
 }
 
 /// Copies messages to another queue, one page at a time. Returns the offsets of those that it has stored.
@@ -259,7 +279,7 @@ async fn copy(
         for (offset, is_stored) in found.into_iter().zip(outcomes) {
             match is_stored {
                 true => copied.push(offset),
-                false => fail(offset, "the target queue rejected it: it is full, was deleted, or has no leader"),
+                false => fail(offset, UNCONFIRMED),
             }
         }
     }

@@ -33,11 +33,12 @@ pub(crate) async fn resume(user: User, api: Api, Path((vhost, name)): Named) -> 
 /// The commands that change the state, and the partitions that they concern.
 fn plan(api: &Api, user: &User, vhost: &str, name: &str, is_paused: bool) -> ApiResult<(Vec<Command>, Vec<QueueId>)> {
     let catalog = api.cluster.catalog();
-    let queues = match catalog.queue_named(vhost, name) {
-        Ok(queue) => vec![queue],
-        Err(missing) => Some(catalog.super_stream(vhost, name))
-            .filter(|streams| !streams.is_empty())
-            .ok_or_else(|| ApiError::missing(missing.to_string()))?,
+    // A topic that has grown from one partition shares its name with that partition.
+    let (named, topic) = (catalog.queue_named(vhost, name), catalog.super_stream(vhost, name));
+    let queues = match named {
+        Ok(queue) if topic.iter().all(|(id, _)| *id != queue.0) => vec![queue],
+        Err(missing) if topic.is_empty() => return Err(ApiError::missing(missing.to_string())),
+        _ => topic,
     };
     let (access, mut commands, mut partitions) = (user.access(vhost), Vec::new(), Vec::new());
     for (id, queue) in queues {
