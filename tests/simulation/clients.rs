@@ -285,7 +285,7 @@ impl Client {
                     }
                 }
             }
-            (Kind::Publisher { pending, .. }, ToChannel::Refused(queue, ranges)) => {
+            (Kind::Publisher { pending, .. }, ToChannel::Refused(queue, ranges, _)) => {
                 for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
                     if pending.remove(&(queue, sequence)).is_none() {
                         oracle.wrong_reply(|| format!("{queue:?}: {sequence} was refused after it was answered"));

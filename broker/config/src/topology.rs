@@ -1,7 +1,7 @@
 //! The rules for virtual hosts, queues and exchanges that apply to the whole cluster.
 
 use serde::{Deserialize, Serialize};
-use warren_catalog::DeprecatedFeature;
+use warren_catalog::{DeprecatedFeature, Semantics};
 
 /// `[topology]`. A node stores these options in the cluster at every start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,8 @@ pub struct TopologyConfig {
     pub event_vhost: Option<String>,
     /// The features that clients may not use.
     pub denied_features: Vec<DeprecatedFeature>,
+    /// The release of RabbitMQ to follow where they contradict each other; absent = the stored choice.
+    pub semantics: Option<Semantics>,
 }
 
 /// The limits that some virtual hosts get when they are created.

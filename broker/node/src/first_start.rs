@@ -113,6 +113,7 @@ async fn store_rules(node: &Node, adjust: fn(TopologyRules, &TopologyRules) -> T
             vhost_limits: vhost_limits.clone(),
             event_vhost: config.event_vhost.clone(),
             denied_features: config.denied_features.iter().map(|feature| feature.name().to_owned()).collect(),
+            semantics: config.semantics.unwrap_or(stored.semantics),
         };
         let rules = adjust(rules, &stored);
         (rules != stored && !node.config.node.votes_only).then(|| rules.command())
@@ -257,7 +258,7 @@ fn next_command(catalog: &State, users: &UserConfig, password_hash: &str) -> Opt
             let metadata = Metadata { default_queue_type: Some(kind.clone()), ..before.clone() };
             (metadata != before).then(|| metadata.keep(name))
         });
-        let tags = users.default_tags.iter().cloned().collect();
+        let tags = users.default_tags.clone();
         return typed.or(Some(Command::PutUser { name: user, password_hash: password_hash.to_owned(), tags }));
     }
     let granted = &catalog.user(&user)?.permissions;

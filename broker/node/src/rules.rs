@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_broker::operations::queue_selector;
 use warren_catalog::{Arguments, Queue, State, Value, history, mqtt, retention, standby, streams};
-use warren_policy::{DelayedRetry, Limits};
+use warren_policy::{DelayedRetry, Limits, RetryType};
 use warren_queue::partition::Partition;
-use warren_queue::{DeadLetter, Deduplicate, KeyCompaction, Kind, Once, Overflow, Retry, Rules};
+use warren_queue::{DeadLetter, Deduplicate, KeyCompaction, Kind, Once, Overflow, Retry, Returns, Rules};
 use warren_replication::types::QueueId;
 
 /// By default, how many values de-duplication remembers.
@@ -19,6 +19,9 @@ const FOREVER: u64 = 100 * 365 * 86_400_000;
 const RETURNS_IN_PLACE: u32 = 20;
 /// Kafka's default for how long tombstones stay: a day, in milliseconds.
 const TOMBSTONE_RETENTION: u64 = 86_400_000;
+/// The highest priority in a quorum queue of RabbitMQ 4.3, and that of a message without one.
+const HIGHEST_PRIORITY: u8 = 31;
+const DEFAULT_PRIORITY: u8 = 4;
 const STRATEGY: &str = "x-dead-letter-strategy";
 
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
@@ -69,6 +72,10 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
             ..rules
         });
     }
+    let delays = state.with_retry_defaults(queue, state.policies().delayed_retry(queue));
+    if state.is_quorum_queue_of_4_3(queue) {
+        rules = as_in_4_3(rules, &delays);
+    }
     Arc::new(Rules {
         once: once.collect(),
         format_3: common.format_3,
@@ -83,9 +90,23 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         // Every use of the queue reaches partition 0, which deletes all partitions.
         expires: rules.expires.filter(|_| id.partition() == 0),
         traced: state.policies().traces(queue),
-        retry: retry(&state.policies().delayed_retry(queue)),
+        retry: retry(&delays),
         ..rules
     })
+}
+
+/// Changes the rules of a quorum queue to those of RabbitMQ 4.3.
+fn as_in_4_3(rules: Rules, delays: &DelayedRetry) -> Rules {
+    Rules {
+        two_priorities: false,
+        max_priority: HIGHEST_PRIORITY,
+        default_priority: Some(DEFAULT_PRIORITY),
+        returns: Returns::Excusable {
+            delays_failed: delays.kind != Some(RetryType::Returned),
+            delays_excused: delays.kind != Some(RetryType::Failed),
+        },
+        ..rules
+    }
 }
 
 fn partition(state: &State, id: QueueId) -> Partition {

@@ -48,6 +48,7 @@ pub mod command;
 mod conditional;
 pub mod controller;
 mod coordinator;
+mod declarers;
 mod deduplication;
 mod deprecated;
 mod distribution;
@@ -82,6 +83,7 @@ mod replication;
 pub mod retention;
 mod retries;
 mod rules;
+mod semantics;
 mod sharing;
 mod shortlist;
 pub mod snapshot;
@@ -118,6 +120,7 @@ pub use receipts::ProposalId;
 pub use reconfigure::next_reconfiguration;
 pub use refusal::{Refusal, Resource};
 pub use rules::TopologyRules;
+pub use semantics::Semantics;
 pub use topology::{Binding, Destination, Exchange, Vhost};
 pub use unclean::{Takeover, unclean_elections};
 pub use users::{InvalidTopicPermission, Permissions, TopicPermissions, User, Verb};
@@ -167,6 +170,9 @@ pub struct State {
     /// Stored after the rest, like the version.
     #[serde(skip)]
     impairments: impairments::Impairments,
+    /// The user who created each queue, by base ID. Stored after the rest, like the version.
+    #[serde(skip)]
+    declarers: BTreeMap<QueueId, String>,
 }
 
 impl State {

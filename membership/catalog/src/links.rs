@@ -34,6 +34,13 @@ pub const TAP_OF: &str = "x-warren-tap-of";
 /// The binding argument that lists the clusters through which a link has passed the binding on, latest first.
 pub const BOUND_FROM: &str = "x-bound-from";
 
+/// The header that lists the clusters from which links have brought a message, latest first.
+pub const RECEIVED_FROM: &str = "x-received-from";
+/// The component of the parameters that define shovels.
+pub const SHOVEL: &str = "shovel";
+/// The component of the hidden parameters that hold a shovel's position in its stream. Each has its shovel's name.
+pub const SHOVEL_POSITION: &str = "shovel-position";
+
 /// The exchange whose messages a queue buffers for a link; `None` if the queue is not a buffer.
 #[must_use]
 pub fn buffered_exchange<'a>(name: &'a str, arguments: &Arguments) -> Option<&'a str> {
@@ -116,7 +123,9 @@ impl Policies {
     fn queue_conflict(&self, vhost: &str, name: &str, kind: QueueType, is_partitioned: bool) -> Option<LinkConflict> {
         let policy = self.matching(vhost, name, kind).next()?;
         let reason = match policy.link.as_ref()? {
-            _ if kind == QueueType::Stream => "a link removes the messages that it moves, and a stream keeps them",
+            link if kind == QueueType::Stream && !matches!(link, Link::Shovel(_)) => {
+                "a link removes the messages that it moves, and a stream keeps them"
+            }
             _ if policy.prepared.is_some() => "a link would move prepared messages before they are committed",
             Link::Sites(_) if is_partitioned => "partitioned queues cannot be shared",
             _ => return None,
@@ -152,6 +161,12 @@ impl Policies {
 }
 
 impl State {
+    /// Whether every node that could run a link finds buffers by RabbitMQ's names, and continues at a shovel's position.
+    #[must_use]
+    pub const fn resumes_links(&self) -> bool {
+        self.version >= 10
+    }
+
     /// The existing objects that conflict with their links under these policies.
     #[must_use]
     pub fn link_conflicts(&self, policies: &Policies) -> Vec<LinkConflict> {

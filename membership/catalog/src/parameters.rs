@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use super::outcome::{Change, Outcome};
-use super::pause;
 use super::refusal::Refusal;
+use super::{links, pause};
 
 /// The key of a parameter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -78,9 +78,11 @@ impl State {
         let paused = self.paused_by(key)?;
         if self.parameters.get(key) != Some(value) {
             changes.extend(paused);
+            let followed_4_3 = self.follows_4_3();
             self.parameters.values.insert(key.clone(), value.to_owned());
             self.parameters.changed(changes);
             if self.affects_rules(key) {
+                self.report_semantics(followed_4_3, changes);
                 self.create_event_exchanges(changes);
                 self.replan_all(changes);
             }
@@ -93,12 +95,18 @@ impl State {
         key: &ParameterKey,
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
+        let followed_4_3 = self.follows_4_3();
         if self.parameters.values.remove(key).is_none() {
             return Err(Refusal::UnknownParameter(Box::new(key.clone())));
+        }
+        if key.component == links::SHOVEL && self.resumes_links() {
+            let position = ParameterKey { component: links::SHOVEL_POSITION.to_owned(), ..key.clone() };
+            self.parameters.values.remove(&position);
         }
         changes.extend(self.paused_by(key).unwrap_or_default());
         self.parameters.changed(changes);
         if self.affects_rules(key) {
+            self.report_semantics(followed_4_3, changes);
             self.replan_all(changes);
         }
         Ok(Outcome::Done)

@@ -12,6 +12,7 @@ use super::parameters::ParameterKey;
 use super::pattern::Pattern;
 use super::policies::POLICY_COMPONENT;
 use super::refusal::Refusal;
+use super::semantics::Semantics;
 use super::standby::is_passive;
 
 /// The parameter's name. All versions hide its component, in which policies always have a vhost.
@@ -50,6 +51,8 @@ pub struct TopologyRules {
     pub event_vhost: Option<String>,
     /// The names of the [features](super::DeprecatedFeature) that clients may not use.
     pub denied_features: Vec<String>,
+    /// The release of RabbitMQ that the cluster follows. It takes effect with version 10.
+    pub semantics: Semantics,
 }
 
 impl TopologyRules {

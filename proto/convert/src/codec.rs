@@ -39,6 +39,13 @@ impl Codec for AllFormats {
         if is_default { select::DEFAULT_PRIORITY } else { 0 }
     }
 
+    fn has_priority(&self, message: &Message) -> bool {
+        match message.envelope.format() == Format::AMQP_10 {
+            true => !amqp10::omits_priority(message),
+            false => warren_amqp::Properties::parse(&message.properties).is_ok_and(|it| it.priority().is_some()),
+        }
+    }
+
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
         amqp10::annotate(message, annotations);
     }

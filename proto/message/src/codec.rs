@@ -13,6 +13,10 @@ use crate::{Envelope, Malformed, Message, Origin};
 pub type Annotation = (Bytes, Bytes);
 /// The maximum size of the annotations that consumers add to one message, in bytes.
 pub const MAX_ANNOTATIONS: usize = 4096;
+/// The hidden annotation with the counts that an entry node sets before it releases a message for a client.
+pub const COUNTS_ANNOTATION: &str = "x-warren-counts";
+/// The hidden annotation with the number of returns that were not failed deliveries. Its value is a big-endian `u32`.
+pub const EXCUSED_ANNOTATION: &str = "x-warren-excused";
 
 /// Receives a record's distance from the first offset of its message, its key, and whether it is a tombstone.
 pub type VisitKey<'a> = &'a mut dyn FnMut(u32, Option<&[u8]>, bool);
@@ -34,6 +38,9 @@ pub trait Codec: Debug + Sync + 'static {
     /// The priority that a message's protocol implies if its envelope has none. It is derived instead of stored, so that
     /// the messages of earlier releases keep their order with newer ones.
     fn implied_priority(&self, message: &Message) -> u8;
+
+    /// Whether the publisher has set a priority. An envelope does not distinguish 0 from none.
+    fn has_priority(&self, message: &Message) -> bool;
 
     /// Adds or replaces annotations.
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]);

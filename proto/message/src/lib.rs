@@ -15,7 +15,7 @@ mod origin;
 mod transaction;
 mod varint;
 
-pub use codec::{Annotation, Codec, MAX_ANNOTATIONS, VisitKey};
+pub use codec::{Annotation, COUNTS_ANNOTATION, Codec, EXCUSED_ANNOTATION, MAX_ANNOTATIONS, VisitKey};
 pub use envelope::{Annotations, EncodedEnvelope, Envelope, Format, Notify, ScheduleCommand, Sender};
 pub use group::{GROUP_HEADER, GroupKey, group_hash};
 pub use history::{History, MessageState, MovedBack};

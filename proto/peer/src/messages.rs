@@ -179,8 +179,8 @@ fn encode_to_leader(message: ToLeader) -> Kind {
             };
             Kind::Settle(wire::Settle { offsets: offsets_out(&offsets), reason: reason.into() })
         }
-        ToLeader::Return { offsets, unused } => {
-            Kind::Return(wire::Return { table: lists::counts_out(&offsets), unused })
+        ToLeader::Return { offsets, unused, is_excusable } => {
+            Kind::Return(wire::Return { table: lists::counts_out(&offsets), unused, is_excusable })
         }
         ToLeader::Annotate { offset, annotations } => {
             let parts = annotations.into_iter().flat_map(<[_; 2]>::from).collect();
@@ -246,7 +246,9 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
             };
             ToLeader::Settle { offsets: offsets_in(&settle.offsets)?, reason }
         }
-        Kind::Return(wire::Return { table, unused }) => ToLeader::Return { offsets: lists::counts_in(&table)?, unused },
+        Kind::Return(wire::Return { table, unused, is_excusable }) => {
+            ToLeader::Return { offsets: lists::counts_in(&table)?, unused, is_excusable }
+        }
         Kind::Annotate(wire::Annotate { offset, parts }) => {
             // Copied, because the leader keeps them for longer than the frame.
             let copy = |[name, value]: &[Bytes; 2]| (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value));

@@ -248,8 +248,11 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
         (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Written { consumer, messages }),
         (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Acknowledged { consumer, messages }),
         (vec(offset(), 0..30), reason()).prop_map(|(offsets, reason)| ToLeader::Settle { offsets, reason }),
-        (vec((offset(), any::<u32>()), 0..30), any::<bool>())
-            .prop_map(|(offsets, unused)| ToLeader::Return { offsets, unused }),
+        (vec((offset(), any::<u32>()), 0..30), any::<bool>()).prop_map(|(offsets, unused)| ToLeader::Return {
+            is_excusable: offsets.len() % 2 == 1,
+            offsets,
+            unused
+        }),
         vec((offset(), any::<u32>()), 0..30).prop_map(|offsets| ToLeader::Release { offsets }),
         (key(), share()).prop_map(|(consumer, share)| ToLeader::Share { consumer, share }),
         key().prop_map(|key| ToLeader::Get { key }),

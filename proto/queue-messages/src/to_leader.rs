@@ -128,6 +128,8 @@ pub enum ToLeader {
         /// Whether the consumer returned the messages itself, without processing them. If they were reserved for a site
         /// and no earlier link had them, other consumers may receive them again (§4.9).
         unused: bool,
+        /// Whether the return is no evidence against the messages. Leaders before storage format 5 ignore it.
+        is_excusable: bool,
     },
     /// Makes messages ready again as if they had not been delivered. It is neither logged nor answered: the entry node
     /// forgets the messages, so its next claim has the same effect. Requires storage format 3.

@@ -62,6 +62,7 @@ pub(super) struct PolicySettings {
 
 /// Keys that are accepted but have no effect, each with the reason.
 const IGNORED: &[(&str, &str)] = &[
+    ("consumer-disconnected-timeout", "the messages of an unreachable node are requeued when its lease has expired"),
     ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
     ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
     ("max-in-memory-length", "all queues on a node share its memory, and every message is in the log"),

@@ -11,9 +11,9 @@ pub enum RetryType {
     Disabled,
     /// All.
     All,
-    /// Messages whose delivery counts as failed. In Warren every return counts, so this equals `All`.
+    /// Messages whose delivery has failed. This equals `All`, except in a quorum queue of RabbitMQ 4.3.
     Failed,
-    /// Messages that a client has returned. With AMQP 0-9-1, this also equals `All`.
+    /// Messages that a client has returned without a failure. It equals `All` in the same queues.
     Returned,
 }
 

@@ -28,7 +28,7 @@ use warren_message::Message;
 use warren_oauth::Tokens;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec};
 use warren_replication::types::{Boot, Confirm, Epoch, Incarnation, NodeId, Offset, Process, QueueId};
-use warren_shard::step::{Input, Local, ToChannel};
+use warren_shard::step::{Input, Local, Refusal, ToChannel};
 
 pub use node::{Node, Pipe};
 pub use tokens::token;
@@ -252,7 +252,7 @@ impl Queues {
                     queue.next += 1;
                 }
                 let event = match (refuses, misses) {
-                    (true, _) => ToChannel::Refused(id, ranges),
+                    (true, _) => ToChannel::Refused(id, ranges, Refusal::Full),
                     (_, true) => ToChannel::Missed(id, ranges),
                     _ => ToChannel::Confirmed(
                         id,
@@ -294,7 +294,7 @@ impl Queues {
                 });
             }
             Local::Settle(offsets, _) => offsets.iter().for_each(|offset| drop(queue.held.remove(&offset.0))),
-            Local::Return(offsets) | Local::GiveBack(offsets) | Local::Release(offsets) => {
+            Local::Return(offsets) | Local::Requeue(offsets) | Local::GiveBack(offsets) | Local::Release(offsets) => {
                 queue.give_back(&offsets.iter().map(|offset| offset.0).collect::<Vec<_>>());
             }
             Local::Get(key) => {

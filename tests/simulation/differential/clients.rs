@@ -156,7 +156,7 @@ impl Client {
             ToChannel::Confirmed(_, confirms) => {
                 self.seen.extend(each(confirms.iter().map(|confirm| confirm.range()).collect()).map(Seen::Confirmed));
             }
-            ToChannel::Refused(_, ranges) => self.seen.extend(each(ranges).map(Seen::Refused)),
+            ToChannel::Refused(_, ranges, _) => self.seen.extend(each(ranges).map(Seen::Refused)),
             ToChannel::Consuming { attached, .. } => self.seen.push(Seen::Consuming(attached)),
             ToChannel::Deliver { consumer, offset, count, message, .. } => {
                 let group = CODEC.group_hash(&GroupKey::Id, &message);

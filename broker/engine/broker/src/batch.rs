@@ -22,6 +22,7 @@ enum Kind {
     Publish(u16),
     Settle(SettleReason),
     Return,
+    Requeue,
     Release,
     Written(u64),
     Credit(u64),
@@ -46,10 +47,17 @@ impl Batch {
         }
     }
 
-    /// Returns a message to its queue.
+    /// Returns a message to its queue after a failed delivery.
     pub fn give_back(&mut self, queue: QueueId, offset: Offset) {
         let request = self.merge_target(queue, Kind::Return, || Local::Return(Vec::new()));
         if let Local::Return(offsets) = request {
+            offsets.push(offset);
+        }
+    }
+
+    /// Returns a message to its queue without reporting a failure.
+    pub fn requeue(&mut self, queue: QueueId, offset: Offset) {
+        if let Local::Requeue(offsets) = self.merge_target(queue, Kind::Requeue, || Local::Requeue(Vec::new())) {
             offsets.push(offset);
         }
     }

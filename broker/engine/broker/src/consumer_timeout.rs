@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use warren_catalog::{Arguments, State, Value};
+use warren_policy::QueueType;
 use warren_replication::types::QueueId;
 
 /// The `x-consumer-timeout` in the arguments of a queue or a consumer. As in RabbitMQ, an invalid value is ignored.
@@ -12,7 +13,8 @@ pub fn of_arguments(arguments: &Arguments) -> Option<Duration> {
     u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
-/// The shorter of the timeouts in the queue's arguments and in its policy, if there is any.
+/// The shorter of the timeouts in the queue's arguments and in its policy, if there is any. RabbitMQ 4.3 times only
+/// the consumers of quorum queues, so with its semantics the node's default does not apply to other queues.
 #[must_use]
 pub fn of_queue(catalog: &State, queue: QueueId) -> Option<Duration> {
     let queue = catalog.queue(queue)?;
@@ -21,5 +23,6 @@ pub fn of_queue(catalog: &State, queue: QueueId) -> Option<Duration> {
     let is_prepared = policy.is_some_and(|policy| policy.prepared.is_some());
     let argument = of_arguments(&queue.arguments).filter(|_| !is_prepared);
     let by_policy = policy.and_then(|policy| policy.consumer_timeout).map(Duration::from_millis);
-    argument.into_iter().chain(by_policy).min_by_key(|timeout| (timeout.is_zero(), *timeout))
+    let stated = argument.into_iter().chain(by_policy).min_by_key(|timeout| (timeout.is_zero(), *timeout));
+    stated.or_else(|| (queue.kind() != QueueType::Quorum && catalog.follows_4_3()).then_some(Duration::ZERO))
 }

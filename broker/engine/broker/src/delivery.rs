@@ -8,19 +8,23 @@ use warren_message::Message;
 use crate::routing::copies;
 
 const DELIVERY_COUNT: &str = "x-delivery-count";
+const ACQUIRED_COUNT: &str = "x-acquired-count";
 const STREAM_OFFSET: &str = "x-stream-offset";
 
 /// Converts a message of another protocol, removes the hidden headers, and adds the number of earlier deliveries if the queue counts them.
 /// As with RabbitMQ's quorum queues, the count appears from the second delivery on.
 #[inline]
 pub fn prepare(message: &mut Message, count: Option<u32>, scratch: &mut BytesMut) {
-    let count = count.map(|count| count.saturating_add(Counts::of(&message.properties).releases));
+    let earlier = count.map(|count| Counts::of(&message.properties).report(count));
     amqp091::convert(message);
     if let Some(visible) = copies::visible(&message.properties) {
         message.properties = visible;
     }
-    if let Some(count) = count.filter(|count| *count > 0) {
-        set_header(message, DELIVERY_COUNT, count.into(), scratch);
+    let Some(earlier) = earlier else { return };
+    for (header, count) in [(DELIVERY_COUNT, earlier.deliveries), (ACQUIRED_COUNT, earlier.acquisitions)] {
+        if count > 0 {
+            set_header(message, header, count.into(), scratch);
+        }
     }
 }
 

@@ -115,7 +115,7 @@ impl LocalChannel {
                 ToChannel::Confirmed(queue, confirms) => {
                     Some((*queue, confirms.iter().map(Confirm::range).collect(), Outcome::Kept))
                 }
-                ToChannel::Refused(queue, ranges) => Some((*queue, ranges.clone(), Outcome::Refused)),
+                ToChannel::Refused(queue, ranges, _) => Some((*queue, ranges.clone(), Outcome::Refused)),
                 ToChannel::Missed(queue, ranges) => Some((*queue, ranges.clone(), Outcome::Missed)),
                 _ => None,
             });

@@ -3,10 +3,11 @@
 //! Every publish has a sequence number, even without confirms. Queues deduplicate by that number (REPLICATION.md §4.8),
 //! and unanswered publishes count against the connection's publish budget.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use warren_replication::types::QueueId;
+use warren_shard::step::Refusal;
 
 /// A confirm for the publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub(crate) struct ConfirmTracker {
     /// Publishes that all queues have answered since the last [`ConfirmTracker::take_due`]: the
     /// sequence number, and whether to confirm it.
     due: Vec<(u64, bool)>,
+    /// By sequence number: the first queue that has refused a publish, until the confirm is sent.
+    refusals: BTreeMap<u64, (QueueId, Refusal)>,
     /// The number of publishes that wait for a queue.
     waiting: usize,
     /// Their size in bytes.
@@ -122,7 +125,15 @@ impl ConfirmTracker {
     /// Creates an empty tracker whose first publish gets this sequence number.
     #[inline]
     pub(crate) fn new(first: u64) -> Self {
-        Self { first, slots: VecDeque::new(), base: None, due: Vec::new(), waiting: 0, bytes: 0 }
+        Self {
+            first,
+            slots: VecDeque::new(),
+            base: None,
+            due: Vec::new(),
+            refusals: BTreeMap::new(),
+            waiting: 0,
+            bytes: 0,
+        }
     }
 
     /// Confirms all later publishes, with tags that start at 1. Repeating the call has no effect.
@@ -184,6 +195,26 @@ impl ConfirmTracker {
                 }
             }
         }
+    }
+
+    /// Records why a queue refuses these publishes. Call it before [`ConfirmTracker::on_answer`].
+    pub(crate) fn note_refusal(&mut self, queue: QueueId, ranges: &[(u64, u64)], why: Refusal) {
+        let Some(base) = self.base else { return };
+        for &(low, high) in ranges {
+            for sequence in low.max(self.first).max(base + 1)..high.saturating_add(1).min(self.next_sequence()) {
+                if self.slots[(sequence - self.first) as usize].awaited.contains(queue) {
+                    self.refusals.entry(sequence).or_insert((queue, why));
+                }
+            }
+        }
+    }
+
+    /// Takes the refusals of the publishes whose confirms are due, by tag.
+    #[inline]
+    pub(crate) fn take_refusals(&mut self) -> BTreeMap<u64, (QueueId, Refusal)> {
+        let Some(base) = self.base.filter(|_| !self.refusals.is_empty()) else { return BTreeMap::new() };
+        let refused = self.due.iter().filter_map(|(sequence, _)| self.refusals.remove_entry(sequence));
+        refused.map(|(sequence, refusal)| (sequence - base, refusal)).collect()
     }
 
     /// Whether the oldest publish waits for one of these queues, although nearly all later publishes are answered.

@@ -202,7 +202,7 @@ impl RequestChannel {
     /// A queue that receives firehose copies timed out.
     pub async fn settle_all(&mut self, disposition: Disposition) -> Result<(), ChannelError> {
         let settle = |channel: &mut Channel, context: &mut Context, results: &mut Results| match disposition {
-            Disposition::Requeue => channel.recover(context, results),
+            Disposition::Requeue | Disposition::Return => channel.recover(context, results),
             Disposition::Ack | Disposition::Reject | Disposition::Release | Disposition::Decline { .. } => {
                 channel.settle_all(context, results, disposition)
             }

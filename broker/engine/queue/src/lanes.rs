@@ -71,6 +71,15 @@ impl Lanes {
         self.up_to(if self.is_fair { 1 } else { rules.max_priority });
     }
 
+    /// Moves all messages to the lowest lane.
+    pub(crate) fn flatten(&mut self) {
+        for lane in 1..self.lanes.len() {
+            for range in std::mem::take(&mut self.lanes[lane]).iter() {
+                self.lanes[0].insert(range);
+            }
+        }
+    }
+
     /// Adds missing lanes, and starts or stops counting the bytes of bodies.
     pub(crate) fn adopt(&mut self, rules: &Rules) {
         self.adopt_priorities(rules);

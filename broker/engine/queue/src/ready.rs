@@ -97,6 +97,15 @@ impl Ready {
         }
     }
 
+    /// See [`Lanes::flatten`].
+    pub(crate) fn flatten(&mut self) {
+        self.all.flatten();
+        if let Some(grouping) = &mut self.grouping {
+            grouping.unblocked.flatten();
+        }
+        self.update_selections(Selections::restart);
+    }
+
     /// See [`crate::Queue::assign_group`].
     pub(crate) fn assign_group(&mut self, offset: u64, group: Option<Membership<'_>>) {
         let Some(grouping) = self.grouping.as_mut().filter(|grouping| offset >= grouping.known) else { return };

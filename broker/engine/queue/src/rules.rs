@@ -7,6 +7,7 @@ use warren_selector::Selector;
 
 use crate::partition::Partition;
 use crate::retry::Retry;
+use crate::returns::Returns;
 
 /// The rules of one queue. The default is a plain queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,8 @@ pub struct Rules {
     pub dead_letter: Option<DeadLetter>,
     /// `x-max-priority`: 0 = no priorities.
     pub max_priority: u8,
+    /// The priority of messages that have none, if it is not the one that their protocol implies.
+    pub default_priority: Option<u8>,
     /// The priorities of a quorum queue: normal (0) and high (1). High messages get two of three deliveries.
     pub two_priorities: bool,
     /// `x-message-groups`, with the part of a message that names its group. A message is delivered only when
@@ -51,7 +54,9 @@ pub struct Rules {
     pub preempts: bool,
     /// Requests for exclusive use are ignored, as in a quorum queue: the consumer is attached like any other.
     pub shared: bool,
-    /// `x-delivery-limit`: a message that was returned more often is dead-lettered or dropped.
+    /// Which returns are failed deliveries.
+    pub returns: Returns,
+    /// `x-delivery-limit`: a message with more failed deliveries is dead-lettered or dropped.
     pub delivery_limit: Option<u32>,
     /// A message that was returned more often than this goes to the back of the queue, so that it
     /// cannot block the others. Set for quorum queues without a delivery limit.
@@ -93,6 +98,12 @@ impl Rules {
     #[must_use]
     pub fn group_of(&self, codec: &dyn Codec, message: &Message) -> Option<u64> {
         codec.group_hash(self.groups.as_ref()?, message)
+    }
+
+    /// Whether consumers learn if they are the single active one. Partitions would each give their own answer.
+    #[must_use]
+    pub fn reports_activity(&self) -> bool {
+        self.single_active && self.follows_4_3() && self.partition.count <= 1
     }
 
     /// Whether a length limit removes the oldest messages.

@@ -26,7 +26,7 @@ use warren_replication::types::{
 
 use crate::standby::Update;
 pub use alarm::{AlarmKind, IncidentKind};
-pub use channel::{Local, ToChannel};
+pub use channel::{Local, Refusal, ToChannel};
 pub use listing::{Listed, MessageState, Selection};
 pub use status::{BacklogStatus, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers, exit_of};

@@ -76,10 +76,21 @@ impl Acks {
             Confirm::Ack { tag, multiple: false } => (tag, true),
             Confirm::Nack { tag } => (tag, false),
         };
-        let index = self.entries.partition_point(|entry| entry.tag < tag);
-        if let Some(entry) = self.entries.get_mut(index).filter(|entry| entry.tag == tag) {
+        if let Some(entry) = self.entry(tag) {
             entry.is_accepted.get_or_insert(is_accepted);
         }
+    }
+
+    /// A full queue has rejected the publish with this tag.
+    pub(crate) fn on_full(&mut self, tag: u64) {
+        if let Some(entry) = self.entry(tag).filter(|entry| entry.is_accepted.is_none()) {
+            (entry.is_accepted, entry.answer.reason) = (Some(false), Reason::QUOTA_EXCEEDED);
+        }
+    }
+
+    fn entry(&mut self, tag: u64) -> Option<&mut Entry> {
+        let index = self.entries.partition_point(|entry| entry.tag < tag);
+        self.entries.get_mut(index).filter(|entry| entry.tag == tag)
     }
 
     /// Takes the next answer if it is due, with whether all queues have accepted its publish.

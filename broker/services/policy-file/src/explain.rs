@@ -1,7 +1,7 @@
 //! Explains which policy applies to a queue, why, and what the resulting plan is.
 
 use warren_catalog::policies::Policies;
-use warren_catalog::{Pattern, Queue};
+use warren_catalog::{Pattern, Queue, State};
 use warren_policy::{Clients, DelayedRetry, Distribution, FailBack, GroupKey, Link, Plan, Policy, QueueType};
 
 use warren_http_client::model::Explanation;
@@ -46,12 +46,12 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
 /// The same for an existing queue, with the plan that the catalog gave it: a queue that is
 /// exclusive or not durable has another plan than its name suggests.
 #[must_use]
-pub fn explain_queue(policies: &Policies, queue: &Queue) -> Explanation {
+pub fn explain_queue(catalog: &State, policies: &Policies, queue: &Queue) -> Explanation {
     let explanation = explain(policies, &queue.vhost, &queue.name, queue.kind());
     let mut plan = in_words(policies, &queue.plan, policies.queue_link(queue));
     let waits = queue.plan.policy.as_ref().is_some_and(|name| policies.waits_for_slow_replicas(&queue.vhost, name));
     plan.extend(waits.then_some(WAITS));
-    plan.extend(pauses(&policies.delayed_retry(queue)));
+    plan.extend(pauses(&catalog.with_retry_defaults(queue, policies.delayed_retry(queue))));
     plan.extend(policies.message_groups(queue).map(|key| groups(&key, policies.queue_link(queue))));
     plan.extend(partitions(&policies.distribution(queue)));
     Explanation { policy: queue.plan.policy.clone(), plan, ..explanation }

@@ -3,11 +3,12 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
 use warren_amqp10::{Encode, Sections, Value, encode, section};
-use warren_message::{Annotation, Format, Message};
+use warren_message::{Annotation, EXCUSED_ANNOTATION, Format, Message};
 
 use super::publish::{DELIVERY_TIME, delivery_time};
 use super::to_091::MAX_HEADERS;
-use crate::amqp091::{converted, counts, mark};
+use crate::amqp091::counts::{self, Counts};
+use crate::amqp091::{converted, mark};
 
 /// The headers and annotations that instruct the broker or that it writes. A name that ends in `-` is a prefix.
 const RESERVED: &str = "x-basic- x-cache-ttl x-cc x-check-after x-correlation-id x-death x-deduplication-header x-delay \
@@ -31,6 +32,18 @@ pub(crate) fn redelivery_time(annotations: &[Annotation]) -> Option<u64> {
 
 /// Adds or replaces message annotations, which are headers in AMQP 0-9-1. The hidden [`counts`] are only a header.
 pub(crate) fn annotate(message: &mut Message, annotations: &[Annotation]) {
+    let (excused, others): (Vec<_>, Vec<_>) = annotations.iter().partition(|(name, _)| name == EXCUSED_ANNOTATION);
+    if !others.is_empty() {
+        apply(message, &others);
+    }
+    if let Some((_, value)) = excused.first() {
+        let excused = value.first_chunk().copied().map(u32::from_be_bytes);
+        let counts = Counts { excused, ..Counts::of(&message.properties) }.to_annotation();
+        apply(message, &[&counts]);
+    }
+}
+
+fn apply(message: &mut Message, annotations: &[&Annotation]) {
     let decoded = annotations.iter().map(|(name, value)| (&name[..], Value::take(&mut &value[..]).unwrap_or_default()));
     let mut annotations: Vec<_> = decoded.collect();
     let has_counts = annotations.iter().any(|(name, _)| *name == counts::HEADER.as_bytes());

@@ -9,10 +9,12 @@ use warren_message::{Format, Message};
 use super::from_091::{annotation, encode_head};
 use super::values::{distinct, text};
 use super::{EXCHANGE, ROUTING_KEY, deaths};
+use crate::amqp091::counts::Reported;
 use crate::intercept::{RECEIVED_TIME, SENT_TIME};
 
 const STREAM_OFFSET: &str = "x-stream-offset";
 const DELIVERY_COUNT: &str = "x-delivery-count";
+const ACQUIRED_COUNT: &str = "x-acquired-count";
 
 /// The facts about a delivery that the consumer receives in the header and the annotations.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,8 +23,8 @@ pub struct Delivered {
     pub redelivered: bool,
     /// The number of failed deliveries.
     pub count: u32,
-    /// The number of earlier deliveries from this queue, whatever their outcome was.
-    pub returns: u32,
+    /// The earlier deliveries from this queue.
+    pub earlier: Reported,
     /// The message's offset, if it is in a stream.
     pub offset: Option<u64>,
     /// When a node has received a converted message, in milliseconds since 1970, if an interceptor reports it.
@@ -38,7 +40,7 @@ impl Delivered {
         encode::descriptor(out, section::HEADER);
         encode::list(out, |out| {
             [durable, priority, ttl].iter().for_each(|field| field.encode(out));
-            (!self.redelivered && !has_died && self.returns == 0).encode(out);
+            (!self.redelivered && !has_died && self.earlier == Reported::default()).encode(out);
             self.count.encode(out);
             header::DELIVERY_COUNT + 1
         });
@@ -47,10 +49,12 @@ impl Delivered {
     /// Writes the annotations that the broker adds, and returns the number of items.
     #[inline]
     pub(super) fn encode_annotations(self, out: &mut BytesMut, message: &Message) -> usize {
+        let Reported { deliveries, acquisitions } = self.earlier;
         let mut add = |name: &str, value| encode::entry(out, Value::Symbol(name.as_bytes()), &value);
         add(EXCHANGE, text(&message.exchange))
             + add(ROUTING_KEY, text(&message.routing_key))
-            + if self.returns > 0 { add(DELIVERY_COUNT, Value::I64(self.returns.into())) } else { 0 }
+            + if deliveries > 0 { add(DELIVERY_COUNT, Value::I64(deliveries.into())) } else { 0 }
+            + if acquisitions > 0 { add(ACQUIRED_COUNT, Value::I64(acquisitions.into())) } else { 0 }
             + self.offset.map_or(0, |offset| add(STREAM_OFFSET, Value::I64(offset.try_into().unwrap_or(i64::MAX))))
             + self.received_time.map_or(0, |time| add(RECEIVED_TIME, Value::Timestamp(time)))
             + self.sent_time.map_or(0, |time| add(SENT_TIME, Value::I64(time)))
@@ -60,7 +64,8 @@ impl Delivered {
     pub(super) fn replaces(self, name: &[u8]) -> bool {
         name == EXCHANGE.as_bytes()
             || name == ROUTING_KEY.as_bytes()
-            || self.returns > 0 && name == DELIVERY_COUNT.as_bytes()
+            || self.earlier.deliveries > 0 && name == DELIVERY_COUNT.as_bytes()
+            || self.earlier.acquisitions > 0 && name == ACQUIRED_COUNT.as_bytes()
             || self.offset.is_some() && name == STREAM_OFFSET.as_bytes()
             || self.received_time.is_some() && name == RECEIVED_TIME.as_bytes()
             || self.sent_time.is_some() && name == SENT_TIME.as_bytes()

@@ -133,7 +133,7 @@ proptest! {
         deaths in messages::deaths(),
         (returns, offset) in (0..2u32, proptest::option::of(0..9u64)),
     ) {
-        let counts = Counts { releases: 1, failures: 2 };
+        let counts = Counts { releases: 1, failures: 2, excused: Some(3) };
         let released = annotated(published.clone(), counts);
         prop_assert!(Counts::of(&released.properties) == counts || released.properties.len() > 100_000);
         let is_091 = published.envelope.format() == Format::AMQP_091;
@@ -143,7 +143,8 @@ proptest! {
             read_as_091(&released);
         }
         for message in [dead(&published, deaths), released, published] {
-            read_as_amqp10(&message, Delivered { returns, offset, ..Delivered::default() });
+            let earlier = counts::Reported { deliveries: returns, acquisitions: returns };
+            read_as_amqp10(&message, Delivered { earlier, offset, ..Delivered::default() });
             read_as_stomp(&message);
             read_as_mqtt(&message);
             read_as_kafka(&message);

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
+use warren_catalog::links::RECEIVED_FROM;
 use warren_convert::Metadata;
 use warren_convert::amqp091::counts::{self, Counts};
 use warren_convert::amqp091::{mark, notify};
@@ -59,10 +60,11 @@ pub(super) fn of(
     first_death::record(&mut fields, queue, message);
     // The publisher is notified of this death, so the dead letter must not request further notifications.
     fields.retain(|(name, _)| !notify::is_one(name) && name != counts::HEADER);
-    let failures = Counts::of(&message.properties).failures.saturating_add(failures);
+    let counts = Counts::of(&message.properties);
+    let failures = counts.failures.saturating_add(counts.failed_of(failures));
     let mut before = message.properties.clone();
     if failures > 0 {
-        set(&mut fields, counts::HEADER, Counts { releases: 0, failures }.to_field());
+        set(&mut fields, counts::HEADER, Counts { failures, ..Counts::default() }.to_field());
         before = mark::set(&before);
     }
     if to.routing_key.is_some() {
@@ -81,6 +83,15 @@ pub(super) fn of(
         properties,
         message.body.clone(),
     )
+}
+
+/// Removes the clusters that a dead letter had passed through before it died. Links would not take it to them.
+pub(super) fn forget_hops(message: &mut Message) {
+    let Ok(parsed) = Properties::parse(&message.properties) else { return };
+    let Some(headers) = parsed.headers().filter(|headers| headers.get(RECEIVED_FROM).is_some()) else { return };
+    let headers = Some(headers.iter().filter(|(name, _)| name != RECEIVED_FROM).collect());
+    message.properties =
+        copies::with_headers(&message.properties, PropertiesBuilder { headers, ..parsed.to_builder() });
 }
 
 /// Adds a death to a message's headers.

@@ -202,7 +202,7 @@ impl Mover {
             let (queue, ranges, refused) = match answer {
                 ToChannel::Confirmed(queue, confirms) => (queue, confirms.iter().map(Confirm::range).collect(), false),
                 ToChannel::Missed(queue, ranges) => (queue, ranges, false),
-                ToChannel::Refused(queue, ranges) => (queue, ranges, true),
+                ToChannel::Refused(queue, ranges, _) => (queue, ranges, true),
                 _ => continue,
             };
             for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
@@ -289,7 +289,7 @@ impl Mover {
             true => count.saturating_add(matches!(reason, Reason::Rejected | Reason::DeliveryLimit).into()),
             false => 0,
         };
-        let (exchange, message) = match (reason, &queue.hidden_queue_of, &moving.dead_letter) {
+        let (exchange, mut message) = match (reason, &queue.hidden_queue_of, &moving.dead_letter) {
             (Reason::Due, Some(exchange), _) => (exchange.as_str(), due(message)),
             (_, _, Some(to)) if reason.is_death() => (
                 std::str::from_utf8(&to.exchange).or(Err(Some(Exit::Unroutable)))?,
@@ -335,6 +335,9 @@ impl Mover {
                 self.warn_throttled(now, warning, || format!("{} to {}", queue.resource(), to.resource()));
                 false
             });
+        }
+        if reason.is_death() && crate::sites::reaches_other_sites(catalog, &queue.vhost, exchange, &targets) {
+            death::forget_hops(&mut message);
         }
         if targets.is_empty() { Err(Some(Exit::Cycle)) } else { Ok((message, targets)) }
     }

@@ -14,7 +14,7 @@ use warren_queue::{DeadLetter, Reason};
 use warren_replication::exit::Exit;
 use warren_replication::types::Confirm;
 use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Session};
-use warren_shard::step::{Deferral, Input, Local, Obstacle, Resumption, ToChannel, Transfer, Transfers};
+use warren_shard::step::{Deferral, Input, Local, Obstacle, Refusal, Resumption, ToChannel, Transfer, Transfers};
 
 use super::Moves;
 use super::mover::Mover;
@@ -244,7 +244,7 @@ fn a_target_that_refuses_gets_only_retries_while_the_others_get_new_messages() {
     world.moves(source, to(), vec![dead(7, Reason::Rejected)]);
     world.take();
     world.confirm(one, 1);
-    world.answer(ToChannel::Refused(two, vec![(1, 1)]));
+    world.answer(ToChannel::Refused(two, vec![(1, 1)], Refusal::Full));
     let retry = world.resumed(dead(7, Reason::Rejected), Obstacle::Queue(two));
 
     world.moves(source, to(), vec![dead(8, Reason::Rejected)]);
@@ -268,7 +268,7 @@ fn a_message_that_can_never_fit_does_not_block_its_target() {
     let small = world.queue_with("small", Arguments::from([("x-max-length-bytes".to_owned(), Value::I32(3))]));
     world.moves(source, Some(to("", Some("small"))), vec![dead(7, Reason::Rejected)]);
     world.take();
-    world.answer(ToChannel::Refused(small, vec![(1, 1)]));
+    world.answer(ToChannel::Refused(small, vec![(1, 1)], Refusal::Full));
     let mut transfers = world.resumed(dead(7, Reason::Rejected), Obstacle::NoRoute);
     transfers.push(dead(8, Reason::Rejected));
     world.moves(source, Some(to("", Some("small"))), transfers);
@@ -285,7 +285,7 @@ fn a_message_for_a_deleted_queue_goes_to_its_replacement_only() {
     world.take();
     world.confirm(one, 1);
     world.apply(Command::DeleteQueue { queue: two, compared: None });
-    world.answer(ToChannel::Refused(two, vec![(1, 1)]));
+    world.answer(ToChannel::Refused(two, vec![(1, 1)], Refusal::Full));
     let retry = world.resumed(dead(7, Reason::Rejected), Obstacle::Queue(two));
     world.moves(source, Some(to("amq.fanout", None)), retry.clone());
     assert_eq!(world.output(), (vec![], vec![(source, vec![7])]));
@@ -303,7 +303,7 @@ fn a_former_leader_receives_no_reports() {
     world.moves(source, Some(to("", Some("one"))), vec![dead(7, Reason::Rejected), dead(8, Reason::Rejected)]);
     world.take();
     world.mover.moves(&world.state, world.now, vec![over(source)]);
-    world.answer(ToChannel::Refused(one, vec![(2, 2)]));
+    world.answer(ToChannel::Refused(one, vec![(2, 2)], Refusal::Full));
     world.confirm(one, 1);
     assert_eq!((world.output(), world.deferred), ((vec![], vec![]), vec![]));
 }
@@ -418,7 +418,7 @@ fn the_notification_follows_the_dead_letter_and_is_not_requested_again() {
     world.confirm(parking, 1);
     assert_eq!(world.output(), (vec![notices.0], vec![]));
     // A refused notification is retried without repeating the dead letter.
-    world.answer(ToChannel::Refused(notices, vec![(2, 2)]));
+    world.answer(ToChannel::Refused(notices, vec![(2, 2)], Refusal::Full));
     let retry = world.resumed(watched(7, Reason::Rejected), Obstacle::Queue(notices));
     world.moves(source, to(), retry);
     assert_eq!(world.output(), (vec![notices.0], vec![]));

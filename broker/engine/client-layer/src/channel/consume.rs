@@ -269,7 +269,7 @@ impl Channel {
         self.parked.retain(|parked| {
             let is_other = parked.consumer != consumer;
             if !is_other && !is_browser && !self.streams.is_stream(parked.queue) {
-                ctx.batch.give_back(parked.queue, parked.offset);
+                ctx.batch.requeue(parked.queue, parked.offset);
             }
             is_other
         });

@@ -62,7 +62,7 @@ pub(crate) use publish::Batch;
 use schedule_commands::ScheduleCommands;
 pub use settle::Disposition;
 pub use shared_transaction::SharedTransaction;
-pub use sink::{Delivery, Fetched, Place, Reply, Sink};
+pub use sink::{Delivery, Fetched, Place, Rejection, Reply, Sink};
 use stream_consumers::StreamConsumers;
 use timeouts::Timeouts;
 use topology::{AfterCount, AfterProposal, Deletion};
@@ -264,9 +264,15 @@ impl Channel {
             }
             ToChannel::Drained { consumer } => self.on_drained(ctx, consumer),
             ToChannel::Named { request, answer } => self.on_position(sink, request, Some(answer)),
-            // No channel has subscribers or fetches.
+            ToChannel::Activity { consumer, is_active } if self.consumers.contains_key(&consumer) => {
+                sink.activity(is_active)
+            }
+            // No channel has fetches.
             ToChannel::Activity { .. } | ToChannel::Fetched { .. } => {}
-            ToChannel::Refused(queue, ranges) => self.on_publish_answer(ctx, queue, &ranges, false),
+            ToChannel::Refused(queue, ranges, why) => {
+                self.confirms.note_refusal(queue, &ranges, why);
+                self.on_publish_answer(ctx, queue, &ranges, false);
+            }
             ToChannel::Missed(queue, ranges) => self.on_missed(ctx, sink, queue, &ranges),
             ToChannel::Deliver { queue, consumer, offset, floor, redelivered, reservation, count, mut message } => {
                 if self.marks_origins {

@@ -13,8 +13,9 @@ use warren_convert::stored::StoredPublish;
 use warren_convert::{Incoming, Metadata};
 use warren_message::Message;
 use warren_replication::types::{QueueId, SessionKind};
+use warren_shard::step::Refusal;
 
-use super::{Channel, Pending, Publish, Sink};
+use super::{Channel, Confirm, Pending, Publish, Rejection, Sink};
 use crate::context::{Context, no_lease};
 use crate::error::ChannelError;
 
@@ -302,6 +303,16 @@ impl Channel {
             counters.confirmed += acks;
             counters.nacked += nacks;
         });
-        self.confirms.take_due(|confirm| sink.confirm(confirm));
+        let refusals = self.confirms.take_refusals();
+        self.confirms.take_due(|confirm| match confirm {
+            Confirm::Ack { .. } => sink.confirm(confirm),
+            Confirm::Nack { tag } => {
+                let (catalog, refusal) = (ctx.broker().catalog(), refusals.get(&tag));
+                // A queue that was deleted has neither a name nor a limit.
+                let queue = refusal.and_then(|(queue, _)| catalog.queue(*queue)).map(|queue| &*queue.name);
+                let is_full = queue.is_some() && refusal.is_some_and(|(_, why)| *why == Refusal::Full);
+                sink.reject(tag, Rejection { queue, is_full });
+            }
+        });
     }
 }

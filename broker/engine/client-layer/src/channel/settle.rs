@@ -21,8 +21,10 @@ pub enum Disposition {
     Ack,
     /// The message is removed from its queue, and dead-lettered if the queue has a dead-letter exchange.
     Reject,
-    /// The message returns to its position in the queue.
+    /// The message returns to its position in the queue, after a failed delivery.
     Requeue,
+    /// The same, but the client reports no failure. Only quorum queues of RabbitMQ 4.3 make that distinction.
+    Return,
     /// The same, but the delivery does not count, because the client has not processed it. Requires storage format 3.
     Release,
     /// The message is dead-lettered if the queue has a dead-letter exchange. Otherwise it returns to the queue, and this
@@ -54,6 +56,7 @@ pub(super) fn dispose(
         Disposition::Ack => ctx.batch.settle(delivery.queue, delivery.offset, SettleReason::Acked),
         Disposition::Reject => ctx.batch.settle(delivery.queue, delivery.offset, SettleReason::Rejected),
         Disposition::Requeue => ctx.batch.give_back(delivery.queue, delivery.offset),
+        Disposition::Return => ctx.batch.requeue(delivery.queue, delivery.offset),
         Disposition::Release => ctx.batch.release(delivery.queue, delivery.offset),
         Disposition::Decline { is_counted } => match delivery.consumer {
             Some(number) => {
@@ -79,6 +82,7 @@ impl Channel {
         multiple: bool,
         disposition: Disposition,
     ) -> Result<(), ChannelError> {
+        self.unacked.settled_at = Some(ctx.stamp());
         if let Some(transaction) = &mut self.transaction {
             // The deliveries count against the prefetch limit until the commit.
             return self.unacked.take(tag, multiple, |tag, delivery| transaction.settle(tag, delivery, disposition));
@@ -102,7 +106,7 @@ impl Channel {
     #[inline]
     pub(super) fn count_settled(&mut self, ctx: &mut Context, disposition: Disposition, settled: u64) {
         match disposition {
-            Disposition::Requeue | Disposition::Release | Disposition::Decline { .. } => {
+            Disposition::Requeue | Disposition::Return | Disposition::Release | Disposition::Decline { .. } => {
                 self.count(ctx, |counters| counters.requeued += settled)
             }
             Disposition::Ack | Disposition::Reject => self.count(ctx, |counters| counters.acked += settled),

@@ -39,6 +39,11 @@ pub trait Sink {
     /// Confirms publishes, if [`Channel::enable_confirms`](super::Channel::enable_confirms) was called.
     fn confirm(&mut self, confirm: Confirm);
 
+    /// Rejects the publish with this tag. The default is a [`Confirm::Nack`], which has no room for the cause.
+    fn reject(&mut self, tag: u64, _cause: Rejection<'_>) {
+        self.confirm(Confirm::Nack { tag });
+    }
+
     /// Returns a mandatory message that reached no queue. The return precedes the message's confirm.
     fn return_unroutable(&mut self, message: Message);
 
@@ -54,8 +59,20 @@ pub trait Sink {
     /// Reports that a drain is complete; see [`Channel::grant`](super::Channel::grant).
     fn drained(&mut self) {}
 
+    /// Reports whether a consumer with credit is its queue's single active one. The report may be repeated.
+    fn activity(&mut self, _is_active: bool) {}
+
     /// Answers [`Channel::request_position`](super::Channel::request_position).
     fn position(&mut self, _answer: PositionAnswer) {}
+}
+
+/// Why a publish was rejected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rejection<'a> {
+    /// The first queue that has refused it, if that still exists.
+    pub queue: Option<&'a str>,
+    /// Whether that queue has reached a length limit. Otherwise it is unavailable.
+    pub is_full: bool,
 }
 
 /// The successful result of an operation.

@@ -8,8 +8,9 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use warren_broker::consumer_timeout;
 use warren_replication::types::QueueId;
+use warren_shard::step::Local;
 
-use super::{Channel, Pending};
+use super::{Channel, Pending, Sink};
 use crate::context::Context;
 use crate::error::ChannelError;
 
@@ -30,7 +31,56 @@ pub(super) struct Timeouts {
     request: Option<(u64, Instant)>,
 }
 
+/// The oldest delivery of a consumer, or of the gets from a queue, that has been held for too long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Overdue {
+    tag: u64,
+    timeout: Duration,
+    queue: QueueId,
+    consumer: Option<u64>,
+}
+
 impl Channel {
+    /// Cancels the consumers of RabbitMQ 4.3's quorum queues that have exceeded their timeout, so that
+    /// [`Channel::check_timeouts`] does not fail for them. Call it only if the client learns of cancellations.
+    pub fn cancel_overdue(&mut self, ctx: &mut Context, sink: &mut impl Sink, now: Instant) {
+        if self.unacked.len() == 0 || !ctx.broker().catalog().follows_4_3() {
+            return;
+        }
+        for overdue in self.overdue(ctx, now) {
+            if let Some(consumer) = self.expel(ctx, overdue) {
+                let (channel, timeout) = (self.number, overdue.timeout);
+                let queue = self.consumers.get(&consumer).map(|consumer| consumer.queue_name.as_str());
+                tracing::warn!(
+                    channel,
+                    queue,
+                    ?timeout,
+                    "cancelling a consumer that has not acknowledged a delivery in time"
+                );
+                self.on_cancelled(ctx, sink, consumer);
+            }
+        }
+    }
+
+    /// Detaches an overdue consumer from a quorum queue of RabbitMQ 4.3, and requeues its messages without counting
+    /// failures. Returns its number; `None` for other queues, for gets, and for consumers that were cancelled before.
+    fn expel(&mut self, ctx: &mut Context, Overdue { queue, consumer, .. }: Overdue) -> Option<u64> {
+        let catalog = ctx.broker().catalog();
+        let is_current = catalog.queue(queue).is_some_and(|queue| catalog.is_quorum_queue_of_4_3(queue));
+        drop(catalog);
+        let number = consumer.filter(|_| is_current)?;
+        ctx.batch.push(self.consumers.get(&number)?.queue, Local::Cancel(ctx.consumer_key(self.number, number)));
+        self.requeue_parked(ctx, number);
+        // The deliveries may come from several partitions.
+        let mut held: FxHashMap<QueueId, Vec<_>> = FxHashMap::default();
+        for (_, delivery) in self.unacked.iter().filter(|(_, it)| it.consumer == Some(number) && !it.is_requeued) {
+            held.entry(delivery.queue).or_default().push(delivery.offset);
+        }
+        held.into_iter().for_each(|(queue, offsets)| ctx.batch.push(queue, Local::GiveBack(offsets)));
+        self.unacked.mark_requeued(number);
+        Some(number)
+    }
+
     /// Checks the permissions of the consumers and the target, the consumer timeouts, and the queue timeout.
     ///
     /// # Errors
@@ -62,9 +112,19 @@ impl Channel {
     }
 
     fn check_deliveries(&mut self, ctx: &mut Context, now: Instant) -> Result<(), ChannelError> {
+        let overdue = self.overdue(ctx, now);
+        let Some(Overdue { timeout, .. }) = overdue.iter().min().copied() else { return Ok(()) };
+        for overdue in overdue {
+            self.expel(ctx, overdue);
+        }
+        Err(ChannelError::ConsumerTimeout { channel: self.number, timeout })
+    }
+
+    /// Takes a sample, and returns the holders that have exceeded their timeout.
+    fn overdue(&mut self, ctx: &mut Context, now: Instant) -> Vec<Overdue> {
         // The oldest tag that is held by each consumer, and by the gets from each queue.
         let mut oldest: FxHashMap<(QueueId, Option<u64>), Option<u64>> = FxHashMap::default();
-        for (tag, delivery) in self.unacked.iter() {
+        for (tag, delivery) in self.unacked.iter().filter(|(_, delivery)| !delivery.is_requeued) {
             oldest.entry((delivery.queue, delivery.consumer)).or_insert(Some(tag));
         }
         for (number, consumer) in self.consumers.iter().filter(|(_, consumer)| !consumer.no_ack) {
@@ -76,12 +136,12 @@ impl Channel {
         for ((queue, consumer), tag) in oldest {
             let timeout = self.consumer_timeout(ctx, queue, consumer);
             schedule_check(ctx, timeout);
-            limits.extend(tag.filter(|_| !timeout.is_zero()).map(|tag| (tag, timeout)));
+            limits.extend(tag.filter(|_| !timeout.is_zero()).map(|tag| Overdue { tag, timeout, queue, consumer }));
         }
         let tags = &mut self.timeouts.tags;
-        let Some(longest) = limits.iter().map(|(_, timeout)| *timeout).max() else {
+        let Some(longest) = limits.iter().map(|limit| limit.timeout).max() else {
             tags.clear();
-            return Ok(());
+            return limits;
         };
         if tags.back().is_none_or(|(_, last)| *last < self.unacked.last_tag()) {
             tags.push_back((now, self.unacked.last_tag()));
@@ -89,14 +149,11 @@ impl Channel {
         while tags.get(1).is_some_and(|(at, _)| now - *at >= longest) {
             tags.pop_front();
         }
-        let is_overdue = |(tag, timeout): &(u64, Duration)| {
+        limits.retain(|Overdue { tag, timeout, .. }| {
             let first_seen = tags.get(tags.partition_point(|(_, last)| last < tag));
             first_seen.is_some_and(|(at, _)| now - *at >= *timeout)
-        };
-        match limits.into_iter().filter(is_overdue).min() {
-            Some((_, timeout)) => Err(ChannelError::ConsumerTimeout { channel: self.number, timeout }),
-            None => Ok(()),
-        }
+        });
+        limits
     }
 
     fn check_request(&mut self, ctx: &Context, now: Instant) -> Result<(), ChannelError> {

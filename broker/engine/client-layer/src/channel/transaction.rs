@@ -143,7 +143,9 @@ impl Channel {
         let dispositions = commit.dispositions.take_if(|_| is_answered);
         let has_settled = dispositions.is_some();
         if let Some(dispositions) = dispositions {
-            let requeued = dispositions.iter().filter(|(_, _, disposition)| *disposition == Disposition::Requeue);
+            let requeued = dispositions
+                .iter()
+                .filter(|(_, _, disposition)| matches!(disposition, Disposition::Requeue | Disposition::Return));
             let queues: FxHashSet<QueueId> = requeued.map(|(_, delivery, _)| delivery.queue).collect();
             for (_, delivery, disposition) in dispositions {
                 dispose(ctx, &mut self.streams, self.number, delivery, disposition);

@@ -109,7 +109,7 @@ impl Context {
                 (CHANNEL, ToChannel::Confirmed(queue, confirms)) => {
                     confirms.iter().for_each(|it| answer(*queue, &[it.range()]))
                 }
-                (CHANNEL, ToChannel::Refused(queue, ranges)) => answer(*queue, ranges),
+                (CHANNEL, ToChannel::Refused(queue, ranges, _)) => answer(*queue, ranges),
                 _ => {}
             }
             *channel != CHANNEL

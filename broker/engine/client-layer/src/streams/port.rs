@@ -194,7 +194,7 @@ impl State {
     fn on_event(&mut self, event: ToChannel) {
         match event {
             ToChannel::Confirmed(_, confirms) => confirms.into_iter().for_each(|confirm| self.answer(confirm, false)),
-            ToChannel::Refused(_, ranges) | ToChannel::Missed(_, ranges) => {
+            ToChannel::Refused(_, ranges, _) | ToChannel::Missed(_, ranges) => {
                 ranges.into_iter().for_each(|(first, last)| self.answer(Confirm { first, last, offset: None }, true));
             }
             ToChannel::Consuming { consumer, .. }

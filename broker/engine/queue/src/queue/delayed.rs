@@ -12,7 +12,7 @@ use crate::timetable::Timetable;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Delayed {
     /// With the lanes to which they return.
-    messages: Lanes,
+    pub(super) messages: Lanes,
     times: Timetable,
     /// In a delay queue, the times here replace the messages' own due times.
     pub(super) is_delay_queue: bool,

@@ -10,6 +10,7 @@ mod groups;
 mod invariants;
 mod limits;
 mod notifications;
+mod priorities;
 mod reserved;
 mod selective;
 mod upcoming;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use warren_queue::Cause;
 use warren_queue_messages::{ConsumerKey, Declined, ToLeader};
 use warren_replication::types::Offset;
 
@@ -40,6 +41,6 @@ impl QueueClient {
             self.declined.0.entry(consumer).or_default().extend(&offsets);
             self.send(ToLeader::Decline(Declined { consumer, offsets: offsets.clone() }));
         }
-        if is_counted { self.returned(offsets, true) } else { self.release(offsets) }
+        if is_counted { self.returned(offsets, Cause::Failed) } else { self.release(offsets) }
     }
 }

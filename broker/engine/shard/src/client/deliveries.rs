@@ -2,6 +2,7 @@
 //! returned.
 
 use warren_message::Message;
+use warren_queue::Cause;
 use warren_queue_messages::{ConsumerKey, Delivery, ReadFrom, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
@@ -9,6 +10,10 @@ use warren_replication::types::{Offset, QueueId};
 use super::held::HeldState;
 use super::{QueueClient, Replies};
 use crate::step::ToChannel;
+
+pub(super) fn return_request(offsets: Vec<(Offset, u32)>, cause: Cause) -> ToLeader {
+    ToLeader::Return { offsets, unused: cause.is_by_client(), is_excusable: cause.is_excusable() }
+}
 
 impl QueueClient {
     /// Reports to the leader that this many deliveries to a consumer are no longer in flight.
@@ -61,9 +66,9 @@ impl QueueClient {
     }
 
     /// Returns messages, on their client's request or on the broker's behalf.
-    pub(super) fn returned(&mut self, offsets: Vec<Offset>, by_client: bool) {
+    pub(super) fn returned(&mut self, offsets: Vec<Offset>, cause: Cause) {
         let offsets = self.without_outdated(offsets);
-        self.requeue(offsets, by_client);
+        self.requeue(offsets, cause);
     }
 
     /// Forgets messages, so that the leader makes them ready without counting their delivery.
@@ -94,15 +99,15 @@ impl QueueClient {
         offsets
     }
 
-    pub(super) fn requeue(&mut self, offsets: Vec<Offset>, unused: bool) {
+    pub(super) fn requeue(&mut self, offsets: Vec<Offset>, cause: Cause) {
         let mut returns = Vec::with_capacity(offsets.len());
         for offset in offsets {
-            if let Some(held) = self.held.start_leaving(offset.0, HeldState::Returning { unused }) {
+            if let Some(held) = self.held.start_leaving(offset.0, HeldState::Returning(cause)) {
                 returns.push((offset, held.count + 1));
             }
         }
         if !returns.is_empty() {
-            self.send(ToLeader::Return { offsets: returns, unused });
+            self.send(return_request(returns, cause));
         }
     }
 
@@ -127,7 +132,7 @@ impl QueueClient {
     pub(super) fn return_undeliverable(&mut self, delivery: Delivery) {
         self.undeliverable += 1;
         self.hold(&delivery);
-        self.requeue(vec![delivery.offset], false);
+        self.requeue(vec![delivery.offset], Cause::Revoked);
     }
 
     pub(super) fn deliver(

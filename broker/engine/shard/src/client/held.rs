@@ -2,6 +2,7 @@
 //! cost of a turn does not depend on their number.
 
 use serde::{Deserialize, Serialize};
+use warren_queue::Cause;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::SettleReason;
 
@@ -11,10 +12,7 @@ use super::offset_map::OffsetMap;
 pub(super) enum HeldState {
     Held,
     Settling(SettleReason),
-    Returning {
-        /// As in [`warren_queue_messages::ToLeader::Return`].
-        unused: bool,
-    },
+    Returning(Cause),
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

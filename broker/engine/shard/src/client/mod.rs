@@ -19,12 +19,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde::{Deserialize, Serialize};
+use warren_queue::{Cause, Rules};
 use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Moment, NodeId, Offset, QueueId};
 
 use crate::settings::Settings;
-use crate::step::ToChannel;
+use crate::step::{Refusal, ToChannel};
 use ack_delay::AckDelay;
 use channels::Channels;
 use declined::DeclinedMessages;
@@ -168,7 +169,7 @@ impl QueueClient {
             if !consumer.spec.no_ack {
                 for offset in self.channels.delivered((key.connection, key.channel)) {
                     if self.held.get(offset).is_some_and(|held| held.key == key) {
-                        self.held.start_leaving(offset, HeldState::Returning { unused: false });
+                        self.held.start_leaving(offset, HeldState::Returning(Cause::Revoked));
                     }
                 }
             }
@@ -219,23 +220,20 @@ impl QueueClient {
             declined: self.declined.all(),
         });
         let mut settles: BTreeMap<SettleReason, Vec<Offset>> = BTreeMap::new();
-        let (mut returns, mut unused) = (Vec::new(), Vec::new());
+        let mut returns: BTreeMap<Cause, Vec<(Offset, u32)>> = BTreeMap::new();
         for (offset, message) in held {
             match message.state {
                 HeldState::Held => {}
                 HeldState::Settling(reason) => settles.entry(reason).or_default().push(Offset(offset)),
-                HeldState::Returning { unused: false } => returns.push((Offset(offset), message.count + 1)),
-                HeldState::Returning { unused: true } => unused.push((Offset(offset), message.count + 1)),
+                HeldState::Returning(cause) => {
+                    returns.entry(cause).or_default().push((Offset(offset), message.count + 1))
+                }
             }
         }
         for (reason, offsets) in settles {
             self.out.push(ToLeader::Settle { offsets, reason });
         }
-        for (offsets, unused) in [(returns, false), (unused, true)] {
-            if !offsets.is_empty() {
-                self.out.push(ToLeader::Return { offsets, unused });
-            }
-        }
+        self.out.extend(returns.into_iter().map(|(cause, offsets)| deliveries::return_request(offsets, cause)));
         for consumer in attaching {
             self.out.push(ToLeader::Consume { spec: consumer.spec.clone() });
         }
@@ -249,11 +247,11 @@ impl QueueClient {
         self.publishers.resend_ended(&mut self.out);
     }
 
-    /// Handles a message of the leader that has this node's claim. If `counted` is set, deliveries carry their count.
+    /// Handles a message of the leader that has this node's claim.
     pub(crate) fn message(
         &mut self,
         now: Moment,
-        (queue, counted): (QueueId, bool),
+        (queue, rules): (QueueId, &Rules),
         message: ToEntry,
         settings: &Settings,
         replies: &mut Replies,
@@ -269,14 +267,18 @@ impl QueueClient {
         }
         match message {
             ToEntry::Confirmed { session, confirms } => self.publishers.confirm(session, &confirms),
-            ToEntry::Refused { session, ranges, .. } => self.publishers.refuse(session, &ranges, settings.codec),
+            ToEntry::Refused { session, ranges, .. } => {
+                let why =
+                    if rules.refuses_when_full() && !rules.standby { Refusal::Full } else { Refusal::Unavailable };
+                self.publishers.refuse(session, &ranges, why, settings.codec);
+            }
             ToEntry::Again { session, from } => {
                 self.publishers.again(now, session, from, settings, &mut self.out);
             }
             ToEntry::Deliver { deliveries, floor } => {
                 replies.reserve(deliveries.len());
                 for delivery in deliveries {
-                    self.deliver((queue, counted, floor), delivery, replies);
+                    self.deliver((queue, rules.counted, floor), delivery, replies);
                 }
             }
             ToEntry::Read { consumer, next, messages } => self.read(queue, consumer, next, messages, replies),
@@ -292,7 +294,7 @@ impl QueueClient {
             ToEntry::Returned { offsets } => {
                 for offset in offsets {
                     // The message may have been delivered here again meanwhile.
-                    if self.held.get(offset.0).is_some_and(|held| matches!(held.state, HeldState::Returning { .. })) {
+                    if self.held.get(offset.0).is_some_and(|held| matches!(held.state, HeldState::Returning(_))) {
                         self.held.remove(offset.0);
                     }
                 }
@@ -313,7 +315,8 @@ impl QueueClient {
             ToEntry::Standing { consumer: key, standing } => {
                 let Some(Consumer { spec, .. }) = self.consumers.get_mut(&key.number) else { return };
                 let (is_active, before) = (standing.activated > 0, std::mem::replace(&mut spec.standing, standing));
-                if spec.subscriber().is_some() && before.activated != standing.activated {
+                let is_watched = spec.flow.is_some() && rules.reports_activity();
+                if is_watched || spec.subscriber().is_some() && before.activated != standing.activated {
                     replies.push((
                         key.connection,
                         key.channel,
@@ -346,7 +349,7 @@ impl QueueClient {
                     return;
                 }
                 self.record_delivery(&delivery, None);
-                let count = counted.then_some(delivery.count);
+                let count = rules.counted.then_some(delivery.count);
                 let found = Some((delivery.offset, delivery.redelivered, delivery.message, ready));
                 replies.push((key.connection, key.channel, ToChannel::Got { get: key.number, queue, count, found }));
             }
@@ -428,7 +431,7 @@ impl QueueClient {
                 // A release keeps the message's place and count. But a remote leader may have sent later messages
                 // already, and a message that they overtake must be marked as redelivered.
                 if is_remote {
-                    self.requeue(vec![*offset], false);
+                    self.requeue(vec![*offset], Cause::Revoked);
                 } else {
                     self.release(vec![*offset]);
                 }

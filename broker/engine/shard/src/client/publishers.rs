@@ -12,7 +12,7 @@ use warren_replication::types::{Confirm, Moment, QueueId, Session};
 use super::Replies;
 use super::inspection::Unanswered;
 use crate::settings::Settings;
-use crate::step::ToChannel;
+use crate::step::{Refusal, ToChannel};
 
 /// A publish that the leader has not answered yet.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,7 +36,8 @@ fn last_sequence(first: u64, message: &Message) -> u64 {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Answers {
     confirmed: Vec<Confirm>,
-    refused: Vec<(u64, u64)>,
+    full: Vec<(u64, u64)>,
+    unavailable: Vec<(u64, u64)>,
     /// Schedule commands that found no message.
     missed: Vec<(u64, u64)>,
 }
@@ -202,11 +203,15 @@ impl Publishers {
     }
 
     /// The leader has refused publishes. A schedule command is refused only if it finds no message.
-    pub(super) fn refuse(&mut self, session: Session, ranges: &[(u64, u64)], codec: &dyn Codec) {
+    pub(super) fn refuse(&mut self, session: Session, ranges: &[(u64, u64)], why: Refusal, codec: &dyn Codec) {
         for range in ranges {
             self.answer(session, *range, |answers, publish| {
-                let is_command = crate::formats::is_schedule_command(&publish.message, codec);
-                add(if is_command { &mut answers.missed } else { &mut answers.refused }, publish);
+                let list = match why {
+                    _ if crate::formats::is_schedule_command(&publish.message, codec) => &mut answers.missed,
+                    Refusal::Full => &mut answers.full,
+                    Refusal::Unavailable => &mut answers.unavailable,
+                };
+                add(list, publish);
             });
         }
     }
@@ -233,7 +238,7 @@ impl Publishers {
     /// Refuses all pending publishes.
     pub(super) fn refuse_all(&mut self) {
         for session in self.in_order() {
-            self.answer(session, (0, u64::MAX), |answers, publish| add(&mut answers.refused, publish));
+            self.answer(session, (0, u64::MAX), |answers, publish| add(&mut answers.unavailable, publish));
         }
     }
 
@@ -251,7 +256,7 @@ impl Publishers {
                 if now.micros_since(publish.since) < settings.confirm_timeout {
                     break;
                 }
-                add(&mut publisher.answers.refused, publish);
+                add(&mut publisher.answers.unavailable, publish);
                 publisher.pending.pop_front();
                 self.pending -= 1;
                 late = true;
@@ -267,13 +272,15 @@ impl Publishers {
         let mut answered = std::mem::take(&mut self.answered);
         for session in answered.drain(..) {
             let Some(publisher) = self.sessions.get_mut(&session) else { continue };
-            let Answers { confirmed, refused, missed } = std::mem::take(&mut publisher.answers);
+            let Answers { confirmed, full, unavailable, missed } = std::mem::take(&mut publisher.answers);
             let over = publisher.closed && publisher.pending.is_empty();
             if !confirmed.is_empty() {
                 replies.push((session.connection, session.channel, ToChannel::Confirmed(queue, confirmed)));
             }
-            if !refused.is_empty() {
-                replies.push((session.connection, session.channel, ToChannel::Refused(queue, refused)));
+            for (refused, why) in [(full, Refusal::Full), (unavailable, Refusal::Unavailable)] {
+                if !refused.is_empty() {
+                    replies.push((session.connection, session.channel, ToChannel::Refused(queue, refused, why)));
+                }
             }
             if !missed.is_empty() {
                 replies.push((session.connection, session.channel, ToChannel::Missed(queue, missed)));

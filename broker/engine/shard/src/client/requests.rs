@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use warren_queue::Cause;
 use warren_queue_messages::{ConsumerKey, ToLeader};
 use warren_replication::types::{Moment, Offset, Session};
 
@@ -72,8 +73,9 @@ impl QueueClient {
             Local::Withdraw { connection, channel, request } => self.withdraw((connection, channel), request),
             Local::Share(key, share) => self.set_share(now, key, share),
             Local::Settle(offsets, reason) => self.settle(offsets, reason),
-            Local::Return(offsets) => self.returned(offsets, true),
-            Local::GiveBack(offsets) => self.returned(offsets, false),
+            Local::Return(offsets) => self.returned(offsets, Cause::Failed),
+            Local::Requeue(offsets) => self.returned(offsets, Cause::Requeued),
+            Local::GiveBack(offsets) => self.returned(offsets, Cause::Revoked),
             Local::Annotate(offset, annotations) => self.send(ToLeader::Annotate { offset, annotations }),
             Local::Release(offsets) => self.release(offsets),
             Local::Decline { consumer, offsets, is_counted } => self.decline(consumer, offsets, is_counted),
@@ -130,7 +132,7 @@ impl QueueClient {
         if self.consumers.get(&key.number).is_some_and(|consumer| !consumer.cancelled && !consumer.spec.no_ack) {
             let mut held = self.channels.delivered((key.connection, key.channel));
             held.retain(|offset| self.held.get(*offset).is_some_and(|held| held.key == key));
-            self.requeue(held.into_iter().map(Offset).collect(), false);
+            self.requeue(held.into_iter().map(Offset).collect(), Cause::Revoked);
         }
         self.cancel(key);
     }
@@ -148,7 +150,7 @@ impl QueueClient {
         }
         let mut held = had.delivered();
         held.retain(|offset| self.held.get(*offset).is_some_and(|held| mine(&held.key)));
-        self.requeue(held.into_iter().map(Offset).collect(), false);
+        self.requeue(held.into_iter().map(Offset).collect(), Cause::Abandoned);
         self.outdated.retain(|_, others| {
             others.retain(|key| !mine(key));
             !others.is_empty()

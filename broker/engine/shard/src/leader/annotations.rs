@@ -1,10 +1,12 @@
 //! The annotations that consumers add to messages (§6.10). A stored message never changes, so they are kept in notes
-//! and applied whenever the message leaves the leader.
+//! and applied whenever the message leaves the leader. One hidden annotation counts the message's excused returns.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_message::{Annotation, Codec, MAX_ANNOTATIONS, Message};
+use warren_message::{Annotation, Codec, EXCUSED_ANNOTATION, MAX_ANNOTATIONS, Message};
+use warren_queue::Rules;
 use warren_replication::notes::Note;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
@@ -29,6 +31,10 @@ impl Annotations {
         let mut size = 0;
         annotations.extend(kept);
         annotations.retain(|(name, value)| {
+            // Without it, excused returns would count towards the delivery limit.
+            if name == EXCUSED_ANNOTATION {
+                return true;
+            }
             size += name.len() + value.len();
             size <= MAX_ANNOTATIONS
         });
@@ -37,10 +43,33 @@ impl Annotations {
         self.latest.insert(offset.0, (entry, annotations));
     }
 
+    /// The number of a message's returns that were not failed deliveries.
+    pub(super) fn excused(&mut self, offset: Offset, state: &QueueState) -> u32 {
+        self.of(offset, state).and_then(excused_in).unwrap_or(0)
+    }
+
+    /// Replaces the number of a message's excused returns.
+    pub(super) fn set_excused(&mut self, offset: Offset, excused: u32, log: &mut Log<'_>) {
+        self.add(offset, vec![excused_annotation(excused)], log);
+    }
+
     #[inline]
-    pub(crate) fn apply(&mut self, offset: Offset, message: &mut Message, state: &QueueState, codec: &dyn Codec) {
-        if let Some(annotations) = self.of(offset, state) {
+    pub(crate) fn apply(
+        &mut self,
+        offset: Offset,
+        message: &mut Message,
+        rules: &Rules,
+        state: &QueueState,
+        codec: &dyn Codec,
+    ) {
+        let annotations = self.of(offset, state);
+        if let Some(annotations) = annotations {
             codec.annotate(message, annotations);
+        }
+        // The annotation also selects the headers of RabbitMQ 4.3, so every message that was delivered before needs it.
+        let has_history = || annotations.is_some() || state.count(offset) > 0;
+        if rules.follows_4_3() && has_history() && annotations.and_then(excused_in).is_none() {
+            codec.annotate(message, &[excused_annotation(0)]);
         }
     }
 
@@ -56,4 +85,13 @@ impl Annotations {
             None => state.notes()?.annotations(offset.0),
         }
     }
+}
+
+fn excused_in(annotations: &[Annotation]) -> Option<u32> {
+    let (_, value) = annotations.iter().find(|(name, _)| name == EXCUSED_ANNOTATION)?;
+    value.first_chunk().copied().map(u32::from_be_bytes)
+}
+
+fn excused_annotation(excused: u32) -> Annotation {
+    (EXCUSED_ANNOTATION.into(), Bytes::copy_from_slice(&excused.to_be_bytes()))
 }

@@ -1,5 +1,7 @@
 //! Routes the requests of entry nodes to the parts, immediately or as soon as the takeover allows (§6.4).
 
+use warren_message::COUNTS_ANNOTATION;
+use warren_queue::Cause;
 use warren_queue_messages::{ONLY_WAITS, ToEntry, ToLeader};
 use warren_replication::types::Process;
 
@@ -125,7 +127,9 @@ impl Leader {
                 dispatch.sites.count_moved(&offsets, &shared.queue);
                 retirement.settle(from, offsets, reason, takeover, shared, log);
             }
-            ToLeader::Return { offsets, unused } => retirement.requeue(from, offsets, unused, shared, log),
+            ToLeader::Return { offsets, unused, is_excusable } => {
+                retirement.requeue(from, offsets, Cause::new(unused, is_excusable), shared, log);
+            }
             ToLeader::Release { offsets } => {
                 for (offset, count) in offsets {
                     if shared.queue.holder(offset.0).is_some_and(|it| (it.key.process, it.count) == (from, count)) {
@@ -137,6 +141,9 @@ impl Leader {
             ToLeader::Annotate { offset, annotations } => {
                 if shared.queue.holder(offset.0).is_some_and(|holder| holder.key.process == from && !holder.leaving) {
                     retirement.retries.request(offset, cluster.settings.codec.redelivery_time(&annotations));
+                    if annotations.iter().any(|(name, _)| name == COUNTS_ANNOTATION) {
+                        retirement.retries.releasing(offset, shared, log);
+                    }
                     shared.annotations.add(offset, annotations, log);
                 }
             }

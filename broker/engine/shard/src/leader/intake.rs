@@ -29,6 +29,8 @@ pub(super) struct Intake {
     unexamined: RangeSet,
     /// Nothing is delivered before everything below this offset has been examined.
     inherited: u64,
+    /// The messages below this offset were in the queue when its priorities changed.
+    reranked: u64,
     pub(super) seek: Seek,
     /// The messages of a delay queue; empty in other queues.
     pub(super) schedule: Schedule,
@@ -45,8 +47,8 @@ fn needs_envelopes(rules: &Rules) -> bool {
 }
 
 /// The rules that determine each message's metadata. While they stay the same, no message has to be examined again.
-fn metadata_rules(rules: &Rules) -> (Option<u64>, bool, Option<&GroupKey>) {
-    (rules.message_ttl, rules.max_bytes.is_some(), rules.groups.as_ref())
+fn metadata_rules(rules: &Rules) -> (Option<u64>, bool, Option<&GroupKey>, u8) {
+    (rules.message_ttl, rules.max_bytes.is_some(), rules.groups.as_ref(), rules.max_priority)
 }
 
 impl Intake {
@@ -55,6 +57,7 @@ impl Intake {
             rules,
             unexamined: RangeSet::default(),
             inherited: 0,
+            reranked: 0,
             seek: Seek::default(),
             schedule: Schedule::default(),
             keys: QueuedKeys::default(),
@@ -73,6 +76,10 @@ impl Intake {
             && metadata_rules(&before) != metadata_rules(&self.rules)
         {
             queue.clear_due_times();
+            if before.max_priority != self.rules.max_priority {
+                queue.clear_priorities();
+                self.reranked = queue.next_offset();
+            }
             // Groups are assigned in order, so a pending read must not overtake older messages.
             self.seek = Seek::default();
             self.schedule_examination(queue_state);
@@ -195,7 +202,11 @@ impl Intake {
         }
         let is_delayed = |at: &u64| *at > time && rules.kind == Kind::Queue && !queue.contains(offset);
         let delivery_time = envelope.annotations.delivery_time.filter(is_delayed);
-        queue.arrived(arrival(rules, codec, stored, &envelope));
+        let arrival = arrival(rules, codec, stored, &envelope);
+        queue.arrived(arrival);
+        if offset < self.reranked && arrival.priority > 0 {
+            queue.raise(offset, arrival.priority);
+        }
         if delivery_time.is_some() {
             queue.delay(offset, delivery_time);
         }
@@ -228,9 +239,10 @@ fn arrival(
     (time, offset, message): (u64, u64, &Message),
     envelope: &Envelope,
 ) -> Arrival {
-    let priority = match envelope.priority {
-        0 if rules.max_priority > 0 => codec.implied_priority(message),
-        stated => stated,
+    let priority = match (envelope.priority, rules.default_priority) {
+        (0, Some(default)) if !codec.has_priority(message) => default,
+        (0, None) if rules.max_priority > 0 => codec.implied_priority(message),
+        (stated, _) => stated,
     };
     let wait = match rules.kind {
         Kind::Delayed => Some(envelope.annotations.delay.unwrap_or(0).into()),

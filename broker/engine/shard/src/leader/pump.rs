@@ -129,7 +129,7 @@ impl Leader {
         let mut batch =
             if dispatch.recipients.may_move(me, shared, state) { retirement.transfers.take() } else { Vec::new() };
         for transfer in &mut batch {
-            shared.annotations.apply(transfer.offset, &mut transfer.message, state, codec);
+            shared.annotations.apply(transfer.offset, &mut transfer.message, &shared.rules, state, codec);
         }
         all.extend((!batch.is_empty()).then_some(Transfers::Move(shared.common.epoch, batch)));
         all

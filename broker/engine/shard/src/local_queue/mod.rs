@@ -366,7 +366,7 @@ impl LocalQueue {
             self.client_or_new(turn);
         }
         if let Some(client) = &mut self.client {
-            let queue = (self.queue, self.rules.counted);
+            let queue = (self.queue, &*self.rules);
             client.message(turn.cluster.now, queue, message, &turn.cluster.settings, &mut turn.effects.replies);
         }
     }

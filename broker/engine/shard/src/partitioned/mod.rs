@@ -157,6 +157,7 @@ impl Partitioned {
             Local::Share(key, share) => self.consumers.set_share(key.number, share, ctx),
             Local::Settle(ref offsets, _)
             | Local::Return(ref offsets)
+            | Local::Requeue(ref offsets)
             | Local::GiveBack(ref offsets)
             | Local::Release(ref offsets)
             | Local::Decline { ref offsets, .. } => {
@@ -196,9 +197,9 @@ impl Partitioned {
                 self.answered(partition, &ranges);
                 self.reroute_confirmed(channel, &ranges, ctx);
             }
-            ToChannel::Refused(_, ranges) => {
+            ToChannel::Refused(_, ranges, why) => {
                 self.answered(partition, &ranges);
-                self.reroute_refused(channel, ranges, ctx);
+                self.reroute_refused(channel, ranges, why, ctx);
             }
             ToChannel::Missed(_, ranges) => {
                 self.answered(partition, &ranges);

@@ -13,7 +13,7 @@ use warren_replication::types::{Moment, Session};
 use super::queries::Goal;
 use super::{ChannelKey, Context, Partitioned};
 use crate::client::{ClientRequest, QueueClient};
-use crate::step::ToChannel;
+use crate::step::{Refusal, ToChannel};
 
 /// A channel with publishes at partitions that they no longer belong to. The channel's publish budget bounds it.
 #[derive(Debug, Default)]
@@ -99,9 +99,15 @@ impl Partitioned {
     }
 
     /// Passes refusals on to the channel, except those of misrouted messages.
-    pub(super) fn reroute_refused(&mut self, channel: ChannelKey, ranges: Vec<(u64, u64)>, ctx: &mut Context<'_>) {
+    pub(super) fn reroute_refused(
+        &mut self,
+        channel: ChannelKey,
+        ranges: Vec<(u64, u64)>,
+        why: Refusal,
+        ctx: &mut Context<'_>,
+    ) {
         let Some(rerouting) = self.rerouting.get_mut(&channel) else {
-            return ctx.reply(channel, ToChannel::Refused(ctx.queue, ranges));
+            return ctx.reply(channel, ToChannel::Refused(ctx.queue, ranges, why));
         };
         let mut nacked = RangeSet::default();
         for (first, last) in ranges {
@@ -118,7 +124,7 @@ impl Partitioned {
         }
         if !nacked.is_empty() {
             let ranges = nacked.iter().map(|range| (range.start, range.end - 1));
-            ctx.reply(channel, ToChannel::Refused(ctx.queue, ranges.collect()));
+            ctx.reply(channel, ToChannel::Refused(ctx.queue, ranges.collect(), why));
         }
         self.resume(channel, ctx);
     }
@@ -131,7 +137,7 @@ impl Partitioned {
             for (sequence, Misrouted { group, message, .. }) in publisher.refused {
                 if publisher.stored.get(&group).is_some_and(|stored| *stored > sequence) {
                     // The partition was full. Sent again, the message would follow a later one.
-                    ctx.reply(channel, ToChannel::Refused(ctx.queue, vec![(sequence, sequence)]));
+                    ctx.reply(channel, ToChannel::Refused(ctx.queue, vec![(sequence, sequence)], Refusal::Full));
                 } else {
                     messages.push((sequence, message));
                 }

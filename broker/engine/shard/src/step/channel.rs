@@ -87,8 +87,10 @@ pub enum Local {
     Share(ConsumerKey, Option<Share>),
     /// `basic.ack`, or reject without requeue.
     Settle(Vec<Offset>, SettleReason),
-    /// A client requeues messages, such as by `basic.nack`.
+    /// A client requeues messages whose delivery has failed, such as by `basic.reject`.
     Return(Vec<Offset>),
+    /// A client requeues messages without reporting a failure, such as by `basic.nack`.
+    Requeue(Vec<Offset>),
     /// The broker requeues messages, without a retry delay.
     GiveBack(Vec<Offset>),
     /// Requeues messages as if they had not been delivered. Requires storage format 3.
@@ -151,13 +153,22 @@ pub enum Local {
     },
 }
 
+/// Why a queue has not accepted a publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// It has reached a length limit.
+    Full,
+    /// It was deleted, or has not answered in time.
+    Unavailable,
+}
+
 /// An event for a channel of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ToChannel {
     /// The queue has committed these publishes, so they can be confirmed.
     Confirmed(QueueId, Vec<Confirm>),
     /// The queue has refused these publishes (ranges of sequence numbers), so they are nacked.
-    Refused(QueueId, Vec<(u64, u64)>),
+    Refused(QueueId, Vec<(u64, u64)>, Refusal),
     /// These publishes (ranges of sequence numbers) were schedule commands that found no waiting message.
     Missed(QueueId, Vec<(u64, u64)>),
     /// A delivery for a consumer.
@@ -217,6 +228,7 @@ pub enum ToChannel {
         consumer: u64,
     },
     /// A [`Subscriber`](warren_queue_messages::Subscriber) has become the active member of its group, or is no longer.
+    /// A quorum queue of RabbitMQ 4.3 reports the same about its single active consumers that use credit.
     Activity {
         /// The consumer's number.
         consumer: u64,

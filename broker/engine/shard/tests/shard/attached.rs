@@ -91,7 +91,10 @@ fn an_outdated_return_takes_nothing_from_the_present_holder() {
     turn(&mut shard, [delivered(2, 1)]);
     let give_back = || Input::Local(QUEUE, Local::Return(vec![Offset(0)]));
     assert_eq!(turn(&mut shard, [give_back()]), []);
-    assert_eq!(turn(&mut shard, [give_back()]), [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true }]);
+    assert_eq!(
+        turn(&mut shard, [give_back()]),
+        [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true, is_excusable: false }]
+    );
 }
 
 /// The leader's next delivery may be in flight, and would overtake a released message that is not marked as
@@ -103,7 +106,10 @@ fn a_delivery_that_is_withdrawn_for_lack_of_a_lease_is_returned() {
     shard.lease_lost(now, &mut effects);
     assert_eq!(effects.replies, []);
     let sent = turn(&mut shard, [Input::Tick]);
-    assert!(sent.contains(&ToLeader::Return { offsets: vec![(Offset(0), 1)], unused: false }), "{sent:?}");
+    assert!(
+        sent.contains(&ToLeader::Return { offsets: vec![(Offset(0), 1)], unused: false, is_excusable: true }),
+        "{sent:?}"
+    );
 }
 
 /// A share is reassigned only if no leader can use it.
@@ -127,7 +133,7 @@ fn a_return_counts_once_the_outdated_channel_is_gone() {
     let sent = turn(&mut shard, [Input::Local(QUEUE, Local::ChannelClosed { session })]);
     assert_eq!(sent, [ToLeader::Cancel { consumer: key(1) }]);
     let sent = turn(&mut shard, [Input::Local(QUEUE, Local::Return(vec![Offset(0)]))]);
-    assert_eq!(sent, [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true }]);
+    assert_eq!(sent, [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true, is_excusable: false }]);
 }
 
 /// `x-cancel-on-ha-failover`: the consumer is cancelled once and its messages are returned, except
@@ -162,7 +168,7 @@ fn a_consumer_with_cancel_on_failover_is_cancelled_by_a_failover() {
         rest,
         [
             ToLeader::Settle { offsets: vec![Offset(2)], reason: SettleReason::Acked },
-            ToLeader::Return { offsets: vec![(Offset(1), 1)], unused: false },
+            ToLeader::Return { offsets: vec![(Offset(1), 1)], unused: false, is_excusable: true },
         ]
     );
     assert_eq!(both(&mut shard, [elected(3)]).1, [], "it is notified once");

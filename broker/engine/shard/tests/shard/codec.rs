@@ -47,6 +47,10 @@ impl Codec for TestCodec {
         CODEC.implied_priority(message)
     }
 
+    fn has_priority(&self, message: &Message) -> bool {
+        CODEC.has_priority(message)
+    }
+
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
         CODEC.annotate(message, annotations);
     }

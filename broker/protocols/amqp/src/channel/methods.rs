@@ -9,10 +9,11 @@ use crate::fault::Fault;
 
 impl Call<'_> {
     pub(super) fn method(&mut self, method: Method) -> Result<(), Fault> {
+        let nacked = |requeue| if requeue { Disposition::Return } else { Disposition::Reject };
         let rejected = |requeue| if requeue { Disposition::Requeue } else { Disposition::Reject };
         match method {
             Method::BasicAck(ack) => self.settle(ack.delivery_tag, ack.multiple, Disposition::Ack)?,
-            Method::BasicNack(nack) => self.settle(nack.delivery_tag, nack.multiple, rejected(nack.requeue))?,
+            Method::BasicNack(nack) => self.settle(nack.delivery_tag, nack.multiple, nacked(nack.requeue))?,
             Method::BasicReject(reject) => self.settle(reject.delivery_tag, false, rejected(reject.requeue))?,
             Method::BasicRecover(recover) => self.recover(recover.requeue, false)?,
             Method::BasicRecoverAsync(recover) => self.recover(recover.requeue, true)?,

@@ -120,7 +120,10 @@ impl Channel {
         self.inner.send_confirms(ctx, &mut Encoder { out, replies: &mut self.replies });
     }
 
-    pub(crate) fn check_timeouts(&mut self, ctx: &mut Context, now: Instant) -> Result<(), Fault> {
+    pub(crate) fn check_timeouts(&mut self, ctx: &mut Context, out: &mut Output, now: Instant) -> Result<(), Fault> {
+        if out.notifies_cancel {
+            self.inner.cancel_overdue(ctx, &mut Encoder { out, replies: &mut self.replies }, now);
+        }
         self.inner.check_timeouts(ctx, now).map_err(|error| match error {
             ChannelError::QueueTimeout => Fault::from(error).in_method(self.method),
             other => other.into(),

@@ -52,6 +52,10 @@ pub(crate) struct Consumer {
     max_size: u64,
     delivery_count: u32,
     credit: u32,
+    /// Whether the client has sent a flow. The node sends none before that.
+    has_flow: bool,
+    /// Whether this is the queue's single active consumer, if the queue reports that.
+    is_active: Option<bool>,
     /// The position of the last delivery in the session.
     pub(super) last_delivery: u64,
     /// The tag of the last message that was sent settled, until it is acknowledged.
@@ -80,6 +84,8 @@ impl Consumer {
             adds_sent_time: false,
             delivery_count: 0,
             credit: 0,
+            has_flow: false,
+            is_active: None,
             last_delivery: 0,
             sent_settled: None,
             counts: BTreeMap::new(),
@@ -99,10 +105,11 @@ impl Consumer {
             let in_flight = self.delivery_count.wrapping_sub(flow.delivery_count.unwrap_or(0));
             self.credit = credit.saturating_sub(in_flight);
         }
+        let owes_activity = !std::mem::replace(&mut self.has_flow, true) && self.is_active.is_some();
         // The end of a drain also answers an echo.
         if flow.drain && self.kind != Kind::Queue {
             self.drained(turn.transport, &mut turn.shared.frames);
-        } else if flow.echo && !flow.drain {
+        } else if (flow.echo || owes_activity) && !flow.drain {
             self.send_flow(turn.transport, &mut turn.shared.frames, false);
         }
         (self.kind == Kind::Queue).then_some(self.credit)
@@ -115,8 +122,15 @@ impl Consumer {
     }
 
     fn send_flow(&self, transport: &mut Transport, out: &mut FrameWriter, drain: bool) {
-        let flow = LinkFlow { handle: self.handle, delivery_count: self.delivery_count, credit: self.credit, drain };
-        transport.flow_in_order(out, flow);
+        let Self { handle, delivery_count, credit, is_active, .. } = *self;
+        transport.flow_in_order(out, LinkFlow { handle, delivery_count, credit, drain, is_active });
+    }
+
+    /// Notifies the client if the link has become the single active consumer, or has ceased to be.
+    pub(super) fn set_active(&mut self, transport: &mut Transport, out: &mut FrameWriter, is_active: bool) {
+        if self.is_active.replace(is_active) != Some(is_active) && self.has_flow {
+            self.send_flow(transport, out, false);
+        }
     }
 
     /// Enables the annotations of the node's interceptors.
@@ -141,12 +155,12 @@ impl Consumer {
                 received_time = intercept::received_time(&message.properties);
             }
         }
-        let returns = count.unwrap_or(0).saturating_add(counts.releases);
-        let count = count.unwrap_or(0).max((redelivered && (self.is_jms || count.is_none())).into());
+        let earlier = counts.report(count.unwrap_or(0));
+        let count = counts.failed_of(count.unwrap_or(0)).max((redelivered && (self.is_jms || count.is_none())).into());
         // A JMS client would apply its redelivery limit to the failures in other queues, and so reject a dead letter.
         let count = count.saturating_add(if self.is_jms { 0 } else { counts.failures });
         let sent_time = self.adds_sent_time.then(Settings::interceptor_time);
-        let delivered = Delivered { redelivered, count, returns, offset: stream_offset, received_time, sent_time };
+        let delivered = Delivered { redelivered, count, earlier, offset: stream_offset, received_time, sent_time };
         shared.head.clear();
         let rest = encode_for_delivery(message, delivered, &mut shared.head);
         let size = shared.head.len() + rest.len();

@@ -68,8 +68,13 @@ impl Inbound {
     }
 
     pub(crate) fn send_flow(&self, turn: &mut Turn<'_>) {
-        let flow =
-            LinkFlow { handle: self.handle, delivery_count: self.delivery_count, credit: self.credit, drain: false };
+        let flow = LinkFlow {
+            handle: self.handle,
+            delivery_count: self.delivery_count,
+            credit: self.credit,
+            drain: false,
+            is_active: None,
+        };
         turn.transport.flow(&mut turn.shared.frames, Some(flow));
     }
 

@@ -7,9 +7,9 @@ use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::section::property;
 use warren_amqp10::transaction::TransactionalState;
 use warren_amqp10::transport::{Error, Transfer};
-use warren_amqp10::{FrameWriter, Sections, condition};
+use warren_amqp10::{Fields, FrameWriter, Sections, Symbol, condition};
 use warren_catalog::Resource;
-use warren_client_layer::channel::{Channel, Confirm};
+use warren_client_layer::channel::{Channel, Confirm, Rejection};
 use warren_convert::amqp10::Amqp10Publish;
 use warren_fields::ShortStr;
 
@@ -31,26 +31,35 @@ pub(crate) struct Confirms {
 
 impl Confirms {
     pub(super) fn on_confirm(&mut self, transport: &mut Transport, out: &mut FrameWriter, confirm: Confirm) {
-        let (Confirm::Ack { tag, .. } | Confirm::Nack { tag }) = confirm;
-        let Some(index) = tag.checked_sub(self.confirmed + 1).map(|index| index as usize) else { return };
-        match confirm {
-            Confirm::Ack { multiple, .. } if multiple || index == 0 => {
-                self.ids.drain(..self.ids.len().min(index + 1)).flatten().for_each(|id| transport.accept(id));
-                self.confirmed = tag;
-            }
-            _ => self.on_single(transport, out, index, matches!(confirm, Confirm::Ack { .. })),
+        let (tag, multiple) = match confirm {
+            Confirm::Ack { tag, multiple } => (tag, multiple),
+            Confirm::Nack { tag } => return self.on_rejection(transport, out, tag, Rejection::default()),
+        };
+        let Some(index) = self.index_of(tag) else { return };
+        if multiple || index == 0 {
+            self.ids.drain(..self.ids.len().min(index + 1)).flatten().for_each(|id| transport.accept(id));
+            self.confirmed = tag;
+        } else if let Some(id) = self.ids.get_mut(index).and_then(Option::take) {
+            transport.accept(id);
         }
     }
 
-    fn on_single(&mut self, transport: &mut Transport, out: &mut FrameWriter, index: usize, is_accepted: bool) {
-        match self.ids.get_mut(index).and_then(Option::take) {
-            Some(id) if is_accepted => transport.accept(id),
-            Some(id) => {
-                let error = Error::new(condition::RESOURCE_LIMIT_EXCEEDED, "a queue is full or was deleted");
-                transport.settle(out, id, DeliveryState::rejected(error));
-            }
-            None => {}
-        }
+    pub(super) fn on_rejection(
+        &mut self,
+        transport: &mut Transport,
+        out: &mut FrameWriter,
+        tag: u64,
+        cause: Rejection<'_>,
+    ) {
+        let Some(id) = self.index_of(tag).and_then(|index| self.ids.get_mut(index)?.take()) else { return };
+        let info = cause.queue.map_or_else(Fields::default, |queue| Fields::default().with("queue", queue));
+        let info = info.with("reason", &Symbol::from(if cause.is_full { "maxlen" } else { "unavailable" }));
+        let error = Error { info, ..Error::new(condition::RESOURCE_LIMIT_EXCEEDED, "a queue is full or was deleted") };
+        transport.settle(out, id, DeliveryState::rejected(error));
+    }
+
+    fn index_of(&self, tag: u64) -> Option<usize> {
+        tag.checked_sub(self.confirmed + 1).map(|index| index as usize)
     }
 
     /// Whether the link has ever published.

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use warren_catalog::Bind;
-use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
+use warren_client_layer::channel::{Confirm, Delivery, Rejection, Reply, Sink};
 use warren_client_layer::context::Context;
 use warren_fields::ShortStr;
 use warren_message::Message;
@@ -80,6 +80,18 @@ impl Sink for Encoder<'_> {
     fn confirm(&mut self, confirm: Confirm) {
         if let Some(confirms) = &mut self.confirms {
             confirms.on_confirm(self.transport, &mut self.shared.frames, confirm);
+        }
+    }
+
+    fn reject(&mut self, tag: u64, cause: Rejection<'_>) {
+        if let Some(confirms) = &mut self.confirms {
+            confirms.on_rejection(self.transport, &mut self.shared.frames, tag, cause);
+        }
+    }
+
+    fn activity(&mut self, is_active: bool) {
+        if let Some(consumer) = &mut self.consumer {
+            consumer.set_active(self.transport, &mut self.shared.frames, is_active);
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{Begin, Disposition, Flow, Role};
-use warren_amqp10::{FrameWriter, Outgoing};
+use warren_amqp10::{Fields, FrameWriter, Outgoing};
 use warren_client_layer::report::SessionReport;
 
 /// The incoming window in frames. It is renewed when half is used, because link credit and the connection's publish
@@ -21,6 +21,8 @@ pub(crate) struct LinkFlow {
     pub(crate) delivery_count: u32,
     pub(crate) credit: u32,
     pub(crate) drain: bool,
+    /// Whether the link is its queue's single active consumer, if the queue reports that.
+    pub(crate) is_active: Option<bool>,
 }
 
 /// A delivery that the client has not settled.
@@ -146,6 +148,10 @@ impl Transport {
             delivery_count: link.map(|link| link.delivery_count),
             link_credit: link.map(|link| link.credit),
             drain: link.is_some_and(|link| link.drain),
+            properties: match link.and_then(|link| link.is_active) {
+                Some(is_active) => Fields::default().with("rabbitmq:active", &is_active),
+                None => Fields::default(),
+            },
             ..Flow::default()
         };
         out.frame(self.channel, &flow);
@@ -326,7 +332,10 @@ mod tests {
         for (handle, size) in [(0, 600), (1, 1), (2, 1)] {
             transport.deliver(&mut out, handle, None, b"", vec![0; size].into());
         }
-        transport.flow_in_order(&mut out, LinkFlow { handle: 0, delivery_count: 1, credit: 0, drain: true });
+        transport.flow_in_order(
+            &mut out,
+            LinkFlow { handle: 0, delivery_count: 1, credit: 0, drain: true, is_active: None },
+        );
         transport.forget(&mut out, 1);
         assert_eq!((sent(&mut out), transport.is_ready()), (vec!["transfer 0".to_owned()], false));
         transport.on_flow(&mut out, &Flow { next_incoming_id: Some(0), incoming_window: 3, ..Flow::default() });

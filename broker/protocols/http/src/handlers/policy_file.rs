@@ -154,7 +154,7 @@ pub(crate) async fn explain(user: User, api: Api, Query(which): Query<Which>) ->
     let Some((_, queue)) = found else {
         return Ok(Json(warren_policy_file::explain(&policies, &which.vhost, &which.queue, QueueType::default())));
     };
-    let mut explanation = warren_policy_file::explain_queue(&policies, queue);
+    let mut explanation = warren_policy_file::explain_queue(&catalog, &policies, queue);
     let names = |nodes: &mut dyn Iterator<Item = warren_replication::types::NodeId>| {
         nodes.map(|node| node_name(&catalog, node)).collect::<Vec<_>>().join(", ")
     };

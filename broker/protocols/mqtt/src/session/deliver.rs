@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 use warren_broker::mqtt::{Run, publication_of};
 use warren_client_layer::channel::{
-    Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Reply, Sink,
+    Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Rejection, Reply, Sink,
 };
 use warren_client_layer::streams::Offset;
 use warren_convert::mqtt::Publication;
@@ -205,6 +205,10 @@ impl Sink for Encoder<'_> {
 
     fn confirm(&mut self, confirm: Confirm) {
         self.state.acks.on_confirm(confirm);
+    }
+
+    fn reject(&mut self, tag: u64, cause: Rejection<'_>) {
+        if cause.is_full { self.state.acks.on_full(tag) } else { self.confirm(Confirm::Nack { tag }) }
     }
 
     /// MQTT has no mandatory publishes.

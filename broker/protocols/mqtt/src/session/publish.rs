@@ -202,7 +202,10 @@ impl Session {
     fn route_one(&mut self, held: &mut HeldPublish) -> Result<bool, Fault> {
         match held.retaining.take() {
             Some(MaybeDone::Done(Err(error @ StateError::Limit(_)))) if held.answer.qos == QoS::AtMostOnce => {
-                warn!(%error, "a QoS 0 message is routed, but not retained");
+                let may_log = self.connection.context.may_log();
+                if may_log {
+                    warn!(%error, "a QoS 0 message is routed, but not retained");
+                }
             }
             Some(MaybeDone::Done(Err(error))) => return self.refuse(held.answer, error.into()).map(|()| true),
             _ => {}
@@ -257,7 +260,7 @@ impl Session {
     }
 
     /// The reason code for a rejected publish, unless the connection must be closed. MQTT 3 has no such codes.
-    fn reject(&self, qos: QoS, fault: Fault) -> Result<Reason, Fault> {
+    fn reject(&mut self, qos: QoS, fault: Fault) -> Result<Reason, Fault> {
         let stays_open = match fault.reason {
             Reason::NOT_AUTHORIZED => !self.server.config.disconnect_on_unauthorized,
             reason => reason == Reason::QUOTA_EXCEEDED,
@@ -265,7 +268,9 @@ impl Session {
         if !stays_open || qos != QoS::AtMostOnce && !self.wire.out.is_v5() {
             return Err(fault);
         }
-        warn!(client_id = self.client_id, %fault, "publish rejected");
+        if self.connection.context.may_log() {
+            warn!(client_id = self.client_id, %fault, "publish rejected");
+        }
         Ok(fault.reason)
     }
 
@@ -297,7 +302,10 @@ impl Session {
                 if !self.wire.out.is_v5() || is_exactly_once && self.is_persistent {
                     return Err(Fault::unavailable("a queue is full or unavailable, and has rejected a message"));
                 }
-                reason = Reason::IMPLEMENTATION_SPECIFIC_ERROR;
+                // Before RabbitMQ 4.3, a full queue had no reason code of its own.
+                if reason != Reason::QUOTA_EXCEEDED || !self.connection.context.broker().catalog().follows_4_3() {
+                    reason = Reason::IMPLEMENTATION_SPECIFIC_ERROR;
+                }
             }
             match is_exactly_once {
                 true if !is_accepted => drop(self.state.progress.forget(id)),

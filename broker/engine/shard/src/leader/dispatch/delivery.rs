@@ -26,7 +26,7 @@ impl Context<'_, '_> {
     /// Traces, counts, annotates and sends a message that was assigned to a client. `count` is its delivery count.
     #[inline]
     pub(super) fn deliver(&mut self, receiver: Receiver, to: Delivered<ConsumerKey>, count: u32, mut message: Message) {
-        let Shared { common, queue, annotations, traces, .. } = &mut *self.shared;
+        let Shared { common, queue, rules, annotations, traces, .. } = &mut *self.shared;
         let (state, codec) = (self.log.queue_state(), self.cluster.settings.codec);
         let (consumer, offset) = (to.key, Offset(to.offset));
         let redelivered = to.redelivered && !mutation::on(Mutation::SayAgainAsNew);
@@ -35,7 +35,7 @@ impl Context<'_, '_> {
         common.totals.delivered_no_ack += u64::from(to.no_ack);
         common.totals.got += u64::from(receiver == Receiver::Get);
         common.totals.redelivered += u64::from(redelivered);
-        annotations.apply(offset, &mut message, state, codec);
+        annotations.apply(offset, &mut message, rules, state, codec);
         let outbox = common.outboxes.to(consumer.process);
         let reservation = if receiver == Receiver::Site { state.reserved().reservation(offset.0) } else { None };
         let delivery = Delivery { consumer, offset, count, redelivered, reservation, message };

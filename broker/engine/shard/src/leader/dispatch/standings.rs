@@ -23,6 +23,8 @@ pub(in crate::leader) struct Standings {
     pub(super) due: Option<Moment>,
     /// The last reported activation of a single active consumer.
     activation: u64,
+    /// The consumer that it belongs to.
+    active: Option<ConsumerKey>,
 }
 
 impl Standings {
@@ -48,7 +50,9 @@ impl Standings {
             let active = shared.queue.sole_consumer();
             let activation = active.and_then(|key| shared.queue.standing(&key)).map_or(0, |(_, activated)| activated);
             if std::mem::replace(&mut self.activation, activation) != activation {
-                active.into_iter().for_each(|key| report(key, shared));
+                let former = std::mem::replace(&mut self.active, active).filter(|_| shared.rules.reports_activity());
+                let replaced = former.filter(|key| Some(*key) != active && shared.queue.is_attached(key));
+                replaced.into_iter().chain(active).for_each(|key| report(key, shared));
             }
         }
     }
@@ -73,9 +77,11 @@ pub(super) fn restore(spec: &ConsumerSpec, shared: &mut Shared) {
     }
 }
 
-fn report(consumer: ConsumerKey, Shared { queue, common, .. }: &mut Shared) {
+fn report(consumer: ConsumerKey, Shared { queue, rules, common, .. }: &mut Shared) {
     if let Some(((attached, activated), turn)) = queue.standing(&consumer).zip(queue.turn(&consumer)) {
-        let standing = Standing { attached, activated, turn };
+        // Until the queue opens, no consumer is active, and the former one needs its number to be chosen again.
+        let is_replaced = rules.reports_activity() && queue.is_open() && queue.sole_consumer() != Some(consumer);
+        let standing = Standing { attached, activated: if is_replaced { 0 } else { activated }, turn };
         common.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
     }
 }

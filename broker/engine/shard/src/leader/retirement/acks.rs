@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use warren_queue::{Leave, Reason};
+use warren_queue::{Cause, Leave, Reason};
 use warren_queue_messages::{Declined, ToEntry};
 use warren_ranges::RangeSet;
 use warren_replication::exit::Exit;
@@ -16,7 +16,7 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
 use warren_replication::types::{Offset, Process};
 
-use super::notes::propose_return;
+use super::returns::exceeds_delivery_limit;
 use super::{Retirement, expedite_settles};
 use crate::bodies::Budget;
 use crate::leader::queries::Query;
@@ -113,38 +113,34 @@ impl Retirement {
         }
     }
 
-    /// An entry node returns messages with their new delivery counts. `by_client` is [`ToLeader::Return`]'s `unused`.
-    ///
-    /// [`ToLeader::Return`]: warren_queue_messages::ToLeader::Return
+    /// An entry node returns messages with their new delivery counts.
     pub(crate) fn requeue(
         &mut self,
         from: Process,
         offsets: Vec<(Offset, u32)>,
-        by_client: bool,
+        cause: Cause,
         shared: &mut Shared,
         log: &mut Log<'_>,
     ) {
-        let Shared { queue, rules, common, queries, .. } = shared;
-        let limit = rules.delivery_limit.unwrap_or(u32::MAX);
         let (mut dead, mut returned) = (Vec::new(), Vec::with_capacity(offsets.len()));
         for (offset, count) in offsets {
             // A return counts only if it comes from the holder and carries the next delivery count (§6.8).
-            let holder = queue.holder(offset.0).filter(|holder| {
+            let holder = shared.queue.holder(offset.0).filter(|holder| {
                 holder.key.process == from && holder.count + 1 == count || mutation::on(Mutation::CountForeignReturn)
             });
             match holder {
                 // Its settle or return is proposed already. The holder is notified of the commit.
                 Some(holder) if holder.leaving => {}
-                // Only the site that a message is reserved for may declare it dead.
-                Some(_) if count > limit && !queue.is_reserved(offset.0) => dead.push(offset),
+                Some(_) if exceeds_delivery_limit((offset, count), cause, shared, log) => dead.push(offset),
                 Some(_) => {
-                    queue.start_return(offset.0);
+                    shared.queue.start_return(offset.0);
                     returned.push((offset, count));
                 }
-                None => common.outboxes.to(from).returned.push(offset),
+                None => shared.common.outboxes.to(from).returned.push(offset),
             }
         }
-        if by_client || mutation::on(Mutation::TakeBackReturned) {
+        if cause.is_by_client() || mutation::on(Mutation::TakeBackReturned) {
+            let queue = &shared.queue;
             // An earlier link may have published the message at its site and lost the acknowledgement, so only the
             // first link that received it can be trusted.
             let is_trusted = |offset: &Offset| {
@@ -155,12 +151,10 @@ impl Retirement {
                 log.propose(Proposal::Reclaim { offsets: reclaimed });
             }
         }
-        if by_client {
-            self.retries.returning(rules, &returned);
-        }
         if !returned.is_empty() {
             let requested = self.retries.requested(&returned);
-            queries.returning(from, propose_return(returned, by_client, queue, rules, log));
+            let entry = self.propose_return(returned, cause, shared, log);
+            shared.queries.returning(from, entry);
             // This note replaces the queue's retry delay.
             requested.into_iter().for_each(|note| _ = log.propose(Proposal::Note(note)));
         }
@@ -311,7 +305,7 @@ impl Retirement {
             if let Some(key) = queue.returned(offset.0) {
                 common.outboxes.to(key.process).returned.push(offset);
             }
-            self.retries.returned(queue, rules, (offset, count), now);
+            self.retries.returned(queue, offset, now);
             if queue.moves_to_back(offset.0, count, rules) {
                 queue.move_to_back(offset.0);
             }

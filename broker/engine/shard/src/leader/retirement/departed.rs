@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_queue::{Queue, Reason};
+use warren_queue::{Cause, Queue, Reason};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Moment, Offset, Process};
 
 use super::Retirement;
-use super::notes::propose_return;
+use super::returns::exceeds_delivery_limit;
 use crate::cluster::Cluster;
 use crate::leader::Shared;
 use crate::leading::Log;
@@ -92,19 +92,17 @@ impl Retirement {
             }
             waits
         });
-        let Shared { queue, rules, .. } = shared;
         let (mut offsets, mut dead) = (Vec::new(), Vec::new());
-        for (offset, count) in queue.held_by(|key| left.contains(&key.process)) {
-            if rules.delivery_limit.is_some_and(|limit| count >= limit) && !queue.is_reserved(offset) {
-                if queue.retire(offset) {
-                    dead.push(offset);
-                }
-            } else if queue.start_return(offset) {
-                offsets.push((Offset(offset), count + 1));
+        for (offset, count) in shared.queue.held_by(|key| left.contains(&key.process)) {
+            let returned = (Offset(offset), count + 1);
+            if exceeds_delivery_limit(returned, Cause::Revoked, shared, log) {
+                dead.extend(shared.queue.retire(offset).then_some(offset));
+            } else if shared.queue.start_return(offset) {
+                offsets.push(returned);
             }
         }
         if !offsets.is_empty() {
-            propose_return(offsets, false, queue, rules, log);
+            self.propose_return(offsets, Cause::Revoked, shared, log);
         }
         self.discard(dead, Reason::DeliveryLimit, shared, log);
         consumed

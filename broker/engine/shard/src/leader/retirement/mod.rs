@@ -2,9 +2,10 @@
 //! when its record is committed (§4.7).
 //!
 //! - `acks` handles the settles, returns and purges of clients, and `departed` the messages of lost entry nodes.
+//! - `returns` counts returns against the delivery limit, and `retry` delays the next delivery.
 //! - `limits` enforces expiry and length limits.
-//! - `transfers` passes dead letters and due messages to the mover, and `backlogs` retries them.
-//! - `notes` records retry delays and deferred transfers for the next leader.
+//! - `transfers` passes dead letters and due messages to the mover in their `order`, and `backlogs` retries them.
+//! - `notes` records deferred transfers for the next leader.
 //!
 //! A *retired* message is invisible to consumers. It is settled immediately unless it goes to an exchange, or its
 //! publisher has requested a notification (`x-notify`). It then stays in the log until the mover has published it.
@@ -14,7 +15,9 @@ mod backlogs;
 mod departed;
 mod limits;
 mod notes;
+mod order;
 mod retry;
+mod returns;
 mod transfers;
 
 use std::collections::BTreeMap;

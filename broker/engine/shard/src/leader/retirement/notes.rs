@@ -1,14 +1,11 @@
-//! Records retry delays, moves to the back of the queue, and deferred dead letters in the log, so that the next leader
-//! can restore them (§6.10).
+//! Records deferred dead letters in the log, so that the next leader can restore them (§6.10).
 
 use std::collections::BTreeMap;
 
-use warren_queue::{Queue, Reason, Rules};
-use warren_queue_messages::ConsumerKey;
+use warren_queue::{Reason, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::notes::{Note, REFUSED};
 use warren_replication::step::Proposal;
-use warren_replication::types::{Index, Offset};
 
 use super::Retirement;
 use crate::leading::Log;
@@ -23,35 +20,6 @@ const _: () = assert!(matches!(LEAVING[REFUSED as usize], Reason::MaxLength));
 /// The reason that a code in the log stands for.
 pub(crate) fn leaving_reason(code: u8) -> Option<Reason> {
     LEAVING.get(usize::from(code)).copied()
-}
-
-/// Proposes the return of messages with their new delivery counts, and notes of their delays or new positions. Returns
-/// the entry that holds the return.
-pub(super) fn propose_return(
-    offsets: Vec<(Offset, u32)>,
-    by_client: bool,
-    queue: &Queue<ConsumerKey>,
-    rules: &Rules,
-    log: &mut Log<'_>,
-) -> Index {
-    let returned = offsets.iter().map(|(offset, count)| (offset.0, *count));
-    let note = match rules.retry.filter(|_| by_client) {
-        _ if !rules.format_3 => None,
-        Some(retry) => {
-            let pause = |(offset, count)| (offset, log.clock.wall.saturating_add(retry.pause(count)));
-            Some(Note::Paused(returned.map(pause).collect()))
-        }
-        None => {
-            let moved = returned.filter(|(offset, count)| queue.moves_to_back(*offset, *count, rules));
-            let moved: Vec<u64> = moved.map(|(offset, _)| offset).collect();
-            (!moved.is_empty()).then_some(Note::MovedBack(moved))
-        }
-    };
-    let entry = log.propose(Proposal::Return { offsets });
-    if let Some(note) = note {
-        log.propose(Proposal::Note(note));
-    }
-    entry
 }
 
 impl Retirement {

@@ -1,22 +1,23 @@
-//! Delayed retry (`x-delayed-retry-…`): a message that a client returns is delayed before its next delivery. Messages
-//! that the broker returns, such as those of a closed channel, are not. A new leader restores the delays from `notes`.
+//! Delayed retry (`x-delayed-retry-…`): the queue's rules delay some returned messages before their next delivery. A new
+//! leader restores the delays from notes.
 //!
 //! A consumer can instead request the time of the next delivery, before it returns or releases a message.
 
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use warren_queue::{Queue, Rules};
+use warren_queue::{Cause, Queue};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::notes::Note;
 use warren_replication::step::Proposal;
 use warren_replication::types::Offset;
 
+use crate::leader::Shared;
 use crate::leading::Log;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(in crate::leader) struct Retries {
-    /// Messages that clients have returned, until that is committed. Each is still held by its consumer.
-    returning: FxHashSet<u64>,
+    /// The delays of returned messages in milliseconds, until the return is committed.
+    returning: FxHashMap<u64, u64>,
     /// The times that consumers have requested for the messages that they still hold, in milliseconds since 1970.
     requested: FxHashMap<u64, u64>,
 }
@@ -25,6 +26,16 @@ impl Retries {
     /// The holder of a message has annotated it, and may have requested the time of its next delivery.
     pub(in crate::leader) fn request(&mut self, offset: Offset, time: Option<u64>) {
         self.requested.extend(time.map(|time| (offset.0, time)));
+    }
+
+    /// A client is about to release a message. RabbitMQ 4.3 delays that like `basic.nack`.
+    pub(in crate::leader) fn releasing(&mut self, offset: Offset, shared: &mut Shared, log: &Log<'_>) {
+        let state = log.queue_state();
+        let failures = state.count(offset).saturating_sub(shared.annotations.excused(offset, state));
+        if let Some(delay) = shared.rules.retry_delay(Cause::Requeued, failures).filter(|_| shared.rules.follows_4_3())
+        {
+            self.requested.entry(offset.0).or_insert(log.clock.wall.saturating_add(delay));
+        }
     }
 
     /// The holder has released a message, which is ready again.
@@ -42,11 +53,9 @@ impl Retries {
         Some(times.collect::<Vec<_>>()).filter(|times| !times.is_empty()).map(Note::Paused)
     }
 
-    /// Clients return these messages.
-    pub(super) fn returning(&mut self, rules: &Rules, offsets: &[(Offset, u32)]) {
-        if rules.retry.is_some() {
-            self.returning.extend(offsets.iter().map(|(offset, _)| offset.0));
-        }
+    /// The return of a message with this delay, in milliseconds, is proposed.
+    pub(super) fn returning(&mut self, offset: Offset, delay: u64) {
+        self.returning.insert(offset.0, delay);
     }
 
     /// The message is gone, whether it was returned or not.
@@ -60,15 +69,8 @@ impl Retries {
     }
 
     /// The return is committed, and the queue has the message again. `now` is the wall clock in milliseconds.
-    pub(super) fn returned(
-        &mut self,
-        queue: &mut Queue<ConsumerKey>,
-        rules: &Rules,
-        (offset, count): (Offset, u32),
-        now: u64,
-    ) {
-        let is_by_client = !self.returning.is_empty() && self.returning.remove(&offset.0);
-        let retry = rules.retry.filter(|_| is_by_client).map(|retry| now.saturating_add(retry.pause(count)));
+    pub(super) fn returned(&mut self, queue: &mut Queue<ConsumerKey>, offset: Offset, now: u64) {
+        let retry = self.returning.remove(&offset.0).map(|delay| now.saturating_add(delay));
         if let Some(time) = self.requested.remove(&offset.0).or(retry) {
             queue.delay(offset.0, Some(time));
         }

@@ -6,8 +6,6 @@
 //! A transfer that the mover defers frees its place in the window and waits in `backlogs`. A message that is only
 //! reported as waiting stays available to consumers.
 
-use std::collections::BTreeMap;
-
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
@@ -17,6 +15,7 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::types::{Moment, Offset, QueueId};
 
 use super::backlogs::Backlogs;
+use super::order::{DeathOrder, Waiting, is_ordered};
 use crate::bodies::{Budget, Destination};
 use crate::leader::Shared;
 use crate::leading::Log;
@@ -40,7 +39,8 @@ struct Moving {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(in crate::leader) struct TransferQueue {
     /// Not handed to the mover yet.
-    waiting: BTreeMap<Reason, RangeSet>,
+    waiting: Waiting,
+    order: DeathOrder,
     /// Due messages are handed out in sweeps over the log, and the current sweep continues at this offset. Going back
     /// for each new message would read an entry per message.
     sweep: u64,
@@ -75,6 +75,7 @@ impl TransferQueue {
                 self.backlogs.forget(offset);
             }
             self.waiting.entry(reason).or_default().insert_one(offset);
+            self.order.push_back(offset, reason);
         }
     }
 
@@ -114,6 +115,7 @@ impl TransferQueue {
         let moving = self.moving.remove(&offset)?;
         self.moving_bytes -= moving.weight;
         if let Some(reason) = moving.then {
+            self.order.push_back(offset, reason);
             self.waiting.entry(reason).or_default().insert_one(offset);
         }
         Some(moving)
@@ -121,8 +123,11 @@ impl TransferQueue {
 
     /// Queues deferred messages again whose retry is due. One backlog gets at most half the window.
     pub(crate) fn retry(&mut self, now: Moment, settings: &Settings) {
-        for (offset, reason) in self.backlogs.retry(now, settings.transfer_messages.div_ceil(2)) {
+        let mut retried = self.backlogs.retry(now, settings.transfer_messages.div_ceil(2));
+        retried.sort_unstable();
+        for (offset, reason) in retried.into_iter().rev() {
             self.sweep = 0;
+            self.order.push_front(offset, reason);
             self.waiting.entry(reason).or_default().insert_one(offset);
         }
     }
@@ -163,11 +168,17 @@ impl TransferQueue {
         waiting.chain(self.moving.iter().map(|(offset, moving)| (*offset, moving.then.unwrap_or(moving.reason))))
     }
 
-    fn first(&self) -> Option<(u64, Reason)> {
+    fn first(&mut self) -> Option<(u64, Reason)> {
+        let died_first = self.order.first(&self.waiting);
         let first_of = |(reason, waiting): (&Reason, &RangeSet)| {
             Some((waiting.first_from(self.start(*reason)).or(waiting.first())?, *reason))
         };
-        self.waiting.iter().filter_map(first_of).min()
+        self.unordered().filter_map(first_of).chain(died_first).min()
+    }
+
+    /// The waiting messages that are handed out by their offsets now.
+    fn unordered(&self) -> impl Iterator<Item = (&Reason, &RangeSet)> {
+        self.waiting.iter().filter(|(reason, _)| !is_ordered(**reason) || self.order.is_empty())
     }
 
     /// The offset from which messages are handed out for this reason, before the lower ones.
@@ -221,13 +232,18 @@ impl TransferQueue {
 
     /// Up to `limit` of the messages that are handed out next.
     pub(crate) fn upcoming(&self, limit: usize) -> Vec<u64> {
-        let reasons = self.waiting.values().filter(|waiting| !waiting.is_empty()).count();
-        let of_reasons = self.waiting.iter().flat_map(|(reason, waiting)| {
+        let mut died: Vec<u64> = self.order.iter(&self.waiting).take(limit).collect();
+        // The order may have only stale entries, until the next message is handed out.
+        let by_offset = self.waiting.iter().filter(|(reason, _)| !is_ordered(**reason) || died.is_empty());
+        let by_offset: Vec<_> = by_offset.filter(|(_, waiting)| !waiting.is_empty()).collect();
+        let share = limit.div_ceil((by_offset.len() + usize::from(!died.is_empty())).max(1));
+        died.truncate(share);
+        let of_reasons = by_offset.into_iter().flat_map(|(reason, waiting)| {
             let start = self.start(*reason);
             let earlier = waiting.iter().flatten().take_while(move |offset| *offset < start);
-            waiting.iter_from(start).flatten().chain(earlier).take(limit.div_ceil(reasons.max(1)))
+            waiting.iter_from(start).flatten().chain(earlier).take(share)
         });
-        of_reasons.collect()
+        died.into_iter().chain(of_reasons).collect()
     }
 
     /// The messages to hand to the mover in this turn.

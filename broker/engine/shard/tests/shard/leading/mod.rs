@@ -17,7 +17,7 @@ use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, To
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Boot, Epoch, Offset, Session, SessionKind, Version};
 use warren_shard::Settings;
-use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, ToChannel};
+use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, Refusal, ToChannel};
 
 use node::{CHANNEL, ME, Node, PEER, QUEUE, count, counted, elected, entry, found, key};
 
@@ -414,7 +414,10 @@ fn a_deleted_queue_nacks_publishes_that_arrived_while_it_was_closed() {
     node.request([publish]);
     node.consume(5);
     let replies = node.turn([Input::Deleted(QUEUE)]);
-    assert_eq!(replies, [ToChannel::Refused(QUEUE, vec![(1, 1)]), ToChannel::Gone { request: 5 }]);
+    assert_eq!(
+        replies,
+        [ToChannel::Refused(QUEUE, vec![(1, 1)], Refusal::Unavailable), ToChannel::Gone { request: 5 }]
+    );
 }
 
 /// The connection of another site's link.
