@@ -9,6 +9,7 @@ import urllib.parse
 import pika
 from tests.conversions import client, matrix
 from tests.modes.two_sites import Inboxes, connect, cut, heal, policy, receive, settings_of
+from tests.support import amqp
 from tests.support.cluster import PATIENCE, eventually
 
 
@@ -93,6 +94,28 @@ class Faults(unittest.TestCase):
         eventually("counted", lambda: "dropped 15 messages" in self.berlin.command("site", "status").stdout)
         heal(self.berlin)
         self.expect(self._testMethodName, numbered("limited")[15:])
+
+    def test_a_message_from_the_other_site_is_shared_again_when_it_dies_or_is_republished(self):
+        name = self._testMethodName
+        for site, settings in zip(self.sites, settings_of("multi-active", "exchange", *self.sites), strict=True):
+            with site.channel() as channel:
+                for exchange, arguments in [(name, {"x-dead-letter-exchange": f"{name}-dead"}), (f"{name}-dead", None)]:
+                    channel.exchange_declare(exchange, "fanout", durable=True)
+                    channel.queue_declare(exchange, durable=True, arguments=arguments)
+                    channel.queue_bind(exchange, exchange)
+            site.apply([policy("shared", f"^{name}", settings, "exchanges")])
+        for site in self.sites:
+            site.await_links([name, f"{name}-dead"])
+        self.berlin.publish(name, "", ["rejected"])
+        with self.paris.channel() as channel:
+            method, properties, _ = amqp.get(channel, name)
+            channel.basic_reject(method.delivery_tag, requeue=False)
+            channel.basic_publish(name, "", "republished", properties)
+        self.expect(name, ["republished"])
+        self.expect(f"{name}-dead", ["rejected"], self.berlin)
+        self.assertNotIn("x-received-from", self.expect(f"{name}-dead", ["rejected"])["rejected"].headers)
+        headers = self.expect(name, ["rejected", "republished"], self.berlin)["republished"].headers
+        self.assertEqual([entry["cluster-name"] for entry in headers["x-received-from"]], ["paris"])
 
     def test_a_job_that_moves_back_is_no_duplicate(self):
         name = self.share("queue", arguments={"x-message-deduplication": True, "x-cache-ttl": 600_000})

@@ -188,7 +188,7 @@ class Table(unittest.TestCase):
         exact = [cell.name for cell in moving if cell.mode == "multi-active"]
         self.assert_once({name: sent[name] for name in exact}, received)
         kept = {cell.name: sent[cell.name] for cell in moving + staying
-                if cell.outcome == "Local" or cell.scope == "exchange"}
+                if cell.outcome == "Local" or cell.scope == "exchange" or cell.feature.arguments == STREAM}
         self.assert_once(kept, receive(kept, Inboxes(berlin, kept)))
         self.assertEqual([cell for cell in staying if at_paris.bodies[cell.name]], [])
 

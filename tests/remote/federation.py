@@ -105,8 +105,8 @@ def bound_anew(a: Cluster, b: Cluster) -> None:
     for number in range(4):
         with b.nodes[1].channel() as channel:
             # One of them is in use, and stays as it is.
-            for between in "AB":
-                channel.exchange_declare(f"{own} {between}", "fanout", durable=True, internal=True)
+            for between in "AT":
+                channel.exchange_declare(f"{own} {between}", "fanout", durable=True, internal=True, auto_delete=True)
         binds(f"another {number}", f"another {number}")
     publisher.over.set()
     publisher.join()

@@ -10,6 +10,7 @@ pub use warren_catalog::links::FOR_SITE;
 use warren_catalog::{ParameterKey, Queue, State};
 use warren_policy::{Link, Scope, Sites};
 pub use warren_queue::ONLY_RESERVED;
+use warren_replication::types::QueueId;
 
 /// The component of the parameter that drains this site. Each vhost has its own.
 const DRAIN: &str = "site-drain";
@@ -30,6 +31,15 @@ pub fn supports_links(server: &FieldTable) -> bool {
 #[must_use]
 pub fn site_of(queue: &Queue) -> Option<&str> {
     queue.arguments.get(FOR_SITE)?.as_str()
+}
+
+/// Whether a message that an exchange routes to these queues is meant for other sites, too. The buffer of a RabbitMQ site
+/// is not marked, so the exchange's policy counts as well.
+#[must_use]
+pub fn reaches_other_sites(catalog: &State, vhost: &str, exchange: &str, targets: &[QueueId]) -> bool {
+    let policies = catalog.policies();
+    targets.iter().any(|id| catalog.queue(*id).and_then(site_of).is_some())
+        || policies.has_links() && matches!(policies.exchange_link(vhost, exchange), Some(Link::Sites(_)))
 }
 
 /// The multi-active policies of one vhost, or of all, and the sites that they name.

@@ -112,6 +112,7 @@ fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupE
     }
     let mut definitions = warren_definitions::export(&catalog, &name, version, None);
     warren_definitions::attach_native_policies(&catalog, &mut definitions);
+    warren_definitions::parameters::attach_shovel_positions(&catalog, &mut definitions);
     let mut selection = Selection {
         plan: BackupPlan { cluster: name, number: cluster.cluster_number(), time: 0, definitions, queues: Vec::new() },
         epochs: Vec::new(),

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 use warren_broker::owned::Owned;
 use warren_broker::vhosts;
+use warren_catalog::links::SHOVEL_POSITION;
 use warren_catalog::{State, pause, standby};
 use warren_service::globals;
 
@@ -15,6 +16,15 @@ fn row(component: &str, vhost: &str, name: &str, value: &Value) -> Value {
     json!({"component": component, "vhost": vhost, "name": name, "value": value})
 }
 
+/// Adds the positions of shovels in their streams to exported definitions. They belong with the messages of a backup, and
+/// precede the shovels so that those find them when they start.
+pub fn attach_shovel_positions(catalog: &State, definitions: &mut Value) {
+    let Some(rows) = definitions["parameters"].as_array_mut() else { return };
+    for (key, stored) in catalog.parameters().of(SHOVEL_POSITION) {
+        rows.insert(0, row(&key.component, &key.vhost, &key.name, &Owned::parse(stored).value));
+    }
+}
+
 /// The parameters that RabbitMQ shows. Limits and operator policies are among them, other
 /// policies are not. Those of links have the additional field `owner`.
 pub fn all(catalog: &State) -> Vec<Value> {
@@ -25,6 +35,7 @@ pub fn all(catalog: &State) -> Vec<Value> {
         policies::COMPONENT,
         policies::OPERATORS,
         pause::COMPONENT,
+        SHOVEL_POSITION,
     ];
     let kept = catalog.parameters().iter().filter(|(key, _)| !hidden.contains(&key.component.as_str()));
     let parsed = kept.map(|(key, stored)| {

@@ -1,8 +1,5 @@
 //! Keeps a link's buffer at the upstream bound as its [`Subscription`] says. It has a connection of its own, so messages
 //! keep moving while it works.
-//!
-//! An internal exchange, the *inlet*, has all of the link's bindings, so that deleting it removes them. It is a tap
-//! (`warren_catalog::links`) if the upstream supports taps, and otherwise a fanout exchange that is bound to the upstream's.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,14 +8,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use warren_amqp::{Arguments, FieldTable, ShortStr, Value, exchange, queue};
+use warren_amqp::{Arguments, FieldTable, ShortStr, exchange, queue};
 use warren_amqp_client::{CHANNEL, Client, ClientError, Uri};
+use warren_broker::identity::is_warren;
 use warren_broker::sites::supports_links;
-use warren_catalog::links::TAP_OF;
 
 use super::connector::Connector;
-use super::endpoints;
-use super::plan::Federated;
+use super::endpoints::{self, COMMAND_INVALID, INEQUIVALENT};
+use super::inlet::{Inlet, Slot};
+use super::plan::{Federated, Naming};
 use super::state::{Binding, LinkState};
 use super::subscription::{Subscription, TapKind};
 
@@ -34,27 +32,6 @@ const TICK: Duration = Duration::from_millis(250);
 const COMPETES: &str = "the upstream gives each message of this exchange type to its own queues or to the link, \
      never to both; upgrade it to this version of Warren";
 
-/// One of the exchanges between an upstream's exchange and a buffer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Inlet {
-    tap: Option<TapKind>,
-    /// Whether it only replaces the permanent one while that is rebuilt.
-    is_temporary: bool,
-}
-
-impl Inlet {
-    fn all() -> impl Iterator<Item = Self> {
-        let taps = [None].into_iter().chain(TapKind::ALL.map(Some));
-        taps.flat_map(|tap| [false, true].map(|is_temporary| Self { tap, is_temporary }))
-    }
-
-    /// An exchange cannot change its type, so each type has its own name.
-    fn name(self, buffer: &str) -> ShortStr {
-        let kind = self.tap.map_or("", |tap| &tap.name()[..1]);
-        ShortStr::truncated(&format!("{buffer} {}{kind}", if self.is_temporary { 'B' } else { 'A' }))
-    }
-}
-
 /// The task that binds one link's buffer.
 pub(super) struct Binder<'a> {
     pub(super) connector: &'a Connector,
@@ -69,7 +46,7 @@ pub(super) struct Binder<'a> {
 impl Binder<'_> {
     /// Follows the subscription until the future is dropped.
     pub(super) async fn run(mut self) -> Infallible {
-        // Only the first attempt declares the upstream's exchange, so that a deletion there is not undone.
+        // Only the first attempt declares a permanent exchange at the upstream, so that a deletion there is not undone.
         let (mut may_declare, mut last_error) = (true, None);
         loop {
             let Err(error) = self.attempt(&mut may_declare).await;
@@ -85,27 +62,41 @@ impl Binder<'_> {
     async fn attempt(&mut self, may_declare: &mut bool) -> Result<Infallible, ClientError> {
         if *may_declare {
             endpoints::ensure_exchange(self.connector, self.uri, &self.name, self.from).await?;
-            *may_declare = false;
+            *may_declare = self.from.flags.auto_delete || !self.from.flags.durable;
         }
-        let client = self.connector.connect(self.uri, &self.name).await?;
+        let mut client = self.connector.connect(self.uri, &self.name).await?;
         let has_taps = supports_links(client.server_properties());
-        let mut session = Session { client, from: self.from, unanswered: 0 };
-        let (mut bound, mut checked, mut next) = (None::<(Inlet, Arc<Subscription>)>, Instant::now(), 0);
+        let filters = !is_warren(client.server_properties()) && self.has_federation_plugin().await?;
+        // When RabbitMQ takes the buffer back, it first deletes the inlet that it did not use last; a new node deletes `B`.
+        // The other one must be bound then, so a link that finds `B` maintains both.
+        let second = Inlet { tap: None, slot: Slot::B };
+        let has_second =
+            self.from.naming != Naming::Former && endpoints::has_exchange(&mut client, second.name(self.from)).await?;
+        let mut session = Session { client, from: self.from, filters, unanswered: 0 };
+        let (mut bound, mut checked, mut next) = (None::<(Option<TapKind>, Arc<Subscription>)>, Instant::now(), 0);
         loop {
             let wanted = Arc::clone(&self.wanted.borrow_and_update());
-            let inlet = Inlet { tap: wanted.tap.filter(|_| has_taps), is_temporary: false };
-            match bound.replace((inlet, Arc::clone(&wanted))).filter(|(known, _)| *known == inlet) {
-                None => session.rebuild(inlet, &wanted).await?,
-                Some((_, known)) if !Arc::ptr_eq(&known, &wanted) => session.update(inlet, &known, &wanted).await?,
+            let tap = wanted.tap.filter(|_| has_taps);
+            let inlets = [Inlet { tap, slot: Slot::A }, second];
+            let inlets = if has_second && tap.is_none() { &inlets[..] } else { &inlets[..1] };
+            match bound.replace((tap, Arc::clone(&wanted))).filter(|(known, _)| *known == tap) {
+                None => session.rebuild(tap, inlets, &wanted).await?,
+                Some((_, known)) if !Arc::ptr_eq(&known, &wanted) => {
+                    for inlet in inlets {
+                        session.update(*inlet, &known, &wanted).await?;
+                    }
+                }
                 Some(_) => {}
             }
             if checked.elapsed() >= CHECK_INTERVAL {
-                session.bind(inlet, wanted.bindings.iter().skip(next).take(BATCH)).await?;
+                for inlet in inlets {
+                    session.bind(*inlet, wanted.bindings.iter().skip(next).take(BATCH)).await?;
+                }
                 session.await_answers().await?;
                 (checked, next) =
                     (Instant::now(), Some(next + BATCH).filter(|at| *at < wanted.bindings.len()).unwrap_or(0));
             }
-            let competes = wanted.picks_one_binding && inlet.tap.is_none();
+            let competes = wanted.picks_one_binding && tap.is_none();
             self.state.bound(if competes { Binding::Partial(COMPETES) } else { Binding::Complete });
             let changed = async { self.wanted.changed().await.ok() };
             let wake = async {
@@ -119,12 +110,28 @@ impl Binder<'_> {
             session.client.keep_alive()?;
         }
     }
+
+    /// Whether the upstream has the exchange type of RabbitMQ's plugin. RabbitMQ 3 closes the connection if it does not.
+    async fn has_federation_plugin(&self) -> Result<bool, ClientError> {
+        let inlet = Inlet { tap: None, slot: Slot::A };
+        let Some(declare) = inlet.filtering_declaration(self.from) else { return Ok(false) };
+        let exchange = ShortStr::truncated(&format!("{} test", self.from.queue.name));
+        let delete = exchange::Delete { exchange: exchange.clone(), ..Default::default() };
+        let mut client = self.connector.connect(self.uri, &self.name).await?;
+        client.call(CHANNEL, &delete).await?;
+        match client.call(CHANNEL, &exchange::Declare { exchange, ..declare }).await {
+            Err(ClientError::Closed { code: COMMAND_INVALID | INEQUIVALENT, .. }) => return Ok(false),
+            declared => declared?,
+        };
+        client.call(CHANNEL, &delete).await?;
+        client.close().await.map(|()| true)
+    }
 }
 
 /// Removes all bindings of a buffer.
 pub(super) async fn unbind_all(client: Client, from: &Federated) -> Result<(), ClientError> {
-    let mut session = Session { client, from, unanswered: 0 };
-    session.delete(Inlet::all()).await?;
+    let mut session = Session { client, from, filters: false, unanswered: 0 };
+    session.delete(&Inlet::all()).await?;
     session.await_answers().await?;
     session.client.close().await
 }
@@ -135,6 +142,8 @@ type Bound<'a> = (&'a (String, Vec<u8>), &'a FieldTable);
 struct Session<'a> {
     client: Client,
     from: &'a Federated,
+    /// Whether the upstream has RabbitMQ's federation plugin.
+    filters: bool,
     unanswered: usize,
 }
 
@@ -154,20 +163,30 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Replaces the bindings without knowing them: another node may have made them, and may have stopped halfway.
+    /// Replaces the bindings without knowing them: another node or RabbitMQ may have made them, with inlets of any type,
+    /// and may have stopped halfway.
     ///
     /// At every moment one inlet has all wanted bindings, so the buffer misses nothing. It gets no duplicates either,
     /// because a broker routes a message to a queue once, however many paths lead there.
-    async fn rebuild(&mut self, inlet: Inlet, wanted: &Subscription) -> Result<(), ClientError> {
+    async fn rebuild(
+        &mut self,
+        tap: Option<TapKind>,
+        inlets: &[Inlet],
+        wanted: &Subscription,
+    ) -> Result<(), ClientError> {
         // Two nodes that did this concurrently, as when a link has just moved, would delete each other's inlets. The exclusive
         // queue is a lock, which is released with its connection.
         let lock = ShortStr::truncated(&format!("{} lock", self.from.queue.name));
         self.send(&queue::Declare { queue: lock.clone(), exclusive: true, ..Default::default() }).await?;
         self.await_answers().await?;
-        self.bind(Inlet { is_temporary: true, ..inlet }, wanted.bindings.iter()).await?;
-        self.delete([inlet]).await?;
-        self.bind(inlet, wanted.bindings.iter()).await?;
-        self.delete(Inlet::all().filter(|other| *other != inlet)).await?;
+        self.bind(Inlet { tap, slot: Slot::Temporary }, wanted.bindings.iter()).await?;
+        self.delete(inlets).await?;
+        for inlet in inlets {
+            self.bind(*inlet, wanted.bindings.iter()).await?;
+        }
+        let mut others = Inlet::all();
+        others.retain(|other| !inlets.contains(other));
+        self.delete(&others).await?;
         self.send(&queue::Delete { queue: lock, ..Default::default() }).await?;
         self.await_answers().await
     }
@@ -175,7 +194,7 @@ impl Session<'_> {
     async fn update(&mut self, inlet: Inlet, known: &Subscription, wanted: &Subscription) -> Result<(), ClientError> {
         self.bind(inlet, wanted.bindings.iter().filter(|(key, _)| !known.bindings.contains_key(key))).await?;
         let removed = known.bindings.iter().filter(|(key, _)| !wanted.bindings.contains_key(key));
-        let (name, (source, buffer)) = (inlet.name(&self.from.queue.name), self.ends());
+        let (name, (source, buffer)) = (inlet.name(self.from), self.ends());
         for ((key, _), arguments) in removed {
             let (routing_key, arguments) = (ShortStr::truncated(key), arguments.clone());
             match inlet.tap {
@@ -196,16 +215,9 @@ impl Session<'_> {
 
     /// Declares an inlet and adds these bindings. Repeating it changes nothing.
     async fn bind(&mut self, inlet: Inlet, bindings: impl Iterator<Item = Bound<'_>>) -> Result<(), ClientError> {
-        let (name, (source, buffer)) = (inlet.name(&self.from.queue.name), self.ends());
-        let tap_of = inlet.tap.map(|_| FieldTable::from([(TAP_OF, Value::text(self.from.exchange.clone()))]));
-        let declare = exchange::Declare {
-            exchange: name.clone(),
-            kind: ShortStr::truncated(inlet.tap.unwrap_or(TapKind::Fanout).name()),
-            durable: true,
-            internal: true,
-            arguments: tap_of.unwrap_or_default(),
-            ..Default::default()
-        };
+        let (name, (source, buffer)) = (inlet.name(self.from), self.ends());
+        let declare = inlet.filtering_declaration(self.from).filter(|_| self.filters);
+        let declare = declare.unwrap_or_else(|| inlet.declaration(self.from));
         self.send(&declare).await?;
         let to_buffer = queue::Bind { queue: buffer, exchange: name.clone(), ..Default::default() };
         if matches!(inlet.tap, None | Some(TapKind::Fanout)) {
@@ -228,10 +240,9 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn delete(&mut self, inlets: impl IntoIterator<Item = Inlet>) -> Result<(), ClientError> {
-        let names: Vec<ShortStr> = inlets.into_iter().map(|inlet| inlet.name(&self.from.queue.name)).collect();
-        for exchange in names {
-            self.send(&exchange::Delete { exchange, ..Default::default() }).await?;
+    async fn delete(&mut self, inlets: &[Inlet]) -> Result<(), ClientError> {
+        for inlet in inlets {
+            self.send(&exchange::Delete { exchange: inlet.name(self.from), ..Default::default() }).await?;
         }
         Ok(())
     }

@@ -1,15 +1,37 @@
 //! Sets up both ends of a link before the first message: connects, and declares the queues and
 //! exchanges that the link needs.
 
-use warren_amqp::{FieldTable, Method, ShortStr, confirm, exchange, queue};
+use warren_amqp::{Arguments, FieldTable, Method, ShortStr, channel, confirm, exchange, queue};
 use warren_amqp_client::{CHANNEL, Client, ClientError, Uri};
 use warren_broker::sites::supports_links;
 
 use super::connector::Connector;
-use super::plan::{Federated, From, QueuePlan, To};
+use super::plan::{Federated, Flags, From, QueuePlan, To};
 
-const NOT_FOUND: u16 = 404;
-const INEQUIVALENT: u16 = 406;
+pub(super) const NOT_FOUND: u16 = 404;
+pub(super) const INEQUIVALENT: u16 = 406;
+pub(super) const COMMAND_INVALID: u16 = 503;
+
+/// Sends a request. If the broker closes the channel with the code `refusal`, it opens the channel again and returns `None`.
+pub(super) async fn try_call(
+    client: &mut Client,
+    request: &impl Arguments,
+    refusal: u16,
+) -> Result<Option<Method>, ClientError> {
+    match client.call(CHANNEL, request).await {
+        Err(ClientError::Closed { code, .. }) if code == refusal => {
+            client.out.arguments(CHANNEL, &channel::CloseOk);
+            client.call(CHANNEL, &channel::Open::default()).await.map(|_| None)
+        }
+        answer => answer.map(Some),
+    }
+}
+
+/// Whether an exchange exists.
+pub(super) async fn has_exchange(client: &mut Client, exchange: ShortStr) -> Result<bool, ClientError> {
+    let passive = exchange::Declare { exchange, passive: true, ..Default::default() };
+    Ok(try_call(client, &passive, NOT_FOUND).await?.is_some())
+}
 
 /// Connects to the source.
 pub(super) async fn open_source(
@@ -22,7 +44,7 @@ pub(super) async fn open_source(
         From::Queue(plan) => ensure(connector, uri, name, plan).await,
         From::Exchange { name: exchange, key } => {
             let mut client = connector.connect(uri, name).await?;
-            let own = queue::Declare { exclusive: true, auto_delete: true, ..Default::default() };
+            let own = queue::Declare { exclusive: true, ..Default::default() };
             let declared = declare(&mut client, &own).await?;
             bind(&mut client, &declared.queue, exchange, key, FieldTable::default()).await?;
             Ok((client, declared))
@@ -58,14 +80,12 @@ pub(super) async fn ensure_exchange(
     from: &Federated,
 ) -> Result<(), ClientError> {
     let mut client = connector.connect(uri, name).await?;
-    let passive =
-        exchange::Declare { exchange: ShortStr::truncated(&from.exchange), passive: true, ..Default::default() };
-    if let Err(error) = client.call(CHANNEL, &passive).await {
-        let ClientError::Closed { code: NOT_FOUND, .. } = error else { return Err(error) };
-        // The refusal closed the channel, and a client has only one.
-        client = connector.connect(uri, name).await?;
+    let exchange = ShortStr::truncated(&from.exchange);
+    if !has_exchange(&mut client, exchange.clone()).await? {
         let (kind, arguments) = (ShortStr::truncated(&from.kind), from.arguments.clone());
-        client.call(CHANNEL, &exchange::Declare { passive: false, durable: true, kind, arguments, ..passive }).await?;
+        let Flags { durable, auto_delete } = from.flags;
+        let declare = exchange::Declare { exchange, kind, durable, auto_delete, arguments, ..Default::default() };
+        client.call(CHANNEL, &declare).await?;
     }
     client.close().await
 }
@@ -104,7 +124,8 @@ async fn ensure(
         (Err(ClientError::Closed { code: NOT_FOUND, .. }), Some(arguments)) => {
             // The refusal closed the channel, and a client has only one.
             let mut client = connector.connect(uri, name).await?;
-            let active = queue::Declare { queue, durable: true, arguments: arguments.clone(), ..Default::default() };
+            let (Flags { durable, auto_delete }, arguments) = (plan.flags, arguments.clone());
+            let active = queue::Declare { queue, durable, auto_delete, arguments, ..Default::default() };
             let declared = declare(&mut client, &active).await?;
             Ok((client, declared))
         }

@@ -11,6 +11,7 @@ use super::connector::Connector;
 use super::error::LinkError;
 use super::headers::Marks;
 use super::plan::LinkPlan;
+use super::position::Position;
 use super::{amqp10, source, target};
 
 /// Nothing more is published while this many bytes wait for the target's socket.
@@ -34,9 +35,16 @@ pub(super) struct Delivery {
     pub(super) body: Bytes,
     /// Its offset, if a stream is read from a given offset.
     pub(super) offset: Option<u64>,
+    /// The checksum of its body at the source, if it has an offset.
+    pub(super) checksum: u32,
 }
 
 impl Delivery {
+    /// The position after it in its stream.
+    pub(super) fn position(&self) -> Option<Position> {
+        self.offset.map(|offset| Position { next: offset + 1, checksum: Some(self.checksum) })
+    }
+
     /// Its approximate size in bytes.
     pub(super) fn size(&self) -> u64 {
         (self.properties.len() + self.body.len()) as u64
@@ -54,6 +62,7 @@ impl Delivery {
             properties: Bytes::copy_from_slice(&self.properties),
             body: Bytes::copy_from_slice(&self.body),
             offset: self.offset,
+            checksum: self.checksum,
         }
     }
 }

@@ -162,6 +162,9 @@ pub enum LinkError {
     /// The stream has messages but delivers none, so its end is unknown.
     #[error("source: cannot determine the stream's last offset")]
     NoEnd,
+    /// The catalog did not accept a shovel's position in its stream, for this reason.
+    #[error("cannot store the position in the stream: {0}")]
+    Position(String),
     /// The link's owner lacks a permission that the link needs.
     #[error("the link's owner is not permitted: {0}")]
     NotPermitted(String),

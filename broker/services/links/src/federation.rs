@@ -7,18 +7,20 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use warren_amqp::uri::Uri;
-use warren_amqp::{FieldTable, ShortStr, Value};
+use warren_amqp::{FieldTable, Value};
 use warren_broker::arguments::to_wire;
 use warren_broker::authorization::Principal;
 use warren_broker::owned::Owned;
 use warren_catalog::links::PURPOSE;
-use warren_catalog::{self as catalog, Exchange, Pattern, State};
+use warren_catalog::{self as catalog, Exchange, Pattern, Queue, State};
 
+use super::buffer;
 use super::error::PlanError;
 use super::headers::{Hops, Marks, RECEIVED_FROM};
 use super::json::{self, OneOrMany};
 use super::plan::{
-    AckMode, Authority, Extent, Federated, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan, TargetPlan, To,
+    AckMode, Authority, Extent, Federated, Flags, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan,
+    TargetPlan, To,
 };
 use super::subscription::{Subscription, TapKind};
 
@@ -205,15 +207,21 @@ pub(super) fn exchange_link(
     let mut arguments = vec![(PURPOSE.0, Value::from(PURPOSE.1))];
     arguments.extend(upstream.expires.map(|expires| ("x-expires", Value::I64(expires))));
     arguments.extend(upstream.message_ttl.map(|ttl| ("x-message-ttl", Value::I64(ttl))));
-    arguments.extend(upstream.queue_type.clone().map(|kind| ("x-queue-type", Value::text(kind))));
-    let queue = QueuePlan { name: queue_name(&theirs, here, exchange)?, arguments: Some(fields(arguments)) };
+    // RabbitMQ 4 names the type whatever the upstream's default is, and cannot take over a buffer of another type.
+    arguments.push(("x-queue-type", Value::text(upstream.queue_type.as_deref().unwrap_or("classic").to_owned())));
+    let (queue, naming) = buffer::plan(catalog, (&uris, &theirs), (here, exchange), fields(arguments))?;
     let found = catalog.exchange(here.vhost, exchange)?;
     // As in RabbitMQ, the link binds to the upstream's exchange, unless a binding cannot express what it needs.
     let tap = (found.picks_one_binding() || found.history().is_some()).then_some(TapKind::Fanout);
     let subscription = Subscription::of(here, (exchange, found), max_hops, tap);
-    let (kind, arguments) = (found.kind.name().to_owned(), upstream_arguments(found));
+    let (kind, arguments) = (found.kind.name().to_owned(), to_wire(&found.arguments));
+    let hop_filter = Some(fields(vec![
+        ("x-max-hops", Value::I64(max_hops.into())),
+        ("x-downstream-name", Value::text(here.cluster.to_owned())),
+        ("x-downstream-vhost", Value::text(here.vhost.to_owned())),
+    ]));
     let marks = Marks {
-        passed: Some((RECEIVED_FROM, received_from(&uris, upstream, &theirs))),
+        passed: Some((RECEIVED_FROM, received_from(&uris, "exchange", &theirs))),
         drop_user: !upstream.trust_user_id,
         hops: Some(Hops {
             max: usize::try_from(max_hops).unwrap_or(usize::MAX),
@@ -223,7 +231,17 @@ pub(super) fn exchange_link(
         ..Marks::default()
     };
     let stays = upstream.resource_cleanup_mode == CleanUp::Never;
-    let from = From::Federated(Federated { exchange: theirs, kind, arguments, queue, subscription, stays });
+    let from = From::Federated(Federated {
+        exchange: theirs,
+        kind,
+        arguments,
+        flags: flags_of(found),
+        queue,
+        naming,
+        hop_filter,
+        subscription,
+        stays,
+    });
     plan(
         here,
         Kind::ExchangeFederation,
@@ -237,18 +255,27 @@ pub(super) fn exchange_link(
 }
 
 /// The link that moves messages from the upstream's queue to consumers that wait here.
-pub(super) fn queue_link(here: Here<'_>, queue: &str, name: &str, upstream: &Upstream) -> Result<LinkPlan, PlanError> {
-    let theirs = upstream.queue.clone().unwrap_or_else(|| queue.to_owned());
+pub(super) fn queue_link(
+    here: Here<'_>,
+    queue: &Queue,
+    name: &str,
+    upstream: &Upstream,
+) -> Result<LinkPlan, PlanError> {
+    let theirs = upstream.queue.clone().unwrap_or_else(|| queue.name.clone());
     let uris = json::uris("uri", &upstream.uri, here.vhost)?;
     let marks = Marks {
-        passed: Some((RECEIVED_FROM, received_from(&uris, upstream, &theirs))),
+        passed: Some((RECEIVED_FROM, received_from(&uris, "queue", &theirs))),
         drop_user: !upstream.trust_user_id,
         here: Some((here.cluster.to_owned(), here.vhost.to_owned())),
         ..Marks::default()
     };
-    let from = From::Queue(QueuePlan { name: theirs, arguments: Some(FieldTable::default()) });
-    let to = To::Queue(QueuePlan { name: queue.to_owned(), arguments: None });
-    plan(here, Kind::QueueFederation, queue, name, upstream, from, to, marks)
+    // The same application may start at the upstream later, and declares the queue as it did here.
+    let flags = Flags { durable: queue.durable, auto_delete: queue.auto_delete };
+    let from = From::Queue(QueuePlan { name: theirs, arguments: Some(to_wire(&queue.arguments)), flags });
+    let to = To::Queue(QueuePlan::existing(&queue.name));
+    let mut plan = plan(here, Kind::QueueFederation, &queue.name, name, upstream, from, to, marks)?;
+    plan.source.tag.get_or_insert_with(|| format!("federation-link-{name}"));
+    Ok(plan)
 }
 
 #[allow(clippy::too_many_arguments, reason = "the parts of a plan")]
@@ -287,29 +314,10 @@ fn plan(
     })
 }
 
-/// RabbitMQ's name for the queue that keeps messages for a link. A name that is too long is an
-/// error: cut off, it could equal that of another link.
-pub(super) fn queue_name(theirs: &str, here: Here<'_>, ours: &str) -> Result<String, PlanError> {
-    let mut name = format!("federation: {theirs} -> {}", here.cluster);
-    if here.vhost != "/" {
-        name.push_str(&format!(":{}", here.vhost));
-    }
-    if theirs != ours {
-        name.push_str(&format!(":{ours}"));
-    }
-    // The exchanges and the lock beside the queue have the same name with a suffix.
-    let limit = ShortStr::MAX - " lock".len();
-    if name.len() > limit {
-        return Err(PlanError::QueueNameTooLong(name, limit));
-    }
-    Ok(name)
-}
-
-/// The entry of `x-received-from` for messages from this upstream. Once connected,
+/// The entry of `x-received-from` for messages from an upstream's `exchange` or `queue`. Once connected,
 /// `Marks::of_source` adds the cluster's name.
-fn received_from(uris: &[Uri], upstream: &Upstream, theirs: &str) -> FieldTable {
+pub(super) fn received_from(uris: &[Uri], what: &'static str, theirs: &str) -> FieldTable {
     let shown = uris.first().map(|uri| Uri { username: String::new(), password: String::new(), ..uri.clone() });
-    let what = if upstream.queue.is_some() { "queue" } else { "exchange" };
     fields(vec![
         ("uri", Value::text(shown.map(|uri| uri.to_string()).unwrap_or_default())),
         (what, Value::text(theirs)),
@@ -321,27 +329,7 @@ fn fields(fields: Vec<(&'static str, Value)>) -> FieldTable {
     fields.into_iter().map(|(name, value)| (Bytes::from_static(name.as_bytes()), value)).collect()
 }
 
-/// The arguments with which a link declares an exchange at an upstream that lacks it.
-pub(super) fn upstream_arguments(exchange: &Exchange) -> FieldTable {
-    let mut arguments = exchange.arguments.clone();
-    arguments.remove("alternate-exchange");
-    to_wire(&arguments)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn two_links_never_have_one_queue_at_the_upstream() {
-        let here = Here { cluster: "a", vhost: "/" };
-        assert_eq!(queue_name("x", here, "x").ok().as_deref(), Some("federation: x -> a"));
-        // Cut off, both names would be equal.
-        let long = "x".repeat(ShortStr::MAX - 1);
-        assert!(queue_name(&format!("{long}1"), here, "x").is_err());
-        assert!(
-            queue_name(&"x".repeat(240), here, &"x".repeat(240))
-                .is_err_and(|error| matches!(error, PlanError::QueueNameTooLong(..)))
-        );
-    }
+/// The flags with which a link declares an exchange at an upstream that lacks it.
+pub(super) const fn flags_of(exchange: &Exchange) -> Flags {
+    Flags { durable: exchange.durable, auto_delete: exchange.auto_delete }
 }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use tokio::time::Instant;
 
 use super::ends::Delivery;
+use super::position::Position;
 use super::quarantine::Quarantine;
 use super::retry::RetryBacklog;
 
@@ -26,6 +27,9 @@ pub(super) struct Flow {
     /// The source's delivery tags of messages that were refused, or wait behind refused ones.
     /// Messages with higher tags may be acknowledged before them.
     late: BTreeSet<u64>,
+    /// Whether a message was dropped here that later ones have overtaken. A stream does not take it back, so the position
+    /// must stay before it.
+    has_gap: bool,
     bytes: u64,
 }
 
@@ -50,8 +54,8 @@ pub(super) struct Settled {
     pub(super) taken: u64,
     /// How many messages were refused for the first time.
     pub(super) refused: u64,
-    /// The offset at which to continue reading a stream: everything before it has arrived.
-    pub(super) next: Option<u64>,
+    /// The position at which to continue reading a stream: everything before it has arrived.
+    pub(super) next: Option<Position>,
 }
 
 impl Flow {
@@ -192,7 +196,7 @@ impl Flow {
             settled.taken += 1;
             if self.late.first().is_none_or(|first| *first > tag) {
                 settled.through = Some(tag);
-                settled.next = delivery.offset.map(|offset| offset + 1);
+                settled.next = delivery.position().filter(|_| !self.has_gap);
             } else {
                 settled.singly.push(tag);
             }
@@ -208,6 +212,7 @@ impl Flow {
         if !unpublished {
             released.extend(self.quarantine.release());
         }
+        self.has_gap |= !released.is_empty();
         released.extend(self.fresh.drain(..).map(|delivery| (delivery.tag, delivery.size())));
         for (tag, size) in &released {
             self.late.remove(tag);
@@ -361,6 +366,21 @@ mod tests {
         assert_eq!(publish(&mut flow, [6], later), [2]);
         flow.answered(4..=4, true);
         assert_eq!((flow.settle(later).through, flow.parked()), (Some(2), 0));
+    }
+
+    #[test]
+    fn the_position_in_a_stream_stays_before_a_message_that_was_released() {
+        let (mut flow, now) = (Flow::new(), Instant::now());
+        for (tag, key) in [(1, "open"), (2, "shut"), (3, "open")] {
+            flow.take(Delivery { offset: Some(tag), ..delivery(tag, key) });
+        }
+        while flow.next(now).is_some() {}
+        flow.answered(1..=1, true);
+        flow.answered(2..=2, false);
+        assert_eq!(flow.settle(now).next.map(|position| position.next), Some(2));
+        assert_eq!(flow.release(false), [2]);
+        flow.answered(3..=3, true);
+        assert_eq!(flow.settle(now).next, None);
     }
 
     #[test]

@@ -4,15 +4,21 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
+use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
 use warren_broker::identity::is_warren;
 use warren_broker::routing::copies;
+pub(super) use warren_catalog::links::RECEIVED_FROM;
 use warren_convert::amqp091::{notify, origin};
 
 use super::amqp10::Additions;
 
-/// Header that lists where a federated message has been, latest first.
-pub(super) const RECEIVED_FROM: &str = "x-received-from";
+/// The field that marks the entries of `x-received-from` that links between sites have written.
+pub(super) const BETWEEN_SITES: &str = "multi-active";
+const ORIGINAL_EXCHANGE: &str = "x-original-exchange";
+const ORIGINAL_ROUTING_KEY: &str = "x-original-routing-key";
+const ORIGINAL_CC: &str = "x-original-cc";
+/// The field that counts how often a message has come from the same federated queue.
+const VISIT_COUNT: &str = "visit-count";
 const SHOVELLED: &str = "x-shovelled";
 const SHOVELLED_AT: &str = "x-shovelled-timestamp";
 
@@ -99,7 +105,8 @@ impl Marks {
     /// Whether a message has been at [`Self::here`] before.
     pub(super) fn has_been_here(&self, properties: &Bytes) -> bool {
         let hops = self.here.clone().map(|here| Hops { max: usize::MAX, here, direct: Vec::new() });
-        hops.zip(Properties::parse(properties).ok()).is_some_and(|(hops, parsed)| hops.is_over(&parsed))
+        hops.zip(Properties::parse(properties).ok())
+            .is_some_and(|(hops, parsed)| hops.is_over(parsed.headers().as_ref()))
     }
 
     /// Whether a header is removed.
@@ -118,16 +125,35 @@ impl Marks {
 
     /// The properties to publish the message with; `None` if it is to be dropped.
     pub(super) fn apply(&self, properties: &Bytes, redelivered: bool) -> Option<Bytes> {
+        self.apply_with_route(properties, redelivered, None)
+    }
+
+    /// The same. A federated queue passes the exchange and the routing key that it replaces, to keep them in headers.
+    pub(super) fn apply_with_route(
+        &self,
+        properties: &Bytes,
+        redelivered: bool,
+        route: Option<(&ShortStr, &ShortStr)>,
+    ) -> Option<Bytes> {
         let changes_all = self.passed.is_some() || self.timestamp || self.drop_user || !self.properties.is_empty();
         if !changes_all && !self.may_drop_headers(properties) {
             return Some(properties.clone());
         }
         // Properties that do not parse are passed on unchanged, for the target to judge.
         let Ok(parsed) = Properties::parse(properties) else { return Some(properties.clone()) };
-        if self.hops.as_ref().is_some_and(|hops| hops.is_over(&parsed)) {
+        let mut builder = parsed.to_builder();
+        if let Some(headers) = &mut builder.headers {
+            self.forget_earlier_publishes(headers);
+        }
+        if self.hops.as_ref().is_some_and(|hops| hops.is_over(builder.headers.as_ref())) {
             return None;
         }
-        let mut builder = parsed.to_builder();
+        let mut visits = None;
+        if let Some((route, (_, entry))) = route.zip(self.passed.as_ref()) {
+            let headers = builder.headers.get_or_insert_default();
+            keep_route(headers, route);
+            visits = Some(take_visits(headers, entry).saturating_add(1));
+        }
         if let Some(headers) =
             builder.headers.as_ref().filter(|headers| headers.iter().any(|(name, _)| self.drops(&name)))
         {
@@ -138,10 +164,13 @@ impl Marks {
         }
         self.properties.apply(&mut builder);
         if let Some((header, entry)) = &self.passed {
-            let entry = match *header {
+            let mut entry = match *header {
                 RECEIVED_FROM => with(entry, "redelivered", redelivered.into()),
                 _ => entry.clone(),
             };
+            if let Some(visits) = visits {
+                entry = with(&entry, VISIT_COUNT, Value::I64(visits));
+            }
             builder.headers = Some(prepend(builder.headers.as_ref(), header, entry));
         }
         if self.timestamp {
@@ -151,11 +180,52 @@ impl Marks {
         }
         Some(builder.encode())
     }
+
+    /// A Warren site never buffers a message from one site for another. A buffered message that has the entry of such a link
+    /// was therefore published again with its old headers, and is new to all sites. The exception is a delayed message,
+    /// which is routed a second time when it is due.
+    fn forget_earlier_publishes(&self, headers: &mut FieldTable) {
+        let is_of_site = |entry: &FieldTable| entry.get(BETWEEN_SITES).is_some();
+        let is_site = self.passed.as_ref().is_some_and(|(_, entry)| is_of_site(entry));
+        if is_site && !self.distrust && headers.get("x-delay").is_none() {
+            take_entries(headers, is_of_site);
+        }
+    }
+}
+
+/// Removes the entries of `x-received-from` that match, and returns the latest of them.
+fn take_entries(headers: &mut FieldTable, matches: impl Fn(&FieldTable) -> bool) -> Option<FieldTable> {
+    let Some(Value::Array(entries)) = headers.get(RECEIVED_FROM) else { return None };
+    let (taken, kept): (Vec<Value>, Vec<Value>) =
+        entries.iter().partition(|entry| matches!(entry, Value::Table(entry) if matches(entry)));
+    let Some(Value::Table(latest)) = taken.into_iter().next() else { return None };
+    *headers = with(headers, RECEIVED_FROM, Value::Array(kept.into_iter().collect()));
+    Some(latest)
+}
+
+/// Removes the earlier entry for the same upstream queue, so that the header of a message that moves back and forth does
+/// not grow. Returns its count.
+fn take_visits(headers: &mut FieldTable, entry: &FieldTable) -> i64 {
+    let is_same = |other: &FieldTable| ["uri", "queue"].into_iter().all(|key| other.get(key) == entry.get(key));
+    take_entries(headers, is_same).and_then(|earlier| earlier.get(VISIT_COUNT)?.as_i64()).unwrap_or(0)
+}
+
+/// Copies a message's route into RabbitMQ's headers. After its first move, the route is only the name of the queue.
+fn keep_route(headers: &mut FieldTable, (exchange, routing_key): (&ShortStr, &ShortStr)) {
+    let has_moved = matches!(headers.get(RECEIVED_FROM), Some(Value::Array(_)));
+    if !has_moved || headers.get(ORIGINAL_EXCHANGE).is_none() {
+        for (name, value) in [(ORIGINAL_EXCHANGE, exchange), (ORIGINAL_ROUTING_KEY, routing_key)] {
+            *headers = with(headers, name, Value::LongStr(value.clone().into_bytes()));
+        }
+    }
+    if let Some(keys) = headers.get("CC") {
+        *headers = with(headers, ORIGINAL_CC, keys);
+    }
 }
 
 impl Hops {
-    fn is_over(&self, properties: &Properties) -> bool {
-        let Some(Value::Array(passed)) = properties.headers().and_then(|headers| headers.get(RECEIVED_FROM)) else {
+    fn is_over(&self, headers: Option<&FieldTable>) -> bool {
+        let Some(Value::Array(passed)) = headers.and_then(|headers| headers.get(RECEIVED_FROM)) else {
             return false;
         };
         let been_here = |entry: &FieldTable| {

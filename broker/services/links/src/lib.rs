@@ -7,14 +7,15 @@
 //!   sites
 //! - `planner.rs` plans the links that the catalog defines; `placement.rs` picks the node that
 //!   runs each; `supervisor.rs` starts and stops them; `retirement.rs` ends one that was removed
-//! - `subscription.rs` describes what a link wants from an exchange; `binder.rs` keeps the upstream bound accordingly
+//! - `subscription.rs` describes what a link wants from an exchange; `binder.rs` keeps the upstream bound accordingly,
+//!   with the exchanges of `inlet.rs`; `buffer.rs` names and finds the link's queue there
 //! - `link.rs` runs one link: `source.rs` consumes, `target.rs` publishes, `flow.rs` keeps track
 //!   of the messages in between, `retry.rs` keeps those that the target refused, `quarantine.rs` those that make it
 //!   close the connection; `endpoints.rs` connects both ends and declares queues; `headers.rs` changes messages' headers;
 //!   `stored.rs` passes them to this cluster in their stored form; `backoff.rs` times reconnects; `state.rs` reports the
 //!   link's state
 //! - `ends.rs` is the interface of both ends; `amqp10/` has the ends, messages and settings of AMQP 1.0
-//! - `stream.rs` finds the end of a stream, for links that copy a stream up to its end
+//! - `stream.rs` finds the offsets at which a link starts and ends in a stream; `position.rs` stores a shovel's progress
 //! - `connector.rs` connects to a broker over the network, or to the one in this process
 //! - `parameters.rs` checks runtime parameters before they are set; `authority.rs` limits a link to
 //!   the rights of its owner
@@ -26,6 +27,7 @@ mod amqp10;
 mod authority;
 mod backoff;
 mod binder;
+mod buffer;
 mod connector;
 mod endpoints;
 mod ends;
@@ -33,12 +35,14 @@ mod error;
 mod federation;
 mod flow;
 mod headers;
+mod inlet;
 mod json;
 mod link;
 mod parameters;
 mod placement;
 mod plan;
 mod planner;
+mod position;
 mod quarantine;
 mod retirement;
 mod retry;

@@ -23,7 +23,6 @@ use warren_amqp_client::{Turn, socket};
 use warren_convert::amqp091::origin;
 use warren_convert::stored;
 
-use super::backoff;
 use super::binder::Binder;
 use super::connector::Connector;
 use super::ends::{Delivery, Source, Target, open_source, open_target, source_uri};
@@ -31,10 +30,11 @@ use super::error::LinkError;
 use super::flow::Flow;
 use super::headers::Marks;
 use super::plan::{AckMode, Extent, From, Kind, LinkPlan, To, offset};
-use super::sites;
+use super::position::{Bookmark, Position};
 use super::state::{Binding, Condition, LinkState};
 use super::stream::last_offset;
 use super::subscription::Subscription;
+use super::{backoff, buffer, sites};
 
 /// The maximum number of messages that a run holds without having acknowledged them, whatever the prefetch.
 pub(super) const WINDOW: usize = 10_000;
@@ -82,7 +82,7 @@ pub enum Ended {
 
 /// Runs a standalone link, outside of a broker, until it is done or stopped.
 pub async fn run(plan: &LinkPlan, connector: &Connector, state: &LinkState, stop: &CancellationToken) -> Ended {
-    Link { plan, connector, state, stop, demand: None, subscription: None }.run().await
+    Link { plan, connector, state, stop, demand: None, subscription: None, bookmark: None }.run().await
 }
 
 /// One link.
@@ -95,6 +95,8 @@ pub(super) struct Link<'a> {
     pub(super) demand: Option<&'a dyn Demand>,
     /// The current subscription, if the source is a federated exchange.
     pub(super) subscription: Option<&'a watch::Receiver<Arc<Subscription>>>,
+    /// Keeps the position of a shovel, in case its source is a stream.
+    pub(super) bookmark: Option<&'a Bookmark>,
 }
 
 impl Link<'_> {
@@ -146,6 +148,9 @@ impl Link<'_> {
             }
             order_retries = order;
             tries.next(&error);
+            if let Some(bookmark) = self.bookmark.filter(|_| !error.is_of_target()) {
+                bookmark.source_failed();
+            }
             if self.state.total() > before {
                 (delays, failures) = (backoff::delays(first_delay), 0);
             }
@@ -183,12 +188,35 @@ impl Link<'_> {
         if let Some(refusal) = &self.plan.authority.refusal {
             return Err(LinkError::NotPermitted(refusal.clone()));
         }
+        let located = async {
+            let uri = &source_uri(self.plan, tries.source)?;
+            let begin = match self.bookmark {
+                Some(bookmark) => Box::pin(bookmark.start(self.plan, (self.connector, uri), self.state)).await?,
+                None => self.state.next(),
+            };
+            Ok::<_, LinkError>((Box::pin(buffer::locate(self.plan, self.connector, uri)).await?, begin))
+        };
+        let (mut plan, begin) = tokio::select! {
+            located = located => located.inspect_err(|_| self.state.found(None))?,
+            () = self.stop.cancelled() => return Ok(Ended::Stopped),
+        };
+        // Reading does not shorten a stream, so its length does not tell how many messages are left.
+        if begin.is_some() && plan.extent == Extent::QueueLength {
+            let marks = plan.confined_marks();
+            let plan = plan.to_mut();
+            (plan.extent, plan.marks) = (Extent::ToEnd, marks);
+        }
+        Link { plan: &plan, ..*self }.connect_and_forward(tries, in_order, begin).await
+    }
+
+    /// One run. `begin` is the offset at which to start, if the source is a stream.
+    async fn connect_and_forward(&self, tries: &Tries, in_order: bool, begin: Option<u64>) -> Result<Ended, LinkError> {
         let opened = async {
             let last = match self.plan.extent {
                 Extent::ToEnd => Some(last_offset(self.plan, self.connector, tries.source).await?),
                 _ => None,
             };
-            Ok::<_, LinkError>((last, self.open(tries).await?))
+            Ok::<_, LinkError>((last, self.open(tries, begin).await?))
         };
         let (last, (mut source, mut target)) = tokio::select! {
             opened = opened => opened?,
@@ -217,6 +245,7 @@ impl Link<'_> {
             left,
             last: last.flatten(),
             last_tag: 0,
+            written: None,
             quiet: 0,
             took: false,
             in_order,
@@ -230,6 +259,7 @@ impl Link<'_> {
             return run.complete().await;
         };
         let (uri, name) = (&source_uri(self.plan, tries.source)?, self.plan.key.to_string());
+        self.state.found_buffer(&from.queue.name);
         self.state.bound(Binding::Pending);
         tokio::select! {
             ended = run.complete() => ended,
@@ -239,8 +269,8 @@ impl Link<'_> {
 
     /// Connects both ends. The source comes first, so that the number of waiting messages is
     /// known while the target is away. It delivers nothing until the target is connected.
-    async fn open(&self, tries: &Tries) -> Result<(Box<dyn Source>, Box<dyn Target>), LinkError> {
-        let opened = open_source(self.plan, self.connector, tries.source, self.state.next().map(offset)).await;
+    async fn open(&self, tries: &Tries, begin: Option<u64>) -> Result<(Box<dyn Source>, Box<dyn Target>), LinkError> {
+        let opened = open_source(self.plan, self.connector, tries.source, begin.map(offset)).await;
         self.state.found(opened.as_ref().ok().and_then(|source| source.ready()));
         let mut source = opened?;
         let mut target = pin!(open_target(self.plan, self.connector, tries.target));
@@ -280,6 +310,8 @@ struct Run<'a> {
     last: Option<u64>,
     /// The tag of the last message that was handed to the target's socket.
     last_tag: u64,
+    /// The position after that message, if it is from a stream.
+    written: Option<Position>,
     /// Looks in a row that found no message left at the source or here.
     quiet: u32,
     /// Whether anything was taken since the last look.
@@ -442,7 +474,7 @@ impl Run<'_> {
         }
         while self.target.has_room() {
             let Some(delivery) = self.flow.next_unanswered() else { break };
-            self.last_tag = delivery.tag;
+            (self.last_tag, self.written) = (delivery.tag, delivery.position());
             self.target.publish(&delivery)?;
             self.link.state.moved(1);
         }
@@ -477,6 +509,9 @@ impl Run<'_> {
 
     /// Acknowledges to the source what can be acknowledged.
     fn settle(&mut self) {
+        if let Some(position) = self.written.take_if(|_| self.target.is_flushed()) {
+            self.link.state.reached(position);
+        }
         match self.link.plan.ack {
             AckMode::OnConfirm => {
                 let settled = self.flow.settle(Instant::now());
@@ -529,7 +564,9 @@ impl Run<'_> {
             }
         }
         let state = self.link.state;
-        let moves = state.measure(self.flow.len() as u64, self.source.ready());
+        // The length of a stream includes the messages that a shovel has copied.
+        let is_counted = self.link.bookmark.is_none() || self.source.begin().is_none();
+        let moves = state.measure(self.flow.len() as u64, self.source.ready().filter(|_| is_counted));
         state.is(match (self.target.blocked(!moves && !self.flow.is_empty()), state.binding()) {
             (Some(reason), _) => Condition::Blocked(reason),
             (_, Binding::Pending) => Condition::Starting,

@@ -199,7 +199,7 @@ impl LinkPlan {
     /// which must exist.
     #[must_use]
     pub fn emptying(from: Uri, to: Uri, queue: &str, prefetch: u16, reconnect: Duration) -> Self {
-        let there = || QueuePlan { name: queue.to_owned(), arguments: None };
+        let there = || QueuePlan::existing(queue);
         Self {
             key: LinkKey {
                 kind: Kind::Shovel,
@@ -306,12 +306,38 @@ pub struct Federated {
     pub kind: String,
     /// Its arguments.
     pub arguments: FieldTable,
+    /// Its flags.
+    pub flags: Flags,
     /// The buffer.
     pub queue: QueuePlan,
+    /// The scheme that the buffer's name follows.
+    pub naming: Naming,
+    /// The arguments with which RabbitMQ keeps messages out of the buffer that the link would drop.
+    pub hop_filter: Option<FieldTable>,
     /// The messages that the buffer is to receive.
     pub subscription: Subscription,
     /// Whether the buffer is kept when the link is removed.
     pub stays: bool,
+}
+
+/// The scheme for the name of a buffer; see [`super::buffer`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Naming {
+    /// RabbitMQ's.
+    Current,
+    /// That of releases up to 0.4.0, which differs from RabbitMQ's for this link.
+    Former,
+    /// RabbitMQ's, unless the upstream has the link's buffer under this former name.
+    Undecided(String),
+}
+
+/// The flags with which a link declares a queue or an exchange.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Flags {
+    /// Whether it survives a restart.
+    pub durable: bool,
+    /// Whether it is deleted with its last consumer or binding.
+    pub auto_delete: bool,
 }
 
 /// A queue that a link needs.
@@ -321,6 +347,20 @@ pub struct QueuePlan {
     pub name: String,
     /// The arguments to declare it with if it does not exist; `None`: it must exist.
     pub arguments: Option<FieldTable>,
+    /// The flags to declare it with.
+    pub flags: Flags,
+}
+
+impl QueuePlan {
+    /// A queue that must exist.
+    pub(super) fn existing(name: &str) -> Self {
+        Self { arguments: None, ..Self::durable(name, FieldTable::default()) }
+    }
+
+    /// A queue that is declared as durable if it is missing.
+    pub(super) fn durable(name: &str, arguments: FieldTable) -> Self {
+        Self { name: name.to_owned(), arguments: Some(arguments), flags: Flags { durable: true, auto_delete: false } }
+    }
 }
 
 /// Where a link's messages go.

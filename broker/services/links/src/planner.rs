@@ -137,6 +137,13 @@ pub(super) fn removal(plan: &LinkPlan, cluster: &str, catalog: &State) -> Option
     is_same.then(|| catalog.if_unchanged(&Subject::Parameter(key.clone()), Command::ClearParameter { key }))
 }
 
+/// Whether a parameter or a policy defines a shovel of this name.
+pub(super) fn has_shovel(catalog: &State, vhost: &str, name: &str) -> bool {
+    let key = ParameterKey { component: shovel::COMPONENT.to_owned(), vhost: vhost.to_owned(), name: name.to_owned() };
+    let link = catalog.queue_named(vhost, name).ok().and_then(|(_, queue)| catalog.policies().queue_link(queue));
+    catalog.parameters().get(&key).is_some() || matches!(link, Some(Link::Shovel(_)))
+}
+
 /// The links that policies define for queues and exchanges.
 fn of_policies(Cluster { name: cluster, mqtt_exchange }: &Cluster, catalog: &State, found: &mut Found) {
     let (policies, cluster) = (catalog.policies(), cluster.as_str());
@@ -157,7 +164,7 @@ fn of_policies(Cluster { name: cluster, mqtt_exchange }: &Cluster, catalog: &Sta
         }
         let Some(wanted) = upstreams_of(link) else { continue };
         for (name, upstream) in federation::upstreams(catalog, &queue.vhost, &wanted) {
-            let plan = upstream.and_then(|upstream| federation::queue_link(here, &queue.name, &name, &upstream));
+            let plan = upstream.and_then(|upstream| federation::queue_link(here, queue, &name, &upstream));
             found.add(&queue.vhost, &what, plan);
         }
     }

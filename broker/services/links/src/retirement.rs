@@ -14,10 +14,10 @@ use warren_broker::sites::{ONLY_RESERVED, supports_links};
 use super::connector::Connector;
 use super::error::LinkError;
 use super::headers::with;
-use super::link::{Ended, Link};
+use super::link::{self, Ended};
 use super::plan::{Extent, From, Kind, LinkPlan, QueuePlan, SourcePlan};
 use super::state::LinkState;
-use super::{binder, ends};
+use super::{binder, buffer, ends};
 
 /// For how long an unreachable upstream is tried.
 const TIMEOUT: Duration = Duration::from_secs(3600);
@@ -45,8 +45,15 @@ pub(super) fn may_share_buffer(plan: &LinkPlan, other: &LinkPlan) -> bool {
 pub(super) async fn retire(plan: Arc<LinkPlan>, successors: Vec<LinkPlan>, connector: Connector) {
     let connector = connector.acting_as(plan.authority.principal());
     let deadline = Instant::now() + TIMEOUT;
+    let mut plan = Arc::unwrap_or_clone(plan);
     for attempt in 0.. {
-        match try_to_retire(&plan, &successors, &connector, attempt).await {
+        let retired = async {
+            // The result is kept, because the buffer cannot be recognized reliably once it is unbound.
+            plan = buffer::locate(&plan, &connector, &ends::source_uri(&plan, attempt)?).await?.into_owned();
+            try_to_retire(&plan, &successors, &connector, attempt).await
+        };
+        let retired = retired.await;
+        match retired {
             Ok(()) => return info!(link = %plan.key, "link retired"),
             Err(error) if error.is_refusal() || Instant::now() >= deadline => {
                 return warn!(link = %plan.key, %error, "the upstream may still hold messages for a removed link");
@@ -91,7 +98,7 @@ async fn try_to_retire(
         Err(ClientError::Closed { code: code @ (NOT_EMPTY | NOT_IMPLEMENTED), .. }) => code,
         deleted => return deleted.map_err(LinkError::source),
     };
-    let buffer = From::Queue(QueuePlan { name: from.queue.name.clone(), arguments: None });
+    let buffer = From::Queue(QueuePlan::existing(&from.queue.name));
     drain(plan, SourcePlan { from: buffer, ..plan.source.clone() }, Extent::UntilEmpty, connector).await?;
     // The queue is unbound, and was empty when the link closed its connection.
     match delete(code != NOT_IMPLEMENTED).await {
@@ -132,7 +139,7 @@ async fn has_upstream(
 async fn drain(plan: &LinkPlan, source: SourcePlan, extent: Extent, connector: &Connector) -> Result<(), LinkError> {
     let plan = LinkPlan { source, extent, marks: plan.confined_marks(), ..plan.clone() };
     let (state, stop) = (LinkState::default(), CancellationToken::new());
-    match (Link { plan: &plan, connector, state: &state, stop: &stop, demand: None, subscription: None }).run().await {
+    match link::run(&plan, connector, &state, &stop).await {
         Ended::Done => Ok(()),
         Ended::Stopped | Ended::Failed => Err(LinkError::Undelivered(state.trouble().unwrap_or_default())),
     }

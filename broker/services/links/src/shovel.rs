@@ -17,7 +17,7 @@ use super::plan::{
 };
 
 /// The component name of shovel parameters.
-pub const COMPONENT: &str = "shovel";
+pub const COMPONENT: &str = warren_catalog::links::SHOVEL;
 
 /// The default prefetch.
 const PREFETCH: u16 = 1000;
@@ -298,8 +298,7 @@ fn feeds_itself(source: &SourcePlan, target: &TargetPlan) -> bool {
 }
 
 fn queue_plan(name: &str, arguments: &Map<String, Json>, predeclared: bool) -> Result<QueuePlan, PlanError> {
-    let arguments = if predeclared { None } else { Some(json::table(arguments)?) };
-    Ok(QueuePlan { name: name.to_owned(), arguments })
+    Ok(if predeclared { QueuePlan::existing(name) } else { QueuePlan::durable(name, json::table(arguments)?) })
 }
 
 /// The header entry of `add-forward-headers`, with RabbitMQ's field names.

@@ -12,6 +12,7 @@
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
 use warren_amqp_client::Client;
+use warren_broker::arguments::to_wire;
 use warren_broker::identity::is_warren;
 use warren_broker::sites::{DRAINED, FOR_SITE};
 use warren_catalog::State;
@@ -19,11 +20,12 @@ use warren_catalog::links::PURPOSE;
 use warren_convert::amqp091::origin;
 use warren_policy::{Credentials, Link, Site, Sites};
 
+use super::buffer;
 use super::connector::Connector;
 use super::ends::cluster_name;
 use super::error::{LinkError, PlanError};
 use super::federation::{self, Here};
-use super::headers::{Hops, Marks, RECEIVED_FROM};
+use super::headers::{BETWEEN_SITES, Hops, Marks, RECEIVED_FROM, with};
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
 use super::plan::{
     AckMode, Authority, Extent, FarEnd, Federated, From, Kind, LinkKey, LinkPlan, Origin, QueuePlan, SourcePlan,
@@ -47,7 +49,7 @@ pub(super) fn exchange_link(
     let found = catalog.exchange(here.vhost, exchange)?;
     let arguments =
         FieldTable::from([(PURPOSE.0, Value::from(PURPOSE.1)), (FOR_SITE, Value::text(here.cluster.to_owned()))]);
-    let queue = QueuePlan { name: federation::queue_name(exchange, here, exchange)?, arguments: Some(arguments) };
+    let (queue, naming) = buffer::plan(catalog, (&uris, exchange), (here, exchange), arguments)?;
     // An alternate exchange gets the messages that match no binding. One that is shared too has its own link for them.
     let is_shared = |name: &str| match catalog.policies().exchange_link(here.vhost, name) {
         Some(Link::Sites(theirs)) => theirs.sites.iter().any(|other| other.name == site.name),
@@ -59,12 +61,7 @@ pub(super) fn exchange_link(
     // Bindings that the links of other sites made here are left out: those links bind at every
     // site themselves.
     let subscription = Subscription::of(here, (exchange, found), 1, Some(tap));
-    let shown = uris.first().map(|uri| Uri { username: String::new(), password: String::new(), ..uri.clone() });
-    let passed = FieldTable::from([
-        ("uri", Value::text(shown.map(|uri| uri.to_string()).unwrap_or_default())),
-        ("exchange", Value::text(exchange.to_owned())),
-        ("vhost", Value::text(uris.first().map(|uri| uri.vhost.clone()).unwrap_or_default())),
-    ]);
+    let passed = with(&federation::received_from(&uris, "exchange", exchange), BETWEEN_SITES, true.into());
     let others = sites.sites.iter().map(|other| &other.name).filter(|other| **other != site.name);
     let marks = Marks {
         passed: Some((RECEIVED_FROM, passed)),
@@ -90,8 +87,11 @@ pub(super) fn exchange_link(
             from: From::Federated(Federated {
                 exchange: exchange.to_owned(),
                 kind: found.kind.name().to_owned(),
-                arguments: federation::upstream_arguments(found),
+                arguments: to_wire(&found.arguments),
+                flags: federation::flags_of(found),
                 queue,
+                naming,
+                hop_filter: None,
                 subscription,
                 stays: false,
             }),
@@ -120,7 +120,7 @@ pub(super) fn queue_link(here: Here<'_>, queue: &str, sites: &Sites, site: &Site
     if uris.iter().any(Uri::is_local) {
         return Err(PlanError::LocalSite(site.name.clone()));
     }
-    let there = || QueuePlan { name: queue.to_owned(), arguments: None };
+    let there = || QueuePlan::existing(queue);
     Ok(LinkPlan {
         key: LinkKey {
             kind: Kind::SiteQueue,

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Method, Payload, Properties, ShortStr, Value, basic, queue};
-use warren_amqp_client::{CHANNEL, Client, Connection, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Connection, Uri};
 use warren_broker::sites::supports_links;
 use warren_convert::stored;
 
@@ -17,6 +17,8 @@ use super::plan::{AckMode, Extent, Kind, LinkPlan, STREAM_OFFSET};
 const MAX_BODY: u64 = 512 << 20;
 /// The maximum memory reserved for a body before it has arrived.
 const AHEAD: u64 = 1 << 20;
+/// Replaces an unlimited prefetch, which streams refuse.
+const STREAM_PREFETCH: u16 = 1000;
 
 /// The consuming end, connected.
 #[derive(Debug)]
@@ -64,6 +66,7 @@ impl Consumer {
             endpoints::open_source(connector, uri, &name, &plan.source.from).await.map_err(LinkError::source)?;
         client.accept_frames_up_to(MAX_BODY as u32);
         let is_stored = plan.source.site.is_some() && supports_links(client.server_properties());
+        let is_stream = begin.is_some() || plan.source.consumer.get(STREAM_OFFSET).is_some();
         let mut source = Self {
             client,
             queue: declared.queue,
@@ -77,10 +80,10 @@ impl Consumer {
                 None => plan.source.consumer.clone(),
             },
             is_stored,
-            is_stream: plan.source.consumer.get(STREAM_OFFSET).is_some(),
+            is_stream,
             // Without acknowledgements there is no prefetch limit, and a link that stops after a
-            // number of messages would get more than that.
-            no_ack: plan.ack == AckMode::NoAck && plan.extent == Extent::Forever,
+            // number of messages would get more than that. Streams require acknowledgements.
+            no_ack: plan.ack == AckMode::NoAck && plan.extent == Extent::Forever && !is_stream,
             exclusive: plan.key.kind == Kind::Site,
             ready: declared.message_count.into(),
             asked: false,
@@ -88,12 +91,36 @@ impl Consumer {
             consuming: false,
         };
         if !source.no_ack {
-            let qos = basic::Qos { prefetch_count: plan.source.prefetch, ..Default::default() };
+            let prefetch_count =
+                if is_stream && plan.source.prefetch == 0 { STREAM_PREFETCH } else { plan.source.prefetch };
+            let qos = basic::Qos { prefetch_count, ..Default::default() };
             let Method::BasicQosOk(_) = source.client.call(CHANNEL, &qos).await.map_err(LinkError::source)? else {
                 return Err(LinkError::source(source.client.unexpected("answer to basic.qos")));
             };
         }
         Ok(source)
+    }
+
+    /// Starts consuming, and waits until the broker has accepted the consumer.
+    pub(super) async fn consume_now(&mut self) -> Result<(), ClientError> {
+        let consume = basic::Consume { nowait: false, ..self.request() };
+        let Method::BasicConsumeOk(_) = self.client.call(CHANNEL, &consume).await? else {
+            return Err(self.client.unexpected("answer to basic.consume"));
+        };
+        self.consuming = true;
+        Ok(())
+    }
+
+    fn request(&self) -> basic::Consume {
+        basic::Consume {
+            queue: self.queue.clone(),
+            consumer_tag: self.tag.clone(),
+            no_ack: self.no_ack,
+            exclusive: self.exclusive,
+            nowait: true,
+            arguments: self.arguments.clone(),
+            ..Default::default()
+        }
     }
 
     fn next_delivery(&mut self) -> Result<Option<Delivery>, LinkError> {
@@ -180,15 +207,7 @@ impl Source for Consumer {
         if std::mem::replace(&mut self.consuming, true) {
             return;
         }
-        let consume = basic::Consume {
-            queue: self.queue.clone(),
-            consumer_tag: self.tag.clone(),
-            no_ack: self.no_ack,
-            exclusive: self.exclusive,
-            nowait: true,
-            arguments: self.arguments.clone(),
-            ..Default::default()
-        };
+        let consume = self.request();
         self.client.out.arguments(CHANNEL, &consume);
     }
 
@@ -234,6 +253,7 @@ impl Source for Consumer {
             let headers = Properties::parse(&delivery.properties).ok().and_then(|properties| properties.headers());
             let offset = headers.and_then(|headers| headers.get(STREAM_OFFSET)?.as_i64());
             delivery.offset = offset.and_then(|offset| u64::try_from(offset).ok());
+            delivery.checksum = crc_fast::crc32_iscsi(&delivery.body);
         }
         Ok(delivery)
     }
@@ -267,6 +287,7 @@ impl Partial {
             properties: self.properties,
             body,
             offset: None,
+            checksum: 0,
         }
     }
 }

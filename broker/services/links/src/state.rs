@@ -5,6 +5,8 @@ use std::time::{Instant, SystemTime};
 
 use parking_lot::Mutex;
 
+use super::position::Position;
+
 /// Stands for an unknown value.
 const UNKNOWN: u64 = u64::MAX;
 
@@ -62,8 +64,8 @@ pub struct LinkState {
     refused: AtomicU64,
     unconfirmed: AtomicU64,
     ready: AtomicU64,
-    /// The offset at which to continue reading a stream.
-    next: AtomicU64,
+    /// The position at which to continue reading a stream.
+    position: Mutex<Option<Position>>,
     status: Mutex<Status>,
 }
 
@@ -71,6 +73,7 @@ pub struct LinkState {
 struct Status {
     condition: Condition,
     binding: Binding,
+    buffer: Option<String>,
     since: SystemTime,
     last_error: Option<(String, SystemTime)>,
     /// How many messages had been moved when it occurred.
@@ -86,7 +89,9 @@ struct Status {
 pub struct Snapshot {
     /// The link's state.
     pub condition: Condition,
-    /// When that last changed.
+    /// The name of its buffer at the upstream, once it has connected.
+    pub buffer: Option<String>,
+    /// When the state last changed.
     pub since: SystemTime,
     /// The last error, and when it occurred.
     pub last_error: Option<(String, SystemTime)>,
@@ -114,10 +119,11 @@ impl Default for LinkState {
             refused: AtomicU64::new(0),
             unconfirmed: AtomicU64::new(0),
             ready: AtomicU64::new(UNKNOWN),
-            next: AtomicU64::new(UNKNOWN),
+            position: Mutex::new(None),
             status: Mutex::new(Status {
                 condition: Condition::Starting,
                 binding: Binding::Complete,
+                buffer: None,
                 since: SystemTime::now(),
                 last_error: None,
                 moved_before: 0,
@@ -158,6 +164,10 @@ impl LinkState {
         self.note_error(error);
     }
 
+    pub(super) fn found_buffer(&self, name: &str) {
+        self.status.lock().buffer = Some(name.to_owned());
+    }
+
     pub(super) fn bound(&self, binding: Binding) {
         self.status.lock().binding = binding;
     }
@@ -194,14 +204,18 @@ impl LinkState {
         self.moved.fetch_add(messages, Ordering::Relaxed);
     }
 
-    pub(super) fn reached(&self, next: u64) {
-        self.next.store(next, Ordering::Relaxed);
+    pub(super) fn reached(&self, position: Position) {
+        *self.position.lock() = Some(position);
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        *self.position.lock()
     }
 
     /// The offset at which the link continues reading its stream, once it has moved part of one.
     #[must_use]
     pub fn next(&self) -> Option<u64> {
-        Some(self.next.load(Ordering::Relaxed)).filter(|next| *next != UNKNOWN)
+        self.position().map(|position| position.next)
     }
 
     pub(super) fn took(&self, bytes: u64) {
@@ -244,6 +258,7 @@ impl LinkState {
         let unconfirmed = self.unconfirmed.load(Ordering::Relaxed);
         Snapshot {
             condition: status.condition.clone(),
+            buffer: status.buffer.clone(),
             since: status.since,
             last_error: status.last_error.clone(),
             failures: status.failures,

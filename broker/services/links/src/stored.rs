@@ -22,7 +22,8 @@ pub(super) fn prepare(
     let (mut message, mut envelope) = match unwrapped {
         Some(message) => of_stored(message, marks, delivery.redelivered)?,
         None => {
-            let mut properties = marks.apply(&delivery.properties, delivery.redelivered)?;
+            let route = (kind == Kind::QueueFederation).then_some((&delivery.exchange, &delivery.routing_key));
+            let mut properties = marks.apply_with_route(&delivery.properties, delivery.redelivered, route)?;
             let mut envelope = Envelope::default();
             // A federated queue asks for no positions, so a client has written that header.
             if kind != Kind::QueueFederation {

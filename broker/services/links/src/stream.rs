@@ -1,20 +1,133 @@
-//! Finds the end of a stream. The message count does not tell it: the count lags behind, and
-//! reading does not lower it.
+//! Finds the offsets at which a link starts and ends in a stream, with short-lived consumers. AMQP has no request for
+//! them, and the message count does not tell them: the count lags behind, and reading does not lower it.
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
-use warren_amqp_client::socket;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
+use warren_amqp::{FieldTable, Value};
+use warren_amqp_client::{ClientError, Uri, socket};
+use warren_broker::identity::{PRODUCT, VERSION, is_warren, says};
 
 use super::connector::Connector;
-use super::ends::open_source;
+use super::endpoints::INEQUIVALENT;
+use super::ends::{Delivery, Source, open_source};
 use super::error::LinkError;
-use super::plan::LinkPlan;
+use super::plan::{AckMode, LinkPlan, Origin, STREAM_OFFSET, SourcePlan, offset};
+use super::position::Position;
+use super::source::Consumer;
 
 /// A consumer that starts at "last" gets the stream's last chunk. The chunk counts as complete
 /// after [`LAST_QUIET`] without a message, and in any case after this time.
 const LAST_PART: Duration = Duration::from_secs(10);
 const LAST_QUIET: Duration = Duration::from_secs(1);
+
+/// An offset counts as beyond the end of its stream if nothing is delivered for this time. A broker that is frozen misses
+/// its heartbeats before that.
+const BEYOND_END: Duration = Duration::from_secs(15);
+/// The longest wait for one read.
+const POLL: Duration = Duration::from_millis(50);
+/// The prefetch of a consumer that looks for a first message, and of one that reads the last chunk. A longer chunk makes
+/// the shovel start too early, which skips nothing.
+const PREFETCH: u16 = 32;
+const TAIL_PREFETCH: u16 = 10_000;
+
+/// The position from which a shovel reads; `None` if its source is not a stream. `known` is the position that it has reached.
+pub(super) async fn find_start(
+    plan: &LinkPlan,
+    connector: &Connector,
+    uri: &Uri,
+    known: Option<Position>,
+) -> Result<Option<Position>, LinkError> {
+    let configured = plan.source.consumer.get(STREAM_OFFSET);
+    // A policy's shovel starts only after its stream was declared, and publishers do not wait for it.
+    let default = Value::from(if plan.origin == Origin::Policy { "first" } else { "next" });
+    let from = known.map(|it| offset(it.next.saturating_sub(1))).or_else(|| configured.clone()).unwrap_or(default);
+    // Without the shovel's filters, which could hide the messages that show the position.
+    let unfiltered = |prefetch| LinkPlan {
+        source: SourcePlan { consumer: FieldTable::default(), prefetch, ..plan.source.clone() },
+        ack: AckMode::OnConfirm,
+        ..plan.clone()
+    };
+    let mut reader = Box::new(Consumer::open(&unfiltered(PREFETCH), connector, uri, Some(from.clone())).await?);
+    let is_stream = (configured.is_some() || rejects_offsets_in_queues(&reader.server_properties()))
+        && match reader.consume_now().await {
+            Err(ClientError::Closed { code: INEQUIVALENT, .. }) => false,
+            started => started.map(|()| true).map_err(LinkError::source)?,
+        };
+    let start = match (known, from.as_i64().and_then(|next| u64::try_from(next).ok())) {
+        _ if !is_stream => None,
+        (Some(known), _) if has_position(&mut reader, known).await? => Some(known),
+        (Some(Position { next, .. }), _) => {
+            warn!(link = %plan.key, offset = next, "the stream lacks the last message that was copied; starting at its beginning");
+            Some(Position::default())
+        }
+        (None, Some(next)) => Some(Position { next, checksum: None }),
+        (None, None) if from.as_str() == Some("first") => Some(Position::default()),
+        (None, None) => {
+            let mut tail =
+                Box::new(Consumer::open(&unfiltered(TAIL_PREFETCH), connector, uri, Some("last".into())).await?);
+            // Any other start may have older messages, which must not be missed because they are slow to arrive.
+            let quiet = if from.as_str() == Some("next") { LAST_QUIET } else { LAST_PART };
+            let start = resolve(&mut reader, &mut tail, quiet).await?;
+            let _ = tail.close().await;
+            start
+        }
+    };
+    // The answer is valid however the connection ends.
+    let _ = reader.close().await;
+    Ok(start)
+}
+
+/// Whether a broker refuses `x-stream-offset` for other queues. One that ignored it would deliver their messages.
+fn rejects_offsets_in_queues(server: &FieldTable) -> bool {
+    let version = server.get(VERSION);
+    let numbers = version.as_ref().and_then(Value::as_str).unwrap_or_default().split('.');
+    let numbers: Vec<u32> = numbers.map_while(|number| number.parse().ok()).collect();
+    is_warren(server) || says(server, PRODUCT, "RabbitMQ") && numbers[..] >= [3, 10][..]
+}
+
+/// Whether the stream is the one in which a position was reached. If it was deleted and declared again, or restored from
+/// an older copy, the offsets before the position belong to messages that were never copied. `reader` starts at the message
+/// before the position.
+async fn has_position(reader: &mut Consumer, position: Position) -> Result<bool, LinkError> {
+    let by = Instant::now() + BEYOND_END;
+    while position.checksum.is_some() && Instant::now() < by {
+        let mut reached = read(reader).await?.into_iter().filter_map(|delivery| delivery.position());
+        if let Some(found) = reached.find(|found| found.next >= position.next) {
+            // A later message is the first one that retention or compaction has left.
+            return Ok(found == position || found.next > position.next);
+        }
+    }
+    Ok(position.checksum.is_none())
+}
+
+/// Turns a start that is relative to the present into a position. That is the first message of `reader`, or else the end
+/// of the stream, which `tail` shows. `reader` is already subscribed, so it misses nothing that is published meanwhile.
+async fn resolve(reader: &mut Consumer, tail: &mut Consumer, quiet: Duration) -> Result<Option<Position>, LinkError> {
+    let mut end = (tail.ready() == Some(0)).then(Position::default);
+    tail.consume_now().await.map_err(LinkError::source)?;
+    let mut changed = Instant::now();
+    loop {
+        if let Some(last) = read(tail).await?.last() {
+            let Some(position) = last.position() else { return Ok(None) };
+            (end, changed) = (Some(position), Instant::now());
+        }
+        if let Some(first) = read(reader).await?.first() {
+            return Ok(first.offset.map(|next| Position { next, checksum: None }));
+        }
+        if end.is_some() && changed.elapsed() >= quiet {
+            return Ok(end);
+        }
+    }
+}
+
+/// The deliveries of one read. They are never acknowledged, in case the source is a queue at a broker that ignores offsets.
+async fn read(reader: &mut Consumer) -> Result<Vec<Delivery>, LinkError> {
+    reader.connection().keep_alive().map_err(LinkError::source)?;
+    socket::turn(reader.connection(), sleep(POLL)).await.map_err(LinkError::source)?;
+    std::iter::from_fn(|| reader.next().transpose()).collect()
+}
 
 /// The last offset of the stream that a link copies; `None` if the stream is empty.
 pub(super) async fn last_offset(

@@ -22,6 +22,7 @@ use super::connector::Connector;
 use super::link::{Demand, Ended, Link};
 use super::plan::{Kind, LinkKey, LinkPlan, Origin};
 use super::planner::{Cluster, Planner, removal};
+use super::position::Bookmark;
 use super::state::{Condition, LinkState, Snapshot};
 use super::subscription::Subscription;
 use super::{placement, retirement};
@@ -192,6 +193,7 @@ fn start(
             let demand = Consumers { plan: &plan, membership: &membership, shards };
             let moves = matches!(plan.key.kind, Kind::QueueFederation | Kind::SiteQueue);
             let demand = moves.then_some(&demand as &dyn Demand);
+            let bookmark = Bookmark::of(&plan, &membership);
             let link = Link {
                 plan: &plan,
                 connector: &connector,
@@ -199,8 +201,19 @@ fn start(
                 stop: &stop,
                 demand,
                 subscription: Some(&wanted),
+                bookmark: bookmark.as_ref(),
             };
-            let ended = link.run().await;
+            let ended = match &bookmark {
+                None => link.run().await,
+                Some(bookmark) => {
+                    let ended = tokio::select! {
+                        ended = link.run() => ended,
+                        never = bookmark.follow(&state, &stop) => match never {},
+                    };
+                    bookmark.finish(&state).await;
+                    ended
+                }
+            };
             info!(link = %plan.key, ?ended, moved = state.total(), "link stopped");
             if ended == Ended::Done && plan.origin == Origin::Parameter {
                 forget(&plan, &cluster, &membership).await;

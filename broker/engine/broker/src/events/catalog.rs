@@ -135,6 +135,7 @@ fn has_no_parameter_event(key: &ParameterKey) -> bool {
         vhosts::COMPONENT,
         standby::COMPONENT,
         warren_catalog::pause::COMPONENT,
+        warren_catalog::links::SHOVEL_POSITION,
     ]
     .contains(&key.component.as_str())
 }

@@ -55,7 +55,7 @@ fn link(node: &str, plan: &LinkPlan, state: &Snapshot) -> LinkRow {
             _ => String::new(),
         },
         since: seconds(state.since),
-        ends: ends(plan),
+        ends: ends(plan).into_iter().chain(state.buffer.clone().map(|name| ("src_queue".to_owned(), name))).collect(),
         moved: state.moved,
         bytes: state.bytes,
         rate: state.rate,

@@ -114,6 +114,7 @@ pub(crate) async fn clear(user: User, api: Api, Path((component, vhost, name)): 
         policies::COMPONENT,
         policies::OPERATORS,
         warren_catalog::pause::COMPONENT,
+        warren_catalog::links::SHOVEL_POSITION,
     ]
     .contains(&key.component.as_str());
     if is_own || api.cluster.catalog().parameters().get(&key).is_none() {

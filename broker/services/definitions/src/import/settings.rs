@@ -119,6 +119,13 @@ impl Import {
             return Ok(());
         }
         let key = ParameterKey { component: component.to_owned(), vhost, name: body.text_or_empty("name").to_owned() };
+        if key.component == warren_catalog::links::SHOVEL_POSITION {
+            // A shovel that has a position here has moved on since the backup.
+            if self.trial.resumes_links() && self.trial.parameters().get(&key).is_none() {
+                self.stage(location, Command::SetParameter { key, value: value.to_string() });
+            }
+            return Ok(());
+        }
         match warren_links::check(&self.cluster, &key, &value) {
             Err(ParameterError::Invalid(error)) if error.is_accepted_by_rabbitmq() => {
                 self.warn(location, format!("skipped {component} '{}': {error}", key.name));

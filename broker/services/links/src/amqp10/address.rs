@@ -14,15 +14,11 @@ fn resolve(address: &str) -> Option<To> {
     let parts: Vec<String> = address.split('/').map(percent_decode).collect::<Option<_>>()?;
     let exchange = |name: &String, key: &str| To::Exchange { name: Some(name.clone()), key: Some(key.to_owned()) };
     match (address.split('/').take(2).collect::<Vec<_>>().as_slice(), parts.get(2..)?) {
-        (["", "queues"], [name]) => Some(To::Queue(predeclared(name))),
+        (["", "queues"], [name]) => Some(To::Queue(QueuePlan::existing(name))),
         (["", "exchanges"], [name]) => Some(exchange(name, "")),
         (["", "exchanges"], [name, key]) => Some(exchange(name, key)),
         _ => None,
     }
-}
-
-fn predeclared(name: &str) -> QueuePlan {
-    QueuePlan { name: name.to_owned(), arguments: None }
 }
 
 pub(crate) fn source(uris: &OneOrMany, address: &str) -> Result<(Vec<Uri>, From), PlanError> {
@@ -32,7 +28,7 @@ pub(crate) fn source(uris: &OneOrMany, address: &str) -> Result<(Vec<Uri>, From)
         _ if uris.iter().any(Uri::is_local) => {
             return Err(PlanError::Expected("src-address", "/queues/NAME in this cluster"));
         }
-        _ => predeclared(address),
+        _ => QueuePlan::existing(address),
     };
     Ok((uris, From::Queue(queue)))
 }
@@ -44,7 +40,7 @@ pub(crate) fn target(uris: &OneOrMany, address: &str) -> Result<TargetPlan, Plan
         None if uris.iter().any(Uri::is_local) => {
             return Err(PlanError::Expected("dest-address", "/queues/NAME or /exchanges/NAME/KEY in this cluster"));
         }
-        None => To::Queue(predeclared(address)),
+        None => To::Queue(QueuePlan::existing(address)),
     };
     Ok(TargetPlan { uris, to, address: Some(address.to_owned()) })
 }

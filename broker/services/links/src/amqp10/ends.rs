@@ -118,10 +118,10 @@ impl Target for Amqp10Target {
     }
 
     fn prepare(&mut self, delivery: Delivery, marks: &Marks) -> Option<Delivery> {
-        let tag = delivery.tag;
+        let Delivery { tag, offset, checksum, .. } = delivery;
         let sections = if delivery.is_amqp10 { delivery.body } else { message::from_091(delivery, &mut self.scratch) };
         let (properties, body) = message::marked(&sections, marks, &mut self.scratch);
-        Some(Delivery { tag, is_amqp10: true, properties, body, ..Delivery::default() })
+        Some(Delivery { tag, offset, checksum, is_amqp10: true, properties, body, ..Delivery::default() })
     }
 
     fn has_room(&self) -> bool {

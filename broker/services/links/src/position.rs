@@ -1,0 +1,167 @@
+//! A shovel's position in its source stream. A stream keeps no progress for AMQP consumers, and the source may be another
+//! broker, so the position is a hidden parameter in this cluster's catalog.
+//!
+//! The stored position is never ahead of the messages that the destination has confirmed, so a shovel that continues there
+//! can repeat messages but skips none.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+use warren_amqp_client::Uri;
+use warren_catalog::links::SHOVEL_POSITION;
+use warren_catalog::{Command, ParameterKey, State, Subject};
+use warren_membership::Membership;
+
+use super::connector::Connector;
+use super::error::LinkError;
+use super::plan::{From, Kind, LinkPlan, STREAM_OFFSET};
+use super::state::LinkState;
+use super::{planner, stream};
+
+/// How often the position is stored. Each time is a change of the catalog.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// How long a shovel that has stopped waits for its last change of the catalog.
+const LAST_CHANGE: Duration = Duration::from_secs(2);
+
+/// A place between two messages of a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The offset of the first message that has not arrived.
+    pub(super) next: u64,
+    /// The checksum of the message before it, if known. It shows whether the stream is still the same.
+    pub(super) checksum: Option<u32>,
+}
+
+/// The value of the parameter.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    /// The stream and the configured start. A shovel that has another one by now starts again.
+    source: (String, String),
+    position: Position,
+}
+
+/// Loads and stores the position of one shovel.
+pub(super) struct Bookmark {
+    membership: Membership,
+    key: ParameterKey,
+    source: (String, String),
+    /// Whether the catalog has had the position since the shovel started on this node.
+    was_stored: AtomicBool,
+    /// Whether the source is known not to be a stream. RabbitMQ logs an error each time that this is tested.
+    is_queue: AtomicBool,
+}
+
+impl Bookmark {
+    /// `None` unless the link is a shovel whose source could be a stream.
+    pub(super) fn of(plan: &LinkPlan, membership: &Membership) -> Option<Self> {
+        let (Kind::Shovel, From::Queue(queue), None) = (plan.key.kind, &plan.source.from, &plan.source.address) else {
+            return None;
+        };
+        let start = plan.source.consumer.get(STREAM_OFFSET);
+        let start = start.and_then(|it| it.as_str().map(str::to_owned).or_else(|| Some(it.as_i64()?.to_string())));
+        let (vhost, name) = (plan.key.vhost.clone(), plan.key.name.clone());
+        Some(Self {
+            membership: membership.clone(),
+            key: ParameterKey { component: SHOVEL_POSITION.to_owned(), vhost, name },
+            source: (queue.name.clone(), start.unwrap_or_default()),
+            was_stored: AtomicBool::new(false),
+            is_queue: AtomicBool::new(false),
+        })
+    }
+
+    /// The offset at which a run starts; `None` if the source is not a stream. It is stored before the run reads anything.
+    pub(super) async fn start(
+        &self,
+        plan: &LinkPlan,
+        (connector, uri): (&Connector, &Uri),
+        state: &LinkState,
+    ) -> Result<Option<u64>, LinkError> {
+        let (known, is_local_queue) = {
+            let catalog = self.membership.state();
+            let local = catalog.queue_named(&uri.vhost, &self.source.0).ok().filter(|_| uri.is_local());
+            (state.position().or_else(|| self.load(&catalog)), local.is_some_and(|(_, queue)| !queue.is_stream()))
+        };
+        if is_local_queue || self.is_queue.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let Some(start) = stream::find_start(plan, connector, uri, known).await? else {
+            self.is_queue.store(true, Ordering::Relaxed);
+            return Ok(None);
+        };
+        state.reached(start);
+        self.store(start).await?;
+        Ok(Some(start.next))
+    }
+
+    /// Records that the source has failed. It may come back as a queue of another type.
+    pub(super) fn source_failed(&self) {
+        self.is_queue.store(false, Ordering::Relaxed);
+    }
+
+    /// Stores the link's progress until the future is dropped.
+    pub(super) async fn follow(&self, state: &LinkState, stop: &CancellationToken) -> Infallible {
+        loop {
+            sleep(INTERVAL).await;
+            let Some(position) = state.position() else { continue };
+            let is_deleted = self.is_deleted(&self.membership.state());
+            if is_deleted {
+                // The shovel was deleted and defined again between two passes of the supervisor, which now restarts it.
+                stop.cancel();
+            } else if let Err(error) = self.store(position).await {
+                warn!(shovel = self.key.name, vhost = self.key.vhost, %error, "a failover would repeat more messages");
+            }
+        }
+    }
+
+    /// Stores the last position of a shovel that has stopped, or removes it if the shovel is no longer defined.
+    pub(super) async fn finish(&self, state: &LinkState) {
+        let Some(position) = state.position() else { return };
+        let removal = {
+            let catalog = self.membership.state();
+            let clear = Command::ClearParameter { key: self.key.clone() };
+            (!planner::has_shovel(&catalog, &self.key.vhost, &self.key.name))
+                .then(|| self.load(&catalog).map(|_| self.if_unchanged(&catalog, clear)))
+        };
+        // A failure leaves an earlier position, which is safe.
+        match removal {
+            None => drop(timeout(LAST_CHANGE, self.store(position)).await),
+            Some(Some(command)) => drop(timeout(LAST_CHANGE, self.membership.propose(command)).await),
+            Some(None) => {}
+        }
+    }
+
+    fn load(&self, catalog: &State) -> Option<Position> {
+        let stored: Stored = serde_json::from_str(catalog.parameters().get(&self.key)?).ok()?;
+        self.was_stored.store(true, Ordering::Relaxed);
+        (stored.source == self.source).then_some(stored.position)
+    }
+
+    fn is_deleted(&self, catalog: &State) -> bool {
+        self.was_stored.load(Ordering::Relaxed) && catalog.parameters().get(&self.key).is_none()
+    }
+
+    /// The condition keeps a late command from restoring the position of a deleted shovel.
+    fn if_unchanged(&self, catalog: &State, command: Command) -> Command {
+        catalog.if_unchanged(&Subject::Parameter(self.key.clone()), command)
+    }
+
+    async fn store(&self, position: Position) -> Result<(), LinkError> {
+        let command = {
+            let catalog = self.membership.state();
+            if !catalog.resumes_links() || self.is_deleted(&catalog) || self.load(&catalog) == Some(position) {
+                return Ok(());
+            }
+            // Serializing cannot fail: the value has no maps.
+            let value = serde_json::to_string(&Stored { source: self.source.clone(), position }).unwrap_or_default();
+            self.if_unchanged(&catalog, Command::SetParameter { key: self.key.clone(), value })
+        };
+        self.membership.propose(command).await.map_err(|error| LinkError::Position(error.to_string()))?;
+        self.was_stored.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+}

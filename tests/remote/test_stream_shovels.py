@@ -1,0 +1,129 @@
+"""Shovels whose source is a stream keep their position."""
+
+import unittest
+
+from tests.remote.sites import Road
+from tests.remote.vhosts import Vhost
+from tests.support import amqp
+from tests.support.cluster import Cluster, eventually, in_sync
+
+STREAM = {"x-queue-type": "stream"}
+COPY = {"src-queue": "events", "dest-queue": "copy"}
+FIRST = {"src-consumer-args": {"x-stream-offset": "first"}}
+
+
+def declare(vhost: Vhost) -> Vhost:
+    with vhost.channel() as channel:
+        channel.queue_declare("events", durable=True, arguments=STREAM)
+        channel.queue_declare("copy", durable=True)
+    return vhost
+
+
+def start(vhost: Vhost, settings: dict) -> None:
+    vhost.set_shovel("copy", COPY | settings)
+    vhost.await_links(1, "shovels")
+
+
+def stop(vhost: Vhost) -> None:
+    vhost.delete("parameters/shovel", "copy")
+    eventually("deleted", lambda: not vhost.get("shovels"))
+
+
+class OneNode(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Cluster(nodes=1))
+        cls.node = cls.cluster.nodes[0]
+
+    def setUp(self):
+        self.vhost = declare(Vhost(self.node, self._testMethodName))
+
+    def publish(self, *bodies: str, vhost: Vhost | None = None) -> None:
+        (vhost or self.vhost).publish("", "events", bodies)
+
+    def expect(self, *bodies: str) -> None:
+        self.assertEqual(self.vhost.bodies("copy", len(bodies)), list(bodies))
+
+    def remote(self, **settings) -> tuple[Vhost, Road]:
+        source, road = declare(Vhost(self.node, self.vhost.name + " source")), Road(self.node)
+        self.addCleanup(road.close)
+        self.publish("old", vhost=source)
+        start(self.vhost, {"src-uri": source.uri(road.port)} | settings)
+        return source, road
+
+    def test_an_outage_before_the_first_message_skips_nothing(self):
+        source, road = self.remote()
+        road.cut()
+        self.publish("during", vhost=source)
+        road.heal()
+        self.expect("during")
+
+    def test_a_stream_that_was_declared_again_is_copied_from_its_beginning(self):
+        source, road = self.remote()
+        self.publish("before", vhost=source)
+        self.expect("before")
+        road.cut()
+        source.delete("queues", "events")
+        self.publish("0", "1", "2", vhost=declare(source))
+        road.heal()
+        self.expect("0", "1", "2")
+
+    def test_the_position_survives_a_changed_definition_but_not_a_deletion(self):
+        self.publish("first")
+        start(self.vhost, FIRST)
+        self.expect("first")
+        for prefetch, mode in enumerate(("no-ack", "on-publish", "on-confirm"), 1):
+            start(self.vhost, FIRST | {"ack-mode": mode, "src-prefetch-count": prefetch})
+            eventually("restarted", lambda prefetch=prefetch: [it["prefetch_count"] for it in self.vhost.get("consumers")] == [prefetch])
+            self.publish(mode)
+            self.expect(mode)
+        self.assertEqual({it["component"] for it in self.node.get("/api/definitions")["parameters"]}, {"shovel"})
+        stop(self.vhost)
+        start(self.vhost, FIRST)
+        self.expect("first", "no-ack", "on-publish", "on-confirm")
+
+    def test_queue_length_copies_up_to_the_end(self):
+        self.publish("0", "1")
+        self.vhost.set_shovel("copy", COPY | FIRST | {"src-delete-after": "queue-length"})
+        self.expect("0", "1")
+        eventually("deleted", lambda: not self.vhost.get("parameters/shovel"))
+
+    def test_a_backup_has_the_position(self):
+        self.publish("old")
+        start(self.vhost, {})
+        # A changed definition stores the position. Its source is unreachable, so the next message waits in the stream.
+        road = Road(self.node)
+        self.addCleanup(road.close)
+        road.cut()
+        self.vhost.set_shovel("copy", COPY | {"src-uri": self.vhost.uri(road.port)})
+        eventually("stopped", lambda: not self.vhost.get("consumers"))
+        self.publish("waiting")
+        self.node.warren("backup", archive := self.cluster.data / "backup", "--vhost", self.vhost.name)
+        self.node.put(f"/api/vhosts/{self.vhost.path}", None, "DELETE")
+        self.node.warren("restore", archive)
+        road.heal()
+        self.vhost = Vhost(self.node, self.vhost.name)
+        self.expect("waiting")
+
+
+class ThreeNodes(unittest.TestCase):
+    def test_the_position_survives_a_failover_and_a_restart(self):
+        cluster = self.enterContext(Cluster())
+        declare(Vhost(cluster.nodes[0], "/")).publish("", "events", ["old"])
+        victim = cluster.leader_of("events")
+        vhost = Vhost(cluster.others(victim)[0], "/")
+        start(vhost, {})
+        vhost.publish("", "events", range(10))
+        eventually("in sync", in_sync(vhost.node, "copy", 3))
+        victim.kill()
+        vhost.publish("", "events", range(10, 20))
+        received = set()
+        with vhost.channel() as channel:
+            eventually("copied", lambda: received.update(amqp.numbers(amqp.drain(channel, "copy"))) or len(received) == 20)
+        vhost.connection.close()
+        for node in cluster.others(victim):
+            node.kill()
+        cluster.up()
+        vhost.publish("", "events", [20])
+        with vhost.channel() as channel:
+            eventually("copied", lambda: received.update(amqp.numbers(amqp.drain(channel, "copy"))) or len(received) == 21)
