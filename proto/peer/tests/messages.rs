@@ -458,7 +458,7 @@ proptest! {
             Kind::Block(wire::Publish { session: Some(session), table: table.clone(), payload: payload.clone(), ..Default::default() }),
             Kind::Publish(wire::Publish { session: Some(session), table: table.clone(), payload, ..Default::default() }),
             Kind::Settled(table.clone()),
-            Kind::Return(wire::Return { table: table.clone(), unused: true }),
+            Kind::Return(wire::Return { table: table.clone(), unused: true, is_excusable: false }),
             Kind::Confirmed(wire::Sequences { session: Some(session), ranges: table.clone(), offsets: table.clone(), further_partitions: 0 }),
             Kind::Claim(wire::Claim { node: 0, consumers: vec![], held: table, declined: vec![] }),
         ];
