@@ -115,7 +115,9 @@ pub(crate) fn nodes(core: &Core) -> Vec<NodeView> {
         newer(&core.process) || roster.keys().any(newer)
     };
     let view = |node: &warren_catalog::Node| {
-        let seen = roster.get(&node.process);
+        // The alarms of a restarted node's former process must not come back to life with it.
+        let later = roster.iter().filter(|(process, _)| process.node == node.id() && process.boot > node.process.boot);
+        let seen = later.max_by_key(|(process, _)| process.boot).map(|(_, seen)| seen).or(roster.get(&node.process));
         let found = found.iter().filter(|(about, _)| *about == node.id()).map(|(_, text)| text);
         NodeView {
             name: node.name.clone(),
