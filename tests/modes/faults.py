@@ -1,6 +1,7 @@
 """Links between sites while their objects, bindings and disks change, and with messages that are hard to carry."""
 
 import ast
+import itertools
 import shutil
 import subprocess
 import unittest
@@ -94,6 +95,20 @@ class Faults(unittest.TestCase):
         eventually("counted", lambda: "dropped 15 messages" in self.berlin.command("site", "status").stdout)
         heal(self.berlin)
         self.expect(self._testMethodName, numbered("limited")[15:])
+
+    def test_a_cycle_of_dead_letters_through_both_sites_ends(self):
+        name = self.share("exchange")
+        arguments = {"x-message-ttl": 0, "x-dead-letter-exchange": name}
+        for site in self.sites:
+            with site.channel() as channel:
+                channel.queue_declare(f"{name}-cycle", durable=True, arguments=arguments)
+                channel.queue_bind(f"{name}-cycle", name, "wanted")
+        self.berlin.publish(name, "wanted", ["cycling"])
+        with self.berlin.channel() as channel:
+            arrivals = channel.consume(name, auto_ack=True, inactivity_timeout=2)
+            copies = list(itertools.takewhile(lambda arrival: arrival[0], itertools.islice(arrivals, 10)))
+        # The original, and at most one dead letter from each of its three deaths.
+        self.assertIn(len(copies), range(1, 5))
 
     def test_a_message_from_the_other_site_is_shared_again_when_it_dies_or_is_republished(self):
         name = self._testMethodName

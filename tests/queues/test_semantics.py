@@ -140,6 +140,15 @@ class Following43(Queues):
         self.channel.basic_recover(requeue=True)
         self.assertEqual((cancelled, self.take("timed")[1]), (["timed"], (2, None)))
 
+    def test_the_timeout_of_a_get_closes_the_channel_and_is_no_failure(self):
+        """rabbit_channel:handle_consumer_timed_out"""
+        self.declare("fetched", QUORUM | {"x-delivery-limit": 0, "x-consumer-timeout": 500})
+        self.publish("fetched", "job")
+        holder = self.open(1)
+        self.take("fetched", holder)
+        self.until("closed", lambda: holder.is_closed)
+        self.assertEqual(self.take("fetched")[1], (1, None))
+
     def test_the_default_timeout_applies_only_to_quorum_queues(self):
         """The release notes: "Consumer Timeouts are No Longer Evaluated for Classic Queues and Streams"."""
         for queue, arguments, timeout in (("untimed", None, 0), ("timed.default", QUORUM, 1_800_000)):

@@ -182,12 +182,12 @@ impl Marks {
     }
 
     /// A Warren site never buffers a message from one site for another. A buffered message that has the entry of such a link
-    /// was therefore published again with its old headers, and is new to all sites. The exception is a delayed message,
-    /// which is routed a second time when it is due.
+    /// was therefore published again with its old headers, and is new to all sites. The exceptions are a delayed message,
+    /// which is routed a second time when it is due, and a dead letter, which keeps its entries only if it is in a cycle.
     fn forget_earlier_publishes(&self, headers: &mut FieldTable) {
         let is_of_site = |entry: &FieldTable| entry.get(BETWEEN_SITES).is_some();
         let is_site = self.passed.as_ref().is_some_and(|(_, entry)| is_of_site(entry));
-        if is_site && !self.distrust && headers.get("x-delay").is_none() {
+        if is_site && !self.distrust && ["x-delay", "x-death"].iter().all(|name| headers.get(name).is_none()) {
             take_entries(headers, is_of_site);
         }
     }

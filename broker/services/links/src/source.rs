@@ -1,7 +1,7 @@
 //! The consuming end of a link in AMQP 0-9-1.
 
 use bytes::{Bytes, BytesMut};
-use warren_amqp::{FieldTable, Method, Payload, Properties, ShortStr, Value, basic, queue};
+use warren_amqp::{FieldTable, Method, Payload, Properties, PropertiesBuilder, ShortStr, Value, basic, queue};
 use warren_amqp_client::{CHANNEL, Client, ClientError, Connection, Uri};
 use warren_broker::sites::supports_links;
 use warren_convert::stored;
@@ -253,7 +253,7 @@ impl Source for Consumer {
             let headers = Properties::parse(&delivery.properties).ok().and_then(|properties| properties.headers());
             let offset = headers.and_then(|headers| headers.get(STREAM_OFFSET)?.as_i64());
             delivery.offset = offset.and_then(|offset| u64::try_from(offset).ok());
-            delivery.checksum = crc_fast::crc32_iscsi(&delivery.body);
+            delivery.checksum = checksum(delivery);
         }
         Ok(delivery)
     }
@@ -290,4 +290,13 @@ impl Partial {
             checksum: 0,
         }
     }
+}
+
+/// Identifies a message of a stream. Headers that begin with `x-` are left out, because brokers add some per delivery.
+fn checksum(delivery: &Delivery) -> u32 {
+    let builder = Properties::parse(&delivery.properties).map(|parsed| parsed.to_builder()).unwrap_or_default();
+    let own = builder.headers.iter().flat_map(|all| all.iter().filter(|(name, _)| !name.starts_with(b"x-")));
+    let headers = Some(own.collect());
+    let properties = PropertiesBuilder { headers, ..builder }.encode();
+    crc_fast::crc32_iscsi(&delivery.body) ^ crc_fast::crc32_iscsi(&properties).rotate_left(1)
 }

@@ -92,7 +92,9 @@ fn rejects_offsets_in_queues(server: &FieldTable) -> bool {
 /// before the position.
 async fn has_position(reader: &mut Consumer, position: Position) -> Result<bool, LinkError> {
     let by = Instant::now() + BEYOND_END;
-    while position.checksum.is_some() && Instant::now() < by {
+    // A stream with this many messages has one at the offset, so its silence means that it is paused.
+    let is_long_enough = reader.ready() >= Some(position.next);
+    while position.checksum.is_some() && (is_long_enough || Instant::now() < by) {
         let mut reached = read(reader).await?.into_iter().filter_map(|delivery| delivery.position());
         if let Some(found) = reached.find(|found| found.next >= position.next) {
             // A later message is the first one that retention or compaction has left.

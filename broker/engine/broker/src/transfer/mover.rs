@@ -336,7 +336,15 @@ impl Mover {
                 false
             });
         }
-        if reason.is_death() && crate::sites::reaches_other_sites(catalog, &queue.vhost, exchange, &targets) {
+        // A cycle through another site is not among the targets. The message's hops end it.
+        let has_circled = || {
+            let before = Metadata::parse(&moving.transfer.message.properties).unwrap_or_default();
+            *reason != Reason::Rejected && death::is_cycle(&queue.name, &death::deaths(&before))
+        };
+        if reason.is_death()
+            && crate::sites::reaches_other_sites(catalog, &queue.vhost, exchange, &targets)
+            && !has_circled()
+        {
             death::forget_hops(&mut message);
         }
         if targets.is_empty() { Err(Some(Exit::Cycle)) } else { Ok((message, targets)) }

@@ -48,7 +48,10 @@ impl Channel {
             return;
         }
         for overdue in self.overdue(ctx, now) {
-            if let Some(consumer) = self.expel(ctx, overdue) {
+            let attached = overdue.consumer.filter(|number| self.consumers.contains_key(number));
+            if let Some(consumer) = attached
+                && self.expel(ctx, overdue)
+            {
                 let (channel, timeout) = (self.number, overdue.timeout);
                 let queue = self.consumers.get(&consumer).map(|consumer| consumer.queue_name.as_str());
                 tracing::warn!(
@@ -62,23 +65,31 @@ impl Channel {
         }
     }
 
-    /// Detaches an overdue consumer from a quorum queue of RabbitMQ 4.3, and requeues its messages without counting
-    /// failures. Returns its number; `None` for other queues, for gets, and for consumers that were cancelled before.
-    fn expel(&mut self, ctx: &mut Context, Overdue { queue, consumer, .. }: Overdue) -> Option<u64> {
+    /// Takes the messages of a quorum queue of RabbitMQ 4.3 from an overdue holder, without counting failures. Returns
+    /// false for other queues.
+    fn expel(&mut self, ctx: &mut Context, Overdue { queue, consumer, .. }: Overdue) -> bool {
         let catalog = ctx.broker().catalog();
-        let is_current = catalog.queue(queue).is_some_and(|queue| catalog.is_quorum_queue_of_4_3(queue));
+        if !catalog.queue(queue).is_some_and(|queue| catalog.is_quorum_queue_of_4_3(queue)) {
+            return false;
+        }
         drop(catalog);
-        let number = consumer.filter(|_| is_current)?;
-        ctx.batch.push(self.consumers.get(&number)?.queue, Local::Cancel(ctx.consumer_key(self.number, number)));
-        self.requeue_parked(ctx, number);
-        // The deliveries may come from several partitions.
+        if let Some((number, whole)) = consumer.and_then(|number| Some((number, self.consumers.get(&number)?.queue))) {
+            ctx.batch.push(whole, Local::Cancel(ctx.consumer_key(self.number, number)));
+            self.requeue_parked(ctx, number);
+        }
+        // A consumer's deliveries may come from several partitions.
         let mut held: FxHashMap<QueueId, Vec<_>> = FxHashMap::default();
-        for (_, delivery) in self.unacked.iter().filter(|(_, it)| it.consumer == Some(number) && !it.is_requeued) {
-            held.entry(delivery.queue).or_default().push(delivery.offset);
+        for (_, delivery) in self.unacked.iter().filter(|(_, it)| it.consumer == consumer && !it.is_requeued) {
+            if consumer.is_some() || delivery.queue == queue {
+                held.entry(delivery.queue).or_default().push(delivery.offset);
+            }
         }
         held.into_iter().for_each(|(queue, offsets)| ctx.batch.push(queue, Local::GiveBack(offsets)));
-        self.unacked.mark_requeued(number);
-        Some(number)
+        // After an overdue get, the channel closes.
+        if let Some(number) = consumer {
+            self.unacked.mark_requeued(number);
+        }
+        true
     }
 
     /// Checks the permissions of the consumers and the target, the consumer timeouts, and the queue timeout.

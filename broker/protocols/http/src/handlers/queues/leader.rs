@@ -11,8 +11,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use warren_broker::shard::{Browse, Browsed};
-use warren_broker::{alarm, redrive};
-use warren_convert::amqp091;
+use warren_broker::{alarm, delivery, redrive};
 use warren_http_client::model::{MessagePage, MessagesRemoved, QueuedMessage};
 use warren_metrics::backlog::message_id;
 use warren_policy::Overflow;
@@ -178,8 +177,8 @@ async fn browse(api: &Api, partition: QueueId, browsing: Browsing) -> Result<Mes
     Ok(MessagePage { messages, next: page.last.map(|offset| message_id(partition, offset)) })
 }
 
-fn row(partition: QueueId, Browsed { listed, stored_at, message }: Browsed, truncate: usize) -> QueuedMessage {
-    let message = amqp091::converted(message);
+fn row(partition: QueueId, Browsed { listed, stored_at, mut message }: Browsed, truncate: usize) -> QueuedMessage {
+    delivery::prepare(&mut message, None, &mut Default::default());
     let json = (message.body.len() <= truncate).then(|| serde_json::from_slice::<Value>(&message.body).ok()).flatten();
     let state = match listed.state {
         MessageState::Ready => "ready",
