@@ -91,10 +91,8 @@ class Example(unittest.TestCase):
 class Readme(Example):
     def make_cluster(self):
         """Runs the recipe of `make cluster` without its build step, and waits until the nodes serve."""
-        makefile = (ROOT / "Makefile").read_text()
-        variables = dict(re.findall(r"^(\w+) \?= (.*)", makefile, re.MULTILINE)) | {"WARREN": str(WARREN)}
-        recipe = re.search(r"^cluster:.*\n\t@(.*)", makefile, re.MULTILINE)[1]
-        command = re.sub(r"\$\((\w+)\)", lambda name: variables[name[1]], recipe)
+        dry_run = ["make", "--dry-run", "--no-print-directory", "cluster", f"WARREN={WARREN}"]
+        command = subprocess.check_output(dry_run, cwd=ROOT, text=True).splitlines()[-1]
         command += self.localize(" --amqp-port 5672 --http-port 15672")
         process = self.enterContext(
             subprocess.Popen(["bash", "-c", command], cwd=self.home, env=self.env, stdout=subprocess.PIPE, text=True)
