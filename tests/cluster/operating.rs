@@ -31,6 +31,9 @@ fn operators_are_told_of_nodes_queues_and_numbers() {
         "consumers",
         "bytes",
         "rates",
+        "backlog",
+        "min_in_sync",
+        "type",
     ];
     assert_eq!(keys, BTreeSet::from(expected));
     let leaders: BTreeSet<&str> = queues.iter().map(|queue| queue["leader"].as_str().unwrap()).collect();

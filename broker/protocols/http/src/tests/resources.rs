@@ -110,7 +110,7 @@ async fn operators_act_on_queues() {
     let error = served.ask("boss", act("dance")).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "unknown action 'dance', expected sync, cancel_sync, elect, acknowledge, restart, add_replica or delete_replica"
+        "unknown action 'dance', expected sync, cancel_sync, elect, acknowledge, restart, hand_over, add_replica or delete_replica"
     );
     assert_eq!(status_of(served.ask("watcher", act("sync")).await), 401);
 }
