@@ -17,7 +17,12 @@ fn a_sleeping_queue_keeps_its_unacknowledged_messages_and_reports_its_status() {
     let status = node.status();
     assert_eq!(node.shard.asleep(), 0);
     idle(&mut node);
-    assert_eq!([node.status(), node.status()], [status.clone(), status]);
+    let slept = 5 * crate::settings().sleep_after / 1000;
+    for mut later in [node.status(), node.status()] {
+        let age = std::mem::replace(&mut later.backlog.oldest_age, status.backlog.oldest_age);
+        assert!(age >= Some(slept), "the oldest message ages during the sleep: {age:?}");
+        assert_eq!(later, status);
+    }
     assert_eq!(node.shard.asleep(), 1);
     node.request([Local::Return(vec![a]), Local::Get(key(2))]);
     assert_eq!(found(&node.sync()), Some((a, true, "a".into())));
