@@ -13,7 +13,7 @@ use super::{Destination, State};
 /// The component of the parameters.
 pub const COMPONENT: &str = "paused-queue";
 
-/// Who paused a queue, and when.
+/// The user who paused a queue, and the time of the pause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Pause {

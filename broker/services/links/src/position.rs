@@ -40,7 +40,7 @@ pub(super) struct Position {
 /// The value of the parameter.
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    /// The stream and the configured start. A shovel that has another one by now starts again.
+    /// The stream and the configured start. If either has changed, the shovel ignores the saved position.
     source: (String, String),
     position: Position,
 }

@@ -28,7 +28,7 @@ pub fn parse_message_id(queue: QueueId, id: &str) -> Option<(u16, u64)> {
     (base.parse() == Ok(queue.base().0)).then_some((partition.parse().ok()?, offset.parse().ok()?))
 }
 
-/// What a queue has done between two readings.
+/// A queue's activity between two readings.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Activity {
     pub(crate) seconds: f64,

@@ -109,7 +109,7 @@ pub(super) fn run(args: &super::Args, plans: Vec<Plan>) -> Result<ExitCode, CliE
         }
         removal::confirm("The faults also affect the applications of this cluster.\n")?;
     }
-    // Until here, Ctrl-C ends the process at once.
+    // Until here, Ctrl-C ends the process immediately.
     let interrupts = Interrupts::watch().map_err(CliError::signals)?;
     cluster.follow(interrupts.clone());
     let mut done = Vec::new();

@@ -61,7 +61,7 @@ pub struct Backlog {
     pub needs_attention: bool,
     /// The seconds since the oldest message was stored; `None` for an empty queue and for a stream.
     pub oldest_message_age: Option<f64>,
-    /// The fraction of the last seconds in which a new message would have been delivered at once.
+    /// The fraction of the last seconds in which a new message would have been delivered immediately.
     pub consumer_capacity: f64,
     /// The seconds for which consumers have held messages without acknowledging any.
     pub stalled_for: f64,
@@ -82,7 +82,7 @@ pub struct PoisonMessage {
     pub returns: u32,
 }
 
-/// Who paused a queue, and when.
+/// The user who paused a queue, and the time of the pause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseRow {
     /// The user.
@@ -102,9 +102,9 @@ pub struct Diagnosis {
     pub cause: Option<Cause>,
     /// The cause and its evidence, in sentences.
     pub explanation: String,
-    /// What an operator can do, best first.
+    /// The remedies, best first.
     pub remedies: Vec<String>,
-    /// What happens at the current rates.
+    /// The forecast at the current rates.
     pub forecast: Option<Forecast>,
     /// Ready messages.
     pub ready: u64,

@@ -429,7 +429,7 @@ pub struct Outbound {
     /// Messages that a limit of the buffer has discarded, so that the site will never receive them.
     #[serde(default)]
     pub dropped: u64,
-    /// Messages that the site has fetched. For a shared queue, the count starts again with each leader.
+    /// Messages that the site has fetched. For a shared queue, the count restarts with each leader.
     #[serde(default)]
     pub moved: u64,
     /// Messages per second that the site has fetched recently.

@@ -288,7 +288,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.front().is_some()
     }
 
-    /// Whether a new message would be delivered at once: a consumer has room, or no message waits for one.
+    /// Whether a new message would be delivered immediately: a consumer has room, or no message waits for one.
     #[must_use]
     pub fn has_capacity(&self) -> bool {
         let has_room = || self.has_room() || self.selections().any(|id| self.consumers.front_in(Some(id)).is_some());

@@ -53,7 +53,7 @@ impl Arrivals {
     }
 }
 
-/// The time in which a queue could deliver a new message at once.
+/// The time in which a queue could deliver a new message immediately.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Capacity {
     /// The microseconds of all periods that have ended.

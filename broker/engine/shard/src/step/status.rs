@@ -67,7 +67,7 @@ pub struct QueueStatus {
 pub struct BacklogStatus {
     /// The milliseconds since the oldest message was stored. `None` for streams, delay queues and empty queues.
     pub oldest_age: Option<u64>,
-    /// The microseconds of this epoch in which a new message would have been delivered at once.
+    /// The microseconds of this epoch in which a new message would have been delivered immediately.
     pub capacity_time: u64,
     /// Whether that is so now.
     pub has_capacity: bool,

@@ -134,7 +134,7 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
     serde_json::from_slice(&answer).map_err(|_| format!("the answer of the queue's leader {name} broke off{unsure}"))?
 }
 
-/// Takes an order from another node. The response starts at once, because the work may outlast the timeout for that. A
+/// Takes an order from another node. The response starts immediately, because the work may outlast its timeout. A
 /// task of its own keeps a broken connection from ending a move between the copy and the removal.
 pub(crate) async fn local(user: User, api: Api, body: Bytes) -> ApiResult {
     let (order, (answer, answered)) = (parse_json::<Order>(&body)?, mpsc::channel(1));
