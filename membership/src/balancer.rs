@@ -48,6 +48,7 @@ impl Observations {
         }
         conditions.down = self.down_since.iter().map(|(node, since)| (*node, millis(since.elapsed()))).collect();
         conditions.rebuild_after = core.config.balancing.rebuild_after.map(millis);
+        conditions.stable_for = millis(self.stable_since.elapsed());
         conditions
     }
 }
@@ -86,7 +87,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let is_informed = core.leading().is_some() && core.since.elapsed() >= core.config.timing.detector();
         let mut is_busy = false;
         if is_informed && !core.is_stopping() && core.catalog.state().moves_replicas() {
-            if let Err(error) = act(&core, &conditions, seen.stable_since.elapsed()).await {
+            if let Err(error) = act(&core, &conditions).await {
                 tracing::debug!(%error, "cannot advance the moves of replicas yet");
             }
             is_busy = core.catalog.state().balancing().active().len() > 0;
@@ -96,10 +97,10 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-async fn act(core: &Core, conditions: &Conditions, stable_for: Duration) -> Result<(), Denied> {
+async fn act(core: &Core, conditions: &Conditions) -> Result<(), Denied> {
     let mut commands = scan(&core.catalog.state(), |state| next_steps(state, conditions));
     commands.extend(next_round(core, conditions).await.map(Command::Balance));
-    commands.extend(automatic_start(core, conditions, stable_for).await.map(Command::Balance));
+    commands.extend(automatic_start(core, conditions).await.map(Command::Balance));
     commands.extend(next_dismissal(core).map(Command::Balance));
     if !commands.is_empty() {
         log(core, &commands);
@@ -136,7 +137,10 @@ async fn plan(core: &Core, conditions: &Conditions, weights: &Weights, scope: Sc
 
 /// Plans the next round of a rebalance once the moves of the current round have finished.
 async fn next_round(core: &Core, conditions: &Conditions) -> Option<Balance> {
-    let rebalance = core.catalog.state().balancing().awaits_round().filter(|_| !conditions.expects_restart())?.clone();
+    let rebalance = core.catalog.state().balancing().awaits_round()?.clone();
+    if scan(&core.catalog.state(), |state| conditions.expects_recovery(state)) {
+        return None;
+    }
     let scope = Scope {
         vhost: rebalance.vhost.as_deref(),
         automatic: rebalance.automatic,
@@ -149,8 +153,9 @@ async fn next_round(core: &Core, conditions: &Conditions) -> Option<Balance> {
 
 /// Rebalances after nodes have joined, once the cluster is stable and only if it is clearly uneven. The
 /// rebalance then continues until the cluster is even, so a small change does not start another.
-async fn automatic_start(core: &Core, conditions: &Conditions, stable_for: Duration) -> Option<Balance> {
-    let automatic = core.config.balancing.automatic.filter(|automatic| stable_for >= automatic.delay)?;
+async fn automatic_start(core: &Core, conditions: &Conditions) -> Option<Balance> {
+    let automatic =
+        core.config.balancing.automatic.filter(|automatic| conditions.stable_for >= millis(automatic.delay))?;
     {
         let state = core.catalog.state();
         let balancing = state.balancing();

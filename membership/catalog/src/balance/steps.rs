@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
+use super::departure::is_manual;
 use super::evacuation::Evacuation;
 use super::moves::{current_replicas, is_in_sync};
 use super::{ActiveMove, Balance, QueueMove};
@@ -28,6 +29,8 @@ pub struct Conditions {
     pub down: BTreeMap<NodeId, u64>,
     /// After how many milliseconds the replicas of such a node are rebuilt elsewhere; `None` = never.
     pub rebuild_after: Option<u64>,
+    /// For how many milliseconds no node has started or stopped.
+    pub stable_for: u64,
 }
 
 impl Conditions {
@@ -41,10 +44,17 @@ impl Conditions {
         self.is_available(state, node) && state.accepts_replicas(node) && !self.alarmed.contains(&node)
     }
 
-    /// Whether a node has been down for so short a time that it may be restarting.
+    /// Whether a node may be restarting, or has just restarted and is not in sync yet. A plan would give it nothing to
+    /// lead, although it can lead in a moment.
     #[must_use]
-    pub fn expects_restart(&self) -> bool {
+    pub fn expects_recovery(&self, state: &State) -> bool {
+        let is_recovering = |queue: &Queue| {
+            let is_behind = |node: &NodeId| self.is_available(state, *node) && !is_in_sync(queue, *node);
+            let synchronizes = queue.plan.max_lag.is_none() && !is_manual(queue);
+            leader_of(queue).is_none() || (synchronizes && queue.target.iter().any(is_behind))
+        };
         self.down.keys().any(|node| !self.stays_down(node))
+            || (self.stable_for < RESTART_GRACE && state.queues().any(|(_, queue)| is_recovering(queue)))
     }
 
     fn stays_down(&self, node: &NodeId) -> bool {

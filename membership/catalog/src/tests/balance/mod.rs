@@ -143,7 +143,7 @@ impl Cluster {
         let mut commands = decide(&self.state, &View { live, dead, ..View::default() });
         commands.extend(next_steps(&self.state, &self.conditions));
         let balancing = self.state.balancing();
-        if let Some(rebalance) = balancing.awaits_round() {
+        if let Some(rebalance) = balancing.awaits_round().filter(|_| !self.conditions.expects_recovery(&self.state)) {
             let round = self.plan(Scope { counts_only: true, ..Scope::default() }).into();
             commands.push(Command::Balance(Balance::Continue { after: (rebalance.number, rebalance.rounds), round }));
         }

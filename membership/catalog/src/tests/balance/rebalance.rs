@@ -67,6 +67,31 @@ fn moves_wait_for_a_restart_but_not_forever() {
 }
 
 #[test]
+fn the_last_plan_waits_until_a_restarted_node_is_in_sync() {
+    let restarted = || {
+        let mut cluster = rebalancing(8);
+        while cluster.state.balancing().awaits_round().is_none() {
+            cluster.control();
+            cluster.ids().into_iter().for_each(|id| _ = cluster.lead(id));
+            if cluster.leaders() == [2; 4] && cluster.state.balancing().running().is_some() {
+                cluster.kill(3, 1_000);
+            }
+        }
+        cluster.restart(3);
+        (0..5).for_each(|_| _ = cluster.control());
+        cluster
+    };
+    let mut cluster = restarted();
+    cluster.settle();
+    assert_eq!((ending(&cluster), cluster.leaders()), (Some(Ending::Completed), vec![2; 4]));
+
+    let mut cluster = restarted();
+    cluster.conditions.stable_for = 60_000;
+    cluster.control();
+    assert_eq!((ending(&cluster), cluster.leaders()[2]), (Some(Ending::Completed), 0), "it does not wait forever");
+}
+
+#[test]
 fn it_completes_without_one_of_the_old_nodes() {
     let mut cluster = rebalancing(40);
     cluster.kill(1, 60_000);
