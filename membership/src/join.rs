@@ -19,7 +19,7 @@ use crate::controller::voters_wanted;
 use crate::core::Core;
 use crate::form;
 use crate::gossip::{Announcement, Roster};
-use crate::propose::{ProposeError, propose_with_retries};
+use crate::propose::{ProposeError, REQUEST_TIMEOUT, propose_with_retries};
 use crate::raft::admission;
 use crate::raft::log::Log;
 use crate::raft_leader::Denied;
@@ -35,6 +35,9 @@ const DISCOVERY_ROUNDS: u32 = 6;
 const COMPARISON_RETRY: Duration = Duration::from_millis(20);
 /// The timeout for a join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for the first attempt to register. It is short, so that a dead leader delays the start little. Later
+/// attempts get longer: each is a new write, and a slow leader would never answer one in time.
+const FIRST_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forms or joins the cluster and registers this process. Returns when the catalog on this node has
 /// applied the registration.
@@ -203,10 +206,12 @@ pub(crate) async fn adopt_cluster(core: &Arc<Core>, cluster: ClusterId) -> Resul
 /// Registers this boot (§1). Retries until it reaches a leader.
 async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(), MembershipError> {
     let is_founder = is_only_member(core).await;
+    let mut allowed = FIRST_REGISTRATION_TIMEOUT;
     loop {
         // The registration lets this node lead queues, and so expire their messages.
         let registered = if cluster_time::compare(core).await {
-            let deadline = Instant::now() + Duration::from_secs(1);
+            let deadline = Instant::now() + allowed;
+            allowed = REQUEST_TIMEOUT.min(2 * allowed);
             propose_with_retries(core, registration(core, damaged, is_founder), deadline).await
         } else {
             tokio::time::sleep(COMPARISON_RETRY).await;

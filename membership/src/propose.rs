@@ -37,7 +37,7 @@ pub(crate) const QUEUE_CAPACITY: usize = 4096;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The timeout for one batch. The leader responds when all lease holders have applied it, which takes no longer than a
 /// lease.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a proposal failed.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -385,6 +385,18 @@ async fn a_change_waits_for_lease_holders() {
     assert!(slow.has_vhost("slow"));
 }
 
+/// Each attempt to register is a change, and so waits for the whole lease of the node that does not apply it.
+#[tokio::test(flavor = "multi_thread")]
+#[allow(clippy::await_holding_lock)] // The gate stays closed while it waits.
+async fn a_node_rejoins_while_another_applies_nothing() {
+    let mut cluster = Cluster::with(3, Timing { lease: Duration::from_millis(1_800), ..Timing::default() }).await;
+    let raft_leader = cluster.raft_leader().await;
+    let (restarted, slow) = ((raft_leader + 1) % 3, cluster.nodes[(raft_leader + 2) % 3].observer.clone());
+    cluster.nodes[restarted].kill();
+    let _gate = slow.close();
+    cluster.restart(restarted).await.unwrap();
+}
+
 /// A node may be too busy to renew its lease, and still serve its clients.
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::await_holding_lock)] // The gate stays closed while it waits.
