@@ -6,7 +6,7 @@ alarm says that there is no backup.
 
 Then the primary is drained while its backup lacks what is confirmed: that loses nothing.
 
-    lagging.py --messages 3000
+    lagging.py --messages 1500
 """
 
 import argparse
@@ -25,14 +25,16 @@ QUEUE = "lagging"
 POLICY = pathlib.Path(__file__).resolve().parents[2] / "deploy" / "async.toml"
 # The primary must die before the frozen backup is found dead, which takes at least this many seconds.
 DETECTION = 0.8
-ATTEMPTS = 5
+# Confirms count as held up after this many seconds.
+STALL = 0.2
+ATTEMPTS = 10
 
 
 def stalls(publisher: amqp.PipelinedPublisher, before: int) -> int | None:
-    """The number of confirms, if it exceeds `before`, is incomplete, and has stopped growing."""
-    confirmed = len(publisher.confirmed)
-    time.sleep(0.3)
-    return confirmed if before < confirmed == len(publisher.confirmed) < publisher.sent else None
+    """The number of confirms, if it exceeds `before` and is complete or has stopped growing."""
+    confirmed = publisher.floor
+    is_over = confirmed > before and (confirmed == publisher.sent or time.monotonic() - publisher.confirmed[confirmed] > STALL)
+    return confirmed if is_over else None
 
 
 def drain(node, count):
@@ -54,22 +56,24 @@ def run(cluster, messages, max_lag, outages):
     eventually("confirmed", lambda: len(publisher.confirmed) == messages)
     eventually("caught up", lambda: third.queue(QUEUE)["trailing"][backup.name]["messages"] == 0)
 
-    freeze(backup.pid)
-    frozen = time.monotonic()
-    publisher.publish(messages)
+    frozen = None
 
-    def is_complete():
-        return 2 * messages if len(publisher.confirmed) == 2 * messages else None
+    def freeze_backup():
+        nonlocal frozen
+        freeze(backup.pid)
+        frozen = time.monotonic()
 
+    # A busy machine may need longer to encode the messages than to find the backup dead.
+    publisher.publish(messages, before_sending=freeze_backup)
     # It takes longer to be found dead: the limit holds confirms up.
-    ahead = eventually("held up", lambda: stalls(publisher, messages) or is_complete()) - messages
+    ahead = eventually("held up", lambda: stalls(publisher, messages)) - messages
     primary.kill()
     killed = time.monotonic()
     outages.append(killed - frozen)
     assert 0 < ahead <= max_lag, f"{ahead} confirmed although the backup is frozen"
-    before = set(publisher.confirmed)
     # What is in its sockets would make up for it.
     backup.kill()
+    before = set(publisher.confirmed)
     cluster.run(backup)
 
     eventually("confirmed by the backup", lambda: len(publisher.confirmed) == 2 * messages)
@@ -86,7 +90,7 @@ def run(cluster, messages, max_lag, outages):
     assert lost and lost == list(range(kept + 1, kept + 1 + len(lost))), (kept, lost)
     assert row["unclean"]["at_most"][0] == max_lag, row["unclean"]
 
-    alarm = f"{backup.name}: max-lag: 1 queue, '{QUEUE}' by 0 messages"
+    alarm = f"{backup.name}: max-lag: 1 queue, '{QUEUE}' without a backup"
     eventually("an alarm, for nobody would take over", lambda: third.get("/health")["alarms"] == [alarm])
     cluster.run(primary)
     eventually("the former primary a backup", trails(third, primary.name))
@@ -108,11 +112,17 @@ def drained(cluster, messages, max_lag):
     primary, backup = cluster.named(row["leader"]), cluster.named(*row["trailing"])
     publisher = amqp.PipelinedPublisher(third, QUEUE)
     process = backup.pid
-    freeze(process)
-    behind = max_lag // 2
-    publisher.publish(behind)
-    eventually("confirmed without the backup", lambda: len(publisher.confirmed) == behind)
-    lacks = third.queue(QUEUE)["trailing"][backup.name]["messages"]
+    behind = 0
+    for _ in range(ATTEMPTS):
+        publisher.publish(max_lag // 2, before_sending=lambda: freeze(process))
+        behind += max_lag // 2
+        eventually("confirmed without the backup", lambda: publisher.floor == behind)  # noqa: B023
+        if lag := third.queue(QUEUE).get("trailing", {}).get(backup.name):
+            break
+        # It was found dead first.
+        os.kill(process, signal.SIGCONT)
+        eventually("a backup that trails again", trails(third, backup.name))
+    lacks = lag["messages"]
     assert lacks > 0, "the backup has everything although it is frozen"
     drain_it = [WARREN, "node", "drain", primary.name, "--node", third.http]
     with subprocess.Popen(drain_it, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
@@ -137,7 +147,7 @@ def drained(cluster, messages, max_lag):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--messages", type=int, default=3000)
+    parser.add_argument("--messages", type=int, default=1500)
     given = parser.parse_args()
     policy = tomllib.loads(POLICY.read_text())["policy"][0]["primary-backup"]
     for attempts_left in reversed(range(ATTEMPTS)):

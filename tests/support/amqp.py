@@ -3,6 +3,7 @@
 import itertools
 import threading
 import time
+from collections.abc import Callable
 
 import pika
 from tests.support.cluster import BROKEN_OFF, PATIENCE, PERSISTENT, Node, eventually
@@ -112,8 +113,9 @@ class PipelinedPublisher(threading.Thread):
             self.sent += 1
             self.channel.basic_publish("", self.queue, b"%d" % self.sent, PERSISTENT)
 
-    def publish(self, count: int) -> None:
-        self.connection.ioloop.add_callback_threadsafe(lambda: self.send(count))
+    def publish(self, count: int, before_sending: Callable[[], None] = lambda: None) -> None:
+        """`before_sending` runs when the messages are encoded. pika writes to its socket only after that."""
+        self.connection.ioloop.add_callback_threadsafe(lambda: (self.send(count), before_sending()))
 
     def stop(self) -> None:
         self.connection.ioloop.add_callback_threadsafe(self.connection.close)

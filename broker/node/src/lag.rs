@@ -51,24 +51,32 @@ pub(super) async fn watch(membership: Membership, shards: Shards, told: watch::S
     }
 }
 
-/// How many queues led here are held back by their backups, and the worst of them: how many
-/// messages its backup lacks, and its name.
-fn held(catalog: &State, statuses: &[QueueStatus]) -> Option<(usize, u64, String)> {
+/// The state of a queue's backup. A greater value is worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Backup {
+    /// It lacks this many messages.
+    Behind(u64),
+    Missing,
+}
+
+/// How many queues led here have a backup that is at its limit or missing, and the worst of them: its backup and its
+/// name.
+fn held(catalog: &State, statuses: &[QueueStatus]) -> Option<(usize, Backup, String)> {
     let mut count = 0;
-    let mut worst: Option<(u64, String)> = None;
+    let mut worst: Option<(Backup, String)> = None;
     for status in statuses.iter().filter(|status| status.leading) {
         let Some(queue) = catalog.queue(status.queue) else { continue };
         let Some(most) = &queue.assignment.max_lag else { continue };
         let at_limit = status.lags.iter().filter(|(_, lag)| lag.is_near(most));
-        let lacking = at_limit.map(|(_, lag)| lag.messages).max();
-        if let Some(lacking) = lacking.or(queue.assignment.lacks_backup().then_some(0)) {
+        let behind = at_limit.map(|(_, lag)| Backup::Behind(lag.messages)).max();
+        if let Some(backup) = behind.or(queue.assignment.lacks_backup().then_some(Backup::Missing)) {
             count += 1;
-            if worst.as_ref().is_none_or(|(most, _)| lacking > *most) {
-                worst = Some((lacking, queue.name.clone()));
+            if worst.as_ref().is_none_or(|(worst, _)| backup > *worst) {
+                worst = Some((backup, queue.name.clone()));
             }
         }
     }
-    worst.map(|(lacking, name)| (count, lacking, name))
+    worst.map(|(backup, name)| (count, backup, name))
 }
 
 /// The alarm, which is raised and lifted with a delay.
@@ -80,13 +88,16 @@ struct Alarm {
 }
 
 impl Alarm {
-    fn look(&mut self, held: Option<(usize, u64, String)>) {
+    fn look(&mut self, held: Option<(usize, Backup, String)>) {
         match held {
-            Some((count, lacking, name)) => {
+            Some((count, backup, name)) => {
                 self.against = if self.raised.is_none() { self.against + 1 } else { 0 };
                 if self.raised.is_some() || self.against >= RAISED_AFTER {
-                    self.raised =
-                        Some(format!("{NAME}: {}, '{name}' by {}", plural(count, "queue"), plural(lacking, "message")));
+                    let state = match backup {
+                        Backup::Behind(messages) => format!("by {}", plural(messages, "message")),
+                        Backup::Missing => "without a backup".to_owned(),
+                    };
+                    self.raised = Some(format!("{NAME}: {}, '{name}' {state}", plural(count, "queue")));
                     self.against = 0;
                 }
             }
@@ -107,7 +118,7 @@ mod tests {
     #[test]
     fn it_takes_more_than_a_moment_to_raise_or_lift_it() {
         let mut alarm = Alarm::default();
-        let one = || Some((1, 500, "orders".to_owned()));
+        let one = || Some((1, Backup::Behind(500), "orders".to_owned()));
         alarm.look(one());
         alarm.look(None);
         alarm.look(one());
@@ -117,8 +128,8 @@ mod tests {
         for _ in 1..LIFTED_AFTER {
             alarm.look(None);
         }
-        alarm.look(Some((2, 700, "bills".to_owned())));
-        assert_eq!(alarm.raised.as_deref(), Some("max-lag: 2 queues, 'bills' by 700 messages"));
+        alarm.look(Some((2, Backup::Missing, "bills".to_owned())));
+        assert_eq!(alarm.raised.as_deref(), Some("max-lag: 2 queues, 'bills' without a backup"));
         for _ in 0..LIFTED_AFTER {
             alarm.look(None);
         }
