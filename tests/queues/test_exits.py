@@ -86,7 +86,8 @@ class Exits(SharedClusterTest):
         node.warren("backup", backup, "--vhost", "restored")
         self.channel.queue_delete("deleted")
         amqp.get(self.channel, "consumed", auto_ack=True)
-        eventually("acknowledged", lambda: node.get("/api/queues/restored/consumed")["messages"] == 2)
+        # The number of messages would also be 2 in statistics from before the third publish.
+        eventually("committed", lambda: node.get("/api/queues/restored/consumed").get("messages_removed") == {"acknowledged": 1})
         report = {queue["name"]: (queue["restored"], queue["present"]) for queue in node.report("restore", backup)["queues"]}
         self.assertEqual(report, {"untouched": (0, 3), "consumed": (1, 2), "deleted": (3, 0), "stream": (0, 3)})
         self.assertEqual([self.bodies("untouched"), self.bodies("consumed")], [[b"0", b"1", b"2"], [b"1", b"2", b"0"]])
