@@ -154,6 +154,7 @@ def plan(selected: dict[str, list[str]], settings: Settings) -> list[Job]:
         # The build would cause timeouts even in jobs that do not use the binary.
         if job.lane == "timed" and "build" in needed:
             job.after = job.after or ("build",)
+        job.has_own_session = SUITES[job.name] in table.TEST
     return jobs
 
 

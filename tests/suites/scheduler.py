@@ -52,6 +52,9 @@ class Job:
     expand: Callable[[str], tuple[list["Job"], str]] | None = None
     # The job is interrupted, and fails, after this many seconds.
     deadline: float = 3600
+    # Linux divides the processors among sessions, and each node has its own. In the runner's session, the clients of all
+    # jobs and the compiler would together get the share of one node. A new session has no terminal for sudo's prompt.
+    has_own_session: bool = False
     result: str = "not run"
     output: str = ""
     began: float = 0
@@ -82,7 +85,7 @@ def test_binaries(output: str, warren: str, arguments: list[str]) -> tuple[list[
         crate, [kind, *_] = os.path.relpath(directory, ROOT), binary["target"]["kind"]
         name = f"{crate} --lib" if kind == "lib" else f"{crate} --{kind} {binary['target']['name']}"
         lane, after = ("compute", ()) if crate in COMPUTE_CRATES else ("timed", ("build",))
-        jobs.append(Job(name, lane, [binary["executable"], *arguments], after, directory, environment))
+        jobs.append(Job(name, lane, [binary["executable"], *arguments], after, directory, environment, has_own_session=True))
     return jobs, "".join(line for line in lines if not line.startswith('{"reason":'))
 
 
@@ -94,7 +97,8 @@ def start(job: Job, slot: int, slots: int, log: IO[str]) -> subprocess.Popen:
         # A cluster whose nodes are all down must not lose its ports to a cluster of another job.
         count = len(PORTS) // slots
         environment["WARREN_PORT_RANGE"] = f"{PORTS[slot * count]}-{PORTS[(slot + 1) * count - 1]}"
-    return subprocess.Popen(job.supervised(), cwd=job.directory, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    return subprocess.Popen(job.supervised(), cwd=job.directory, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                            start_new_session=job.has_own_session)
 
 
 def last_line(log: IO[str]) -> str:

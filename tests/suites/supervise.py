@@ -13,6 +13,7 @@ import subprocess
 import sys
 import time
 
+PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 # The exit status after the deadline, as with timeout(1).
 TIMED_OUT = 124
@@ -86,6 +87,9 @@ def supervise(seconds: float, command: list[str]) -> int:
 
     signal.signal(signal.SIGALRM, on_alarm)
     signal.setitimer(signal.ITIMER_REAL, seconds)
+    if os.getsid(0) == os.getpid():
+        # Ctrl-C does not reach another session, so the job's deadline comes when the runner exits.
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGALRM, 0, 0, 0)
     while (ended := os.wait())[0] != job.pid:
         pass
     signal.setitimer(signal.ITIMER_REAL, 0)

@@ -14,6 +14,8 @@ import unittest
 from unittest import mock
 
 from tests.suites import run, scheduler, table
+from tests.support.cluster import eventually
+from tests.support.processes import is_gone
 
 
 def shell(name: str, script: str, *after: str, lane: str = "timed") -> scheduler.Job:
@@ -54,6 +56,19 @@ class Scheduler(unittest.TestCase):
         job = shell("careless", "setsid sleep 600 & echo $!")
         self.assertTrue(outcome([job])[0])
         self.assertFalse(pathlib.Path(f"/proc/{int(job.output)}").exists())
+
+    def test_a_job_in_its_own_session_ends_with_the_runner(self):
+        file = self.directory / "pid"
+        script = f"echo $$ > {file}; while sleep 0.1; do :; done"
+        job = f"scheduler.Job('a', 'timed', ['bash', '-c', {script!r}], has_own_session=True)"
+        program = f"from tests.suites import scheduler; scheduler.run([{job}], 1)"
+        with subprocess.Popen([sys.executable, "-c", program], cwd=scheduler.ROOT, stdout=subprocess.DEVNULL) as runner:
+            self.addCleanup(runner.kill)
+            pid = int(eventually("started", lambda: file.exists() and file.read_text()))
+            session = os.getsid(pid)
+            runner.kill()
+        eventually("ended", lambda: is_gone(pid))
+        self.assertNotEqual(session, os.getsid(0))
 
     def test_skipped_tests_are_counted_and_named(self):
         (self.directory / "cases.py").write_text(
