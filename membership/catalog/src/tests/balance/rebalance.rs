@@ -78,7 +78,8 @@ fn the_last_plan_waits_until_a_restarted_node_is_in_sync() {
             }
         }
         cluster.restart(3);
-        (0..5).for_each(|_| _ = cluster.control());
+        cluster.control();
+        assert!(cluster.state.balancing().awaits_round().is_some(), "it has planned without the restarted node");
         cluster
     };
     let mut cluster = restarted();
@@ -88,7 +89,7 @@ fn the_last_plan_waits_until_a_restarted_node_is_in_sync() {
     let mut cluster = restarted();
     cluster.conditions.stable_for = 60_000;
     cluster.control();
-    assert_eq!((ending(&cluster), cluster.leaders()[2]), (Some(Ending::Completed), 0), "it does not wait forever");
+    assert!(cluster.state.balancing().awaits_round().is_none(), "it waits for a node that stays behind");
 }
 
 #[test]
