@@ -116,7 +116,7 @@ def drained(cluster, messages, max_lag):
     for _ in range(ATTEMPTS):
         publisher.publish(max_lag // 2, before_sending=lambda: freeze(process))
         behind += max_lag // 2
-        eventually("confirmed without the backup", lambda: publisher.floor == behind)  # noqa: B023
+        eventually("confirmed without the backup", lambda: publisher.floor == behind)
         if lag := third.queue(QUEUE).get("trailing", {}).get(backup.name):
             break
         # It was found dead first.

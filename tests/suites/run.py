@@ -140,6 +140,8 @@ def job_of(suite: Suite, commands: list[str], settings: Settings) -> Job:
     if suite is table.RUST_TESTS:
         arguments = [*filter(None, [settings.filter]), *settings.options]
         job.expand = lambda output: scheduler.test_binaries(output, settings.warren, arguments)
+        # The compiler runs beside almost all other jobs, which leave it a third of the processors.
+        job.deadline *= 1.5
     return job
 
 

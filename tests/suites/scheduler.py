@@ -5,6 +5,7 @@
     timed     jobs with timeouts, such as clusters of processes; each has a port range of its own
     cargo     jobs that need Cargo's lock on the development profile, one at a time
     compute   simulations and other tests without a clock
+    last      tests that need more than one session's share of the processors, when no other job runs
 """
 
 import dataclasses
@@ -27,6 +28,8 @@ PORTS = range(20_000, 32_000)
 # Directories of crates whose tests take long to compute and never wait.
 COMPUTE_CRATES = {"tests/simulation", "replication", "membership/catalog", "broker/engine/queue", "broker/engine/shard",
                   "proto/amqp"}
+# This binary runs up to eight unoptimized nodes in one process. Their heartbeats alone take half a core.
+LAST_BINARY = "membership --test cluster"
 # The summary omits passed jobs that are faster than this.
 NOTABLE_SECONDS = 5
 # This much of a failed job's output is repeated at the end.
@@ -85,6 +88,7 @@ def test_binaries(output: str, warren: str, arguments: list[str]) -> tuple[list[
         crate, [kind, *_] = os.path.relpath(directory, ROOT), binary["target"]["kind"]
         name = f"{crate} --lib" if kind == "lib" else f"{crate} --{kind} {binary['target']['name']}"
         lane, after = ("compute", ()) if crate in COMPUTE_CRATES else ("timed", ("build",))
+        lane = "last" if name == LAST_BINARY else lane
         jobs.append(Job(name, lane, [binary["executable"], *arguments], after, directory, environment, has_own_session=True))
     return jobs, "".join(line for line in lines if not line.startswith('{"reason":'))
 
@@ -110,14 +114,15 @@ def last_line(log: IO[str]) -> str:
 
 def run(jobs: list[Job], timed_slots: int) -> None:
     """Runs every job whose prerequisites pass. Derived jobs are appended to `jobs`."""
-    slots = {"first": 1, "release": 1, "timed": timed_slots, "cargo": 1, "compute": 2}
+    slots = {"first": 1, "release": 1, "timed": timed_slots, "cargo": 1, "compute": 2, "last": 1}
     free = {lane: list(range(count)) for lane, count in slots.items()}
     running, origin = {}, time.monotonic()
     next_progress = origin + PROGRESS_SECONDS
     while True:
         passed = {job.name for job in jobs if job.result == "passed"}
-        for job in jobs:
-            if job.result == "not run" and free[job.lane] and passed.issuperset(job.after):
+        for job in sorted(jobs, key=lambda job: job.lane == "last"):
+            has_room = not running if job.lane == "last" else free[job.lane]
+            if job.result == "not run" and has_room and passed.issuperset(job.after):
                 slot, log = free[job.lane].pop(), tempfile.TemporaryFile("a+", errors="replace")  # noqa: SIM115
                 job.result, job.began = "running", time.monotonic() - origin
                 process = start(job, slot, slots[job.lane], log)

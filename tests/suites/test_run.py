@@ -85,6 +85,11 @@ class Scheduler(unittest.TestCase):
         compiler = shell("compiler", f"timeout 60 bash -c 'until [[ -e {flag} ]]; do sleep 0.01; done'", lane="cargo")
         self.assertTrue(outcome([compiler, shell("first", "true", "compiler"), shell("second", f"touch {flag}")], 1)[0])
 
+    def test_the_last_lane_waits_for_all_other_jobs(self):
+        flag = self.directory / "flag"
+        jobs = [shell("last", f"test -e {flag}", lane="last"), shell("a", "true"), shell("b", f"touch {flag}", "a")]
+        self.assertTrue(outcome(jobs)[0])
+
     def test_timed_jobs_have_their_own_ports(self):
         jobs = [shell(name, "echo $WARREN_PORT_RANGE") for name in "ab"]
         self.assertTrue(outcome(jobs)[0])
