@@ -213,23 +213,35 @@ fn meet(one: ApplyTo, other: ApplyTo) -> bool {
         || queues.into_iter().any(|queue| one.includes(queue) && other.includes(queue))
 }
 
-/// For each policy, the literal prefix of all names that it matches, where that is easy to tell.
-fn beginnings(policies: &[Policy]) -> Vec<Option<String>> {
+/// For each policy, the literal prefix of all names that it matches, where that is easy to tell. `None` stands for any
+/// character. The prefix ends with a line break if the name ends there.
+fn beginnings(policies: &[Policy]) -> Vec<Vec<Option<char>>> {
     let beginning = |policy: &Policy| {
-        let rest = policy.pattern.strip_prefix('^').filter(|rest| !rest.contains('|'))?;
-        let end = rest.find(|c: char| !c.is_alphanumeric() && !"-_:/@".contains(c)).unwrap_or(rest.len());
-        // The character before a quantifier may be absent.
-        let end = if rest[end..].starts_with(['*', '?', '{']) { end.saturating_sub(1) } else { end };
-        rest.get(..end).map(str::to_owned)
+        let rest = policy.pattern.strip_prefix('^').filter(|rest| !rest.contains('|')).unwrap_or_default();
+        let (mut rest, mut prefix) = (rest.chars(), Vec::new());
+        while let Some(next) = rest.next() {
+            match next {
+                '.' => prefix.push(None),
+                '$' => prefix.push(Some('\n')),
+                '\\' if rest.as_str().starts_with('.') => prefix.push(rest.next()),
+                _ if next.is_alphanumeric() || "-_:/@".contains(next) => prefix.push(Some(next)),
+                // The character before a quantifier may be absent.
+                '*' | '?' | '{' => {
+                    prefix.pop();
+                    break;
+                }
+                _ => break,
+            }
+        }
+        prefix
     };
     policies.iter().map(beginning).collect()
 }
 
 /// Whether two patterns certainly have no name in common, because the prefixes of their names
 /// differ.
-fn are_apart(one: &Option<String>, other: &Option<String>) -> bool {
-    let (Some(one), Some(other)) = (one, other) else { return false };
-    !one.starts_with(other) && !other.starts_with(one)
+fn are_apart(one: &[Option<char>], other: &[Option<char>]) -> bool {
+    one.iter().zip(other).any(|pair| matches!(pair, (Some(one), Some(other)) if one != other))
 }
 
 /// Whether `all` applies to everything that `some` applies to.
@@ -336,7 +348,10 @@ mod tests {
         let tied = |one: &str, other: &str| ties(&policies(&format!("{}{}", policy("a", one), policy("b", other))));
         assert!(tied("^shop", "eu$")[0].starts_with("policy \"b\" does not apply to names that \"a\" also matches"));
         assert_eq!((tied("^shop", "").len(), tied("^shop", "^bank").len(), tied("", "^shop").len()), (1, 0, 0));
-        assert_eq!(tied("^shop?", "^sho").len(), 1);
+        assert_eq!((tied("^shop?", "^sho").len(), tied("^a.c", "^ab").len()), (1, 1));
+        for (one, other) in [("^shop$", "^shop1$"), ("^f.one", "^f.two"), ("^f\\.one", "^f-")] {
+            assert_eq!(tied(one, other), [""; 0], "{one} {other}");
+        }
     }
 
     #[test]
