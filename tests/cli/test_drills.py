@@ -29,3 +29,13 @@ class Drills(unittest.TestCase):
             self.assertGreater(report["confirmed"], 0)
             self.assertEqual(report["delivered"], report["confirmed"])
             eventually("removed", lambda: node.get("/api/queues") == [])
+
+    def test_a_policy_without_mirrors_is_refused(self):
+        with Cluster() as cluster:
+            node = cluster.nodes[0]
+            node.apply(POLICY.replace("replicas = 3, min-in-sync = 2", "replicas = 1"))
+            eventually("healthy", lambda: node.attempt("status", "--strict").returncode == 0)
+            refused = node.attempt(*HANDOVER, "--yes")
+            self.assertNotEqual(refused.returncode, 0)
+            self.assertIn("has no mirror to fail over to", refused.stderr)
+            eventually("removed", lambda: node.get("/api/queues") == [])

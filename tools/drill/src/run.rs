@@ -130,6 +130,10 @@ impl Drill {
         let uris: Vec<Uri> = nodes.iter().map(|(_, uri)| uri.clone()).collect();
         let idle = Idle::declare(&topology, self.plan.queues, &uris, runtime)?;
         let (begun, roles) = self.until("a leader with in-sync mirrors", || roles(cluster, &queue))?;
+        if roles.mirrors.is_empty() {
+            let reason = format!("{queue} has no mirror to fail over to; name a policy with more replicas");
+            return Err(FaultError::Refused(reason).into());
+        }
         if let Some(step) = roles.inapplicable(&self.plan.step) {
             self.request(runtime, "the queue to be deleted", topology.delete(&uri))?;
             return Err(DrillError::NoMatchingNode(step.describe(&Roles::unknown())));
@@ -248,7 +252,9 @@ fn queue_names(topology: &Topology) -> impl Iterator<Item = String> {
 /// The queue and its nodes' roles, once it has a leader and all its mirrors are in sync.
 fn roles(cluster: &impl Cluster, queue: &str) -> Option<(QueueRow, Roles)> {
     let row = find_queue(cluster, queue)?;
-    let leader = row.leader.clone().filter(|_| !row.mirrors.is_empty() && is_in_sync(&row))?;
+    // Nodes that have just started may still become mirrors. A cluster that is whole adds none.
+    let has_all_mirrors = !row.mirrors.is_empty() || cluster.is_whole() == Some(true);
+    let leader = row.leader.clone().filter(|_| has_all_mirrors && is_in_sync(&row))?;
     let nodes = cluster.nodes();
     let raft_leader = nodes.iter().find_map(|(name, _)| cluster.raft_leader(name).ok().flatten())?;
     let holds = |name: &String| *name == leader || row.mirrors.contains(name);
