@@ -101,6 +101,8 @@ pub struct NodeConfig {
     pub stop_wait: Period,
     /// The size of the files that hold large entries.
     pub segment_size: Size,
+    /// The memory for the state of backlogs; `None` = half of the memory high watermark.
+    pub backlog_memory: Option<Size>,
     /// Labels that the API's overview shows.
     pub tags: BTreeMap<String, String>,
 }
@@ -316,6 +318,7 @@ impl Default for NodeConfig {
             pid_file: None,
             stop_wait: Period::secs(10),
             segment_size: Size::mib(32),
+            backlog_memory: None,
             tags: BTreeMap::new(),
         }
     }

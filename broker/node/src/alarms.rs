@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tracing::{info, warn};
-use warren_config::{AlarmConfig, Config};
+use warren_config::{AlarmConfig, Config, Size};
 use warren_http_client::model::Resources;
 use warren_membership::{Membership, clock};
 use warren_store::DiskSpace;
@@ -37,10 +37,11 @@ pub(super) fn unguarded(config: &Config, trust: &Trust) -> watch::Receiver<Optio
     watch::channel(alarm).1
 }
 
-/// Lets the state of backlogs take half of the memory below the alarm. The rest of it moves to disk.
-pub(super) fn limit_backlogs(limits: &AlarmConfig, data: &Path) {
-    let Resources { memory_limit, disk_free_limit, .. } = measure(limits, data);
-    warren_broker::spill::enable(data, memory_limit / 2, disk_free_limit);
+/// Limits the memory for the state of backlogs. The rest of that state moves to disk.
+pub(super) fn limit_backlogs(config: &Config) {
+    let Resources { memory_limit, disk_free_limit, .. } = measure(&config.alarms, &config.node.data);
+    let budget = config.node.backlog_memory.map_or(memory_limit / 2, Size::get);
+    warren_broker::spill::enable(&config.node.data, budget, disk_free_limit);
 }
 
 /// Watches the resources until the task is dropped.

@@ -228,7 +228,7 @@ async fn serve(
         opened = data_directory::open(&config, shares.store, &waits) => opened?,
         _ = &mut stop => return Ok(()),
     };
-    alarms::limit_backlogs(&config.alarms, &config.node.data);
+    alarms::limit_backlogs(&config);
     let membership = Membership::open(
         settings::membership(&config, &peer, &http, amqp_listeners.first(), advertised, trust.clone()).await?,
         database.clone(),

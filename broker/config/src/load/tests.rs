@@ -112,7 +112,7 @@ fn mistakes_name_file_line_column_key_and_what_was_expected() {
         ),
         (
             "[node]\nnmae = \"x\"\n",
-            "FILE:2:1: node.nmae: unknown key, expected one of data, name, pid-file, segment-size, shards, stop-wait, tags, threads, votes-only, zone",
+            "FILE:2:1: node.nmae: unknown key, expected one of backlog-memory, data, name, pid-file, segment-size, shards, stop-wait, tags, threads, votes-only, zone",
         ),
         ("\n[amqq]\nx = 1\n", "FILE:2:2: amqq: unknown key, expected one of alarms, amqp,"),
         (

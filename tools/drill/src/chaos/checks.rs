@@ -144,6 +144,18 @@ impl Site {
         Ok(view.unanswered.first().map_or(Ok(()), |node| Err(format!("{node} does not report its incidents"))))
     }
 
+    /// The evidence that a node has the state of a backlog on disk.
+    pub(super) fn spilled(&self) -> Result<Evidence, String> {
+        let of_node = |index: usize| {
+            let metrics = std::io::read_to_string(self.client(index).stream("/metrics", &[]).ok()?).ok()?;
+            let line = metrics.lines().find(|line| line.starts_with("warren_memory_spilled_bytes"))?;
+            let bytes = line.rsplit(' ').next()?.parse::<u64>().ok().filter(|bytes| *bytes > 0)?;
+            Some(format!("{} has {bytes} bytes of state on disk", self.node(index).name))
+        };
+        let observed = (0..self.nodes().len()).find_map(of_node).ok_or("no node has state on disk")?;
+        Ok(Evidence { fault: "spill".to_owned(), observed })
+    }
+
     fn check_definitions(&self) -> Result<(), String> {
         let exists =
             |path: &String| self.client(0).get::<IgnoredAny>(path, &[]).map_err(|error| format!("{path}: {error}"));

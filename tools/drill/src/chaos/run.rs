@@ -15,7 +15,7 @@ use super::relay::Relay;
 use super::schedule::{Action, Schedule, Step};
 use super::site::{Site, supports};
 use super::topology::Topology;
-use super::workload::{Clients, Flow, Running, SECOND_VHOST, Workload, between_sites, rebound};
+use super::workload::{Clients, Flow, Running, SECOND_VHOST, Workload, between_sites, rebound, spilled};
 use crate::local::{Disk, Facility, Setup};
 use crate::{Damage, DrillError, FaultError, Local};
 
@@ -55,6 +55,11 @@ pub(super) fn definitions<'a>(flows: impl IntoIterator<Item = &'a Flow>) -> Valu
         file[section].as_array_mut().into_iter().for_each(|objects| objects.push(object.clone()));
     }
     file
+}
+
+/// Whether the nodes move the state of a backlog to disk. Earlier releases have no option for it.
+fn spills(chaos: &Chaos, schedule: &Schedule) -> bool {
+    chaos.upgrade_from.is_none() && schedule.workloads.contains(&Workload::Idle)
 }
 
 impl Chaos {
@@ -137,6 +142,9 @@ impl<'a> Run<'a> {
         let is_recent = supports(&setup.program, &["drill", "chaos"]);
         let is_known = |(key, _): &(String, String)| is_recent || !RECENT_OPTIONS.contains(&key.as_str());
         setup.settings.extend(schedule.settings.clone().into_iter().filter(is_known));
+        if spills(chaos, schedule) {
+            setup.settings.push(("node.backlog-memory".to_owned(), "1KiB".to_owned()));
+        }
         let site = |name: &&str| {
             let mut setup = setup.clone();
             setup.settings.push(("cluster.name".to_owned(), (*name).to_owned()));
@@ -155,6 +163,7 @@ impl<'a> Run<'a> {
         if topology == Topology::Sites {
             flows.extend(between_sites());
         }
+        flows.extend(spills(chaos, schedule).then(spilled));
         let running = |(number, flow): (u32, Flow)| {
             let copies = flow.readers.iter().map(|reader| reader.copy + 1).max().unwrap_or(1);
             let ledger = Ledger::new(number, flow.guarantees, copies);
@@ -186,6 +195,10 @@ impl<'a> Run<'a> {
         self.await_flows("the first confirms", |running| {
             running.ledger.lock().confirmed().next().is_none().then(|| "nothing is confirmed".to_owned())
         })?;
+        if spills(self.chaos, self.schedule) {
+            let evidence = self.chaos.await_value("a backlog to spill", || self.sites[0].spilled())?;
+            self.sites[0].record(evidence);
+        }
         let (begin, mut tested) = (Instant::now(), Vec::new());
         for step in &self.schedule.step {
             self.executed += 1;

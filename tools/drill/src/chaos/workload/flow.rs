@@ -19,7 +19,6 @@ pub(super) const OPTIONS: ConnectOptions =
     ConnectOptions { product: "warren chaos drill", name: None, heartbeat: 0, timeout: Duration::from_secs(10) };
 /// The pause between two batches of a publisher.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_BATCH: usize = 8;
 
 /// The life of one connection. After it has failed, it runs again on a random node.
 pub(in crate::chaos) type Session = fn(Client) -> Pin<Box<dyn Future<Output = Result<(), ClientError>> + Send>>;
@@ -73,6 +72,8 @@ pub(in crate::chaos) struct Flow {
     pub(in crate::chaos) backlog: Option<usize>,
     /// The largest body in bytes. Most are much smaller.
     pub(in crate::chaos) max_size: usize,
+    /// The most messages that the publisher sends before it waits for their confirms.
+    pub(in crate::chaos) max_batch: usize,
 }
 
 impl Flow {
@@ -89,6 +90,7 @@ impl Flow {
             readers: readers.to_vec(),
             backlog: None,
             max_size: 8 << 10,
+            max_batch: 8,
         }
     }
 
@@ -182,7 +184,7 @@ impl Client {
         if self.running.has_recovered() {
             return std::future::pending().await;
         }
-        let count = self.random.random_range(1..=MAX_BATCH);
+        let count = self.random.random_range(1..=flow.max_batch);
         let mut size = || {
             let limit = if self.random.random_ratio(1, 8) { flow.max_size } else { flow.max_size / 64 };
             self.random.random_range(0..=limit)

@@ -9,11 +9,9 @@ use warren_amqp_client::ClientError;
 
 use super::amqp::{self, Mode, dead_letter_queue};
 use super::flow::{Client, Flow, OPTIONS, Reader};
-use super::queues::{CONSUME, TO_QUEUE};
+use super::queues::{CONSUME, HALF_A_DAY, TO_QUEUE};
 use crate::chaos::ledger::Guarantees;
 
-/// Longer than any run, and shorter than the large jumps of a clock, in milliseconds.
-const HALF_A_DAY: u64 = 43_200_000;
 const REDRIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 const SLOW: Reader = Reader::live(|client| Box::pin(amqp::consume(client, Mode::Slow)));

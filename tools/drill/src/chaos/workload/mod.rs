@@ -27,7 +27,7 @@ use warren_http_client::Target;
 use self::flow::{Client, Phase, Session};
 pub(super) use self::flow::{Flow, Running};
 pub(super) use self::probe::{PROBE, probe};
-pub(super) use self::queues::{SECOND_VHOST, between_sites, rebound};
+pub(super) use self::queues::{SECOND_VHOST, between_sites, rebound, spilled};
 
 /// The pause before a client connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ pub enum Workload {
     /// Classic and quorum queues in two virtual hosts, a queue that is purged, deleted and declared again, and one that
     /// gets a new binding for every batch.
     Queues,
-    /// Queues that keep a backlog of small or large messages until the faults have ended.
+    /// Queues that keep a backlog of small or large messages until the faults have ended. The state of one is on disk.
     Idle,
     /// Messages of up to 256 KiB.
     Large,

@@ -10,6 +10,8 @@ use crate::chaos::ledger::{Guarantees, Order};
 pub(in crate::chaos) const SECOND_VHOST: &str = "second";
 /// Messages of this size in bytes are stored in segments.
 const LARGE: usize = 256 << 10;
+/// Longer than any run, and shorter than the large jumps of a clock, in milliseconds.
+pub(super) const HALF_A_DAY: u64 = 43_200_000;
 
 pub(super) const TO_QUEUE: Session = |client| Box::pin(amqp::publish(client, Target::Queue));
 const TO_EXCHANGE: Session = |client| Box::pin(amqp::publish(client, Target::Exchange));
@@ -56,6 +58,18 @@ pub(super) fn idle() -> Vec<Flow> {
         idle("idle-large", Some(200), 4 * LARGE),
         idle("idle-growing", None, 64 << 10),
     ]
+}
+
+/// A backlog whose priorities and deduplication keys exceed the pages that a queue always keeps in memory.
+pub(in crate::chaos) fn spilled() -> Flow {
+    let arguments = json!({"x-max-priority": 3, "x-message-deduplication": true, "x-cache-ttl": HALF_A_DAY});
+    Flow {
+        guarantees: Guarantees { order: Order::Fifo, keys: 3, ..Guarantees::QUEUE },
+        backlog: Some(10_000),
+        max_size: 64,
+        max_batch: 500,
+        ..Flow::new("idle-spilled", "amqp", TO_QUEUE, &[Reader::late(CONSUME)]).queue(&arguments)
+    }
 }
 
 pub(super) fn large() -> Flow {
