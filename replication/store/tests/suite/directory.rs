@@ -1,9 +1,10 @@
 //! The safeguards of a data directory against concurrent processes, another node's or cluster's data, and rollbacks.
 
-use std::fs;
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
@@ -133,17 +134,40 @@ fn a_directory_serves_one_process_node_and_cluster() {
     assert_eq!(start(dir.path()).cluster().unwrap(), Some(ClusterId(5)));
 }
 
-/// Copies a directory. An open store replaces files in the background, so the copy is retried if a file disappears.
-fn copy(from: &Path, to: &Path) {
-    fn attempt(from: &Path, to: &Path) -> std::io::Result<()> {
-        fs::create_dir_all(to)?;
-        fs::read_dir(from)?.try_for_each(|file| {
-            let (file, to) = file.map(|file| (file.path(), to.join(file.file_name())))?;
-            if file.is_dir() { attempt(&file, &to) } else { fs::copy(file, to).map(drop) }
+/// Copies a directory as a crash would leave it. An open store flushes and compacts in the background, so the copy is
+/// repeated until no file has changed meanwhile.
+pub(crate) fn copy(from: &Path, to: &Path) {
+    fn list(directory: &Path, files: &mut BTreeSet<(PathBuf, Option<u64>)>) -> io::Result<()> {
+        fs::read_dir(directory)?.try_for_each(|file| {
+            let (path, metadata) = file.and_then(|file| Ok((file.path(), file.metadata()?)))?;
+            files.insert((path.clone(), metadata.is_file().then_some(metadata.len())));
+            if metadata.is_dir() { list(&path, files) } else { Ok(()) }
         })
     }
-    while let Err(error) = attempt(from, to) {
-        assert!(error.kind() == std::io::ErrorKind::NotFound && from.exists(), "{error}");
+    let mut copied = Vec::new();
+    let mut attempt = || -> io::Result<bool> {
+        copied.drain(..).for_each(|file| _ = fs::remove_file(file));
+        let (mut before, mut after) = (BTreeSet::new(), BTreeSet::new());
+        list(from, &mut before)?;
+        fs::create_dir_all(to)?;
+        for (path, length) in &before {
+            let copy = to.join(path.strip_prefix(from).unwrap());
+            if length.is_some() {
+                copied.push(copy.clone());
+                fs::copy(path, copy)?;
+            } else {
+                fs::create_dir_all(copy)?;
+            }
+        }
+        list(from, &mut after)?;
+        Ok(before == after)
+    };
+    loop {
+        match attempt() {
+            Ok(true) => return,
+            Ok(false) => {}
+            Err(error) => assert!(error.kind() == io::ErrorKind::NotFound && from.exists(), "{error}"),
+        }
     }
 }
 
@@ -237,7 +261,7 @@ fn a_torn_last_write_is_no_rollback() {
 }
 
 /// The newest write-ahead log file and its length.
-fn wal_end(dir: &Path) -> (std::path::PathBuf, u64) {
+fn wal_end(dir: &Path) -> (PathBuf, u64) {
     let files = fs::read_dir(dir.join("db")).unwrap().map(|file| file.unwrap().path());
     let newest = files.filter(|path| path.extension().is_some_and(|end| end == "log")).max().unwrap();
     let length = fs::metadata(&newest).unwrap().len();

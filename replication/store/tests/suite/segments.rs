@@ -30,10 +30,7 @@ pub(crate) fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 pub(crate) fn copy(from: &Path, to: &Path, part: &str) {
-    fs::create_dir_all(to.join(part)).unwrap();
-    for file in files(&from.join(part)) {
-        fs::copy(&file, to.join(part).join(file.file_name().unwrap())).unwrap();
-    }
+    crate::directory::copy(&from.join(part), &to.join(part));
 }
 
 fn wait_for_segments(dir: &Path, max: usize, mut meanwhile: impl FnMut()) {
