@@ -11,7 +11,7 @@
 //! * `clock.rs`: the clocks. `cluster_time/`: compares the wall clock with those of the other nodes (§6.12).
 //! * `raft_leader.rs`: the requests that the Raft leader handles; `service.rs` and `peers.rs` are their gRPC server and
 //!   clients.
-//! * `endpoints.rs`: the addresses that nodes advertise to clients.
+//! * `endpoints.rs`: the addresses that nodes advertise to clients. `reports.rs`: load, alarms and metrics.
 //! * `probe.rs`: queries a node from outside the cluster.
 //! * `recover.rs`: recovery of a cluster that has lost its majority permanently.
 //! * `propose.rs`: batching of commands and their forwarding to the leader. `read_index.rs`: current reads.
@@ -30,6 +30,7 @@ mod core;
 mod discovery;
 mod elections;
 mod endpoints;
+mod error;
 mod forks;
 mod form;
 mod gossip;
@@ -46,6 +47,7 @@ mod raft_leader;
 mod read_index;
 mod recover;
 mod removal;
+mod reports;
 mod resign;
 mod rollback;
 mod runtime;
@@ -67,11 +69,11 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use warren_catalog::balance::{Conditions, Weights};
+use warren_catalog::balance::Conditions;
 use warren_catalog::health::Report;
 use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
-use warren_store::{ClusterId, Database, StoreError};
+use warren_store::{ClusterId, Database};
 
 use crate::core::Core;
 use crate::propose::Proposal;
@@ -81,6 +83,7 @@ use crate::start::Prepared;
 pub use crate::config::{AutomaticRebalance, BalancingSettings, MembershipConfig, Timing};
 pub use crate::discovery::Discovery;
 pub use crate::endpoints::{Advertised, Endpoint};
+pub use crate::error::MembershipError;
 pub use crate::gossip::Load;
 pub use crate::probe::{NodeInfo, ProbeError, probe};
 pub use crate::propose::ProposeError;
@@ -100,56 +103,6 @@ pub trait Observer: Send + Sync {
 
     /// Called after `changes` were applied, with the resulting state.
     fn applied(&self, state: &State, changes: &[Change]);
-}
-
-/// Why a node could not join its cluster. None of these errors goes away without intervention.
-#[derive(Debug, thiserror::Error)]
-pub enum MembershipError {
-    /// The membership address cannot be bound.
-    #[error("cannot listen on {address} for cluster membership: {error}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The cause.
-        error: std::io::Error,
-    },
-    /// Gossip did not start.
-    #[error("gossip did not start: {0:#}")]
-    Gossip(anyhow::Error),
-    /// The data directory belongs to another cluster.
-    #[error("this data directory belongs to cluster {own}, the cluster at {at} is {theirs}")]
-    OtherCluster {
-        /// The cluster that the data directory belongs to.
-        own: ClusterId,
-        /// The cluster that the other nodes belong to.
-        theirs: ClusterId,
-        /// The address of one of them.
-        at: SocketAddr,
-    },
-    /// A new node has found several clusters with the configured name.
-    #[error("found several clusters named `{name}` ({found}); cannot decide which one to join")]
-    SeveralClusters {
-        /// The name.
-        name: String,
-        /// Their ids.
-        found: String,
-    },
-    /// The cluster does not admit this node.
-    #[error("the cluster rejected this node: {0}")]
-    Refused(String),
-    /// The data directory was older than the state that this node had reported as durable, so it now has the identity
-    /// of a new disk (§5.5). The process must restart.
-    #[error("the data directory was rolled back: the node restarts as if its disk were new")]
-    DiskReset,
-    /// The catalog's data or settings are invalid.
-    #[error("the catalog cannot start: {0}")]
-    Catalog(String),
-    /// The store failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// Membership has stopped, or has already joined.
-    #[error("membership has stopped")]
-    Stopped,
 }
 
 /// The name of the memory alarm. A node with this alarm gets no new replicas.
@@ -450,69 +403,6 @@ impl Membership {
     /// port is also closed, its queues fail over without waiting for gossip (§6.1).
     pub fn suspect(&self, process: Process) {
         self.inner.handle.spawn(liveness::suspect(self.inner.core.clone(), process));
-    }
-
-    /// Publishes this node's load.
-    pub fn set_load(&self, load: Load) {
-        let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move {
-            if let Some(gossip) = core.gossip() {
-                gossip.set_load(&load).await;
-            }
-        });
-    }
-
-    /// Publishes this node's alarms; an empty list clears them.
-    pub fn set_alarms(&self, alarms: Vec<String>) {
-        let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move {
-            if let Some(gossip) = core.gossip() {
-                gossip.set_alarms(&alarms).await;
-            }
-        });
-    }
-
-    /// Publishes how much of their limits this node's clients use.
-    pub fn set_usage(&self, usage: Usage) {
-        let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move {
-            if let Some(gossip) = core.gossip() {
-                gossip.set_usage(&usage).await;
-            }
-        });
-    }
-
-    /// Publishes this node's encoded metrics. Other nodes read them with [`Membership::metrics_elsewhere`].
-    pub fn set_metrics(&self, metrics: String) {
-        let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move {
-            if let Some(gossip) = core.gossip() {
-                gossip.set_metrics(metrics).await;
-            }
-        });
-    }
-
-    /// The latest encoded metrics of the cluster's other processes.
-    pub async fn metrics_elsewhere(&self) -> Vec<(Process, String)> {
-        let Some(gossip) = self.inner.core.gossip() else { return Vec::new() };
-        let mut metrics = gossip.metrics(self.cluster()).await;
-        metrics.retain(|(process, _)| *process != self.process());
-        metrics
-    }
-
-    /// Publishes the weights of the queues that this node leads, for rebalancing.
-    pub fn set_weights(&self, weights: Weights) {
-        let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move {
-            if let Some(gossip) = core.gossip() {
-                gossip.set_weights(&weights).await;
-            }
-        });
-    }
-
-    /// The weights of all queues, as their leaders last published them.
-    pub async fn weights(&self) -> Weights {
-        balancer::weights(&self.inner.core).await
     }
 
     /// Which nodes are alive, and which cannot take replicas because of an alarm.

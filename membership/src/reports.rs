@@ -1,0 +1,71 @@
+//! What a node reports about itself through gossip, and the reports of the other nodes.
+
+use warren_catalog::balance::Weights;
+use warren_replication::types::Process;
+
+use crate::{Load, Membership, Usage, balancer};
+
+impl Membership {
+    /// Publishes this node's load.
+    pub fn set_load(&self, load: Load) {
+        let core = self.inner.core.clone();
+        self.inner.handle.spawn(async move {
+            if let Some(gossip) = core.gossip() {
+                gossip.set_load(&load).await;
+            }
+        });
+    }
+
+    /// Publishes this node's alarms; an empty list clears them.
+    pub fn set_alarms(&self, alarms: Vec<String>) {
+        let core = self.inner.core.clone();
+        self.inner.handle.spawn(async move {
+            if let Some(gossip) = core.gossip() {
+                gossip.set_alarms(&alarms).await;
+            }
+        });
+    }
+
+    /// Publishes how much of their limits this node's clients use.
+    pub fn set_usage(&self, usage: Usage) {
+        let core = self.inner.core.clone();
+        self.inner.handle.spawn(async move {
+            if let Some(gossip) = core.gossip() {
+                gossip.set_usage(&usage).await;
+            }
+        });
+    }
+
+    /// Publishes this node's encoded metrics. Other nodes read them with [`Membership::metrics_elsewhere`].
+    pub fn set_metrics(&self, metrics: String) {
+        let core = self.inner.core.clone();
+        self.inner.handle.spawn(async move {
+            if let Some(gossip) = core.gossip() {
+                gossip.set_metrics(metrics).await;
+            }
+        });
+    }
+
+    /// The latest encoded metrics of the cluster's other processes.
+    pub async fn metrics_elsewhere(&self) -> Vec<(Process, String)> {
+        let Some(gossip) = self.inner.core.gossip() else { return Vec::new() };
+        let mut metrics = gossip.metrics(self.cluster()).await;
+        metrics.retain(|(process, _)| *process != self.process());
+        metrics
+    }
+
+    /// Publishes the weights of the queues that this node leads, for rebalancing.
+    pub fn set_weights(&self, weights: Weights) {
+        let core = self.inner.core.clone();
+        self.inner.handle.spawn(async move {
+            if let Some(gossip) = core.gossip() {
+                gossip.set_weights(&weights).await;
+            }
+        });
+    }
+
+    /// The weights of all queues, as their leaders last published them.
+    pub async fn weights(&self) -> Weights {
+        balancer::weights(&self.inner.core).await
+    }
+}
