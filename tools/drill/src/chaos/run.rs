@@ -13,7 +13,7 @@ use super::ledger::Ledger;
 use super::operations::{Backup, MAX_NODES};
 use super::relay::Relay;
 use super::schedule::{Action, Schedule, Step};
-use super::site::{Site, supports};
+use super::site::{Site, has_option, supports};
 use super::topology::Topology;
 use super::workload::{Clients, Flow, Running, SECOND_VHOST, Workload, between_sites, rebound, spilled};
 use crate::local::{Disk, Facility, Setup};
@@ -22,6 +22,8 @@ use crate::{Damage, DrillError, FaultError, Local};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The size of a node's disk in bytes. The image is sparse.
 const DISK_SIZE: u64 = 2 << 30;
+/// The option that makes a small backlog spill.
+const SPILLING: (&str, &str) = ("node.backlog-memory", "1KiB");
 /// The options that only builds with the chaos drill have.
 const RECENT_OPTIONS: [&str; 3] = ["cluster.snapshot-interval", "node.segment-size", "balancing.retain-moved"];
 
@@ -35,6 +37,8 @@ pub(super) struct Run<'a> {
     /// For each site, the URIs that lead to the other one.
     pub(super) peers: Vec<Vec<String>>,
     pub(super) sites: Vec<Site>,
+    /// Whether the nodes move the state of a backlog to disk. Earlier releases have no option for it.
+    spills: bool,
     /// The number of steps that have begun.
     pub(super) executed: usize,
     /// The number of faults and operations that applied.
@@ -55,11 +59,6 @@ pub(super) fn definitions<'a>(flows: impl IntoIterator<Item = &'a Flow>) -> Valu
         file[section].as_array_mut().into_iter().for_each(|objects| objects.push(object.clone()));
     }
     file
-}
-
-/// Whether the nodes move the state of a backlog to disk. Earlier releases have no option for it.
-fn spills(chaos: &Chaos, schedule: &Schedule) -> bool {
-    chaos.upgrade_from.is_none() && schedule.workloads.contains(&Workload::Idle)
 }
 
 impl Chaos {
@@ -142,9 +141,8 @@ impl<'a> Run<'a> {
         let is_recent = supports(&setup.program, &["drill", "chaos"]);
         let is_known = |(key, _): &(String, String)| is_recent || !RECENT_OPTIONS.contains(&key.as_str());
         setup.settings.extend(schedule.settings.clone().into_iter().filter(is_known));
-        if spills(chaos, schedule) {
-            setup.settings.push(("node.backlog-memory".to_owned(), "1KiB".to_owned()));
-        }
+        let spills = schedule.workloads.contains(&Workload::Idle) && has_option(&setup.program, SPILLING);
+        setup.settings.extend(spills.then(|| (SPILLING.0.to_owned(), SPILLING.1.to_owned())));
         let site = |name: &&str| {
             let mut setup = setup.clone();
             setup.settings.push(("cluster.name".to_owned(), (*name).to_owned()));
@@ -163,7 +161,7 @@ impl<'a> Run<'a> {
         if topology == Topology::Sites {
             flows.extend(between_sites());
         }
-        flows.extend(spills(chaos, schedule).then(spilled));
+        flows.extend(spills.then(spilled));
         let running = |(number, flow): (u32, Flow)| {
             let copies = flow.readers.iter().map(|reader| reader.copy + 1).max().unwrap_or(1);
             let ledger = Ledger::new(number, flow.guarantees, copies);
@@ -178,6 +176,7 @@ impl<'a> Run<'a> {
             relay: Relay::default(),
             peers: Vec::new(),
             sites,
+            spills,
             executed: 0,
             applied: 0,
             missing,
@@ -195,7 +194,7 @@ impl<'a> Run<'a> {
         self.await_flows("the first confirms", |running| {
             running.ledger.lock().confirmed().next().is_none().then(|| "nothing is confirmed".to_owned())
         })?;
-        if spills(self.chaos, self.schedule) {
+        if self.spills {
             let evidence = self.chaos.await_value("a backlog to spill", || self.sites[0].spilled())?;
             self.sites[0].record(evidence);
         }

@@ -64,6 +64,12 @@ pub(super) fn supports(program: &Path, subcommand: &[&str]) -> bool {
     Command::new(program).arg("help").args(subcommand).output().is_ok_and(|output| output.status.success())
 }
 
+/// Whether this build of Warren accepts an option with this value.
+pub(super) fn has_option(program: &Path, (key, value): (&str, &str)) -> bool {
+    let shown = Command::new(program).args(["config", "show", "--set", &format!("{key}={value}")]).output();
+    shown.is_ok_and(|output| !String::from_utf8_lossy(&output.stderr).contains(&format!("{key}: unknown key")))
+}
+
 fn last_lines(node: &Node, count: usize) -> String {
     let log = std::fs::read(node.log_file()).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);

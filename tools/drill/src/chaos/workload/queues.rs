@@ -60,7 +60,7 @@ pub(super) fn idle() -> Vec<Flow> {
     ]
 }
 
-/// A backlog whose priorities and deduplication keys exceed the pages that a queue always keeps in memory.
+/// A backlog with more state than a queue always keeps in memory.
 pub(in crate::chaos) fn spilled() -> Flow {
     let arguments = json!({"x-max-priority": 3, "x-message-deduplication": true, "x-cache-ttl": HALF_A_DAY});
     Flow {
