@@ -139,7 +139,10 @@ impl Trust {
         let Some(file) = &self.file else { return std::future::pending().await };
         loop {
             file.changes.next().await;
-            match Keys::read(&file.path) {
+            // Stretching a secret takes a fraction of a second.
+            let path = file.path.clone();
+            match tokio::task::spawn_blocking(move || Keys::read(&path)).await.unwrap_or_else(|error| Err(error.into()))
+            {
                 Ok(keys) => {
                     self.keys.store(Some(Arc::new(keys)));
                     tracing::info!("reloaded the cluster secret");

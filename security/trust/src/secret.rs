@@ -2,10 +2,12 @@
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::num::NonZeroU32;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::strength::is_guessable;
@@ -16,6 +18,10 @@ const SHORTEST: usize = 32;
 const MOST: usize = 4;
 /// Makes keys of Warren differ from what others derive from the same secret.
 const SALT: &[u8] = b"warren cluster secret 1";
+/// The prefix of a secret whose key is stretched. Others cannot be, because releases up to 0.4.0 must derive the same keys.
+const STRETCHED: &str = "pbkdf2:";
+/// The work for one guess of a stretched secret, as OWASP recommends it for PBKDF2-HMAC-SHA-256.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 
 /// A secret that the nodes of a cluster share.
 pub(crate) struct Secret {
@@ -25,7 +31,13 @@ pub(crate) struct Secret {
 
 impl Secret {
     pub(crate) fn new(text: &str) -> Self {
-        Self { key: Salt::new(HKDF_SHA256, SALT).extract(text.as_bytes()), is_guessable: is_guessable(text) }
+        let salt = Salt::new(HKDF_SHA256, SALT);
+        let Some(phrase) = text.strip_prefix(STRETCHED) else {
+            return Self { key: salt.extract(text.as_bytes()), is_guessable: is_guessable(text) };
+        };
+        let mut stretched = [0; 32];
+        pbkdf2::derive(PBKDF2_HMAC_SHA256, ITERATIONS, SALT, phrase.as_bytes(), &mut stretched);
+        Self { key: salt.extract(&stretched), is_guessable: is_guessable(phrase) }
     }
 
     /// Derives a key for a purpose. `whose` distinguishes the keys of one purpose.
@@ -59,8 +71,9 @@ pub(crate) fn read(file: &Path) -> io::Result<Vec<Secret>> {
     if said.len() > MOST {
         return Err(named(format!("the file contains {} secrets, expected at most {MOST}", said.len())));
     }
-    if let Some((line, short)) = said.iter().find(|(_, secret)| secret.chars().count() < SHORTEST) {
-        let found = short.chars().count();
+    let mut lengths =
+        said.iter().map(|(line, secret)| (line, secret.strip_prefix(STRETCHED).unwrap_or(secret).chars().count()));
+    if let Some((line, found)) = lengths.find(|(_, length)| *length < SHORTEST) {
         return Err(named(format!(
             "line {line} has {found} characters, expected a random secret of at least {SHORTEST}; generate \
              one with `warren secret`"
@@ -119,6 +132,14 @@ mod tests {
             complaint(&format!("{}\n", draw().unwrap()).repeat(5)).starts_with("FILE: the file contains 5 secrets")
         );
         assert!(read(Path::new("/nowhere/secret")).err().unwrap().to_string().starts_with("/nowhere/secret: No such"));
+    }
+
+    /// The expected values were computed with Python's `hashlib`. Nodes of all releases must agree on them.
+    #[test]
+    fn only_a_secret_with_the_prefix_is_stretched() {
+        let start = |text| u64::from_be_bytes(*Secret::new(text).key("x", b"1").first_chunk().unwrap());
+        assert_eq!([start("a"), start("pbkdf2:a")], [0x2ade_bb84_07e4_098b, 0xb7f4_3dd0_7abe_1600]);
+        assert!(complaint(&format!("pbkdf2:{}", &draw().unwrap()[..31])).starts_with("FILE: line 1 has 31 characters"));
     }
 
     #[test]
