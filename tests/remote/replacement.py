@@ -208,12 +208,32 @@ class Replacement(unittest.TestCase):
         self.replace_upstream(self.branch)
 
     def test_shovel_from_rabbitmqs_stream(self):
+        up = self.vhost(self.rabbitmq, "up")
+        self.copy_stream(up, {"src-uri": up.uri(), "src-queue": "events"})
+
+    @unittest.skipIf(os.environ.get("RABBITMQ_VERSION") == "3.10", "RabbitMQ 3.10 has no stream offsets in AMQP 1.0")
+    def test_amqp10_shovel_from_rabbitmqs_stream(self):
+        up = self.vhost(self.rabbitmq, "up")
+        source = {"src-uri": up.uri(), "src-protocol": "amqp10"}
+        down = self.vhost(self.hub, "other")
+        # A queue and an empty stream must be recognized as such.
+        for queue, kind in (("classic", "classic"), ("quorum", "quorum"), ("empty", "stream")):
+            with up.channel() as channel:
+                channel.queue_declare(queue, durable=True, arguments={"x-queue-type": kind})
+            down.set_shovel(queue, source | {"src-address": f"/queues/{queue}", "dest-queue": "copy"})
+        down.await_links(3, "shovels")
+        for queue in ("classic", "quorum", "empty"):
+            up.publish("", queue, [queue])
+            self.assertEqual(down.bodies("copy", 1), [queue])
+        self.copy_stream(up, source | {"src-address": "/queues/events"})
+
+    def copy_stream(self, up: Vhost, source: dict) -> None:
         # RabbitMQ's own shovel keeps no position, so there is nothing to compare or to take over.
-        up, (down, receiver) = self.vhost(self.rabbitmq, "up"), self.downstream(self.branch)
+        down, receiver = self.downstream(self.branch)
         with up.channel() as channel:
             channel.queue_declare("events", durable=True, arguments={"x-queue-type": "stream"})
         up.publish("", "events", ["old"])
-        down.set_shovel("events", {"src-uri": up.uri(), "src-queue": "events", "dest-queue": "archive"})
+        down.set_shovel("events", source | {"dest-queue": "archive"})
         down.await_links(1, "shovels")
         self.publishers = [Publisher([up], "events", RATE, "", "events")]
         self.publishers[0].start()

@@ -9,6 +9,7 @@ for version in ${RABBITMQ:-3.10 4.2}; do
         rabbitmq_unmirrored=1
         rabbitmq_up 1 rabbitmq_shovel_management,rabbitmq_federation_management "cluster_name = branch" "collect_statistics_interval = 500"
         echo "RabbitMQ $version"
-        RABBITMQ_PORTS="${rabbitmq_ports[1]} $rabbitmq_http" "$PYTHON" -W ignore::ResourceWarning -m unittest --verbose tests.remote.replacement "$@"
+        export RABBITMQ_VERSION=$version RABBITMQ_PORTS="${rabbitmq_ports[1]} $rabbitmq_http"
+        "$PYTHON" -W ignore::ResourceWarning -m unittest --verbose tests.remote.replacement "$@"
     )
 done

@@ -9,6 +9,7 @@ from tests.support.cluster import Cluster, eventually, in_sync
 
 STREAM = {"x-queue-type": "stream"}
 COPY = {"src-queue": "events", "dest-queue": "copy"}
+FROM_AMQP10 = {"src-queue": None, "src-protocol": "amqp10", "src-address": "/queues/events"}
 FIRST = {"src-consumer-args": {"x-stream-offset": "first"}}
 
 
@@ -67,6 +68,50 @@ class OneNode(unittest.TestCase):
         self.publish("0", "1", "2", vhost=declare(source))
         road.heal()
         self.expect("0", "1", "2")
+
+    def amqp10_source(self, *bodies: str) -> tuple[Vhost, Road]:
+        source, road = declare(Vhost(self.node, self.vhost.name + "-source")), Road(self.node)
+        self.addCleanup(road.close)
+        self.publish(*bodies, vhost=source)
+        start(self.vhost, FROM_AMQP10 | {"src-uri": source.uri(road.port)})
+        return source, road
+
+    def publish_during_outage(self, source: Vhost, road: Road, body: str) -> None:
+        road.cut()
+        self.publish(body, vhost=source)
+        road.heal()
+        self.expect(body)
+
+    def test_amqp10_skips_nothing_during_outages(self):
+        source, road = self.amqp10_source("old")
+        for body in ("before the first", "after the first"):
+            self.publish_during_outage(source, road, body)
+
+    def test_amqp10_skips_nothing_of_a_stream_that_was_empty(self):
+        self.publish_during_outage(*self.amqp10_source(), "during")
+
+    def test_amqp10_copies_a_stream_that_was_declared_again_from_its_beginning(self):
+        source, road = self.amqp10_source("old")
+        self.publish_during_outage(source, road, "before")
+        road.cut()
+        source.delete("queues", "events")
+        self.publish("0", "1", "2", vhost=declare(source))
+        road.heal()
+        self.expect("0", "1", "2")
+
+    def test_amqp10_still_drains_a_remote_queue(self):
+        source = declare(Vhost(self.node, self.vhost.name + "-source"))
+        source.publish("", "copy", ["queued"])
+        start(self.vhost, FROM_AMQP10 | {"src-uri": source.uri(), "src-address": "/queues/copy"})
+        self.expect("queued")
+
+    def test_the_position_survives_a_change_of_the_protocol(self):
+        source, road = self.amqp10_source("old")
+        self.publish_during_outage(source, road, "first")
+        road.cut()
+        self.publish("second", vhost=source)
+        self.vhost.set_shovel("copy", COPY | {"src-uri": source.uri()})
+        self.expect("second")
 
     def test_the_position_survives_a_changed_definition_but_not_a_deletion(self):
         self.publish("first")

@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp_client::{ClientError, Connection};
-use warren_amqp10::Body;
 use warren_amqp10::messaging::DeliveryState;
-use warren_amqp10::transport::{Disposition, Role, Transfer};
+use warren_amqp10::transport::{Disposition, Flow, Role, Transfer};
+use warren_amqp10::{Body, Fields};
 
 use crate::Failure;
 use crate::session::{CHANNEL, Session};
@@ -55,9 +55,22 @@ impl Receiver {
     ///
     /// # Errors
     /// The broker has refused the link, or the connection has failed.
-    pub async fn attach(mut session: Session, address: &str, settled: bool) -> Result<Self, ClientError> {
+    pub async fn attach(session: Session, address: &str, settled: bool) -> Result<Self, ClientError> {
+        Self::attach_filtered(session, address, settled, Fields::default()).await
+    }
+
+    /// Like [`Self::attach`], with the source's filters: described values by name.
+    ///
+    /// # Errors
+    /// The broker has refused the link or a filter, or the connection has failed.
+    pub async fn attach_filtered(
+        mut session: Session,
+        address: &str,
+        settled: bool,
+        filter: Fields,
+    ) -> Result<Self, ClientError> {
         let delivery_count =
-            session.attach(Role::Receiver, address, settled).await?.initial_delivery_count.unwrap_or(0);
+            session.attach(Role::Receiver, address, settled, filter).await?.initial_delivery_count.unwrap_or(0);
         let (unsettled, partial, available) = Default::default();
         Ok(Self {
             session,
@@ -70,6 +83,24 @@ impl Receiver {
             partial,
             available,
         })
+    }
+
+    /// Finds out whether the source has a message for a new link, and closes the connection without settling it.
+    ///
+    /// # Errors
+    /// The broker has closed the link, or the connection has failed.
+    pub async fn has_message(mut self) -> Result<bool, ClientError> {
+        self.session.out.frame(CHANNEL, &Flow { drain: true, ..self.session.flow_state(self.delivery_count, 1) });
+        let has_message = loop {
+            match self.session.reply().await? {
+                Body::Transfer(..) => break true,
+                Body::Flow(flow) if flow.drain && flow.link_credit == Some(0) => break false,
+                _ => {}
+            }
+        };
+        // The answer is valid however the connection ends.
+        let _ = self.close().await;
+        Ok(has_message)
     }
 
     /// The connection to drive.

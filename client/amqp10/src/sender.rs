@@ -44,7 +44,7 @@ impl Sender {
     /// # Errors
     /// The broker has refused the link, or the connection has failed.
     pub async fn attach(mut session: Session, address: &str, settled: bool) -> Result<Self, ClientError> {
-        let attach = session.attach(Role::Sender, address, settled).await?;
+        let attach = session.attach(Role::Sender, address, settled, warren_amqp10::Fields::default()).await?;
         let max_message_size = attach.max_message_size.filter(|size| *size > 0).unwrap_or(u64::MAX);
         let waiting = VecDeque::new();
         Ok(Self {

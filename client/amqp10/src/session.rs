@@ -123,13 +123,19 @@ impl Session {
     }
 
     /// Attaches the link, and returns the broker's end of it.
-    pub(crate) async fn attach(&mut self, role: Role, address: &str, settled: bool) -> Result<Attach, ClientError> {
+    pub(crate) async fn attach(
+        &mut self,
+        role: Role,
+        address: &str,
+        settled: bool,
+        filter: Fields,
+    ) -> Result<Attach, ClientError> {
         // Without this capability, Artemis creates a missing address as a topic, which drops the messages.
         let is_queue = !address.starts_with('/') && !address.starts_with("topic://");
         let (address, capabilities) = (Some(address.to_owned()), Symbols::from_iter(is_queue.then_some("queue")));
         let (source, target) = match role {
             Role::Sender => (Source::default(), Target { address, capabilities, ..Target::default() }),
-            Role::Receiver => (Source { address, capabilities, ..Source::default() }, Target::default()),
+            Role::Receiver => (Source { address, capabilities, filter, ..Source::default() }, Target::default()),
         };
         let attach = Attach {
             name: self.container.clone(),
@@ -153,7 +159,7 @@ impl Session {
         }
     }
 
-    async fn reply(&mut self) -> Result<Body, ClientError> {
+    pub(crate) async fn reply(&mut self) -> Result<Body, ClientError> {
         socket::reply(self, self.timeout, Self::next_frame).await
     }
 
@@ -180,7 +186,11 @@ impl Session {
 
     /// Reports the link's flow state, together with the session's.
     pub(crate) fn flow(&mut self, delivery_count: u32, credit: u32, echo: bool) {
-        let flow = Flow {
+        self.out.frame(CHANNEL, &Flow { echo, ..self.flow_state(delivery_count, credit) });
+    }
+
+    pub(crate) fn flow_state(&self, delivery_count: u32, credit: u32) -> Flow {
+        Flow {
             next_incoming_id: Some(self.next_incoming_id),
             incoming_window: WINDOW,
             next_outgoing_id: self.next_outgoing_id,
@@ -188,10 +198,8 @@ impl Session {
             handle: Some(HANDLE),
             delivery_count: Some(delivery_count),
             link_credit: Some(credit),
-            echo,
             ..Flow::default()
-        };
-        self.out.frame(CHANNEL, &flow);
+        }
     }
 
     pub(crate) fn has_window(&self) -> bool {

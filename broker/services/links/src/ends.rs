@@ -167,7 +167,7 @@ pub(super) async fn open_source(
 ) -> Result<Box<dyn Source>, LinkError> {
     let uri = &source_uri(plan, attempt)?;
     Ok(match &plan.source.address {
-        Some(address) => Box::new(amqp10::Consumer::open(plan, connector, uri, address).await?),
+        Some(address) => Box::new(amqp10::Consumer::open(plan, connector, uri, address, begin).await?),
         None => Box::new(source::Consumer::open(plan, connector, uri, begin).await?),
     })
 }

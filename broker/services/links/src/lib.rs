@@ -9,7 +9,7 @@
 //!   runs each; `supervisor.rs` starts and stops them; `retirement.rs` ends one that was removed
 //! - `subscription.rs` describes what a link wants from an exchange; `binder.rs` keeps the upstream bound accordingly,
 //!   with the exchanges of `inlet.rs`; `buffer.rs` names and finds the link's queue there
-//! - `link.rs` runs one link: `source.rs` consumes, `target.rs` publishes, `flow.rs` keeps track
+//! - `link.rs` runs one link, and `run.rs` one of its connections: `source.rs` consumes, `target.rs` publishes, `flow.rs` keeps track
 //!   of the messages in between, `retry.rs` keeps those that the target refused, `quarantine.rs` those that make it
 //!   close the connection; `endpoints.rs` connects both ends and declares queues; `headers.rs` changes messages' headers;
 //!   `stored.rs` passes them to this cluster in their stored form; `backoff.rs` times reconnects; `state.rs` reports the
@@ -46,6 +46,7 @@ mod position;
 mod quarantine;
 mod retirement;
 mod retry;
+mod run;
 mod shovel;
 mod sites;
 mod source;

@@ -21,7 +21,7 @@ use super::connector::Connector;
 use super::error::LinkError;
 use super::plan::{From, Kind, LinkPlan, STREAM_OFFSET};
 use super::state::LinkState;
-use super::{planner, stream};
+use super::{amqp10, planner, stream};
 
 /// How often the position is stored. Each time is a change of the catalog.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -43,6 +43,9 @@ struct Stored {
     /// The stream and the configured start. If either has changed, the shovel ignores the saved position.
     source: (String, String),
     position: Position,
+    /// The protocol in which the checksum was computed.
+    #[serde(default)]
+    is_amqp10: bool,
 }
 
 /// Loads and stores the position of one shovel.
@@ -50,6 +53,7 @@ pub(super) struct Bookmark {
     membership: Membership,
     key: ParameterKey,
     source: (String, String),
+    is_amqp10: bool,
     /// Whether the catalog has had the position since the shovel started on this node.
     was_stored: AtomicBool,
     /// Whether the source is known not to be a stream. RabbitMQ logs an error each time that this is tested.
@@ -59,9 +63,10 @@ pub(super) struct Bookmark {
 impl Bookmark {
     /// `None` unless the link is a shovel whose source could be a stream.
     pub(super) fn of(plan: &LinkPlan, membership: &Membership) -> Option<Self> {
-        let (Kind::Shovel, From::Queue(queue), None) = (plan.key.kind, &plan.source.from, &plan.source.address) else {
+        let (Kind::Shovel, From::Queue(queue)) = (plan.key.kind, &plan.source.from) else { return None };
+        if !plan.source.address.as_deref().is_none_or(amqp10::may_be_stream) {
             return None;
-        };
+        }
         let start = plan.source.consumer.get(STREAM_OFFSET);
         let start = start.and_then(|it| it.as_str().map(str::to_owned).or_else(|| Some(it.as_i64()?.to_string())));
         let (vhost, name) = (plan.key.vhost.clone(), plan.key.name.clone());
@@ -69,6 +74,7 @@ impl Bookmark {
             membership: membership.clone(),
             key: ParameterKey { component: SHOVEL_POSITION.to_owned(), vhost, name },
             source: (queue.name.clone(), start.unwrap_or_default()),
+            is_amqp10: plan.source.address.is_some(),
             was_stored: AtomicBool::new(false),
             is_queue: AtomicBool::new(false),
         })
@@ -138,7 +144,8 @@ impl Bookmark {
     fn load(&self, catalog: &State) -> Option<Position> {
         let stored: Stored = serde_json::from_str(catalog.parameters().get(&self.key)?).ok()?;
         self.was_stored.store(true, Ordering::Relaxed);
-        (stored.source == self.source).then_some(stored.position)
+        let checksum = stored.position.checksum.filter(|_| stored.is_amqp10 == self.is_amqp10);
+        (stored.source == self.source).then_some(Position { checksum, ..stored.position })
     }
 
     fn is_deleted(&self, catalog: &State) -> bool {
@@ -156,8 +163,9 @@ impl Bookmark {
             if !catalog.resumes_links() || self.is_deleted(&catalog) || self.load(&catalog) == Some(position) {
                 return Ok(());
             }
+            let stored = Stored { source: self.source.clone(), position, is_amqp10: self.is_amqp10 };
             // Serializing cannot fail: the value has no maps.
-            let value = serde_json::to_string(&Stored { source: self.source.clone(), position }).unwrap_or_default();
+            let value = serde_json::to_string(&stored).unwrap_or_default();
             self.if_unchanged(&catalog, Command::SetParameter { key: self.key.clone(), value })
         };
         self.membership.propose(command).await.map_err(|error| LinkError::Position(error.to_string()))?;

@@ -9,6 +9,7 @@ use warren_amqp::{FieldTable, Value};
 use warren_amqp_client::{ClientError, Uri, socket};
 use warren_broker::identity::{PRODUCT, VERSION, is_warren, says};
 
+use super::amqp10;
 use super::connector::Connector;
 use super::endpoints::INEQUIVALENT;
 use super::ends::{Delivery, Source, open_source};
@@ -43,21 +44,9 @@ pub(super) async fn find_start(
     // A policy's shovel starts only after its stream was declared, and publishers do not wait for it.
     let default = Value::from(if plan.origin == Origin::Policy { "first" } else { "next" });
     let from = known.map(|it| offset(it.next.saturating_sub(1))).or_else(|| configured.clone()).unwrap_or(default);
-    // Without the shovel's filters, which could hide the messages that show the position.
-    let unfiltered = |prefetch| LinkPlan {
-        source: SourcePlan { consumer: FieldTable::default(), prefetch, ..plan.source.clone() },
-        ack: AckMode::OnConfirm,
-        ..plan.clone()
-    };
-    let mut reader = Box::new(Consumer::open(&unfiltered(PREFETCH), connector, uri, Some(from.clone())).await?);
-    let is_stream = (configured.is_some() || rejects_offsets_in_queues(&reader.server_properties()))
-        && match reader.consume_now().await {
-            Err(ClientError::Closed { code: INEQUIVALENT, .. }) => false,
-            started => started.map(|()| true).map_err(LinkError::source)?,
-        };
+    let Some(mut reader) = open_reader(plan, connector, uri, from.clone(), PREFETCH).await? else { return Ok(None) };
     let start = match (known, from.as_i64().and_then(|next| u64::try_from(next).ok())) {
-        _ if !is_stream => None,
-        (Some(known), _) if has_position(&mut reader, known).await? => Some(known),
+        (Some(known), _) if has_position(&mut *reader, known).await? => Some(known),
         (Some(Position { next, .. }), _) => {
             warn!(link = %plan.key, offset = next, "the stream lacks the last message that was copied; starting at its beginning");
             Some(Position::default())
@@ -65,11 +54,12 @@ pub(super) async fn find_start(
         (None, Some(next)) => Some(Position { next, checksum: None }),
         (None, None) if from.as_str() == Some("first") => Some(Position::default()),
         (None, None) => {
-            let mut tail =
-                Box::new(Consumer::open(&unfiltered(TAIL_PREFETCH), connector, uri, Some("last".into())).await?);
+            let Some(mut tail) = open_reader(plan, connector, uri, "last".into(), TAIL_PREFETCH).await? else {
+                return Ok(None);
+            };
             // Any other start may have older messages, which must not be missed because they are slow to arrive.
             let quiet = if from.as_str() == Some("next") { LAST_QUIET } else { LAST_PART };
-            let start = resolve(&mut reader, &mut tail, quiet).await?;
+            let start = resolve(&mut *reader, &mut *tail, quiet).await?;
             let _ = tail.close().await;
             start
         }
@@ -77,6 +67,39 @@ pub(super) async fn find_start(
     // The answer is valid however the connection ends.
     let _ = reader.close().await;
     Ok(start)
+}
+
+/// Subscribes to the source at `from`; `None` if it is not a stream.
+async fn open_reader(
+    plan: &LinkPlan,
+    connector: &Connector,
+    uri: &Uri,
+    from: Value,
+    prefetch: u16,
+) -> Result<Option<Box<dyn Source>>, LinkError> {
+    // Without the shovel's filters, which could hide the messages that show the position.
+    let unfiltered = LinkPlan {
+        source: SourcePlan { consumer: FieldTable::default(), prefetch, ..plan.source.clone() },
+        ack: AckMode::OnConfirm,
+        ..plan.clone()
+    };
+    if let Some(address) = &plan.source.address {
+        let mut reader = match amqp10::Consumer::open(&unfiltered, connector, uri, address, Some(from)).await {
+            Err(error) if amqp10::refuses_offset(&error) => return Ok(None),
+            opened => Box::new(opened?),
+        };
+        reader.consume(None);
+        return Ok(Some(reader));
+    }
+    let mut reader = Box::new(Consumer::open(&unfiltered, connector, uri, Some(from)).await?);
+    if plan.source.consumer.get(STREAM_OFFSET).is_some() || rejects_offsets_in_queues(&reader.server_properties()) {
+        match reader.consume_now().await {
+            Err(ClientError::Closed { code: INEQUIVALENT, .. }) => {}
+            started => return started.map(|()| Some(reader as Box<dyn Source>)).map_err(LinkError::source),
+        }
+    }
+    let _ = reader.close().await;
+    Ok(None)
 }
 
 /// Whether a broker refuses `x-stream-offset` for other queues. One that ignored it would deliver their messages.
@@ -90,7 +113,7 @@ fn rejects_offsets_in_queues(server: &FieldTable) -> bool {
 /// Whether the stream is the one in which a position was reached. If it was deleted and declared again, or restored from
 /// an older copy, the offsets before the position belong to messages that were never copied. `reader` starts at the message
 /// before the position.
-async fn has_position(reader: &mut Consumer, position: Position) -> Result<bool, LinkError> {
+async fn has_position(reader: &mut dyn Source, position: Position) -> Result<bool, LinkError> {
     let by = Instant::now() + BEYOND_END;
     // A stream with this many messages has one at the offset, so its silence means that it is paused.
     let is_long_enough = reader.ready() >= Some(position.next);
@@ -106,9 +129,12 @@ async fn has_position(reader: &mut Consumer, position: Position) -> Result<bool,
 
 /// Turns a start that is relative to the present into a position. That is the first message of `reader`, or else the end
 /// of the stream, which `tail` shows. `reader` is already subscribed, so it misses nothing that is published meanwhile.
-async fn resolve(reader: &mut Consumer, tail: &mut Consumer, quiet: Duration) -> Result<Option<Position>, LinkError> {
+async fn resolve(
+    reader: &mut dyn Source,
+    tail: &mut dyn Source,
+    quiet: Duration,
+) -> Result<Option<Position>, LinkError> {
     let mut end = (tail.ready() == Some(0)).then(Position::default);
-    tail.consume_now().await.map_err(LinkError::source)?;
     let mut changed = Instant::now();
     loop {
         if let Some(last) = read(tail).await?.last() {
@@ -125,7 +151,7 @@ async fn resolve(reader: &mut Consumer, tail: &mut Consumer, quiet: Duration) ->
 }
 
 /// The deliveries of one read. They are never acknowledged, in case the source is a queue at a broker that ignores offsets.
-async fn read(reader: &mut Consumer) -> Result<Vec<Delivery>, LinkError> {
+async fn read(reader: &mut dyn Source) -> Result<Vec<Delivery>, LinkError> {
     reader.connection().keep_alive().map_err(LinkError::source)?;
     socket::turn(reader.connection(), sleep(POLL)).await.map_err(LinkError::source)?;
     std::iter::from_fn(|| reader.next().transpose()).collect()

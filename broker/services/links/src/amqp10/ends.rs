@@ -1,23 +1,28 @@
 //! The consuming and the publishing end.
 
 use bytes::BytesMut;
+use warren_amqp::Value;
 use warren_amqp_client::{Connection, Uri};
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10_client::{Outcome, Receiver, Sender};
 
-use super::message;
+use super::{message, stream};
 use crate::connector::Connector;
 use crate::ends::{Answer, BACKLOG, Closing, Delivery, Source, Target};
 use crate::error::LinkError;
 use crate::headers::Marks;
-use crate::link::WINDOW;
 use crate::plan::{AckMode, LinkPlan};
+use crate::run::WINDOW;
 
 /// Receives unsettled messages in every mode, so that those which a run does not take stay at the source.
 pub(crate) struct Consumer {
     receiver: Receiver,
     prefetch: u32,
     is_consuming: bool,
+    /// Where a stream is read from.
+    begin: Option<Value>,
+    /// Whether a stream that is read from its last chunk had no message.
+    was_empty: bool,
 }
 
 impl Consumer {
@@ -26,11 +31,19 @@ impl Consumer {
         connector: &Connector,
         uri: &Uri,
         address: &str,
+        begin: Option<Value>,
     ) -> Result<Self, LinkError> {
-        let session = connector.connect_amqp10(uri, &plan.key.to_string()).await.map_err(LinkError::source)?;
-        let receiver = Receiver::attach(session, address, false).await.map_err(LinkError::source)?;
+        let attach = async || {
+            let session = connector.connect_amqp10(uri, &plan.key.to_string()).await?;
+            Receiver::attach_filtered(session, address, false, begin.as_ref().map(stream::filter).unwrap_or_default())
+                .await
+        };
+        // Brokers need not report a length in AMQP 1.0.
+        let was_empty = begin.as_ref().and_then(Value::as_str) == Some("last")
+            && !attach().await.map_err(LinkError::source)?.has_message().await.map_err(LinkError::source)?;
+        let receiver = attach().await.map_err(LinkError::source)?;
         let prefetch = if plan.source.prefetch == 0 { WINDOW as u32 } else { plan.source.prefetch.into() };
-        Ok(Self { receiver, prefetch, is_consuming: false })
+        Ok(Self { receiver, prefetch, is_consuming: false, begin, was_empty })
     }
 }
 
@@ -40,7 +53,11 @@ impl Source for Consumer {
     }
 
     fn ready(&self) -> Option<u64> {
-        self.receiver.available().map(u64::from)
+        if self.was_empty { Some(0) } else { self.receiver.available().map(u64::from) }
+    }
+
+    fn begin(&self) -> Option<u64> {
+        self.begin.as_ref()?.as_i64().and_then(|offset| u64::try_from(offset).ok())
     }
 
     fn ask_length(&mut self) {
@@ -64,7 +81,11 @@ impl Source for Consumer {
 
     fn next(&mut self) -> Result<Option<Delivery>, LinkError> {
         let received = self.receiver.next_delivery().map_err(LinkError::source)?;
-        Ok(received.map(|it| Delivery { tag: it.number, is_amqp10: true, body: it.message, ..Delivery::default() }))
+        Ok(received.map(|it| {
+            let (offset, checksum) = self.begin.as_ref().and_then(|_| stream::identify(&it.message)).unzip();
+            let checksum = checksum.unwrap_or(0);
+            Delivery { tag: it.number, is_amqp10: true, body: it.message, offset, checksum, ..Delivery::default() }
+        }))
     }
 
     fn acknowledge(&mut self, tag: u64, multiple: bool) {

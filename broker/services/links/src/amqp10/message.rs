@@ -127,6 +127,8 @@ pub(crate) fn to_091(delivery: Delivery) -> Delivery {
         routing_key: short(&message.routing_key),
         properties: message.properties,
         body: message.body,
+        offset: delivery.offset,
+        checksum: delivery.checksum,
         ..Delivery::default()
     }
 }
