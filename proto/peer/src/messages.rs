@@ -50,6 +50,7 @@ pub fn weight(message: &QueueMessage) -> usize {
                 consumers.len() * 2 * MESSAGE + held.len() * ROW + declined
             }
             ToLeader::Decline(declined) => declined.offsets.len() * 2,
+            ToLeader::Cancel { arrived: Some(offsets), .. } => offsets.len() * 2,
             ToLeader::Named { named, .. } => match &**named {
                 NamedRequest::StorePosition { name, position, .. }
                 | NamedRequest::StorePositionAs { name, position, .. } => {
@@ -157,7 +158,16 @@ fn encode_to_leader(message: ToLeader) -> Kind {
         }
         ToLeader::Decline(declined) => Kind::Decline(lists::declined_out(&declined)),
         ToLeader::Consume { spec } => Kind::Consume(spec_out(spec)),
-        ToLeader::Cancel { consumer } => Kind::Cancel(key_out(consumer)),
+        ToLeader::Cancel { consumer, arrived } => {
+            let wire::ConsumerKey { process, connection, channel, number } = key_out(consumer);
+            Kind::Cancel(wire::Cancel {
+                process,
+                connection,
+                channel,
+                number,
+                arrived: arrived.as_deref().map(offsets_out),
+            })
+        }
         ToLeader::Written { consumer, messages } => {
             Kind::Written(wire::Written { consumer: Some(key_out(consumer)), messages, share: None })
         }
@@ -226,7 +236,10 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
         },
         Kind::Decline(declined) => ToLeader::Decline(lists::declined_in(declined)?),
         Kind::Consume(spec) => ToLeader::Consume { spec: spec_in(spec)? },
-        Kind::Cancel(key) => ToLeader::Cancel { consumer: key_in(Some(key))? },
+        Kind::Cancel(wire::Cancel { process, connection, channel, number, arrived }) => ToLeader::Cancel {
+            consumer: key_in(Some(wire::ConsumerKey { process, connection, channel, number }))?,
+            arrived: arrived.as_deref().map(offsets_in).transpose()?,
+        },
         Kind::Written(written) => ToLeader::Written { consumer: key_in(written.consumer)?, messages: written.messages },
         Kind::Credit(wire::Written { consumer, share: Some(share), .. }) => {
             ToLeader::Share { consumer: key_in(consumer)?, share: share_in(share) }

@@ -244,7 +244,8 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
             }
         ),
         spec().prop_map(|spec| ToLeader::Consume { spec }),
-        key().prop_map(|consumer| ToLeader::Cancel { consumer }),
+        (key(), proptest::option::of(vec(offset(), 0..10)))
+            .prop_map(|(consumer, arrived)| ToLeader::Cancel { consumer, arrived }),
         (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Written { consumer, messages }),
         (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Acknowledged { consumer, messages }),
         (vec(offset(), 0..30), reason()).prop_map(|(offsets, reason)| ToLeader::Settle { offsets, reason }),

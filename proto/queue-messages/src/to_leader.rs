@@ -64,6 +64,10 @@ pub enum ToLeader {
     Cancel {
         /// The consumer.
         consumer: ConsumerKey,
+        /// In a queue with a single active consumer: the consumer's messages that have reached the entry node, by ascending
+        /// offset. Its other deliveries are in flight and will reach no client, so the leader takes them back before it serves
+        /// the successor. Releases up to 0.4.0 neither send nor read this.
+        arrived: Option<Vec<Offset>>,
     },
     /// The entry node has written deliveries to the client, so the leader may send as many more.
     /// This is the delivery window, not the prefetch.

@@ -54,6 +54,9 @@ pub struct Rules {
     pub preempts: bool,
     /// Requests for exclusive use are ignored, as in a quorum queue: the consumer is attached like any other.
     pub shared: bool,
+    /// `x-consumer-disconnected-timeout`: how long the clients of an unreachable node keep their messages at least, in
+    /// milliseconds.
+    pub disconnected_timeout: u64,
     /// Which returns are failed deliveries.
     pub returns: Returns,
     /// `x-delivery-limit`: a message with more failed deliveries is dead-lettered or dropped.

@@ -264,7 +264,7 @@ impl Shard {
 
     /// Removes everything that needs a lease from the effects of a turn, because the lease expired before they were
     /// sent (§6.7). Messages for peers are sent once the node has a lease again and still leads. Deliveries to this
-    /// node's clients return to their queue.
+    /// node's clients wait for the next lease too, or return to their queue.
     pub fn lease_lost(&mut self, now: Moment, effects: &mut Effects) {
         self.cluster.lease = now.min(self.cluster.lease);
         for (to, queue, message) in std::mem::take(&mut effects.messages) {
@@ -455,7 +455,7 @@ impl Shard {
         // A deleted queue answers like one that is just being deleted.
         self.with_turn(queue, effects, |_, turn| {
             let mut client = Box::<QueueClient>::default();
-            client.request(turn.cluster.now, request);
+            client.request(turn.cluster.now, request, false);
             client.deleted(queue, &mut turn.effects.replies);
         });
     }

@@ -14,6 +14,14 @@ impl Consumer {
             flow.credit = flow.credit.saturating_sub(deliveries);
         }
     }
+
+    /// Undoes [`Self::spend`] for one delivery.
+    pub(super) fn unspend(&mut self) {
+        self.received = self.received.wrapping_sub(1);
+        if let Some(flow) = &mut self.spec.flow {
+            flow.credit = flow.credit.saturating_add(1);
+        }
+    }
 }
 
 impl QueueClient {
@@ -28,7 +36,7 @@ impl QueueClient {
         let Some(consumer) = self.consumers.get_mut(&key.number).filter(|c| !c.cancelled) else { return };
         let number = consumer.spec.flow.map_or(0, |flow| flow.number.wrapping_add(1));
         let flow = *consumer.spec.flow.insert(Flow { number, credit, drain });
-        consumer.is_drained = false;
+        (consumer.is_drained, self.just_granted) = (false, true);
         let received = consumer.received;
         self.send(ToLeader::Flow { consumer: key, received, flow });
     }

@@ -14,6 +14,7 @@ mod publishers;
 mod queries;
 mod requests;
 mod shares;
+mod withdrawal;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -88,6 +89,12 @@ pub(crate) struct QueueClient {
     /// Answers of this turn, in case the lease turns out to be lost.
     just_answered: Vec<(u64, Query)>,
     just_empty: Vec<ConsumerKey>,
+    /// Whether the leader or the link to it has changed in this turn.
+    just_detached: bool,
+    /// Whether a consumer's credit was replaced in this turn.
+    just_granted: bool,
+    /// Whether the queue has a single active consumer, as of the last request.
+    is_single_active: bool,
     /// Messages for the leader, in order.
     out: Vec<ToLeader>,
     ack_delay: AckDelay,
@@ -134,6 +141,7 @@ impl QueueClient {
     pub(crate) fn begin(&mut self) {
         self.just_answered.clear();
         self.just_empty.clear();
+        (self.just_detached, self.just_granted) = (false, false);
     }
 
     fn send(&mut self, message: ToLeader) {
@@ -144,7 +152,7 @@ impl QueueClient {
 
     /// The leader is disconnected, or its epoch has ended, so all messages sent to it are void (§6.8).
     pub(crate) fn detach(&mut self) {
-        self.attached = false;
+        (self.attached, self.just_detached) = (false, true);
         self.out.clear();
         self.void_reports();
         for consumer in self.consumers.values_mut() {
@@ -415,51 +423,6 @@ impl QueueClient {
     /// Bounds the state that is kept only for a new leader.
     pub(crate) fn trim(&mut self, settings: &Settings) {
         self.publishers.trim(settings);
-    }
-
-    /// Withdraws a reply because the lease has expired: its message is returned, or its query is repeated. Returns
-    /// false if the reply needs no lease or is not this queue's.
-    pub(crate) fn withdraw_reply(&mut self, reply: &ToChannel, is_remote: bool) -> bool {
-        match reply {
-            ToChannel::Deliver { consumer, offset, .. } => {
-                self.refund(*consumer);
-                if let Some(consumer) = self.consumers.get_mut(consumer) {
-                    consumer.unsettled.retain(|unsettled| *unsettled != offset.0);
-                }
-                // It is never written, so it would otherwise occupy the leader's window forever.
-                self.free_window(*consumer, 1);
-                // A release keeps the message's place and count. But a remote leader may have sent later messages
-                // already, and a message that they overtake must be marked as redelivered.
-                if is_remote {
-                    self.requeue(vec![*offset], Cause::Revoked);
-                } else {
-                    self.release(vec![*offset]);
-                }
-                true
-            }
-            ToChannel::Got { found: Some((offset, ..)), .. } => {
-                let key = self.held.get(offset.0).map(|held| held.key);
-                self.release(vec![*offset]);
-                if let Some(key) = key {
-                    self.wait_for(key);
-                    self.send(ToLeader::Get { key });
-                }
-                true
-            }
-            ToChannel::Got { get, found: None, .. } => {
-                let Some(key) = self.just_empty.iter().find(|key| key.number == *get).copied() else { return false };
-                self.wait_for(key);
-                self.send(ToLeader::Get { key });
-                true
-            }
-            ToChannel::Purged { request, .. } | ToChannel::Counted { request, .. } => {
-                let found = self.just_answered.iter().find(|(_, query)| query.request == *request);
-                let Some((number, query)) = found.cloned() else { return false };
-                self.send_query(number, query);
-                true
-            }
-            _ => false,
-        }
     }
 
     /// Notifies all waiting clients that the queue is deleted (§5.6).

@@ -21,7 +21,8 @@ pub(crate) enum ClientRequest {
 }
 
 impl QueueClient {
-    pub(crate) fn request(&mut self, now: Moment, request: ClientRequest) {
+    pub(crate) fn request(&mut self, now: Moment, request: ClientRequest, is_single_active: bool) {
+        self.is_single_active = is_single_active;
         match request {
             ClientRequest::Local(local) => self.local(now, local),
             ClientRequest::Revoke(key) => self.revoke(key),
@@ -125,7 +126,17 @@ impl QueueClient {
         if consumer.unsettled.is_empty() {
             self.remove_consumer(key);
         }
-        self.send(ToLeader::Cancel { consumer: key });
+        self.send_cancel(key);
+    }
+
+    fn send_cancel(&mut self, consumer: ConsumerKey) {
+        let arrived = self.is_single_active.then(|| {
+            let own = self.held.iter().filter(|(_, held)| held.key == consumer);
+            let mut offsets: Vec<Offset> = own.map(|(offset, _)| Offset(offset)).collect();
+            offsets.sort_unstable();
+            offsets
+        });
+        self.send(ToLeader::Cancel { consumer, arrived });
     }
 
     fn revoke(&mut self, key: ConsumerKey) {
@@ -145,7 +156,7 @@ impl QueueClient {
             self.attaching.remove(number);
             if let Some(consumer) = self.consumers.remove(number).filter(|consumer| !consumer.cancelled) {
                 self.declined.forget(&consumer.spec.key);
-                self.send(ToLeader::Cancel { consumer: consumer.spec.key });
+                self.send_cancel(consumer.spec.key);
             }
         }
         let mut held = had.delivered();

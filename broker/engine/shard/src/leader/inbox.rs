@@ -120,7 +120,12 @@ impl Leader {
                     lifecycle.consumer_arrived(shared, log);
                 }
             }
-            ToLeader::Cancel { consumer } => lifecycle.consumer_left(dispatch.cancel(consumer, shared, cluster.now)),
+            ToLeader::Cancel { consumer, arrived } => {
+                if let Some(arrived) = arrived.filter(|_| shared.queue.sole_consumer() == Some(consumer)) {
+                    retirement.return_in_flight(consumer, &arrived, shared, log);
+                }
+                lifecycle.consumer_left(dispatch.cancel(consumer, shared, cluster.now));
+            }
             ToLeader::Share { consumer, share } => dispatch.demand.set_share(consumer, share, &mut shared.queue),
             ToLeader::Flow { consumer, received, flow } => dispatch.set_flow(consumer, received, &flow, shared),
             ToLeader::Settle { offsets, reason } => {

@@ -194,10 +194,15 @@ impl LocalQueue {
         self.client.as_deref()
     }
 
-    /// See [`QueueClient::withdraw_reply`].
+    /// See [`QueueClient::undo_delivery`] and [`QueueClient::withdraw_reply`].
     pub(crate) fn withdraw(&mut self, reply: &ToChannel, me: Process) -> bool {
         let is_remote = self.attached.is_some_and(|(_, leader)| leader != me);
-        self.client_mut().is_some_and(|client| client.withdraw_reply(reply, is_remote))
+        let Some(client) = self.client.as_deref_mut() else { return false };
+        if is_remote && let Some(delivery) = client.undo_delivery(reply) {
+            self.parked.push_back(delivery);
+            return true;
+        }
+        client.withdraw_reply(reply, is_remote)
     }
 
     pub(crate) fn client_mut(&mut self) -> Option<&mut QueueClient> {
@@ -310,8 +315,8 @@ impl LocalQueue {
                 return;
             }
         }
-        let client = self.client_or_new(turn);
-        client.request(turn.cluster.now, request);
+        let is_single_active = self.rules.single_active;
+        self.client_or_new(turn).request(turn.cluster.now, request, is_single_active);
     }
 
     /// Handles a message of another node.

@@ -252,7 +252,7 @@ impl Stream {
                 let message = ToEntry::Consuming { consumer: spec.key, outcome: ConsumeOutcome::Attached };
                 self.common.outboxes.to(from).consuming.push(message);
             }
-            ToLeader::Cancel { consumer } => {
+            ToLeader::Cancel { consumer, .. } => {
                 readers.detach(&consumer);
                 self.subscribers.leave(&consumer);
                 self.searches.forget(Searcher::Reader(consumer));

@@ -97,12 +97,12 @@ fn an_outdated_return_takes_nothing_from_the_present_holder() {
     );
 }
 
-/// The leader's next delivery may be in flight, and would overtake a released message that is not marked as
-/// redelivered.
+/// The next leader counts it as held. Its deliveries may be in flight, and would overtake a released message that is not
+/// marked as redelivered.
 #[test]
-fn a_delivery_that_is_withdrawn_for_lack_of_a_lease_is_returned() {
+fn a_withdrawn_delivery_that_was_claimed_meanwhile_is_returned() {
     let (mut shard, mut effects, now) = (node(&[1]), Effects::default(), Moment(1_000_000));
-    shard.turn(Clock { now, wall: 1_000 }, [delivered(1, 0)], &mut effects);
+    shard.turn(Clock { now, wall: 1_000 }, [delivered(1, 0), elected(2)], &mut effects);
     shard.lease_lost(now, &mut effects);
     assert_eq!(effects.replies, []);
     let sent = turn(&mut shard, [Input::Tick]);
@@ -131,7 +131,7 @@ fn a_return_counts_once_the_outdated_channel_is_gone() {
     turn(&mut shard, [delivered(2, 1)]);
     let session = Session::new(ME, 1, 1, 0);
     let sent = turn(&mut shard, [Input::Local(QUEUE, Local::ChannelClosed { session })]);
-    assert_eq!(sent, [ToLeader::Cancel { consumer: key(1) }]);
+    assert_eq!(sent, [ToLeader::Cancel { consumer: key(1), arrived: None }]);
     let sent = turn(&mut shard, [Input::Local(QUEUE, Local::Return(vec![Offset(0)]))]);
     assert_eq!(sent, [ToLeader::Return { offsets: vec![(Offset(0), 2)], unused: true, is_excusable: false }]);
 }
@@ -172,6 +172,37 @@ fn a_consumer_with_cancel_on_failover_is_cancelled_by_a_failover() {
         ]
     );
     assert_eq!(both(&mut shard, [elected(3)]).1, [], "it is notified once");
+}
+
+fn delivered_offset(offset: u64) -> Input {
+    let (offset, message) = (Offset(offset), Message::default());
+    let delivery = Delivery { consumer: key(1), offset, count: 0, redelivered: false, reservation: None, message };
+    from_leader(ToEntry::Deliver { deliveries: vec![delivery], floor: Offset(0) })
+}
+
+#[test]
+fn a_delivery_whose_lease_expires_is_not_overtaken_by_those_in_flight() {
+    let mut shard = node(&[1]);
+    let (mut effects, now) = (Effects::default(), Moment(1_000_000));
+    shard.turn(Clock { now, wall: 1_000 }, [delivered_offset(0), delivered_offset(1)], &mut effects);
+    shard.lease_lost(now, &mut effects);
+    assert_eq!(effects.replies, []);
+    assert_eq!(both(&mut shard, [delivered_offset(2)]), (vec![], vec![]));
+    let offset = |reply| if let ToChannel::Deliver { offset, .. } = reply { offset.0 } else { panic!("{reply:?}") };
+    let (_, replies) = both(&mut shard, [Input::Lease(Moment(u64::MAX)), Input::Tick]);
+    assert_eq!(replies.into_iter().map(offset).collect::<Vec<_>>(), [0, 1, 2]);
+}
+
+#[test]
+fn the_cancellation_of_a_single_active_consumer_lists_what_has_arrived() {
+    let rules = warren_queue::Rules { single_active: true, ..Default::default() };
+    let session = Session::new(ME, 1, 1, 0);
+    for end in [Local::Cancel(key(1)), Local::ChannelClosed { session }] {
+        let mut shard = node(&[1]);
+        turn(&mut shard, [Input::Queue(queue_info(LEADER, 1, 2, &rules)), delivered_offset(0), delivered_offset(1)]);
+        let sent = turn(&mut shard, [Input::Local(QUEUE, end)]);
+        assert_eq!(sent[0], ToLeader::Cancel { consumer: key(1), arrived: Some(vec![Offset(0), Offset(1)]) });
+    }
 }
 
 /// All of them together would send more than a link should buffer.

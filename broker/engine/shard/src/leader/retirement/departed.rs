@@ -1,9 +1,9 @@
-//! The consumers and deliveries of entry nodes' processes that are gone (§6.8).
+//! The consumers of entry nodes' processes that are gone, and the deliveries that no client will answer (§6.8).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_queue::{Cause, Queue, Reason};
+use warren_queue::{Cause, Reason};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Moment, Offset, Process};
@@ -39,14 +39,23 @@ impl Departed {
     }
 
     /// Detaches the consumers of missing processes. Their messages stay held.
-    pub(super) fn detach(&mut self, queue: &mut Queue<ConsumerKey>, cluster: &Cluster) {
+    ///
+    /// A single active consumer is only suspended until its messages return. If its process came back before that, its
+    /// successor would overtake them.
+    pub(super) fn detach(&mut self, Shared { queue, rules, .. }: &mut Shared, cluster: &Cluster) {
         let absent = &mut self.absent;
         let mut miss = |process, consumed| {
             let absence = absent.entry(process).or_insert(Absence { since: cluster.now, consumed });
             absence.consumed |= consumed;
         };
         for key in queue.consumers() {
-            if cluster.is_gone(key.process) {
+            if !cluster.is_gone(key.process) {
+                continue;
+            }
+            if rules.single_active && queue.sole_consumer() == Some(key) {
+                queue.suspend(&key);
+                miss(key.process, true);
+            } else {
                 // `detach` is false for links of other sites, which do not count as consumers.
                 let consumed = queue.detach(&key);
                 miss(key.process, consumed);
@@ -67,14 +76,15 @@ impl Departed {
 
 impl Retirement {
     /// Returns the messages of missing processes to the queue. A process may still forward deliveries to its clients
-    /// while its lease is valid, so this waits until the lease has expired or the process has certainly exited.
+    /// while its lease is valid, so this waits until the lease has expired or the process has certainly exited. The queue's
+    /// rules may prolong the wait for the lease.
     ///
     /// Returns those of these processes that had consumers.
     pub(crate) fn return_orphans(&mut self, shared: &mut Shared, log: &mut Log<'_>, cluster: &Cluster) -> Vec<Process> {
         if self.departed.is_empty() {
             return Vec::new();
         }
-        let wait = cluster.settings.lease_wait();
+        let wait = cluster.settings.lease_wait().max(shared.rules.disconnected_timeout.saturating_mul(1_000));
         let mut left = BTreeSet::new();
         let mut consumed = Vec::new();
         self.departed.absent.retain(|process, absence| {
@@ -92,8 +102,33 @@ impl Retirement {
             }
             waits
         });
+        if !left.is_empty() {
+            for key in shared.queue.consumers().iter().filter(|key| left.contains(&key.process)) {
+                shared.queue.detach(key);
+            }
+            self.revoke(shared.queue.held_by(|key| left.contains(&key.process)), shared, log);
+        }
+        consumed
+    }
+
+    /// Returns the deliveries to a cancelled consumer that had not `arrived` at its entry node. That node returns them too,
+    /// but only after the next consumer could have received later messages.
+    pub(crate) fn return_in_flight(
+        &mut self,
+        consumer: ConsumerKey,
+        arrived: &[Offset],
+        shared: &mut Shared,
+        log: &mut Log<'_>,
+    ) {
+        let mut held = shared.queue.held_by(|key| *key == consumer);
+        held.retain(|(offset, _)| arrived.binary_search(&Offset(*offset)).is_err());
+        self.revoke(held, shared, log);
+    }
+
+    /// Returns held messages on the broker's behalf. Each has its offset and delivery count.
+    fn revoke(&mut self, held: Vec<(u64, u32)>, shared: &mut Shared, log: &mut Log<'_>) {
         let (mut offsets, mut dead) = (Vec::new(), Vec::new());
-        for (offset, count) in shared.queue.held_by(|key| left.contains(&key.process)) {
+        for (offset, count) in held {
             let returned = (Offset(offset), count + 1);
             if exceeds_delivery_limit(returned, Cause::Revoked, shared, log) {
                 dead.extend(shared.queue.retire(offset).then_some(offset));
@@ -105,6 +140,5 @@ impl Retirement {
             self.propose_return(offsets, Cause::Revoked, shared, log);
         }
         self.discard(dead, Reason::DeliveryLimit, shared, log);
-        consumed
     }
 }

@@ -67,7 +67,7 @@ impl Part for Retirement {
 
     fn disconnected(&mut self, disconnect: Disconnect<'_>, shared: &mut Shared) {
         if let Disconnect::Gone(cluster) = disconnect {
-            self.departed.detach(&mut shared.queue, cluster);
+            self.departed.detach(shared, cluster);
         }
     }
 
