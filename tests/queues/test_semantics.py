@@ -186,10 +186,30 @@ class Following43(Queues):
         with Scope("full", V5, self.cluster.ports(), self.cluster.ports("http/web-mqtt")) as scope:
             self.assertEqual(scope.connect().try_publish("both", qos=1), 0x97)
 
-    def test_the_policy_key_for_disconnected_consumers_is_accepted(self):
+
+class DisconnectedConsumers(Queues):
+    def test_a_quorum_queue_keeps_their_messages_until_the_timeout(self):
         """The release notes, on `consumer_disconnected_timeout`."""
-        policy = {"pattern": "^nothing$", "definition": {"consumer-disconnected-timeout": 60_000}}
-        self.assertEqual(self.cluster.nodes[0].status("PUT", "/api/policies/%2F/disconnected", policy), 201)
+        observer, victim = self.cluster.nodes[0], self.cluster.nodes[2]
+        local = QUORUM | {"x-queue-leader-locator": "client-local"}
+        observer.put("/api/policies/%2F/held", {"pattern": "^by-policy$", "definition": {"consumer-disconnected-timeout": HOUR}})
+        queues = {"by-policy": local, "by-argument": local | {"x-consumer-disconnected-timeout": HOUR}, "default": local}
+        remote = self.open(2)
+        for queue, arguments in queues.items():
+            self.declare(queue, arguments)
+            self.assertIs(self.cluster.leader_of(queue), observer)
+            self.publish(queue, "held")
+            self.take(queue, remote)
+        self.connections.pop()
+        victim.kill()
+
+        self.take("default")
+        self.assertEqual([self.channel.basic_get(queue)[0] for queue in ("by-policy", "by-argument")], [None, None])
+        observer.put("/api/policies/%2F/held", None, "DELETE")
+        self.take("by-policy")
+        # A restart proves that the consumers have gone.
+        self.cluster.run(victim)
+        self.take("by-argument")
 
 
 class Switching(Queues):

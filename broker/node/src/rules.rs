@@ -91,8 +91,22 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         expires: rules.expires.filter(|_| id.partition() == 0),
         traced: state.policies().traces(queue),
         retry: retry(&delays),
+        disconnected_timeout: disconnected_timeout(state, queue).unwrap_or(0),
         ..rules
     })
+}
+
+/// The lower of the argument and the policy key. As in RabbitMQ, only quorum queues have this timeout.
+fn disconnected_timeout(state: &State, queue: &Queue) -> Option<u64> {
+    if queue.kind() != warren_policy::QueueType::Quorum {
+        return None;
+    }
+    let argument = queue.arguments.get("x-consumer-disconnected-timeout").and_then(Value::as_integer);
+    argument
+        .and_then(|millis| u64::try_from(millis).ok())
+        .into_iter()
+        .chain(state.policies().disconnected_timeout(queue))
+        .min()
 }
 
 /// Changes the rules of a quorum queue to those of RabbitMQ 4.3.

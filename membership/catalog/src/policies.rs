@@ -121,6 +121,13 @@ impl Policies {
             && matching().is_some_and(|policy| policy.keeps_dead_letters)
     }
 
+    /// The `consumer-disconnected-timeout` of a queue's policy, in milliseconds.
+    #[must_use]
+    pub fn disconnected_timeout(&self, queue: &Queue) -> Option<u64> {
+        self.iter().find(|policy| policy.disconnected_timeout.is_some())?;
+        self.matching(&queue.vhost, &queue.name, queue.kind()).next()?.disconnected_timeout
+    }
+
     /// Whether the policy with this name sets `slow-replicas = "wait"`.
     #[must_use]
     pub fn waits_for_slow_replicas(&self, vhost: &str, name: &str) -> bool {

@@ -38,9 +38,9 @@ use super::unclean::Takeover;
 /// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`,
 /// ActiveMQ's addresses, IDs of proposals, missing partitions of topics, and topology rules.
 ///
-/// Version 10 adds impaired nodes, the policy key `slow-replicas`, paused queues, the semantics of RabbitMQ 4.3, the order
-/// of a user's tags, the creators of queues, RabbitMQ's names for the buffers of links, and the positions of shovels in
-/// streams. A data directory with such a catalog has storage format 5.
+/// Version 10 adds impaired nodes, the policy keys `slow-replicas` and `consumer-disconnected-timeout`, paused queues, the
+/// semantics of RabbitMQ 4.3, the order of a user's tags, the creators of queues, RabbitMQ's names for the buffers of links,
+/// and the positions of shovels in streams. A data directory with such a catalog has storage format 5.
 pub const VERSION: u32 = 10;
 
 /// The first version whose nodes can read storage format 4.

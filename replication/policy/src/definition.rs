@@ -52,6 +52,7 @@ pub(super) struct PolicySettings {
     pub(super) alternate_exchange: Option<String>,
     pub(super) max_age: Option<u64>,
     pub(super) consumer_timeout: Option<u64>,
+    pub(super) disconnected_timeout: Option<u64>,
     pub(super) trace: bool,
     /// Only policy files can set this.
     pub(super) prepared: Option<Prepared>,
@@ -62,7 +63,6 @@ pub(super) struct PolicySettings {
 
 /// Keys that are accepted but have no effect, each with the reason.
 const IGNORED: &[(&str, &str)] = &[
-    ("consumer-disconnected-timeout", "the messages of an unreachable node are requeued when its lease has expired"),
     ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
     ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
     ("max-in-memory-length", "all queues on a node share its memory, and every message is in the log"),
@@ -94,6 +94,7 @@ const ACTIVE: &[&str] = &[
     "dead-letter-routing-key",
     "dead-letter-strategy",
     "consumer-timeout",
+    "consumer-disconnected-timeout",
     "delayed-retry-type",
     "delayed-retry-min",
     "delayed-retry-max",
@@ -196,6 +197,7 @@ pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyE
                 meaning.keeps_dead_letters = is_text(value, "at-least-once");
             }
             "consumer-timeout" => meaning.consumer_timeout = Some(number(key, value)?),
+            "consumer-disconnected-timeout" => meaning.disconnected_timeout = Some(number(key, value)?),
             "delayed-retry-type" => {
                 one_of(key, value, &RetryType::ALL.map(RetryType::as_str))?;
                 meaning.delayed_retry.kind = RetryType::ALL.into_iter().find(|kind| is_text(value, kind.as_str()));

@@ -64,6 +64,8 @@ pub struct Policy {
     pub max_age: Option<u64>,
     /// How long a client may hold a delivery, in milliseconds; 0 means no limit.
     pub consumer_timeout: Option<u64>,
+    /// How long the clients of an unreachable node keep the messages of a quorum queue at least, in milliseconds.
+    pub disconnected_timeout: Option<u64>,
     /// Whether the path of each message is recorded for tracing.
     pub trace: bool,
     /// Set if its queues are for prepared messages.

@@ -122,6 +122,9 @@ pub struct LimitsSource {
     /// How long a client may hold a delivery.
     #[serde(default)]
     pub(super) consumer_timeout: Option<Millis>,
+    /// How long the clients of an unreachable node keep their deliveries.
+    #[serde(default)]
+    pub(super) consumer_disconnected_timeout: Option<Millis>,
     /// Which returned messages are delayed before redelivery.
     #[serde(default)]
     delayed_retry_type: Option<RetryType>,

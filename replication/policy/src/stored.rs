@@ -50,6 +50,8 @@ enum Further {
     AllowsSingleCopy,
     /// Since version 10 of the catalog.
     WaitsForSlowReplicas,
+    /// Since version 10 of the catalog.
+    DisconnectedTimeout(u64),
 }
 
 impl From<Policy> for Stored {
@@ -65,6 +67,7 @@ impl From<Policy> for Stored {
             (!policy.distribution.is_empty()).then_some(Further::Distribution(policy.distribution)),
             policy.allows_single_copy.then_some(Further::AllowsSingleCopy),
             policy.waits_for_slow_replicas.then_some(Further::WaitsForSlowReplicas),
+            policy.disconnected_timeout.map(Further::DisconnectedTimeout),
         ];
         let further: Vec<Further> = further.into_iter().flatten().collect();
         let link = match policy.link {
@@ -123,6 +126,7 @@ impl From<Stored> for Policy {
                 Further::KeepsDeadLetters => policy.keeps_dead_letters = true,
                 Further::AllowsSingleCopy => policy.allows_single_copy = true,
                 Further::WaitsForSlowReplicas => policy.waits_for_slow_replicas = true,
+                Further::DisconnectedTimeout(timeout) => policy.disconnected_timeout = Some(timeout),
                 Further::Distribution(distribution) => policy.distribution = distribution,
             }
         }
@@ -147,7 +151,7 @@ impl Policy {
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
-            _ if self.waits_for_slow_replicas => 10,
+            _ if self.waits_for_slow_replicas || self.disconnected_timeout.is_some() => 10,
             _ if self.allows_single_copy => 9,
             _ if self.keeps_dead_letters || !self.distribution.is_empty() || self.operator && self.mode.is_some() => 8,
             _ if !self.delayed_retry.is_empty() => 4,

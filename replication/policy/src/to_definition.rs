@@ -29,6 +29,7 @@ impl Policy {
             ("max-length-bytes", limits.max_length_bytes),
             ("delivery-limit", limits.delivery_limit.map(u64::from)),
             ("consumer-timeout", self.consumer_timeout),
+            ("consumer-disconnected-timeout", self.disconnected_timeout),
             ("delayed-retry-min", self.delayed_retry.min),
             ("delayed-retry-max", self.delayed_retry.max),
             ("delayed-retry-multiplier", self.delayed_retry.multiplier),

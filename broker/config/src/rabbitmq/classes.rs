@@ -134,10 +134,7 @@ const CLASSES: &[(Class, &str)] = &[
         "stream.max_uncompressed_sub_entry_batch_size",
     ),
     (Warned("WebSocket responses have no HSTS header"), "web_mqtt.hsts web_stomp.hsts"),
-    (
-        Warned("a consumer's messages are requeued when the cluster declares its node dead"),
-        "consumer_disconnected_timeout",
-    ),
+    (Warned("set the policy key `consumer-disconnected-timeout` instead"), "consumer_disconnected_timeout"),
     (
         // Links verify their servers unless a URI says otherwise, so a link fails instead of becoming less secure.
         Unless(&["none", "verify_peer"], LINK_TLS),

@@ -69,6 +69,7 @@ pub(crate) fn beyond_plan(policy: &Policy) -> Vec<String> {
     definition.extend(policy.alternate_exchange.as_ref().map(|name| format!("alternate-exchange {name}")));
     definition.extend(policy.max_age.map(|age| format!("max-age {age} ms")));
     definition.extend(policy.consumer_timeout.map(|timeout| format!("consumer-timeout {timeout} ms")));
+    definition.extend(policy.disconnected_timeout.map(|timeout| format!("consumer-disconnected-timeout {timeout} ms")));
     definition.extend(policy.delayed_retry.listed().map(|(key, value)| format!("{key} {value}")));
     definition.extend(policy.distribution.listed().map(|(key, value)| format!("{key} {value}")));
     definition.extend(policy.trace.then(|| "messages are traced".to_owned()));
