@@ -294,7 +294,11 @@ impl Queues {
                 });
             }
             Local::Settle(offsets, _) => offsets.iter().for_each(|offset| drop(queue.held.remove(&offset.0))),
-            Local::Return(offsets) | Local::Requeue(offsets) | Local::GiveBack(offsets) | Local::Release(offsets) => {
+            Local::Return(offsets)
+            | Local::Requeue(offsets)
+            | Local::GiveBack(offsets)
+            | Local::Recover(offsets)
+            | Local::Release(offsets) => {
                 queue.give_back(&offsets.iter().map(|offset| offset.0).collect::<Vec<_>>());
             }
             Local::Get(key) => {

@@ -22,7 +22,7 @@ pub enum Returns {
 /// Why a message returns to its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Cause {
-    /// The channel that held it was closed.
+    /// The channel that held it was closed, or has given up all its messages.
     Abandoned,
     /// The broker has taken it back, or its holder's node has failed.
     Revoked,

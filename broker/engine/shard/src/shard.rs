@@ -455,7 +455,7 @@ impl Shard {
         // A deleted queue answers like one that is just being deleted.
         self.with_turn(queue, effects, |_, turn| {
             let mut client = Box::<QueueClient>::default();
-            client.request(turn.cluster.now, request, false);
+            client.request(turn.cluster.now, request, &warren_queue::Rules::default());
             client.deleted(queue, &mut turn.effects.replies);
         });
     }

@@ -143,7 +143,7 @@ impl Channel {
         });
         let queues: Vec<QueueId> = by_queue.keys().copied().collect();
         for (queue, offsets) in by_queue.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
-            ctx.batch.push(queue, Local::GiveBack(offsets));
+            ctx.batch.push(queue, Local::Recover(offsets));
         }
         self.pending = Some(Pending::Settle(Barrier::of(ctx, self.number, queues)));
         self.poll_barrier(ctx, sink)

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use warren_queue::Cause;
+use warren_queue::{Cause, Rules};
 use warren_queue_messages::{ConsumerKey, ToLeader};
 use warren_replication::types::{Moment, Offset, Session};
 
@@ -21,17 +21,17 @@ pub(crate) enum ClientRequest {
 }
 
 impl QueueClient {
-    pub(crate) fn request(&mut self, now: Moment, request: ClientRequest, is_single_active: bool) {
-        self.is_single_active = is_single_active;
+    pub(crate) fn request(&mut self, now: Moment, request: ClientRequest, rules: &Rules) {
+        self.is_single_active = rules.single_active;
         match request {
-            ClientRequest::Local(local) => self.local(now, local),
+            ClientRequest::Local(local) => self.local(now, local, rules),
             ClientRequest::Revoke(key) => self.revoke(key),
             ClientRequest::EndSession(session) => self.publishers.close(session),
         }
     }
 
     /// Handles a request of a channel of this node.
-    fn local(&mut self, now: Moment, local: Local) {
+    fn local(&mut self, now: Moment, local: Local, rules: &Rules) {
         match local {
             Local::Publish { session, messages } => {
                 if let Some(message) = self.publishers.publish(now, session, messages) {
@@ -77,6 +77,9 @@ impl QueueClient {
             Local::Return(offsets) => self.returned(offsets, Cause::Failed),
             Local::Requeue(offsets) => self.returned(offsets, Cause::Requeued),
             Local::GiveBack(offsets) => self.returned(offsets, Cause::Revoked),
+            Local::Recover(offsets) => {
+                self.returned(offsets, if rules.follows_4_3() { Cause::Revoked } else { Cause::Abandoned });
+            }
             Local::Annotate(offset, annotations) => self.send(ToLeader::Annotate { offset, annotations }),
             Local::Release(offsets) => self.release(offsets),
             Local::Decline { consumer, offsets, is_counted } => self.decline(consumer, offsets, is_counted),

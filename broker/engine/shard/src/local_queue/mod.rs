@@ -315,8 +315,10 @@ impl LocalQueue {
                 return;
             }
         }
-        let is_single_active = self.rules.single_active;
-        self.client_or_new(turn).request(turn.cluster.now, request, is_single_active);
+        self.client_or_new(turn);
+        if let Some(client) = &mut self.client {
+            client.request(turn.cluster.now, request, &self.rules);
+        }
     }
 
     /// Handles a message of another node.

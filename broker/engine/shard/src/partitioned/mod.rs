@@ -159,6 +159,7 @@ impl Partitioned {
             | Local::Return(ref offsets)
             | Local::Requeue(ref offsets)
             | Local::GiveBack(ref offsets)
+            | Local::Recover(ref offsets)
             | Local::Release(ref offsets)
             | Local::Decline { ref offsets, .. } => {
                 let released = self.consumers.release(partition, offsets);

@@ -93,6 +93,8 @@ pub enum Local {
     Requeue(Vec<Offset>),
     /// The broker requeues messages, without a retry delay.
     GiveBack(Vec<Offset>),
+    /// `basic.recover`. Unlike [`Self::GiveBack`], it can exceed a delivery limit.
+    Recover(Vec<Offset>),
     /// Requeues messages as if they had not been delivered. Requires storage format 3.
     Release(Vec<Offset>),
     /// A consumer gives up on messages. They are rejected if the queue has a dead-letter exchange, and otherwise

@@ -131,7 +131,10 @@ impl Retirement {
             match holder {
                 // Its settle or return is proposed already. The holder is notified of the commit.
                 Some(holder) if holder.leaving => {}
-                Some(_) if exceeds_delivery_limit((offset, count), cause, shared, log) => dead.push(offset),
+                // A message that its entry node has taken back may never have reached a client.
+                Some(_) if cause != Cause::Revoked && exceeds_delivery_limit((offset, count), cause, shared, log) => {
+                    dead.push(offset);
+                }
                 Some(_) => {
                     shared.queue.start_return(offset.0);
                     returned.push((offset, count));

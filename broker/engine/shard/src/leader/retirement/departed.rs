@@ -19,6 +19,8 @@ struct Absence {
     since: Moment,
     /// Whether it had consumers of this queue.
     consumed: bool,
+    /// Whether its clients hold messages.
+    holds: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -44,9 +46,10 @@ impl Departed {
     /// successor would overtake them.
     pub(super) fn detach(&mut self, Shared { queue, rules, .. }: &mut Shared, cluster: &Cluster) {
         let absent = &mut self.absent;
-        let mut miss = |process, consumed| {
-            let absence = absent.entry(process).or_insert(Absence { since: cluster.now, consumed });
+        let mut miss = |process, consumed, holds| {
+            let absence = absent.entry(process).or_insert(Absence { since: cluster.now, consumed, holds });
             absence.consumed |= consumed;
+            absence.holds |= holds;
         };
         for key in queue.consumers() {
             if !cluster.is_gone(key.process) {
@@ -54,16 +57,16 @@ impl Departed {
             }
             if rules.single_active && queue.sole_consumer() == Some(key) {
                 queue.suspend(&key);
-                miss(key.process, true);
+                miss(key.process, true, false);
             } else {
                 // `detach` is false for links of other sites, which do not count as consumers.
                 let consumed = queue.detach(&key);
-                miss(key.process, consumed);
+                miss(key.process, consumed, false);
             }
         }
         for (offset, _) in queue.held_by(|key| cluster.is_gone(key.process)) {
             if let Some(holder) = queue.holder(offset) {
-                miss(holder.key.process, false);
+                miss(holder.key.process, false, true);
             }
         }
     }
@@ -84,7 +87,7 @@ impl Retirement {
         if self.departed.is_empty() {
             return Vec::new();
         }
-        let wait = cluster.settings.lease_wait().max(shared.rules.disconnected_timeout.saturating_mul(1_000));
+        let timeout = shared.rules.disconnected_timeout.saturating_mul(1_000);
         let mut left = BTreeSet::new();
         let mut consumed = Vec::new();
         self.departed.absent.retain(|process, absence| {
@@ -93,6 +96,9 @@ impl Retirement {
                 absence.since = cluster.now;
                 return true;
             }
+            // A node that was removed from the cluster cannot come back for its messages.
+            let may_return = absence.holds && cluster.boots.contains_key(&process.node);
+            let wait = cluster.settings.lease_wait().max(if may_return { timeout } else { 0 });
             let waits = !cluster.is_over(*process)
                 && cluster.now.micros_since(absence.since) < wait
                 && !mutation::on(Mutation::GiveBackAtOnce);
@@ -106,7 +112,14 @@ impl Retirement {
             for key in shared.queue.consumers().iter().filter(|key| left.contains(&key.process)) {
                 shared.queue.detach(key);
             }
-            self.revoke(shared.queue.held_by(|key| left.contains(&key.process)), shared, log);
+            let mut held = shared.queue.held_by(|key| left.contains(&key.process));
+            let is_dead = |(offset, count): &mut (u64, u32)| {
+                exceeds_delivery_limit((Offset(*offset), *count + 1), Cause::Revoked, shared, log)
+                    && shared.queue.retire(*offset)
+            };
+            let dead = held.extract_if(.., is_dead).map(|(offset, _)| offset).collect();
+            self.revoke(held, shared, log);
+            self.discard(dead, Reason::DeliveryLimit, shared, log);
         }
         consumed
     }
@@ -127,18 +140,10 @@ impl Retirement {
 
     /// Returns held messages on the broker's behalf. Each has its offset and delivery count.
     fn revoke(&mut self, held: Vec<(u64, u32)>, shared: &mut Shared, log: &mut Log<'_>) {
-        let (mut offsets, mut dead) = (Vec::new(), Vec::new());
-        for (offset, count) in held {
-            let returned = (Offset(offset), count + 1);
-            if exceeds_delivery_limit(returned, Cause::Revoked, shared, log) {
-                dead.extend(shared.queue.retire(offset).then_some(offset));
-            } else if shared.queue.start_return(offset) {
-                offsets.push(returned);
-            }
-        }
+        let returning = held.into_iter().filter(|(offset, _)| shared.queue.start_return(*offset));
+        let offsets: Vec<_> = returning.map(|(offset, count)| (Offset(offset), count + 1)).collect();
         if !offsets.is_empty() {
             self.propose_return(offsets, Cause::Revoked, shared, log);
         }
-        self.discard(dead, Reason::DeliveryLimit, shared, log);
     }
 }

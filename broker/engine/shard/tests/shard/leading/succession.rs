@@ -17,7 +17,7 @@ impl Cluster {
     /// The other node's consumer was sent messages 0 and 1, and a local consumer has attached after that.
     fn new(rules: &Rules) -> Self {
         let mut node = Node::new();
-        node.turn([Input::Queue(crate::queue_info(ME, 1, 2, rules))]);
+        node.turn([Input::Queue(crate::queue_info(ME, 1, 2, rules)), Input::Registered(PEER.node, PEER.boot)]);
         node.peer_consumes();
         node.publish(&[b"0", b"1"]);
         node.consume(2);
@@ -96,4 +96,23 @@ fn the_messages_of_a_lost_node_stay_there_for_the_disconnected_timeout() {
     assert_eq!(cluster.peer_vanishes_and_a_message_arrives(), [2]);
     assert_eq!(cluster.pass(59_000_000), NONE);
     assert_eq!(cluster.pass(1_000_000), [0, 1]);
+}
+
+#[test]
+fn the_disconnected_timeout_ends_when_the_node_is_removed() {
+    let mut cluster = Cluster::new(&Rules { disconnected_timeout: 60_000, ..Rules::default() });
+    cluster.peer_vanishes_and_a_message_arrives();
+    assert_eq!(cluster.pass(crate::settings().lease_wait()), NONE);
+    assert_eq!(cluster.turn([Input::Forgotten(PEER.node), Input::Tick]), [0, 1]);
+}
+
+#[test]
+fn a_delivery_that_reached_no_client_does_not_exceed_the_delivery_limit() {
+    for arrived in [Some(Vec::new()), None] {
+        let mut cluster = Cluster::new(&Rules { single_active: true, delivery_limit: Some(0), ..Rules::default() });
+        let cancelled = cluster.peer_sends(ToLeader::Cancel { consumer: remote(), arrived });
+        let offsets = vec![(Offset(0), 1), (Offset(1), 1)];
+        let returned = cluster.peer_sends(ToLeader::Return { offsets, unused: false, is_excusable: true });
+        assert_eq!([cancelled, returned].concat(), [0, 1]);
+    }
 }

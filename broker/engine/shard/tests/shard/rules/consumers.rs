@@ -87,3 +87,15 @@ fn a_consumer_gets_no_more_than_its_share_and_its_channel_learns_of_the_backlog(
     node.publish_all(&["c"; 9]);
     assert_eq!(node.ready(), 0);
 }
+
+#[test]
+fn a_recovered_message_can_exceed_the_delivery_limit_but_one_that_was_given_back_cannot() {
+    for (request, left) in [(Local::GiveBack(vec![Offset(0)]), 1), (Local::Recover(vec![Offset(0)]), 0)] {
+        let mut node = Node::new(Rules { delivery_limit: Some(0), ..Rules::default() });
+        let key = node.consume();
+        node.publish("m", &plain());
+        node.request(Local::Cancel(key));
+        node.request(request);
+        assert_eq!(node.ready(), left);
+    }
+}
