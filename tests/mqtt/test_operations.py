@@ -103,6 +103,23 @@ class Operations(unittest.TestCase):
         self.assertTrue(eventually("mirrored", in_sync(self.nodes[0], "amq.mqtt.state", 3)))
 
 
+class Races(unittest.TestCase):
+    def test_a_subscription_during_the_commit_of_a_retained_message_receives_it(self):
+        with MqttCluster(LONG_LEASE) as cluster, Scope("t", V5, cluster.ports()) as t:
+            clients = [t.connect().subscribe("other") for _ in cluster.nodes]
+            for attempt in range(18):
+                publisher, subscriber = t.connect(), clients[(attempt + 1) % 3]
+                # The publisher's connection caches that the topic has no subscriber. A large message takes long to commit.
+                publisher.publish(topic := f"race/{attempt}")
+                id = publisher.send(topic, bytes(4_000_000), 1, retain=True)
+                subscriber.subscribe(topic)
+                publisher.expect(Kind.PUBACK, id)
+                publisher.publish(topic, retain=True)
+                self.assertTrue(subscriber.receive().payload, "only the deletion has arrived")
+                while subscriber.receive().payload:
+                    pass
+
+
 class Freeze(unittest.TestCase):
     def test_a_frozen_node_cannot_overwrite_the_retained_message_of_a_reconnected_client(self):
         with MqttCluster(LONG_LEASE) as cluster, Scope("t", V5, cluster.ports()) as t:

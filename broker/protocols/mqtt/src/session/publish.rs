@@ -208,7 +208,9 @@ impl Session {
                 }
             }
             Some(MaybeDone::Done(Err(error))) => return self.refuse(held.answer, error.into()).map(|()| true),
-            _ => {}
+            // A subscription that was made during the commit has not found the message, so it must be routed there.
+            Some(_) => self.connection.context.refresh(),
+            None => {}
         }
         match held.publication.as_deref().and_then(Publication::parse) {
             Some(publication) => self.route(held.answer, publication, held.is_repeat),
