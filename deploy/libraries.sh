@@ -24,7 +24,7 @@ while read -r name version licence; do
     done < <(find "${folders[$name-${version#v}]}" -maxdepth 3 -type f \
         \( -iname 'licen[sc]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.rs')
 done < <(cargo tree --locked --package warren --package warren-relay --edges normal --prefix none --format '{p} {l}' |
-    sed 's/ (\*)$//; /(proc-macro)/d; /(\//d' | sort -u)
+    sed 's/ (\*)$//; /^$/d; /(proc-macro)/d; /(\//d' | sort -u)
 
 for sum in "${order[@]}"; do
     printf '\n\n==== %s\n\n' "${users[$sum]%, }"
