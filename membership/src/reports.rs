@@ -1,4 +1,4 @@
-//! What a node reports about itself through gossip, and the reports of the other nodes.
+//! Publishes a node's load, alarms, usage, metrics and weights through gossip, and reads those of the other nodes.
 
 use warren_catalog::balance::Weights;
 use warren_replication::types::Process;

@@ -10,7 +10,7 @@ use crate::step::ToChannel;
 impl QueueClient {
     /// Undoes the arrival of a remote leader's delivery, and returns it to be handled again with the next lease. Later
     /// deliveries may be in flight, which would overtake it if it returned to the queue. `None` if the reply is something
-    /// else, or if the leader has been told since that the delivery has arrived.
+    /// else, or if this node has already reported the delivery's arrival to a leader.
     pub(crate) fn undo_delivery(&mut self, reply: &ToChannel) -> Option<ToEntry> {
         let ToChannel::Deliver { consumer, offset, floor, redelivered, reservation, ref message, .. } = *reply else {
             return None;
