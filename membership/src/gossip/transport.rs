@@ -36,6 +36,8 @@ const DECODE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const PLAIN: ProtocolVersion = ProtocolVersion::V0;
 /// After a request that does not fit into one packet, this many are compressed without trying.
 const COMPRESSED_REQUESTS: u32 = 100;
+/// This many datagrams in a row that were already waiting are a backlog. Linux's default buffer holds about twice as many.
+const BACKLOG: usize = 48;
 
 /// Opens gossip's socket.
 pub(crate) struct Sealed {
@@ -58,6 +60,7 @@ impl Transport for Sealed {
             buffer: vec![0; MAX_DATAGRAM].into(),
             decoding: None,
             to_compress: 0,
+            read_without_waiting: 0,
         }))
     }
 }
@@ -100,6 +103,8 @@ struct SealedSocket {
     decoding: Option<(SocketAddr, Instant)>,
     /// The number of further requests to compress. A response has the encoding of its request.
     to_compress: u32,
+    /// The number of datagrams that were read since the socket was last empty.
+    read_without_waiting: usize,
 }
 
 impl SealedSocket {
@@ -127,10 +132,26 @@ impl SealedSocket {
         self.send_all(datagrams).await
     }
 
+    /// Reads the next datagram into the buffer.
+    async fn read(&mut self) -> io::Result<(usize, SocketAddr)> {
+        // A flood of datagrams must not keep other tasks from running.
+        tokio::task::consume_budget().await;
+        let read = self.wire.try_recv_from(&mut self.buffer);
+        if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            self.read_without_waiting = 0;
+            return self.wire.recv_from(&mut self.buffer).await;
+        }
+        self.read_without_waiting += 1;
+        if self.read_without_waiting >= BACKLOG {
+            self.exchanges.note_backlog();
+        }
+        read
+    }
+
     /// Waits for a datagram that contains a message, and passes the message to the codec.
     async fn receive(&mut self) -> Outcome<SocketAddr> {
         loop {
-            let (length, from) = match self.wire.recv_from(&mut self.buffer).await {
+            let (length, from) = match self.read().await {
                 // Sessions are keyed by the address that this node sends to.
                 Ok((length, from)) => (length, warren_sockets::canonical(from)),
                 Err(error) if matches!(error.kind(), io::ErrorKind::OutOfMemory | io::ErrorKind::ConnectionRefused) => {
@@ -242,6 +263,31 @@ mod tests {
             one.send(to, plain(request())).await.unwrap();
             assert_eq!(other.recv().await.unwrap().envelope, ChitchatEnvelope { version, message: request() });
         }
+    }
+
+    #[tokio::test]
+    async fn a_backlog_is_noted_only_if_the_socket_is_never_empty() {
+        let (any, exchanges) = (SocketAddr::from(([127, 0, 0, 1], 0)), Arc::<Exchanges>::default());
+        let transport = |exchanges| Sealed {
+            socket: std::net::UdpSocket::bind(any).unwrap(),
+            trust: Trust::everybody(),
+            exchanges,
+        };
+        let mut sender = transport(Arc::default()).open(any).await.unwrap();
+        let mut reader = transport(Arc::clone(&exchanges)).open(any).await.unwrap();
+        for (burst, is_backlog) in [(BACKLOG - 1, false), (BACKLOG - 1, false), (BACKLOG + 1, true)] {
+            for _ in 0..burst {
+                sender.send(reader.local_addr().unwrap(), bad_cluster()).await.unwrap();
+            }
+            for _ in 0..burst {
+                reader.recv().await.unwrap();
+            }
+            assert!(tokio::time::timeout(Duration::from_millis(10), reader.recv()).await.is_err());
+            assert_eq!(exchanges.has_backlog(), is_backlog);
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(60)).await;
+        assert!(!exchanges.has_backlog());
     }
 
     #[tokio::test]

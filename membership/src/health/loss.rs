@@ -1,10 +1,13 @@
 //! Measures the loss of packets by counting gossip's requests and responses. TCP hides loss as occasional delays, which a
-//! busy machine has too. A late response, in contrast, still counts.
+//! busy machine has too. A late response, in contrast, still counts. A node that is too busy to read its socket loses
+//! datagrams by itself, and reports that as a backlog.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use warren_catalog::health::Monitor;
 use warren_replication::types::NodeId;
 
@@ -13,10 +16,15 @@ const SAMPLES_PER_SECOND: usize = (1_000_000 / Monitor::PERIOD) as usize;
 const SECONDS: usize = 4;
 const LOSSY_SECONDS: usize = 3;
 const LOST: u64 = 5;
+/// A backlog is reported until its losses have left the samples of the other nodes.
+const BACKLOG_REPORTED_FOR: Duration = Duration::from_secs(SECONDS as u64 + 1);
 
 /// The exchanges with the live nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Exchanges(Mutex<BTreeMap<SocketAddr, Peer>>);
+pub(crate) struct Exchanges {
+    peers: Mutex<BTreeMap<SocketAddr, Peer>>,
+    last_backlog: Mutex<Option<Instant>>,
+}
 
 #[derive(Debug, Default)]
 struct Peer {
@@ -39,20 +47,29 @@ impl Counts {
 impl Exchanges {
     pub(crate) fn requested(&self, to: SocketAddr) {
         // A node with several addresses may never respond from this one.
-        if let Some(peer) = self.0.lock().get_mut(&to).filter(|peer| peer.counts.responses > 0) {
+        if let Some(peer) = self.peers.lock().get_mut(&to).filter(|peer| peer.counts.responses > 0) {
             peer.counts.requests += 1;
         }
     }
 
     pub(crate) fn responded(&self, from: SocketAddr) {
-        if let Some(peer) = self.0.lock().get_mut(&from) {
+        if let Some(peer) = self.peers.lock().get_mut(&from) {
             peer.counts.responses += 1;
         }
     }
 
+    /// Notes that many datagrams have been waiting in this node's socket.
+    pub(crate) fn note_backlog(&self) {
+        *self.last_backlog.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.last_backlog.lock().is_some_and(|at| at.elapsed() < BACKLOG_REPORTED_FOR)
+    }
+
     /// Takes a sample for these nodes, and forgets all others. Returns the lossy ones with their loss in percent.
     pub(super) fn sample(&self, live: impl Iterator<Item = (NodeId, SocketAddr)>) -> Vec<(NodeId, u8)> {
-        let mut peers = self.0.lock();
+        let mut peers = self.peers.lock();
         let (mut before, mut lossy) = (std::mem::take(&mut *peers), Vec::new());
         for (node, address) in live {
             let peer = peers.entry(address).or_insert_with(|| before.remove(&address).unwrap_or_default());

@@ -168,6 +168,7 @@ fn measure(core: &Core, gossip: &Gossip) -> Report {
         sync: core.health.disk.lock().sample(),
         tolerance: clock::micros(core.config.timing.tolerance),
         lease_gap: if *core.lease_released.borrow() { 0 } else { expired_for.div_ceil(1_000_000).min(MAX_LEASE_GAP) },
+        has_gossip_backlog: core.health.exchanges.has_backlog(),
         paths,
         links: core.links.lock().clone(),
     }
@@ -181,7 +182,7 @@ fn is_news(own: &Report, published: &Report) -> bool {
         (path, before) => Some(path) != before,
     };
     own.sync.zip(published.sync).map_or(own.sync != published.sync, |(one, other)| differs(one, other))
-        || (own.tolerance, own.lease_gap, own.paths.len())
-            != (published.tolerance, published.lease_gap, published.paths.len())
+        || (own.tolerance, own.lease_gap, own.has_gossip_backlog, own.paths.len())
+            != (published.tolerance, published.lease_gap, published.has_gossip_backlog, published.paths.len())
         || own.paths.iter().any(has_changed)
 }

@@ -54,7 +54,7 @@ impl World {
         };
         let links = Some(others.filter(is_linked).map(id).collect());
         let (sync, lease_gap) = (2 * MS + self.sync_delay(node), expired_for.div_ceil(1_000 * MS).min(MAX_LEASE_GAP));
-        Some((process, Report { sync: Some(sync), tolerance: TOLERANCE, lease_gap, paths, links }))
+        Some((process, Report { sync: Some(sync), tolerance: TOLERANCE, lease_gap, paths, links, ..Report::default() }))
     }
 
     /// One observation of the nodes that the controller's node takes for live.

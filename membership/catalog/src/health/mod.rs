@@ -28,6 +28,8 @@ pub struct Report {
     pub tolerance: u64,
     /// The seconds without a lease, rounded up, and at most [`MAX_LEASE_GAP`].
     pub lease_gap: u64,
+    /// Whether it has recently read gossip too slowly. Its own socket may then have dropped datagrams.
+    pub has_gossip_backlog: bool,
     /// The state of its connections to the other nodes' membership ports.
     pub paths: BTreeMap<NodeId, Path>,
     /// The nodes from which it receives data on the replication port. All releases gossip this separately.

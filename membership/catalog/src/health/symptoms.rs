@@ -161,7 +161,9 @@ impl Pair<'_> {
     fn poor(&self, usual: Option<u64>) -> Option<Symptom> {
         let [(one, peer), (other, _)] = self.0;
         let loss = self.paths().filter_map(|path| if let Path::Lossy(percent) = path { Some(percent) } else { None });
-        loss.max().map(|percent| Symptom::Lossy { peer, percent }).or_else(|| {
+        // The datagrams that an overloaded node drops say nothing about the network.
+        let loss = loss.max().filter(|_| !one.has_gossip_backlog && !other.has_gossip_backlog);
+        loss.map(|percent| Symptom::Lossy { peer, percent }).or_else(|| {
             let tolerance = one.tolerance.max(other.tolerance);
             let (round_trip, usual) = self.round_trip().zip(usual).filter(|it| is_outlier(*it, tolerance))?;
             Some(Symptom::SlowLink { peer, round_trip, usual })

@@ -20,7 +20,13 @@ impl Cluster {
         let report = |own: u64| {
             let peers = || (1..=nodes).filter(move |peer| *peer != own).map(NodeId);
             let paths = peers().map(|peer| (peer, Path::RoundTrip(MS))).collect();
-            Report { sync: Some(2 * MS), tolerance: 40 * MS, lease_gap: 0, paths, links: Some(peers().collect()) }
+            Report {
+                sync: Some(2 * MS),
+                tolerance: 40 * MS,
+                paths,
+                links: Some(peers().collect()),
+                ..Report::default()
+            }
         };
         let reports = (1..=nodes).map(|node| (process(node, 1), report(node))).collect();
         let mut cluster = Self { reports, monitor: Monitor::default() };
@@ -104,6 +110,18 @@ fn a_node_with_bad_connections_to_most_others_is_impaired_and_they_are_not() {
         assert_eq!(assessment.better_leaders(process(3, 1)), [NodeId(1), NodeId(2)]);
         assert_eq!(assessment.better_leaders(process(1, 1)), []);
     }
+}
+
+#[test]
+fn a_node_that_drops_datagrams_itself_is_not_a_network_fault() {
+    let mut cluster = Cluster::of(3);
+    for (from, to) in [(1, 2), (2, 1), (3, 2)] {
+        cluster.set_path(from, to, Path::Lossy(30));
+    }
+    cluster.report(2).has_gossip_backlog = true;
+    assert_eq!(cluster.after(A_WHILE).findings, []);
+    cluster.report(2).has_gossip_backlog = false;
+    assert_eq!(cluster.impaired_after(A_WHILE), [(2, Impairment::SlowNetwork)]);
 }
 
 #[test]
