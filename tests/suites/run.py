@@ -228,7 +228,7 @@ def run(names: list[str], settings: Settings) -> bool:
 
 def read_settings() -> Settings:
     """Reads Make's variables. Only the suites that run after the build get WARREN back."""
-    jobs = os.environ.get("JOBS") or "4"
+    jobs = os.environ.get("JOBS") or str(min(len(os.sched_getaffinity(0)) + 1, 4))
     if not (jobs.isdecimal() and 1 <= int(jobs) <= MAX_JOBS):
         raise UsageError(f"JOBS must be a number from 1 to {MAX_JOBS}")
     if "WARREN" not in os.environ:

@@ -141,7 +141,7 @@ TEST = [
          "tests/migration/from_rabbitmq.sh --queues 20 --messages 2000 --kills 1 --after 1.5")], TWO_THREADS),
     Suite("chaos", "One seed of the chaos drill, and the schedules of past failures", "drills", [
         f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,limits,stomp,amqp10,stream,kafka,mqtt",
-        f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done']),
+        f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done'], lane="last"),
     Suite("authorization", "Every route and protocol operation with every tag and permission, in own and foreign vhosts", "python",
           [python("authorization/protocols/run.py"), python("authorization/run.py")]),
     DELIVERY,
