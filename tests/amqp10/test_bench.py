@@ -7,6 +7,7 @@ import unittest
 import urllib.parse
 
 from tests.amqp10.harness import Broker
+from tests.mqtt.brokers import LONG_LEASE
 from tests.support.cluster import WARREN, Cluster, eventually
 
 # The first load exceeds the credit of both links.
@@ -28,7 +29,7 @@ class Bench(unittest.TestCase):
                     eventually("acknowledged", lambda: node.queue("bench-0")["messages"] == 0)
 
     def test_mqtt_loads_a_fan_out_and_a_fleet_that_reconnects(self):
-        with Cluster('mqtt.listen="127.0.0.1:0"', nodes=1) as cluster:
+        with Cluster('mqtt.listen="127.0.0.1:0"', LONG_LEASE, nodes=1) as cluster:
             node = cluster.nodes[0]
             bench = [WARREN, "bench", "--protocol", "mqtt", "--uri", f"mqtt://127.0.0.1:{node.listener('mqtt')}"]
             run = lambda options: json.loads(subprocess.check_output([*bench, "--json", *options.split()]))

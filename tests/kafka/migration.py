@@ -20,6 +20,7 @@ from confluent_kafka.admin import (
 from tests.kafka.differential.program import errors
 from tests.kafka.harness import KafkaCluster, poll
 from tests.kafka.source import Load, configs, contents, create, drain, produce, reader, retried, small_kafka
+from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.test_tools import call
 from tests.kafka.wire import Client
 from tests.support.certificates import Authority
@@ -268,7 +269,7 @@ class Following(unittest.TestCase):
     """The source is another Warren, which starts faster than Kafka."""
 
     def test_a_raised_retention_precedes_the_records_and_a_reset_offset_is_copied(self):
-        source, target = (self.enterContext(KafkaCluster(nodes=1)) for _ in range(2))
+        source, target = (self.enterContext(KafkaCluster(LONG_LEASE, nodes=1)) for _ in range(2))
         source.create("log", config={"retention.ms": "3600000"})
         source.produce("log", [{"value": "first"}])
         commit(source, "group", "log", 1)

@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from tests.authentication.servers import Service, password
 from tests.kafka.harness import KafkaCluster
+from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.test_server import sasl
 from tests.kafka.wire import Client, array, string
 from tests.support.cluster import PATIENCE, WARREN, basic_login, eventually
@@ -26,7 +27,7 @@ class Guards(unittest.TestCase):
     def setUpClass(cls):
         service = cls.enterClassContext(Service())
         urls = (f"auth-http.{name}-url='{service.url}/{name}'" for name in ("user", "vhost", "resource", "topic"))
-        cls.cluster = cls.enterClassContext(KafkaCluster('auth.backends=["internal", "http"]', *urls, nodes=1))
+        cls.cluster = cls.enterClassContext(KafkaCluster('auth.backends=["internal", "http"]', *urls, LONG_LEASE, nodes=1))
         cls.node, cls.admin = cls.cluster.nodes[0], cls.cluster.admin
 
     def channel(self, user="guest", secret="guest"):

@@ -12,6 +12,7 @@ from confluent_kafka import Producer
 from tests.kafka.differential.codec import Codec
 from tests.kafka.differential.program import errors
 from tests.kafka.harness import KafkaCluster
+from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.wire import Client, batch, record
 from tests.support.cluster import PATIENCE, at_a_feasible_pace, eventually
 from tests.support.tokens import token, trust_tokens
@@ -43,7 +44,7 @@ class Tools(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         trust = trust_tokens(pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory())))
-        cls.cluster = cls.enterClassContext(KafkaCluster(MECHANISMS, trust))
+        cls.cluster = cls.enterClassContext(KafkaCluster(MECHANISMS, trust, LONG_LEASE))
         cls.cluster.add_user("app")
         cls.cluster.put("/api/vhosts/other", {})
 

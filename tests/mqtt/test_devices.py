@@ -4,7 +4,7 @@ import urllib.parse
 
 import pika
 from tests.mqtt import packets
-from tests.mqtt.brokers import LONG_LEASE, Scope
+from tests.mqtt.brokers import Scope
 from tests.mqtt.client import RETAINED_NEVER
 from tests.mqtt.packets import V3, V5, Kind
 from tests.mqtt.test_server import OnOneNode
@@ -16,7 +16,7 @@ PERSISTENT = pika.BasicProperties(delivery_mode=2)
 class Devices(OnOneNode):
     @classmethod
     def setUpClass(cls):
-        cls.start(LONG_LEASE)
+        cls.start()
 
     def log_in(self, name, level, **options):
         """Connects with any protocol level of MQTT 3."""

@@ -10,7 +10,7 @@ import urllib.parse
 import pika
 from tests.authentication.servers import Service, password
 from tests.mqtt import packets
-from tests.mqtt.brokers import MqttCluster, Scope
+from tests.mqtt.brokers import LONG_LEASE, MqttCluster, Scope
 from tests.mqtt.packets import V3, V5, Kind
 from tests.stomp.wire import Stream, WebSocket
 from tests.support.certificates import Authority
@@ -21,7 +21,7 @@ from tests.support.tokens import token, trust_tokens
 class OnOneNode(unittest.TestCase):
     @classmethod
     def start(cls, *settings):
-        cls.cluster = cls.enterClassContext(MqttCluster(*settings, nodes=1))
+        cls.cluster = cls.enterClassContext(MqttCluster(LONG_LEASE, *settings, nodes=1))
         cls.node, cls.api = cls.cluster.nodes[0], cls.cluster.management()
 
     def setUp(self):

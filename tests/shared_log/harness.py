@@ -125,7 +125,7 @@ class Log:
     def mark_time(self) -> None:
         """Passes a whole second, because AMQP 0-9-1 and STOMP cannot name a time more precisely."""
         second = math.ceil(time.time() + 0.01)
-        time.sleep(second + 0.01 - time.time())
+        time.sleep(max(0, second + 0.01 - time.time()))
         self.note("time", second)
         self.model.times[second] = self.model.end
 
