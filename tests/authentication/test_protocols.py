@@ -49,7 +49,7 @@ class Protocols(unittest.TestCase):
         cls.backend = cls.enterClassContext(Backend())
         cls.cluster = cls.enterClassContext(Cluster(
             *(f'{protocol}.listen="127.0.0.1:0"' for protocol in ("kafka", "mqtt", "stream")),
-            "auth.backends=['internal', 'oauth', 'http']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
+            "auth.backends=['internal', 'oauth', 'http']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'", "auth-http.timeout='1m'",
             *(f"auth-http.{name}-url='{cls.backend.url}/{name}'" for name in ("user", "vhost", "resource", "topic")),
             f"oauth.jwks-url='http://127.0.0.1:{free_port()}/keys'", f"oauth.signing-keys={{ local = '{public}' }}",
             "mqtt.disconnect-on-unauthorized=false", nodes=1))

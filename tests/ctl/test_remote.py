@@ -8,7 +8,7 @@ import tempfile
 
 from tests.ctl.members import Member, Members
 from tests.ctl.script import Target
-from tests.support.cluster import PATIENCE
+from tests.support.cluster import PATIENCE, eventually
 
 
 class Remote(Members):
@@ -41,8 +41,9 @@ class Remote(Members):
         self.remote(second, "shutdown")
         self.assertEqual(second.process.wait(PATIENCE), 0)
         self.assertIn(f"belongs to node {first.name}", self.remote(second, "ping", status=69))
-        # The two nodes have no majority now.
-        self.assertIn("may still take effect", self.remote(first, "-t", "1", "forget_cluster_node", second.name, status=75))
+        # The two nodes have no majority now. The command can also time out on its status request, before it proposes the removal.
+        forget = ("-t", "1", "forget_cluster_node", second.name)
+        eventually("proposed", lambda: "may still take effect" in self.remote(first, *forget, status=75))
 
     def test_only_callers_with_the_cookie_are_served(self):
         node = Member(self, "guarded", self.host, self.cookie, "distribution.listener.port_range.min = 25700").spawn().wait()

@@ -54,7 +54,7 @@ class Current(SharedClusterTest):
         self.until("closed", lambda: all(holder.is_closed for holder in holders.values()))
         self.assertEqual([eventually("requeued", lambda queue=queue: self.get(queue)) for queue in holders], ["job"] * 3)
         self.assertTrue(patient.is_open)
-        self.assertEqual(self.field("timed.not", "consumer_details")[0]["consumer_timeout"], 600_000)
+        self.assertEqual(eventually("listed", lambda: self.field("timed.not", "consumer_details"))[0]["consumer_timeout"], 600_000)
 
     def test_stream_filters(self):
         self.declare("colours", STREAM | HERE)

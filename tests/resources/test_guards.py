@@ -6,7 +6,7 @@ import unittest
 
 import pika
 from pika.exceptions import AMQPError, ChannelClosedByBroker, ConnectionClosedByBroker
-from tests.support.cluster import Cluster, confirming, eventually
+from tests.support.cluster import PATIENCE, Cluster, confirming, eventually
 
 EVERYTHING = "1000TiB"
 
@@ -39,7 +39,15 @@ class Guards(unittest.TestCase):
         self.restart(self.three, WARREN_ALARMS__DISK_FREE_LIMIT=EVERYTHING)
         eventually("alarmed", lambda: self.one.get("/health")["alarms"] == ["node-3: disk"])
         channel = confirming(publisher)
-        thread = threading.Timer(1, self.restart, [self.three])
+        # Unlike the callbacks above, this one runs while a publish waits for its confirm.
+        blocked = threading.Event()
+        publisher._impl.add_on_connection_blocked_callback(lambda *_: blocked.set())
+
+        def clear_alarm():
+            blocked.wait(PATIENCE)
+            self.restart(self.three)
+
+        thread = threading.Timer(1, clear_alarm)
         # The first publish makes it a publishing connection; it is told, and waits.
         channel.connection.process_data_events()
         thread.start()

@@ -224,6 +224,7 @@ class Hostile(unittest.TestCase):
                   ", ".join(f"{type(harm).__name__} {harm.times}" for harm in harms))
             self.assertLess(most, RSS)
             self.assertEqual((node.folder / "pid").read_text(), before)
-            self.assertEqual(node.get("/health")["status"], "ok")
+            # The check fails temporarily if the load has delayed the renewal of the lease.
+            self.assertEqual(eventually("serving", lambda: node.get("/health"))["status"], "ok")
             # And new clients are taken.
             node.connect().close()

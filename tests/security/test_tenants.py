@@ -104,6 +104,8 @@ class Tenants(unittest.TestCase):
         source.basic_publish("", "from", b"1")
         eventually("the first message", lambda: amqp.ready(target, "to") == 1)
         self.assertEqual(self.link("shovels", lambda row: True)["owner"], self.user)
+        # A revocation before the shovel's acknowledgement would requeue the first message.
+        eventually("acknowledged", lambda: self.must("GET", f"queues/{self.other}/from").get("messages_removed") == {"acknowledged": 1})
 
         self.permit(self.other, read="^$")
         self.link("shovels", lambda row: "access to queue 'from'" in (row["last_error"] or ""))
@@ -243,22 +245,32 @@ class Tenants(unittest.TestCase):
         self.assertEqual((amqp.ready(channel, "q"), amqp.ready(channel, "parked")), (1, 0))
 
     def test_changes_are_audited_when_the_client_leaves(self):
-        queues = [f"q{number}" for number in range(20)]
-        self.channel(self.own, *queues)
+        channel, queues = self.channel(self.own), []
         host, port = self.node.http.removeprefix("http://").split(":")
-        for number, queue in enumerate(queues):
-            with socket.create_connection((host, int(port))) as client:
-                head = f"DELETE /api/queues/{self.own}/{queue} HTTP/1.1\r\nHost: h\r\nAuthorization: {basic_login('guest', 'guest')}\r\n\r\n"
-                client.sendall(head.encode())
-                # Leaves at varying points of the request's life.
-                client.settimeout(0.0005 * (number + 1))
-                with contextlib.suppress(TimeoutError):
-                    client.recv(1)
+
+        def deleted():
+            return len(queues) - len(self.must("GET", f"queues/{self.own}"))
+
+        def delete_and_leave():
+            batch = [f"q{len(queues) + number}" for number in range(20)]
+            for queue in batch:
+                channel.queue_declare(queue, durable=True)
+            queues.extend(batch)
+            for number, queue in enumerate(batch):
+                with socket.create_connection((host, int(port))) as client:
+                    head = f"DELETE /api/queues/{self.own}/{queue} HTTP/1.1\r\nHost: h\r\nAuthorization: {basic_login('guest', 'guest')}\r\n\r\n"
+                    client.sendall(head.encode())
+                    # Leaves at varying points of the request's life.
+                    client.settimeout(0.0005 * (number + 1))
+                    with contextlib.suppress(TimeoutError):
+                        client.recv(1)
+            return deleted()
 
         def all_audited():
-            deleted = len(queues) - len(self.must("GET", f"queues/{self.own}"))
-            return deleted > 0 and len(self.audit_lines(f"DELETE /api/queues/{self.own}/")) == deleted
+            return deleted() == len(self.audit_lines(f"DELETE /api/queues/{self.own}/"))
 
+        # A busy node may drop a whole batch: a request is cancelled if its client leaves before the change begins.
+        eventually("a deleted queue", delete_and_leave)
         eventually("a line for each deleted queue", all_audited)
 
     def test_only_a_destructive_get_is_audited(self):
@@ -281,6 +293,12 @@ class Tenants(unittest.TestCase):
             for _ in range(count):
                 channel.basic_publish("", "q", b"x")
         self.channel(self.own, user=self.user)
-        overview = self.must("GET", "overview", user=self.user)
-        totals = overview["object_totals"]
-        self.assertEqual((overview["queue_totals"]["messages"], totals["queues"], totals["connections"]), (2, 1, 1))
+
+        def counted():
+            overview = self.must("GET", "overview", user=self.user)
+            totals = overview["object_totals"]
+            counts = overview["queue_totals"]["messages"], totals["queues"], totals["connections"]
+            # The overview omits the messages of a leader that responds too late.
+            return counts[0] and counts
+
+        self.assertEqual(eventually("counted", counted), (2, 1, 1))
