@@ -7,7 +7,7 @@ import unittest
 
 import pika
 from tests.modes.two_sites import MODES, PERSISTENT, Inboxes, connect, policy, receive, settings_of
-from tests.support.cluster import eventually
+from tests.support.cluster import await_count, eventually
 
 # An exchange has no replicas, so the local modes mean no policy.
 EXCHANGE_MODES = ("mirror", "federation", "multi-active")
@@ -31,7 +31,7 @@ class Publisher(threading.Thread):
     def advance(self, rounds, meanwhile):
         """Returns the number of complete rounds."""
         end = self.rounds + rounds
-        eventually("published", lambda: meanwhile() or self.rounds >= end)
+        await_count("rounds published", lambda: meanwhile() or self.rounds, end)
         return end
 
 

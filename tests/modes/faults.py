@@ -105,8 +105,9 @@ class Faults(unittest.TestCase):
                 channel.queue_bind(f"{name}-cycle", name, "wanted")
         self.berlin.publish(name, "wanted", ["cycling"])
         with self.berlin.channel() as channel:
+            copies = [amqp.get(channel, name, auto_ack=True)]
             arrivals = channel.consume(name, auto_ack=True, inactivity_timeout=2)
-            copies = list(itertools.takewhile(lambda arrival: arrival[0], itertools.islice(arrivals, 10)))
+            copies += itertools.takewhile(lambda arrival: arrival[0], itertools.islice(arrivals, 10))
         # The original, and at most one dead letter from each of its three deaths.
         self.assertIn(len(copies), range(1, 5))
 

@@ -37,8 +37,8 @@ def federate(down: Cluster, up: Cluster) -> None:
 
 
 def queue_length(cluster: Cluster, queue: str) -> int:
-    found = cluster.nodes[0].queue(queue)
-    return found["ready"] if found else -1
+    """The number of ready messages. It waits for a running leader, which a busy machine may replace at any time."""
+    return eventually("running", lambda: (row := cluster.nodes[0].queue(queue)) and row["state"] == "running" and row)["ready"]
 
 
 def exchanges(a: Cluster, b: Cluster) -> None:

@@ -248,7 +248,9 @@ def under_load(a: Cluster, b: Cluster, roads: list[Road], cut: float, rate: floa
         publisher.join(60)
 
     def settled():
-        return all(status(site)["outbound"][0]["lag"] == 0 for site in (a, b)) and linked(a)() and linked(b)()
+        # The lag is also 0 while the buffer's leader is taking over or does not respond.
+        buffers = [status(site)["outbound"][0] for site in (a, b)]
+        return all(it["state"] == "running" and it["lag"] == 0 for it in buffers) and linked(a)() and linked(b)()
 
     eventually("caught up", settled, 120)
     for name, site in (("a", a), ("b", b)):

@@ -122,7 +122,8 @@ def one_name_twice(ports: int) -> None:
         for machine in machines:
             machine.start(hosts, [f"a:{ports + 3}"], 3)
         eventually("told", lambda: any("node named `twin` is running at" in machine.log() for machine in machines[:2]))
-        assert not any(machine.serves() for machine in machines)
+        # The third node may not be listening yet.
+        assert not any(eventually("listening", lambda: [machine.serves() for machine in machines]))
 
 
 def main() -> None:

@@ -46,6 +46,11 @@ def trails(ask, backup):
     return lambda: backup in (ask.queue(QUEUE) or {}).get("trailing", {})
 
 
+def running_with(ask, field):
+    """For `eventually`: the queue's row, if it has this field. Counts and lags are missing while the leader does not respond."""
+    return lambda: (row := ask.queue(QUEUE))["state"] == "running" and row.get(field) and row
+
+
 def run(cluster, messages, max_lag, outages):
     """Appends to `outages` for how long the backup was frozen before the primary was killed."""
     primary, backup, third = cluster.nodes
@@ -54,7 +59,7 @@ def run(cluster, messages, max_lag, outages):
     publisher = amqp.PipelinedPublisher(third, QUEUE)
     publisher.publish(messages)
     eventually("confirmed", lambda: len(publisher.confirmed) == messages)
-    eventually("caught up", lambda: third.queue(QUEUE)["trailing"][backup.name]["messages"] == 0)
+    eventually("caught up", lambda: third.queue(QUEUE).get("trailing", {}).get(backup.name, {}).get("messages") == 0)
 
     frozen = None
 
@@ -70,15 +75,24 @@ def run(cluster, messages, max_lag, outages):
     primary.kill()
     killed = time.monotonic()
     outages.append(killed - frozen)
-    assert 0 < ahead <= max_lag, f"{ahead} confirmed although the backup is frozen"
     # What is in its sockets would make up for it.
     backup.kill()
+    assert 0 < ahead <= max_lag, f"{ahead} confirmed although the backup is frozen"
     before = set(publisher.confirmed)
     cluster.run(backup)
 
+    def has_taken_over():
+        """The third node may still be forwarding confirms of the former primary."""
+        confirmed = set(publisher.confirmed)
+        if third.queue(QUEUE)["leader"] == backup.name:
+            return True
+        before.update(confirmed)
+        return False
+
+    eventually("led by the backup", has_taken_over)
     eventually("confirmed by the backup", lambda: len(publisher.confirmed) == 2 * messages)
     gap = min(at for at in publisher.confirmed.values() if at > killed) - killed
-    row = eventually("a takeover that is told of", lambda: third.queue(QUEUE).get("unclean") and third.queue(QUEUE))
+    row = eventually("a takeover that is told of", running_with(third, "unclean"))
     publisher.stop()
     got = drain(third, row["ready"])
     assert len(got) == len(set(got)), "delivered twice"
@@ -108,7 +122,7 @@ def run(cluster, messages, max_lag, outages):
 def drained(cluster, messages, max_lag):
     """The queue is empty; it moves to a backup that trails, under load."""
     third = cluster.nodes[2]
-    row = third.queue(QUEUE)
+    row = eventually("a backup that trails", running_with(third, "trailing"))
     primary, backup = cluster.named(row["leader"]), cluster.named(*row["trailing"])
     publisher = amqp.PipelinedPublisher(third, QUEUE)
     process = backup.pid

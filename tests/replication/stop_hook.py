@@ -19,6 +19,10 @@ class StopHook(unittest.TestCase):
             script = condition.replace("15672", str(node.http_port)) + "; is_needed"
             return subprocess.run(["bash", "-c", script], timeout=PATIENCE, check=False).returncode == 0
 
+        def expect(nodes, *waiting: bool) -> None:
+            # The hook also waits while its node suspects a stalled peer.
+            eventually(f"waiting: {waiting}", lambda: tuple(map(waits, nodes)) == waiting)
+
         # At this rate, the new mirror does not catch up during the test.
         cluster = self.enterContext(Cluster('balancing.bandwidth="64KiB"'))
         first = cluster.nodes[0]
@@ -26,9 +30,9 @@ class StopHook(unittest.TestCase):
         leader = cluster.named(eventually("running", in_sync(first, "orders", 1))["leader"])
         mirror, unaffected = cluster.others(leader)
         leader.publish("", "orders", [bytes(256 << 10)] * 128, confirm=True)
-        self.assertFalse(any(map(waits, cluster.nodes)))
+        expect(cluster.nodes, False, False, False)
         leader.put("/api/queues/%2F/orders/actions", {"action": "add_replica", "node": mirror.name}, "POST")
-        self.assertEqual([waits(node) for node in (leader, mirror, unaffected)], [True, False, False])
+        expect([leader, mirror, unaffected], True, False, False)
         leader.put("/api/queues/%2F/orders/contents", None, "DELETE")
         eventually("in sync", in_sync(leader, "orders", 2))
-        self.assertFalse(waits(leader))
+        expect([leader], False)

@@ -87,7 +87,9 @@ def run(cluster, messages):
     assert act(third, OURS, "sink") == 400 and act(third, "nothing", "sync") == 404
     assert act(others[0], OURS, "cancel_sync") == 204
     third.warren("queues", "sync", OURS, "--wait", "60s")
-    assert len(others[0].queue(OURS)["in_sync"]) == 3
+    # `lagging` comes from the leader, and `in_sync` from this node's catalog, which may be behind.
+    assert third.name not in others[0].queue(OURS).get("lagging", {}), "the command has returned too early"
+    eventually("in sync", in_sync(others[0], OURS, 3))
     assert waits(others[0], THEIRS, third)(), "the word was about one queue"
     assert take(others[0], THEIRS, messages) == list(range(messages))
     publish(third, THEIRS, messages, messages)
