@@ -1,4 +1,4 @@
-"""Nodes with restored disks or wrong clocks destroy nothing (REPLICATION.md §5.5, §6.12)."""
+"""Restored disks and wrong clocks destroy nothing (REPLICATION.md §5.5, §6.12), and missing counts prove nothing."""
 
 import glob
 import shutil
@@ -6,7 +6,7 @@ import subprocess
 import unittest
 
 from tests.support import amqp
-from tests.support.cluster import Cluster, Node, eventually, in_sync
+from tests.support.cluster import Cluster, Node, eventually, free_port, in_sync
 
 DAY = 86_400
 FIRST = """[[policy]]
@@ -14,6 +14,14 @@ name = "first"
 pattern = ".*"
 mode = "mirror"
 mirror = { replicas = ["node-1", "node-2", "node-3"], leaders = "first" }
+"""
+SHARED_ON_ONE_NODE = """[[policy]]
+name = "shared"
+pattern = "^jobs$"
+apply-to = "queues"
+mode = "multi-active"
+mirror = { replicas = ["node-1"] }
+multi-active = { scope = "queue", sites = [{ name = "HERE", uri = "URI" }, { name = "paris", uri = "URI" }] }
 """
 
 
@@ -112,3 +120,17 @@ class StaleEvidence(unittest.TestCase):
         clock.with_suffix(".new").write_text("+0")
         clock.with_suffix(".new").rename(clock)
         eventually("cleared", lambda: "clock" not in other.attempt("status").stdout)
+
+    def test_a_queue_without_a_leader_is_neither_drained_nor_in_sync(self):
+        leader, other, _ = self.nodes
+        site = other.get("/api/sites")["site"]
+        leader.apply(SHARED_ON_ONE_NODE.replace("HERE", site).replace("URI", f"amqp://guest:guest@127.0.0.1:{free_port()}"))
+        fill(leader, "jobs")
+        other.warren("site", "drain")
+        leader.kill()
+        eventually("down", lambda: other.queue("jobs")["state"] == "down")
+        with self.subTest("site"):
+            self.assertEqual(other.get("/api/sites")["state"], "draining")
+        with self.subTest("sync"):
+            waited = other.attempt("queues", "sync", "jobs", "--wait", "1s")
+            self.assertNotEqual(waited.returncode, 0, waited.stdout)

@@ -343,12 +343,14 @@ fn acknowledge(client: &Client, queue: Option<&str>, vhost: Option<&str>) -> Res
     output::say(&format!("acknowledged unclean takeovers of {}", plural(queues.len(), "queue")))
 }
 
-/// The mirrors of a queue that are catching up, and how far they are.
+/// The reasons why a queue is not known to be in sync: mirrors that are catching up, or a leader that cannot tell.
 fn lagging(client: &Client, queue: &Queue<'_>) -> Result<Vec<String>, CliError> {
     let query = [("vhost", queue.vhost), ("name", queue.queue)];
     let rows: Vec<QueueRow> = client.get("/api/queues", &query)?;
     let Some(row) = rows.into_iter().next() else { return Ok(Vec::new()) };
-    Ok(row.parts().flat_map(|part| &part.lagging).map(|(node, mirror)| format!("{node}: {}", mirror.why)).collect())
+    let mirrors = row.parts().flat_map(|part| &part.lagging).map(|(node, mirror)| format!("{node}: {}", mirror.why));
+    let unserved = row.parts().filter(|part| !["running", "short"].contains(&part.state.as_str()));
+    Ok(mirrors.chain(unserved.map(|part| part.why.clone())).collect())
 }
 
 fn sync(client: &Client, queue: &Queue<'_>, wait: Option<Duration>) -> Result<ExitCode, CliError> {

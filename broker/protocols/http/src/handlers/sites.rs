@@ -100,10 +100,13 @@ pub(crate) async fn list(user: User, api: Api) -> Json<SitesView> {
     let shared = queues.iter().filter(is_shared).map(|queue| queue.ready + queue.unacked).sum();
     let drains = !sites::drained(&catalog).is_empty();
     let waiting = sites.iter().flat_map(|row| &row.outbound).map(|out| out.lag).sum::<u64>() + shared;
-    let state = match (drains, waiting) {
+    // A queue without a running leader reports no messages, whatever it holds.
+    let buffers = sites.iter().flat_map(|row| &row.outbound).map(|out| &out.state);
+    let mut states = buffers.chain(queues.iter().filter(is_shared).map(|queue| &queue.state));
+    let state = match (drains, waiting == 0 && states.all(|state| state == "running")) {
         (false, _) => "active",
-        (true, 0) => "drained",
-        (true, _) => "draining",
+        (true, true) => "drained",
+        (true, false) => "draining",
     };
     let lost = sites::lost(&catalog).into_iter();
     let lost = lost.filter(|lost| user.is_monitor() || sites.iter().any(|row| row.site == *lost)).collect();
