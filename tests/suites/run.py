@@ -180,7 +180,7 @@ def print_plan(selected: dict[str, list[str]], settings: Settings) -> None:
 
 def run_stages(selected: dict[str, list[str]], settings: Settings) -> bool:
     """Runs suites and the builds that they need. Returns whether all have passed."""
-    if len(selected) == 1 and table.RUST_TESTS.name not in selected:
+    if len(selected) == 1 and table.RUST_TESTS.name not in selected and not settings.is_slice:
         jobs = plan(selected, settings)
         install([SUITES[job.name] for job in jobs])
         return all(map(run_in_foreground, jobs))
@@ -193,7 +193,8 @@ def run_stages(selected: dict[str, list[str]], settings: Settings) -> bool:
         # The quick checks run first so that their failure saves the time of all others.
         if any(job.lane == "first" and job.result != "passed" for job in jobs):
             break
-    return scheduler.report(ended)
+    planned = {job.name for job in ended}
+    return scheduler.report(ended + [job_of(SUITES[name], [], settings) for name in selected if name not in planned])
 
 
 def stages(names: list[str]) -> list[list[str]]:
@@ -240,7 +241,10 @@ def read_settings() -> Settings:
     deadline = os.environ.get("DEADLINE")
     if deadline and not (deadline.isdecimal() and 1 <= int(deadline) <= 7 * DEFAULT_DEADLINE):
         raise UsageError(f"DEADLINE must be a number of minutes from 1 to {7 * DEFAULT_DEADLINE}")
-    return Settings(os.environ.pop("WARREN"), os.environ.get("FILTER", ""), options, int(jobs), bool(os.environ.get("DRY_RUN")),
+    dry_run = os.environ.get("DRY_RUN") or "0"
+    if dry_run not in ("0", "1"):
+        raise UsageError("DRY_RUN must be 0 or 1")
+    return Settings(os.environ.pop("WARREN"), os.environ.get("FILTER", ""), options, int(jobs), dry_run == "1",
                     int(deadline) if deadline else None, os.environ.pop("DIST_WARREN", ""))
 
 

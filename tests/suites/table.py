@@ -137,8 +137,9 @@ TEST = [
         python("remote/sites.py"),
         python("remote/site_queues.py"),
         python("remote/links.py"),
-        ("[[ ! -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || "
-         "tests/migration/from_rabbitmq.sh --queues 20 --messages 2000 --kills 1 --after 1.5")], TWO_THREADS),
+        ("if [[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]]; then "
+         "tests/migration/from_rabbitmq.sh --queues 20 --messages 2000 --kills 1 --after 1.5; "
+         "else printf '%s: migration: RabbitMQ 3.10 is not installed\\n' SKIPPED; fi")], TWO_THREADS),
     Suite("chaos", "One seed of the chaos drill, and the schedules of past failures", "drills", [
         f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,limits,stomp,amqp10,stream,kafka,mqtt",
         f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done'], lane="last"),

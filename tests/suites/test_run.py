@@ -1,12 +1,14 @@
 """Tests the runner of the suites with stand-ins, since a mistake in it could hide any failure."""
 
 import contextlib
+import dataclasses
 import functools
 import io
 import json
 import os
 import pathlib
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -56,6 +58,16 @@ class Scheduler(unittest.TestCase):
         job = shell("careless", "setsid sleep 600 & echo $!")
         self.assertTrue(outcome([job])[0])
         self.assertFalse(pathlib.Path(f"/proc/{int(job.output)}").exists())
+
+    def test_a_detached_process_does_not_outlive_a_terminated_job(self):
+        job = shell("terminated", "setsid sleep 600 & echo $!; sleep 600")
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            with subprocess.Popen(job.supervised(), stdout=subprocess.PIPE, process_group=0) as supervisor:
+                detached = int(supervisor.stdout.readline())
+                eventually("detached", lambda pid=detached: os.getsid(pid) == pid)
+                os.killpg(supervisor.pid, number)
+                self.assertEqual(supervisor.wait(), 128 + number)
+            self.assertTrue(is_gone(detached))
 
     def test_a_job_in_its_own_session_ends_with_the_runner(self):
         file = self.directory / "pid"
@@ -141,10 +153,24 @@ class Selection(unittest.TestCase):
     def test_a_failed_command_stops_its_suite_and_fails_the_run(self):
         self.assertEqual(self.outcome("bad", "good"), (False, ["built", "one binary", "two 3"]))
 
+    def test_a_failed_quick_check_names_the_suites_that_did_not_run(self):
+        table.SUITES["bad"] = dataclasses.replace(table.SUITES["bad"], lane="first")
+        self.assertEqual(self.outcome("bad", "good"), (False, []))
+        self.assertIn("== FAILED: bad, good (not run)", sys.stdout.getvalue())
+
+    def test_only_1_selects_a_dry_run(self):
+        def is_dry_run(value: str) -> bool:
+            with mock.patch.dict(os.environ, WARREN="binary", DRY_RUN=value):
+                return run.read_settings().is_dry_run
+
+        self.assertEqual([is_dry_run(value) for value in ("", "0", "1")], [False, False, True])
+        self.assertRaisesRegex(run.UsageError, "DRY_RUN", is_dry_run, "no")
+
     def test_a_slice_runs_its_suites_shortened(self):
         self.enterContext(mock.patch.object(table, "SLICES", [("bad",), ("good",)]))
         self.enterContext(mock.patch.dict(os.environ, SLICE="1"))
         self.assertEqual(self.outcome("slice"), (True, ["built", "one binary", "two 1"]))
+        self.assertIn("2 passed, 0 failed, 0 skipped", sys.stdout.getvalue())
 
     def test_the_date_of_the_commit_selects_the_slice(self):
         self.enterContext(mock.patch.dict(os.environ, SLICE=""))
