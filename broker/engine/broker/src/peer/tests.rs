@@ -282,6 +282,13 @@ async fn a_restarted_peer_reconnects_and_old_handles_stay_closed() {
     a.events.until("the link is down", |recorded| (!recorded.downs.is_empty()).then_some(())).await;
     assert_eq!(a.events.recorded.lock().downs[0], process(2, 1));
 
+    // The listener belongs to a task that ends after the server.
+    let released = async {
+        while TcpListener::bind(address).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(DEADLINE, released).await.expect("the port is released");
     let b = Node::start(process(2, 2), Some(address), |_| {}).await;
     b.set_peers(&[&a], &[1]);
     let (again, second) = a
