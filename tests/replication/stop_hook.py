@@ -32,6 +32,7 @@ class StopHook(unittest.TestCase):
         leader.publish("", "orders", [bytes(256 << 10)] * 128, confirm=True)
         expect(cluster.nodes, False, False, False)
         leader.put("/api/queues/%2F/orders/actions", {"action": "add_replica", "node": mirror.name}, "POST")
+        self.assertTrue(waits(leader), "the leader may stop before its new mirror is in sync")
         expect([leader, mirror, unaffected], True, False, False)
         leader.put("/api/queues/%2F/orders/contents", None, "DELETE")
         eventually("in sync", in_sync(leader, "orders", 2))
