@@ -1,6 +1,6 @@
 //! Measures the loss of packets by counting gossip's requests and responses. TCP hides loss as occasional delays, which a
-//! busy machine has too. A late response, in contrast, still counts. A node that is too busy to read its socket loses
-//! datagrams by itself, and reports that as a backlog.
+//! busy machine has too. A late response, in contrast, still counts. If a node reads too slowly, its own socket drops
+//! datagrams. It then reports a backlog, so that the loss is not attributed to the network.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
