@@ -1,5 +1,5 @@
 # `make` lists the main targets. Every suite in tests/suites/table.py is a target too; `make suites` lists those.
-# docs/decisions/0001-build-profiles.md describes the three profiles.
+# docs/internals/decisions/0001-build-profiles.md describes the three profiles.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c

@@ -1,12 +1,12 @@
 #!/bin/bash
-# Does what docs/spring.md says in a new application outside of the checkout: the
+# Does what docs/applications/spring.md says in a new application outside of the checkout: the
 # library comes from a Maven repository, the dependency, properties and class from
 # the page itself. Usage: outside.sh WARREN REPOSITORY, the latter being a folder that
 # `mvn deploy` has filled.
 set -euo pipefail
 cd "$(dirname "$0")"
 
-page=$PWD/../../docs/spring.md
+page=$PWD/../../docs/applications/spring.md
 boot=$(sed -n 's/.*<spring-boot-3.version>\(.*\)<.*/\1/p' pom.xml)
 
 # block LANGUAGE: the page's first block in it.

@@ -4,7 +4,7 @@
 # Usage: test.sh WARREN SHOP [--soak]
 #
 # SHOP is the program of client/examples/shop.rs, built with the features postgres and mysql.
-# --soak repeats the process kills, runs every test with Spring Boot 4 too, and builds the application of docs/spring.md.
+# --soak repeats the process kills, runs every test with Spring Boot 4 too, and builds the application of docs/applications/spring.md.
 set -euo pipefail
 if (($# < 2 || $# > 3)) || [[ ${3:---soak} != --soak ]]; then
     echo "usage: $0 WARREN SHOP [--soak]" >&2

@@ -74,16 +74,16 @@ pub use topology::Topology;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sqlx;
 
-// Compiles the examples in docs/applications.md.
+// Compiles the examples in docs/applications/rust.md.
 #[cfg(all(doctest, feature = "postgres", feature = "sqlite"))]
-#[doc = include_str!("../../docs/applications.md")]
+#[doc = include_str!("../../docs/applications/rust.md")]
 struct Page;
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn the_page_for_applications_begins_with_the_example() {
-        let page = include_str!("../../docs/applications.md");
+        let page = include_str!("../../docs/applications/rust.md");
         assert!(page.contains(&format!("```rust,no_run\n{}```\n", include_str!("../examples/first.rs"))));
     }
 }

@@ -1,5 +1,5 @@
 //! Notices, with which the broker reports the outcome of a message after the confirm. They require Warren;
-//! docs/delivery.md describes the headers.
+//! docs/applications/delivery.md describes the headers.
 
 use std::time::Duration;
 

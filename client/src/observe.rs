@@ -1,4 +1,4 @@
-//! Spans and metrics for messages. The names follow OpenTelemetry's messaging conventions, and docs/applications.md
+//! Spans and metrics for messages. The names follow OpenTelemetry's messaging conventions, and docs/applications/rust.md
 //! lists them.
 
 use tracing::Span;

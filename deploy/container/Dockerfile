@@ -3,7 +3,7 @@
 #   docker build --tag warren --file deploy/container/Dockerfile .
 #   docker build --tag warren-rabbitmq --target rabbitmq --file deploy/container/Dockerfile .
 #
-# The second image replaces RabbitMQ's image in an existing setup: see docs/drop-in.md.
+# The second image replaces RabbitMQ's image in an existing setup: see docs/getting-started/drop-in.md.
 #
 # The build compiles Warren and RocksDB, which needs 5 GB of memory and can take over half an hour
 # on two cores. To reuse the binary from a Debian package (`make deb`) instead:
@@ -92,7 +92,7 @@ ENV WARREN_NODE__DATA=/var/lib/warren/data \
     WARREN_AMQP__LISTEN=[::]:5672 \
     WARREN_HTTP__LISTEN=[::]:15672
 VOLUME /var/lib/warren
-# The protocols other than AMQP are off until their addresses are set: see docs/install.md.
+# The protocols other than AMQP are off until their addresses are set: see docs/getting-started/install.md.
 EXPOSE 1883 5551 5552 5553 5554 5671 5672 7100 7200 7200/udp 8883 9092 9093 9094 9095 15672 15673 15674 15675 15676 15677 15678 15692 61613 61614
 USER 5672:5672
 # A node that is waiting for its peers counts as healthy, because a restart would not help.

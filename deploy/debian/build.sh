@@ -45,7 +45,7 @@ mkdir -p "$completions" "$work"/usr/share/{zsh/vendor-completions,fish/vendor_co
 doc=$work/usr/share/doc/warren
 mkdir -p "$doc/examples" "$work/etc/warren"
 deploy/libraries.sh >"$doc/libraries.txt"
-cp -r docs/{*.md,reference} "$doc"
+cp -r docs/{*.md,getting-started,applications,operations,reference,internals} "$doc"
 cp -r deploy/{*.toml,*.cfg,drill-commands,monitoring,nodes} "$doc/examples"
 rm "$doc/examples/warren.toml"
 cp -r client/schema "$doc/examples"

@@ -4,7 +4,7 @@
 #   kubectl apply --kustomize deploy/kubernetes
 #
 # Replace example.com with your domain, and point warren-N.example.com at the load balancer of the
-# Service warren-N-external. docs/install.md lists the names that the certificate needs.
+# Service warren-N-external. docs/getting-started/install.md lists the names that the certificate needs.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [warren.yaml, external.yaml]

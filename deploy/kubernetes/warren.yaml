@@ -6,7 +6,7 @@
 #
 # `image` below has to name where your cluster finds the image (deploy/container).
 # Clients connect to the service `warren`. kustomization.yaml adds TLS and clients outside
-# Kubernetes. docs/install.md covers scaling, volume expansion and upgrades.
+# Kubernetes. docs/getting-started/install.md covers scaling, volume expansion and upgrades.
 
 # The nodes discover each other through this Service. It must list pods that are not ready,
 # because a node becomes ready only after it has found a majority.

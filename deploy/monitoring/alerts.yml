@@ -40,25 +40,25 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A replica that may lack confirmed messages took over a queue"
-          runbook: "See docs/troubleshooting.md#messages-may-be-missing-after-a-takeover"
+          runbook: "See docs/operations/troubleshooting.md#messages-may-be-missing-after-a-takeover"
       - alert: WarrenLossIsSuspected
         expr: warren_incidents{kind="suspected-loss"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} suspects that confirmed messages are lost"
-          runbook: "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
+          runbook: "`warren incidents list` shows the details. See docs/operations/monitoring.md#incidents"
       - alert: WarrenInvariantIsViolated
         expr: warren_incidents{kind="violated-invariant"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found a violated invariant"
-          runbook: "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
+          runbook: "`warren incidents list` shows the details. See docs/operations/monitoring.md#incidents"
       - alert: WarrenDataWasSkipped
         expr: warren_incidents{kind="skipped-data"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} skipped unreadable data"
-          runbook: "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
+          runbook: "`warren incidents list` shows the details. See docs/operations/monitoring.md#incidents"
       - alert: WarrenPublishersAreHeldBack
         expr: max by (node, alarm) (warren_node_alarm{alarm=~"memory|disk"}) == 1
         for: 1m
@@ -93,13 +93,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has corrupt data on disk"
-          runbook: "Replace the disk. See docs/troubleshooting.md#disk-corruption"
+          runbook: "Replace the disk. See docs/operations/troubleshooting.md#disk-corruption"
       - alert: WarrenScrubberFoundDamage
         expr: increase(warren_scrub_damaged_entries_total[1d]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The scrubber has found damaged data on {{ $labels.instance }}"
-          runbook: "Run `warren queues verify`, and check the disk. See docs/integrity.md#repairs"
+          runbook: "Run `warren queues verify`, and check the disk. See docs/operations/integrity.md#repairs"
       - alert: WarrenFilesRunOut
         expr: warren_process_open_files > 0.9 * warren_process_open_files_limit
         for: 5m
@@ -127,14 +127,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The running rebalance has moved no queue for an hour"
-          runbook: "A queue may grow faster than the bandwidth limit. See docs/scaling.md#limit-the-bandwidth"
+          runbook: "A queue may grow faster than the bandwidth limit. See docs/operations/scaling.md#limit-the-bandwidth"
       - alert: WarrenMessagesWaitTooLong
         expr: max by (job, vhost, queue) (warren_queue_oldest_message_age_seconds) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Messages in {{ $labels.queue }} have waited for more than 15 minutes"
-          runbook: "`warren queues explain QUEUE` names the cause. See docs/troubleshooting.md#a-queue-grows"
+          runbook: "`warren queues explain QUEUE` names the cause. See docs/operations/troubleshooting.md#a-queue-grows"
       - alert: WarrenConsumerGroupFallsBehind
         expr: >-
           sum by (job, vhost, group, topic) (warren_consumer_group_lag) > 10000
@@ -144,14 +144,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The lag of consumer group {{ $labels.group }} in {{ $labels.topic }} keeps growing"
-          runbook: "`warren groups show` lists its members. Add consumers, or delete an unused group. See docs/streams.md#consumer-groups"
+          runbook: "`warren groups show` lists its members. Add consumers, or delete an unused group. See docs/applications/streams.md#consumer-groups"
       - alert: WarrenRetainedMessagesNearLimit
         expr: warren_mqtt_retained_bytes / ignoring (vhost) group_left warren_mqtt_retained_limit_bytes > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The retained MQTT messages of vhost {{ $labels.vhost }} are near their limit"
-          runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/mqtt-operations.md"
+          runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/operations/mqtt-sessions.md"
       - alert: WarrenStandbyIsBehind
         expr: warren_standby_lag_age_seconds > 30 or warren_standby_lag_messages > 100000 or warren_standby_unknown_queues > 0
         for: 5m
@@ -179,7 +179,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} has a {{ $labels.alarm }} alarm"
-          runbook: "`warren status` names the cause. See docs/troubleshooting.md#slow-or-partly-unreachable-nodes"
+          runbook: "`warren status` names the cause. See docs/operations/troubleshooting.md#slow-or-partly-unreachable-nodes"
       - alert: WarrenSwitchoverIsIncomplete
         expr: max by (job) (warren_node_alarm{alarm="stepped-down"}) == 1
         for: 2m

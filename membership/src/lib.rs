@@ -167,7 +167,7 @@ impl Membership {
     }
 
     // An `async fn` is compiled in the crate that awaits it. This function and `spawn_resign` keep Raft and gossip in
-    // this crate, which is optimized: see docs/decisions/0001-build-profiles.md.
+    // this crate, which is optimized: see docs/internals/decisions/0001-build-profiles.md.
     fn spawn_join(
         &self,
         observer: Arc<dyn Observer>,

@@ -1,5 +1,5 @@
 //! The replication core: the protocol that keeps the replicas of a queue consistent. It consists of deterministic state
-//! machines that use no clock, disk, network, randomness or unordered iteration. docs/REPLICATION.md describes the
+//! machines that use no clock, disk, network, randomness or unordered iteration. docs/internals/REPLICATION.md describes the
 //! protocol, and § references in the code are to its sections.
 //!
 //! [`replica::Replica`] is one replica of one queue. It takes [`step::Event`]s and returns [`step::Action`]s; [`step`]

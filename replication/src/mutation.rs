@@ -2,7 +2,7 @@
 //! show that the simulations detect it. Outside tests and the `mutations` feature, [`on`] is a constant and the broken
 //! variants are compiled out.
 
-/// Declares the mutations, each with its section of docs/REPLICATION.md and the faulty behaviour.
+/// Declares the mutations, each with its section of docs/internals/REPLICATION.md and the faulty behaviour.
 macro_rules! rules {
     ($($(#[$about:meta])* $list:ident { $($name:ident $section:literal $instead:literal,)* })*) => {
         /// A rule to break.
@@ -14,7 +14,7 @@ macro_rules! rules {
         impl Mutation {
             $($(#[$about])* pub const $list: &[Self] = &[$(Self::$name),*];)*
 
-            /// The section of docs/REPLICATION.md that is broken, and how.
+            /// The section of docs/internals/REPLICATION.md that is broken, and how.
             #[must_use]
             pub const fn about(self) -> (&'static str, &'static str) {
                 match self {

@@ -73,7 +73,7 @@ tests:
           - exp_labels: {severity: warning, job: warren, instance: a, vhost: full}
             exp_annotations:
               summary: The retained MQTT messages of vhost full are near their limit
-              runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/mqtt-operations.md"
+              runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/operations/mqtt-sessions.md"
 
   - name: one consumer group falls behind while another catches up
     interval: 1m
@@ -89,7 +89,7 @@ tests:
           - exp_labels: {severity: warning, job: warren, vhost: /, group: slow, topic: t}
             exp_annotations:
               summary: The lag of consumer group slow in t keeps growing
-              runbook: "`warren groups show` lists its members. Add consumers, or delete an unused group. See docs/streams.md#consumer-groups"
+              runbook: "`warren groups show` lists its members. Add consumers, or delete an unused group. See docs/applications/streams.md#consumer-groups"
 
   - name: a node has incidents until they are acknowledged
     interval: 1m
@@ -104,7 +104,7 @@ tests:
           - exp_labels: {severity: critical, instance: a, kind: suspected-loss}
             exp_annotations:
               summary: a suspects that confirmed messages are lost
-              runbook: &incidents "`warren incidents list` shows the details. See docs/monitoring.md#incidents"
+              runbook: &incidents "`warren incidents list` shows the details. See docs/operations/monitoring.md#incidents"
       - {eval_time: 1m, alertname: WarrenInvariantIsViolated, exp_alerts: []}
       - eval_time: 2m
         alertname: WarrenInvariantIsViolated
@@ -160,7 +160,7 @@ tests:
           - exp_labels: {severity: warning, job: warren, node: b, alarm: slow-disk}
             exp_annotations:
               summary: b has a slow-disk alarm
-              runbook: "`warren status` names the cause. See docs/troubleshooting.md#slow-or-partly-unreachable-nodes"
+              runbook: "`warren status` names the cause. See docs/operations/troubleshooting.md#slow-or-partly-unreachable-nodes"
 
   - name: a site stays stepped down
     interval: 1m
@@ -190,4 +190,4 @@ tests:
           - exp_labels: {severity: warning, job: warren, vhost: /, queue: stuck}
             exp_annotations:
               summary: Messages in stuck have waited for more than 15 minutes
-              runbook: "`warren queues explain QUEUE` names the cause. See docs/troubleshooting.md#a-queue-grows"
+              runbook: "`warren queues explain QUEUE` names the cause. See docs/operations/troubleshooting.md#a-queue-grows"

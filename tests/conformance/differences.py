@@ -11,7 +11,7 @@ from typing import NamedTuple
 from tests.conformance.recordings import NEW, OLD
 
 HERE = pathlib.Path(__file__).parent
-DOCUMENT = HERE.parents[1] / "docs/compatibility.md"
+DOCUMENT = HERE.parents[1] / "docs/reference/compatibility.md"
 ABSENT = "(absent)"
 
 
@@ -121,7 +121,7 @@ class Intended:
         return f"{used.count(OLD)} follow {OLD}, {used.count(NEW)} follow {NEW}, {used.count(None)} follow neither"
 
     def document(self) -> str:
-        """docs/compatibility.md with its generated tables up to date."""
+        """docs/reference/compatibility.md with its generated tables up to date."""
         def cases(entry: dict) -> str:
             return ", ".join(f"`{pattern}`" for pattern in patterns(entry, "case"))
 

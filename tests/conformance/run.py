@@ -113,7 +113,7 @@ def compare(broker: Broker, names: list[str]) -> bool:
         print(f"NO LONGER DIFFERS, but is listed in intended.toml: {entry}")
     outdated = DOCUMENT.read_text() != intended.document()
     if outdated:
-        print("docs/compatibility.md is out of date: run make conformance-recorded OPTIONS=--document")
+        print("docs/reference/compatibility.md is out of date: run make conformance-recorded OPTIONS=--document")
     print(f"{len(names)} cases compared with RabbitMQ {recorded[OLD].release} and {recorded[NEW].release}: "
           f"{len(failed)} failed. Listed differences: {intended.summary()}")
     return not (missing or failed or stale or outdated)
@@ -134,7 +134,7 @@ def main(stack: contextlib.ExitStack) -> int:
     action = parser.add_mutually_exclusive_group()
     action.add_argument("--record", choices=[OLD, NEW], help="renew the recording of this version")
     action.add_argument("--show", action="store_true", help="print the observations")
-    action.add_argument("--document", action="store_true", help="regenerate the tables in docs/compatibility.md")
+    action.add_argument("--document", action="store_true", help="regenerate the tables in docs/reference/compatibility.md")
     parser.add_argument("cases", nargs="*", default=["*"], help="patterns: theme/case")
     options = parser.parse_args()
     if options.document:

@@ -1,5 +1,5 @@
 """Publishes one message with each protocol, consumes all of them with each protocol, and compares the results with
-docs/conversions.md. The names of the properties are read from that page."""
+docs/reference/conversions.md. The names of the properties are read from that page."""
 
 import ast
 import concurrent.futures
@@ -43,7 +43,7 @@ ADDED_FOR_STOMP = {f"header {name}" for name in ("subscription", "message-id", "
 
 def documented_names():
     """The keys of each property by column, or None where the page has a dash."""
-    table = (HERE.parent.parent / "docs/conversions.md").read_text().split("## Properties")[1].split("\n## ")[0]
+    table = (HERE.parent.parent / "docs/reference/conversions.md").read_text().split("## Properties")[1].split("\n## ")[0]
 
     def key(column, cell):
         prefix = "annotation " if "annotation" in cell else "header " if column in (STOMP, KAFKA) else ""

@@ -1,12 +1,12 @@
 #!/bin/bash
-# Does what docs/applications.md says first, as somebody who has nothing yet: a new project outside of
+# Does what docs/applications/rust.md says first, as somebody who has nothing yet: a new project outside of
 # the checkout, the crate from git, and the page's first program, with the ports of a cluster that is
 # started for it. What is built is kept for the next time. Usage: new-project.sh WARREN
 set -euo pipefail
 
 warren=$(realpath "$1")
 checkout=$(cd "$(dirname "$0")/../.." && pwd)
-page=$checkout/docs/applications.md
+page=$checkout/docs/applications/rust.md
 kept=${XDG_CACHE_HOME:-$HOME/.cache}/warren/new-project
 mkdir -p "$kept"
 exec 9>"$kept/lock"

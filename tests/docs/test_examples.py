@@ -1,4 +1,4 @@
-"""Runs the examples of README.md and docs/modes.md against real clusters. WARREN names the binary.
+"""Runs the examples of README.md and docs/getting-started/modes.md against real clusters. WARREN names the binary.
 
 The examples run as written, except that their ports are replaced with free ones.
 """
@@ -121,7 +121,7 @@ class Readme(Example):
 
 
 class Modes(Example):
-    page = Page(ROOT / "docs/modes.md")
+    page = Page(ROOT / "docs/getting-started/modes.md")
 
     @contextlib.contextmanager
     def example(self, heading):

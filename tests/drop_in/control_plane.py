@@ -25,7 +25,7 @@ FORBIDDEN = "Forbidden: updates to statefulset spec for fields other than"
 
 def upgrade_steps() -> list[str]:
     """The manual's commands for Helm, and those for the manifest."""
-    section = (REPOSITORY / "docs/upgrades.md").read_text().split("## Upgrade on Kubernetes\n")[1].split("\n## ")[0]
+    section = (REPOSITORY / "docs/operations/upgrades.md").read_text().split("## Upgrade on Kubernetes\n")[1].split("\n## ")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
 

@@ -86,7 +86,7 @@ class Clients(unittest.TestCase):
         self.check("kafkajs", self.kafkajs("main.js", "kafkajs"))
 
     def test_kafkajs_skips_a_partition_whose_new_leader_has_answered(self):
-        """The client's defect that docs/kafka.md describes. Its result shows that no node acknowledged the record."""
+        """The client's defect that docs/applications/kafka.md describes. Its result shows that no node acknowledged the record."""
         # In a new cluster, each node leads one of the partitions.
         self.cluster = self.enterContext(KafkaCluster())
         self.cluster.create("skipped", PARTITIONS)

@@ -1,4 +1,4 @@
-"""Tests every cell of the table in docs/modes.md. Local modes go through a failover, and links through a cut between the sites."""
+"""Tests every cell of the table in docs/getting-started/modes.md. Local modes go through a failover, and links through a cut between the sites."""
 
 import collections
 import dataclasses
@@ -12,7 +12,7 @@ from tests.conversions import matrix
 from tests.modes.two_sites import LOCAL_MODES, MODES, Inboxes, Site, connect, cut, heal, policy, receive, settings_of
 from tests.support.cluster import eventually
 
-DOC = pathlib.Path(__file__).parents[2] / "docs/modes.md"
+DOC = pathlib.Path(__file__).parents[2] / "docs/getting-started/modes.md"
 STREAM = {"x-queue-type": "stream"}
 PREPARED = "prepared = { exchange = 'amq.direct', check-queue = 'checks' }"
 

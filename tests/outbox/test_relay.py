@@ -1,4 +1,4 @@
-"""The standalone relay and the table's contract (docs/outbox.md). The delivery drill kills it."""
+"""The standalone relay and the table's contract (docs/applications/outbox.md). The delivery drill kills it."""
 
 import contextlib
 import json

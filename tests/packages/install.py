@@ -1,4 +1,4 @@
-"""Three machines of bare Debian become a cluster by the lines of docs/install.md; then
+"""Three machines of bare Debian become a cluster by the lines of docs/getting-started/install.md; then
 packages are upgraded, removed, installed again and purged, as on machines in use.
 
     install.py BASE PACKAGE LATER
@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.packages.machines import Machine, Machines, eventually
 
-MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "install.md"
+MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs/getting-started/install.md"
 MESSAGES = 100
 # The number of connections that a node takes without further settings, and half as many files.
 FILES = 15_000

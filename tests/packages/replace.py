@@ -10,7 +10,7 @@ import sys
 
 from tests.packages.machines import Machine, Machines, eventually
 
-MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs" / "drop-in.md"
+MANUAL = pathlib.Path(__file__).resolve().parents[2] / "docs/getting-started/drop-in.md"
 URL = "--url amqp://shop:secret@localhost/shop"
 # Stands in for RabbitMQ's package, with a file that both packages have and a node's data. Another package depends on it.
 STAND_IN = r"""

@@ -1,5 +1,5 @@
 //! Simulates a cluster in one thread, determined by a history: the real shards, catalog and
-//! controller, under all faults in §7 of docs/REPLICATION.md, while policies change, nodes join
+//! controller, under all faults in §7 of docs/internals/REPLICATION.md, while policies change, nodes join
 //! and leaders are moved by plan. An oracle that sees all nodes at once checks the promises of §2
 //! throughout. `differential` compares a disturbed cluster with an undisturbed one, and `partitions` raises
 //! the number of a queue's partitions under faults. `log` checks the producers, transactions, fetches and key

@@ -1,5 +1,5 @@
 //! `warren salvage`: lists the messages of a log that was put aside because another node took over
-//! the queue without having everything (docs/REPLICATION.md, §5.2).
+//! the queue without having everything (docs/internals/REPLICATION.md, §5.2).
 
 use std::path::PathBuf;
 use std::process::ExitCode;

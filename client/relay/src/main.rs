@@ -1,4 +1,4 @@
-//! A standalone relay for the outbox table of docs/outbox.md. It is the outbox of `warren-client`, without an application.
+//! A standalone relay for the outbox table of docs/applications/outbox.md. It is the outbox of `warren-client`, without an application.
 
 mod monitor;
 

@@ -1,6 +1,6 @@
 //! Prepared messages: the broker holds a message until the application commits or rolls it back, and sends a check-back
 //! if no decision arrives. A [`PreparedSender`] answers check-backs itself. With [`Broker::prepare`], the application
-//! does. Both require Warren; docs/delivery.md describes the policy for a queue of prepared messages.
+//! does. Both require Warren; docs/applications/delivery.md describes the policy for a queue of prepared messages.
 
 mod sender;
 
@@ -120,7 +120,7 @@ impl Broker {
     /// decided in time. Check-backs arrive in the queue `checks`, which the policy names. `decide` receives the
     /// message, and must look up whether the corresponding transaction has committed.
     ///
-    /// A missing row does not prove a rollback, because its transaction may still be open. docs/delivery.md describes a
+    /// A missing row does not prove a rollback, because its transaction may still be open. docs/applications/delivery.md describes a
     /// safe lookup, which [`PreparedSender`] implements.
     pub fn answer_checks<F, R>(&self, checks: impl Into<String>, prepared: impl Into<String>, decide: F) -> Running
     where

@@ -163,7 +163,7 @@ impl State {
     }
 
     /// Deletes the exclusive queues of a process that has exited, and the queues that existed only in it
-    /// (docs/PROOF.md, point 31).
+    /// (docs/internals/PROOF.md, point 31).
     pub(super) fn drop_process(&mut self, process: &Process, changes: &mut Vec<Change>) {
         let owned = self.index.owned.iter().filter(|(owner, _)| owner.process == *process);
         let mut gone: BTreeSet<QueueId> = owned.flat_map(|(_, queues)| queues).copied().collect();

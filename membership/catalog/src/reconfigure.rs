@@ -41,7 +41,7 @@ fn next_step(state: &State, id: QueueId, queue: &Queue, live: &BTreeSet<Process>
 }
 
 /// Whether enough target replicas are in sync to serve alone: the plan's `min-in-sync`, and at least one. Until then
-/// all old replicas stay (docs/PROOF.md, point 35).
+/// all old replicas stay (docs/internals/PROOF.md, point 35).
 fn is_target_in_sync(queue: &Queue) -> bool {
     let in_sync = queue.assignment.isr.iter().filter(|member| queue.target.contains(&member.node)).count();
     in_sync >= queue.planned_min().max(1) as usize

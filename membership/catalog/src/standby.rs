@@ -1,4 +1,4 @@
-//! Whether this site is the active one or a standby (docs/standby.md). It is a parameter of the
+//! Whether this site is the active one or a standby (docs/operations/standby.md). It is a parameter of the
 //! catalog, so all nodes of a site agree on it.
 
 use serde::{Deserialize, Serialize};

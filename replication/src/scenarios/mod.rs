@@ -1,4 +1,4 @@
-//! Tests of individual protocol rules, each on a single replica. § references are to docs/REPLICATION.md.
+//! Tests of individual protocol rules, each on a single replica. § references are to docs/internals/REPLICATION.md.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

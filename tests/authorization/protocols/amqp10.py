@@ -1,4 +1,4 @@
-"""The rows of AMQP 1.0, from docs/amqp10.md and docs/jms.md. `Target` and `Source` rows attach to a form of address."""
+"""The rows of AMQP 1.0, from docs/applications/amqp10.md and docs/applications/jms.md. `Target` and `Source` rows attach to a form of address."""
 
 import functools
 import re

@@ -1,4 +1,4 @@
-"""Kafka's rows, from the tables of permissions in docs/kafka.md and docs/kafka-groups.md."""
+"""Kafka's rows, from the tables of permissions in docs/applications/kafka.md and docs/applications/kafka-consumers.md."""
 
 import functools
 import struct

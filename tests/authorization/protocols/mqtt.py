@@ -1,4 +1,4 @@
-"""MQTT's rows for versions 3.1.1 and 5, from docs/mqtt.md and docs/mqtt-operations.md. The client ID is `c`."""
+"""MQTT's rows for versions 3.1.1 and 5, from docs/applications/mqtt.md and docs/operations/mqtt-sessions.md. The client ID is `c`."""
 
 import functools
 

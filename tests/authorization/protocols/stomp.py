@@ -1,4 +1,4 @@
-"""STOMP's rows. A frame needs the permissions of the AMQP methods that docs/stomp.md describes for its destination."""
+"""STOMP's rows. A frame needs the permissions of the AMQP methods that docs/applications/stomp.md describes for its destination."""
 
 import functools
 

@@ -1,4 +1,4 @@
-"""The stream protocol's rows, from the table of permissions in docs/stream-protocol.md."""
+"""The stream protocol's rows, from the table of permissions in docs/applications/stream-protocol.md."""
 
 import functools
 

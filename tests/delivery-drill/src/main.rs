@@ -1,6 +1,6 @@
 //! Proves the promise of `warren-client`: every committed row has exactly one effect, and nothing
 //! else has any, whatever is killed meanwhile. `drill` runs a small shop of real processes, which
-//! are this program with `produce` and `consume`. docs/delivery.md explains its report.
+//! are this program with `produce` and `consume`. docs/applications/delivery.md explains its report.
 
 mod accounts;
 mod consume;

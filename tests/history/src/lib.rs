@@ -8,7 +8,7 @@
 //! - `rng.rs`: the random generator
 //! - `shrink.rs`: removes the parts that a failure does not need
 //! - `proof.rs`: checks that a stored history exposes a mutation, and records such histories
-//! - `table.rs`: writes the tables of docs/PROOF.md
+//! - `table.rs`: writes the tables of docs/internals/PROOF.md
 
 #![allow(clippy::expect_used, clippy::panic)]
 

@@ -1,4 +1,4 @@
-//! Writes the generated tables of docs/PROOF.md.
+//! Writes the generated tables of docs/internals/PROOF.md.
 
 use std::fmt::Debug;
 
@@ -10,7 +10,7 @@ pub fn list(kinds: &[impl Debug]) -> String {
 
 /// Replaces the table with this name.
 pub fn replace_table(name: &str, table: &str) {
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/PROOF.md");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/PROOF.md");
     let (begin, end) = (format!("<!-- {name}: written by `make proof` -->\n\n"), format!("\n<!-- end of {name} -->"));
     let page = std::fs::read_to_string(file).expect("the page is readable");
     let (before, rest) = page.split_once(&begin).expect("the page marks the start of the table");

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from tests.kafka.differential.program import Step
 
 HERE = pathlib.Path(__file__).parent
-PAGE = HERE.parents[2] / "docs/kafka-differences.md"
+PAGE = HERE.parents[2] / "docs/reference/kafka-differences.md"
 MARKER = "<!-- Generated from tests/kafka/differential/differences.toml by `make kafka-differential OPTIONS=--document` -->\n"
 
 

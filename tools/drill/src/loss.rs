@@ -1,6 +1,6 @@
 //! Checks whether the policy allows a loss and the cluster has reported it. Only a takeover by a
 //! replica that trailed the leader, or that was not known to have everything, may lose messages
-//! (docs/REPLICATION.md §6.3).
+//! (docs/internals/REPLICATION.md §6.3).
 
 use warren_http_client::model::UncleanRow;
 use warren_load::Missing;

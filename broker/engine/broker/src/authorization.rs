@@ -1,7 +1,7 @@
 //! The authorization point. Every protocol, HTTP route and link asks [`permits`] whether a principal
 //! may perform an action in a virtual host. No other code reads permissions or token scopes.
 //!
-//! `docs/authorization.md` states the rules for operators.
+//! `docs/operations/authorization.md` states the rules for operators.
 //!
 //! [`permits`] never calls an LDAP or HTTP backend. It reads the login's known answers, and refuses if one is missing.
 //! The channel or handler then asks the backend, and repeats the operation.

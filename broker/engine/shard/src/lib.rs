@@ -4,7 +4,7 @@
 //! requests that follow. Each queue has up to three parts: the *replica*, which is the node's copy of the log; the
 //! *leader side*, while this process leads the queue; and the *client side*, for the clients of this node. The client
 //! side and the leader exchange the same messages whether they are in one process or connected by a link. Section
-//! numbers (§) refer to docs/REPLICATION.md.
+//! numbers (§) refer to docs/internals/REPLICATION.md.
 //!
 //! # The path of a message
 //!

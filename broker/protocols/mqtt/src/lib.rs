@@ -1,4 +1,4 @@
-//! MQTT 3.1, 3.1.1 and 5 on the client layer. `docs/mqtt.md` describes the behaviour.
+//! MQTT 3.1, 3.1.1 and 5 on the client layer. `docs/applications/mqtt.md` describes the behaviour.
 //!
 //! A connection holds no state that its session needs after a failure:
 //!

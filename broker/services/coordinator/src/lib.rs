@@ -1,4 +1,4 @@
-//! The coordinator of Kafka's groups and transactions. `docs/kafka-groups.md` describes it for users.
+//! The coordinator of Kafka's groups and transactions. `docs/applications/kafka-consumers.md` describes it for users.
 //!
 //! Each virtual host has a hidden *coordinator stream*, whose named positions serve as a table with one record per
 //! group and transactional ID. The node that leads the stream and holds a lease is the coordinator. Safety does not

@@ -1,4 +1,4 @@
-//! Limits and timeouts. `docs/kafka-groups.md` lists them for operators. Times are in milliseconds.
+//! Limits and timeouts. `docs/applications/kafka-consumers.md` lists them for operators. Times are in milliseconds.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! MQTT's replicated state: client IDs, wills, session expiry and retained messages. `docs/mqtt-operations.md` describes
+//! MQTT's replicated state: client IDs, wills, session expiry and retained messages. `docs/operations/mqtt-sessions.md` describes
 //! it for operators.
 //!
 //! Each virtual host that uses MQTT has a hidden, key-compacted *state stream*. Every node follows the stream and applies

@@ -1,5 +1,5 @@
 //! Standby replication: one cluster copies the definitions, messages and acknowledgements of another, and
-//! takes over on command (docs/standby.md). The standby polls the active site's HTTP API for differences.
+//! takes over on command (docs/operations/standby.md). The standby polls the active site's HTTP API for differences.
 //!
 //! - `site.rs`: a site's role, as stored in the catalog; `switching.rs`: role changes
 //! - `source.rs`: the active site compares its queues with the copies; `follower.rs`: the standby updates them

@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn each_command_has_its_own_name_and_is_in_the_manual() {
-        let manual = include_str!("../../../../docs/rabbitmqctl.md");
+        let manual = include_str!("../../../../docs/reference/rabbitmqctl.md");
         let supported = NODE.iter().chain(PLUGINS).flat_map(|(_, commands)| *commands).map(Command::name);
         let mut seen = std::collections::BTreeSet::new();
         for name in supported.chain(unsupported::names()) {

@@ -60,7 +60,7 @@ impl Step {
     }
 }
 
-/// docs/chaos.md describes each action.
+/// docs/internals/chaos.md describes each action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Action {

@@ -152,7 +152,7 @@ impl Links {
         listener: TcpListener,
         others: Routes,
     ) -> Pin<Box<dyn Future<Output = Result<(), tonic::transport::Error>> + Send>> {
-        // The box keeps the code in this crate, which is optimized: see docs/decisions/0001-build-profiles.md.
+        // The box keeps the code in this crate, which is optimized: see docs/internals/decisions/0001-build-profiles.md.
         Box::pin(self.accept_all(listener, others))
     }
 

@@ -24,7 +24,7 @@ pub fn run(
     max_properties_size: usize,
     report: Box<dyn Fn(Reports) + Send>,
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    // The box keeps the code in this crate, which is optimized: see docs/decisions/0001-build-profiles.md.
+    // The box keeps the code in this crate, which is optimized: see docs/internals/decisions/0001-build-profiles.md.
     Box::pin(move_messages(moves, me, routing, queues, max_properties_size, report))
 }
 

@@ -1,4 +1,4 @@
-//! Messages reserved for another site (§4.9 of docs/REPLICATION.md). Only that site's links get them. Otherwise they
+//! Messages reserved for another site (§4.9 of docs/internals/REPLICATION.md). Only that site's links get them. Otherwise they
 //! count as delivered and unacknowledged.
 
 use std::hash::Hash;
