@@ -66,8 +66,14 @@ export async function view(page, base, where) {
   if (page.url().startsWith(`${base}/`)) {
     // Clear the previous view's state, so that `settled` waits for the new view.
     await page.evaluate((hash) => {
-      document.querySelector('#main')?.removeAttribute('aria-busy');
+      const clear = () => document.querySelector('#main')?.removeAttribute('aria-busy');
+      const previous = location.hash;
       location.hash = hash;
+      if (location.hash === previous) return clear();
+      // Until the page handles the event, a refresh of the previous view can still finish.
+      return new Promise((resolve) =>
+        globalThis.addEventListener('hashchange', () => resolve(clear()), { capture: true, once: true }),
+      );
     }, `#/${where}`);
   } else {
     await page.goto(`${base}/#/${where}`);

@@ -627,6 +627,8 @@ test('actions are offered only in the virtual hosts where the user has permissio
   ]) {
     await view(other, base(), place);
     await other.getByRole('button', { name }).first().click();
+    // The form of a policy opens only after it has loaded the nodes.
+    await other.getByRole('dialog').waitFor();
     assert.deepEqual(
       await other.getByRole('dialog').getByLabel('Virtual host').locator('option').allTextContents(),
       ['own'],
