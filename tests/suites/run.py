@@ -8,6 +8,7 @@ import difflib
 import functools
 import os
 import pathlib
+import re
 import shlex
 import signal
 import subprocess
@@ -23,6 +24,8 @@ MAX_JOBS = 64
 # The deadline of each job in minutes, by the group that the command line names. Other runs may be given any TIME or SEEDS.
 DEADLINES = {"test": 45, "slice": 60, "soak": 240}
 DEFAULT_DEADLINE = 24 * 60
+# The summaries of Rust's harness, unittest and Node.js after at least one test. All three succeed without any.
+RAN_A_TEST = re.compile(r"^(test result: ok\.|Ran|\S+ pass) [1-9]", re.MULTILINE)
 
 
 class UsageError(Exception):
@@ -114,6 +117,11 @@ def names_of(run: Unittest) -> list[str]:
     return names
 
 
+def applies_filter(suite: Suite, command: str) -> bool:
+    """Whether a command selects its tests itself."""
+    return "$FILTER" in command or suite is table.RUST_TESTS
+
+
 def commands_of(suite: Suite, settings: Settings) -> list[str]:
     """The shell commands of a suite, without those that the filter excludes."""
     commands = []
@@ -127,7 +135,7 @@ def commands_of(suite: Suite, settings: Settings) -> list[str]:
                 names = [test for test in listed.stdout.split() if settings.filter in test]
             words = ['"$PYTHON"', command.interpreter_options, "-m tests.suites.unit", command.options, *names, '"$@"']
             commands += [" ".join(filter(None, words))] if names else []
-        elif settings.filter in command or "$FILTER" in command or suite is table.RUST_TESTS:
+        elif settings.filter in command or applies_filter(suite, command):
             commands.append(command)
     return commands
 
@@ -180,7 +188,8 @@ def print_plan(selected: dict[str, list[str]], settings: Settings) -> None:
 
 def run_stages(selected: dict[str, list[str]], settings: Settings) -> bool:
     """Runs suites and the builds that they need. Returns whether all have passed."""
-    if len(selected) == 1 and table.RUST_TESTS.name not in selected and not settings.is_slice:
+    may_be_empty = settings.filter and all(applies_filter(SUITES[name], command) for name in selected for command in selected[name])
+    if len(selected) == 1 and table.RUST_TESTS.name not in selected and not settings.is_slice and not may_be_empty:
         jobs = plan(selected, settings)
         install([SUITES[job.name] for job in jobs])
         return all(map(run_in_foreground, jobs))
@@ -193,6 +202,8 @@ def run_stages(selected: dict[str, list[str]], settings: Settings) -> bool:
         # The quick checks run first so that their failure saves the time of all others.
         if any(job.lane == "first" and job.result != "passed" for job in jobs):
             break
+    if may_be_empty and all(job.result == "passed" and not RAN_A_TEST.search(job.output) for job in ended):
+        raise UsageError(f"no test that can run here matches FILTER={settings.filter}")
     planned = {job.name for job in ended}
     return scheduler.report(ended + [job_of(SUITES[name], [], settings) for name in selected if name not in planned])
 

@@ -189,6 +189,14 @@ class Selection(unittest.TestCase):
         self.assertRaisesRegex(run.UsageError, "try kafka", self.outcome, "kafak")
         self.assertRaisesRegex(run.UsageError, "matches", self.outcome, "good", filter="no such command")
 
+    def test_a_command_that_applies_the_filter_itself_must_run_a_test(self):
+        table.SUITES["good"] = dataclasses.replace(table.SUITES["good"], commands=['echo "$SUMMARY" "${FILTER:+$FILTER}"'])
+        for summary in ("test result: ok. {} passed; 0 failed", "Ran {} tests in 1s", "\N{INFORMATION SOURCE} pass {}"):
+            with mock.patch.dict(os.environ, SUMMARY=summary.format(10)):
+                self.assertTrue(self.outcome("good", filter="name")[0])
+            with mock.patch.dict(os.environ, SUMMARY=summary.format(0)):
+                self.assertRaisesRegex(run.UsageError, "matches", self.outcome, "good", filter="name")
+
 
 class Table(unittest.TestCase):
     def test_names_are_unique_and_groups_resolve(self):
