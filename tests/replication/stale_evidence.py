@@ -4,6 +4,7 @@ import glob
 import shutil
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.support import amqp
 from tests.support.cluster import Cluster, Node, eventually, free_port, in_sync
@@ -131,6 +132,9 @@ class StaleEvidence(unittest.TestCase):
         eventually("down", lambda: other.queue("jobs")["state"] == "down")
         with self.subTest("site"):
             self.assertEqual(other.get("/api/sites")["state"], "draining")
-        with self.subTest("sync"):
+        with self.subTest("sync"), ThreadPoolExecutor() as pool:
+            until_deleted = pool.submit(other.attempt, "queues", "sync", "jobs", "--wait", "2m")
             waited = other.attempt("queues", "sync", "jobs", "--wait", "1s")
             self.assertNotEqual(waited.returncode, 0, waited.stdout)
+            self.assertEqual(other.status("DELETE", "/api/queues/%2F/jobs"), 204)
+            self.assertNotEqual(until_deleted.result().returncode, 0, until_deleted.result().stdout)

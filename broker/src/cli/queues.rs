@@ -347,7 +347,7 @@ fn acknowledge(client: &Client, queue: Option<&str>, vhost: Option<&str>) -> Res
 fn lagging(client: &Client, queue: &Queue<'_>) -> Result<Vec<String>, CliError> {
     let query = [("vhost", queue.vhost), ("name", queue.queue)];
     let rows: Vec<QueueRow> = client.get("/api/queues", &query)?;
-    let Some(row) = rows.into_iter().next() else { return Ok(Vec::new()) };
+    let row = rows.first().ok_or_else(|| CliError::Failed(format!("queue '{}' has been deleted", queue.queue)))?;
     let mirrors = row.parts().flat_map(|part| &part.lagging).map(|(node, mirror)| format!("{node}: {}", mirror.why));
     let unserved = row.parts().filter(|part| !["running", "short"].contains(&part.state.as_str()));
     Ok(mirrors.chain(unserved.map(|part| part.why.clone())).collect())
