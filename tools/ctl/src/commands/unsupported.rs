@@ -14,7 +14,8 @@ const ALTERNATIVES: &[(&str, &str)] = &[
     ),
     (
         "encode decode encrypt_conf_value decrypt_conf_value list_ciphers list_hashes",
-        "It reads no encrypted configuration values. Use $(VARIABLE) or $(<FILE) in rabbitmq.conf.",
+        "It reads encrypted configuration values, but cannot create or print them. Use $(VARIABLE) or \
+         $(<FILE) in rabbitmq.conf.",
     ),
     ("erlang_version hipe_compile", "It has no Erlang runtime. `rabbitmqctl status` shows Warren's version."),
     (
