@@ -41,7 +41,7 @@ pub(super) fn unguarded(config: &Config, trust: &Trust) -> watch::Receiver<Optio
 pub(super) fn limit_backlogs(config: &Config) {
     let Resources { memory_limit, disk_free_limit, .. } = measure(&config.alarms, &config.node.data);
     let budget = config.node.backlog_memory.map_or(memory_limit / 2, Size::get);
-    warren_broker::spill::enable(&config.node.data, budget, disk_free_limit);
+    warren_broker::storage::spill::enable(&config.node.data, budget, disk_free_limit);
 }
 
 /// Watches the resources until the task is dropped.
@@ -98,7 +98,7 @@ fn reason(membership: &Membership, own: &[String]) -> Option<Arc<str>> {
     let low = |alarm: &str| raised.iter().any(|raised| raised == alarm);
     match (low(MEMORY), low(DISK)) {
         (true, true) => Some("low on memory & disk".into()),
-        (true, false) => Some(warren_broker::alarm::LOW_ON_MEMORY.into()),
+        (true, false) => Some(warren_broker::operations::alarm::LOW_ON_MEMORY.into()),
         (false, true) => Some("low on disk".into()),
         (false, false) => None,
     }

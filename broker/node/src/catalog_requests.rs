@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tracing::debug;
-use warren_broker::events::{self, Events};
+use warren_broker::monitoring::events::{self, Events};
 use warren_broker::shard::CatalogRequests;
 use warren_catalog::{Command, PartitionCommand};
 use warren_membership::Membership;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tracing::{info, warn};
-use warren_broker::descriptors;
+use warren_broker::process::descriptors;
 use warren_client_layer::Clients;
 use warren_config::Config;
 use warren_membership::clock;

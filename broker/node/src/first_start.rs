@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
-use warren_broker::passwords::{hash, is_hash_of};
+use warren_broker::auth::passwords::{hash, is_hash_of};
+use warren_broker::catalog::vhosts;
+use warren_broker::catalog::vhosts::Metadata;
+use warren_broker::monitoring::events;
 use warren_broker::ports::{CatalogAccess, ProposalError};
-use warren_broker::vhosts::Metadata;
-use warren_broker::{events, vhosts};
 use warren_catalog::{
     Command, Outcome, Pattern, Permissions, Refusal, State, Subject, TopologyRules, VhostLimits, standby,
 };

@@ -11,17 +11,17 @@ use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::sync::{mpsc, watch};
 use warren_backup::QueueStore;
 use warren_broker::auth::Backends;
-use warren_broker::backup::{self, Wanted};
-use warren_broker::counters::{Counters, ExchangeStats};
-use warren_broker::direct::Direct;
-use warren_broker::events::{Changing, Events};
-use warren_broker::incidents::Incidents;
-use warren_broker::integrity::{Inspector, Scrubber};
-use warren_broker::passwords::Passwords;
+use warren_broker::auth::passwords::Passwords;
+use warren_broker::delivery::direct::Direct;
+use warren_broker::monitoring::counters::{Counters, ExchangeStats};
+use warren_broker::monitoring::events::{Changing, Events};
+use warren_broker::monitoring::incidents::Incidents;
 use warren_broker::peer::Links;
 use warren_broker::ports::{self, Broker, CatalogAccess, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
+use warren_broker::storage::backup::{self, Wanted};
+use warren_broker::storage::integrity::{Inspector, Scrubber};
 use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::health::{Path, Report};
 use warren_catalog::{Command, Outcome, Refusal, State};
@@ -386,7 +386,7 @@ impl Cluster for Node {
             links_up: self.linked().len() as u64,
             commits: self.shards.commit_stats(),
             resources: *self.resources.borrow(),
-            spilled: warren_broker::spill::spilled_bytes(),
+            spilled: warren_broker::storage::spill::spilled_bytes(),
             quotas: self.registry.quotas().reports(),
             longest_turn: self.shards.longest_turn(),
             scrub: self.scrubber.as_ref().map(|scrubber| scrubber.stats()),

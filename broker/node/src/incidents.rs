@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
-use warren_broker::incidents::{IncidentKind, Incidents};
+use warren_broker::monitoring::incidents::{IncidentKind, Incidents};
 use warren_membership::Membership;
 
 /// The minimum time between two writes.

@@ -55,16 +55,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 use warren_amqp_server::AmqpServer;
 use warren_amqp10_server::Amqp10Server;
-use warren_broker::descriptors::{self, Shares};
-use warren_broker::direct::Direct;
-use warren_broker::events::Events;
-use warren_broker::incidents::Incidents;
-use warren_broker::integrity::{Inspector, Scrubber};
-use warren_broker::passwords::Passwords;
+use warren_broker::auth::passwords::Passwords;
+use warren_broker::delivery::direct::Direct;
+use warren_broker::monitoring::events::Events;
+use warren_broker::monitoring::incidents::Incidents;
 use warren_broker::peer::{LinkConfig, Links};
 use warren_broker::ports::{Broker, QueueAccess, Routing};
+use warren_broker::process::descriptors::{self, Shares};
 use warren_broker::routing::Routes;
 use warren_broker::shard::{Shards, ShardsConfig, StartError};
+use warren_broker::storage::integrity::{Inspector, Scrubber};
 use warren_broker::transfer;
 use warren_catalog::Led;
 use warren_client_layer::{Clients, Registry};
@@ -364,7 +364,7 @@ async fn serve(
     let leaders = shards.clone();
     let report = Box::new(move |reports| leaders.transferred(reports));
     tasks.spawn(transfer::run(moves, membership.process(), routing, queues, longest_properties, report));
-    tasks.spawn(warren_broker::events::publish(told, Arc::clone(&node) as Arc<dyn Broker>));
+    tasks.spawn(warren_broker::monitoring::events::publish(told, Arc::clone(&node) as Arc<dyn Broker>));
     tasks.spawn(log::publish(log, events, config.node.name.clone()));
     tokio::select! {
         // A node that has nothing to create proceeds to the orderly shutdown below.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use warren_broker::events::Events;
+use warren_broker::monitoring::events::Events;
 use warren_config::Level;
 use warren_membership::clock;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use warren_broker::integrity::ScrubSettings;
+use warren_broker::storage::integrity::ScrubSettings;
 use warren_catalog::VOTES_ONLY;
 use warren_client_layer::listener::Listener;
 use warren_client_layer::report::Tuning;

@@ -56,7 +56,7 @@ use clap::{Parser, Subcommand};
 pub use error::CliError;
 pub(crate) use output::bytes;
 
-use warren_broker::descriptors;
+use warren_broker::process::descriptors;
 
 /// Warren: a RabbitMQ-compatible message broker cluster.
 #[derive(Debug, Parser)]

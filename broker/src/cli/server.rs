@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use warren_broker::restart;
+use warren_broker::process::restart;
 use warren_config::rabbitmq::{self, Environment, Loaded};
 use warren_config::{Config, load};
 use warren_local_cluster::process::write_pid_file;

@@ -1,7 +1,7 @@
 //! What the machine gives the node: open files and memory.
 
 use procfs::process::{LimitValue, Process};
-use warren_broker::descriptors::{self, Shares};
+use warren_broker::process::descriptors::{self, Shares};
 use warren_config::{Config, Share};
 use warren_replication::plural;
 

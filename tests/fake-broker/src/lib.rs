@@ -17,9 +17,9 @@ use argon2::{Algorithm, Argon2, Params, PasswordHasher, Version};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use warren_broker::counters::ExchangeStats;
-use warren_broker::direct::Direct;
-use warren_broker::passwords::Passwords;
+use warren_broker::auth::passwords::Passwords;
+use warren_broker::delivery::direct::Direct;
+use warren_broker::monitoring::counters::ExchangeStats;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_catalog::{Addresses, Command, Outcome, Permissions, State};
@@ -48,8 +48,8 @@ pub struct FakeBroker {
     passwords: Passwords,
     tokens: Tokens,
     elsewhere: Mutex<Usage>,
-    events: warren_broker::events::Events,
-    incidents: warren_broker::incidents::Incidents,
+    events: warren_broker::monitoring::events::Events,
+    incidents: warren_broker::monitoring::incidents::Incidents,
 }
 
 #[derive(Default)]
@@ -87,7 +87,7 @@ impl FakeBroker {
             passwords: Passwords::default(),
             tokens: tokens::verifier(),
             elsewhere: Mutex::default(),
-            events: warren_broker::events::Events::new().0,
+            events: warren_broker::monitoring::events::Events::new().0,
             incidents: Default::default(),
         });
         let cheap = Argon2::new(Algorithm::Argon2id, Version::V0x13, Params::new(8, 1, 1, None).unwrap());
@@ -434,11 +434,11 @@ impl Broker for FakeBroker {
         &self.direct
     }
 
-    fn events(&self) -> &warren_broker::events::Events {
+    fn events(&self) -> &warren_broker::monitoring::events::Events {
         &self.events
     }
 
-    fn incidents(&self) -> &warren_broker::incidents::Incidents {
+    fn incidents(&self) -> &warren_broker::monitoring::incidents::Incidents {
         &self.incidents
     }
 

@@ -2,7 +2,7 @@
 //! because the cluster could not read something.
 
 use bytes::Bytes;
-use warren_broker::backup::Saved;
+use warren_broker::storage::backup::Saved;
 use warren_replication::ranges::RangeSet;
 
 use super::BackupError;
@@ -78,7 +78,7 @@ mod tests {
     use std::path::Path;
 
     use bytes::BytesMut;
-    use warren_broker::backup::Record;
+    use warren_broker::storage::backup::Record;
     use warren_message::Message;
     use warren_replication::types::Offset;
 

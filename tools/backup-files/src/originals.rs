@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_broker::backup::{Note, Record, Saved, decode};
+use warren_broker::storage::backup::{Note, Record, Saved, decode};
 use warren_http_client::Client;
 use warren_replication::ranges::RangeSet;
 

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use serde::Deserialize;
-use warren_broker::backup::{Record, decode, take};
+use warren_broker::storage::backup::{Record, decode, take};
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::Offset;
 

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use bytes::{Bytes, BytesMut};
-use warren_broker::backup::{Note, Record, Saved, decode, take};
+use warren_broker::storage::backup::{Note, Record, Saved, decode, take};
 use warren_http_client::Client;
 use warren_http_client::model::BackupPlan;
 

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use bytes::{Buf, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::Value;
-use warren_broker::backup::{Record, decode};
+use warren_broker::storage::backup::{Record, decode};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_http_client::model::{Imported, QueueRow, Restored, StandbyView};
 use warren_http_client::{Client, ClientError, encode};
@@ -425,7 +425,7 @@ impl Read for RequestBody<'_> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_broker::backup::Saved;
+    use warren_broker::storage::backup::Saved;
     use warren_message::Message;
     use warren_replication::types::Offset;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use warren_broker::backup::{Note, Record, TRY_AGAIN, decode};
+use warren_broker::storage::backup::{Note, Record, TRY_AGAIN, decode};
 use warren_http_client::Client;
 use warren_http_client::model::PlannedQueue;
 use warren_replication::plural;

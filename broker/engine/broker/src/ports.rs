@@ -19,12 +19,12 @@ use warren_replication::types::{Moment, Process, QueueId};
 use warren_shard::step::{Local, ToChannel};
 use warren_store::DiskSpace;
 
-use crate::counters::ExchangeStats;
-use crate::direct::Direct;
-use crate::events;
-use crate::incidents::Incidents;
-use crate::mqtt::{Audience, Subscribers};
-use crate::passwords::Passwords;
+use crate::auth::passwords::Passwords;
+use crate::delivery::direct::Direct;
+use crate::delivery::mqtt::{Audience, Subscribers};
+use crate::monitoring::counters::ExchangeStats;
+use crate::monitoring::events;
+use crate::monitoring::incidents::Incidents;
 
 /// Events for the channels of one connection, in order; one item per turn of a shard. The queue has
 /// no bound of its own, but the channels limit what can arrive: publishes by their budget,
@@ -201,6 +201,6 @@ pub struct Addressed<'a> {
 pub struct Route {
     /// The queues, sorted and without duplicates.
     pub queues: Vec<QueueId>,
-    /// The direct MQTT subscribers; see [`crate::mqtt::Outbox`].
+    /// The direct MQTT subscribers; see [`crate::delivery::mqtt::Outbox`].
     pub audience: Audience,
 }

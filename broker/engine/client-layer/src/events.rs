@@ -1,10 +1,10 @@
-//! Events about logins, connections, channels and consumers, with RabbitMQ's fields. See [`warren_broker::events`].
+//! Events about logins, connections, channels and consumers, with RabbitMQ's fields. See [`warren_broker::monitoring::events`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::UNIX_EPOCH;
 
-use warren_broker::arguments::from_wire;
-use warren_broker::events::{Event, pid, terms};
+use warren_broker::catalog::arguments::from_wire;
+use warren_broker::monitoring::events::{Event, pid, terms};
 use warren_broker::ports::Broker;
 use warren_fields::Value;
 

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument, debug, info, info_span, warn};
+use warren_broker::auth::refused;
 use warren_broker::authorization::Principal;
-use warren_broker::refused;
 
 use crate::clients::Clients;
 use crate::driver::Driver;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::time::{Instant, timeout_at};
-use warren_broker::counters::{Counters, SharedCounters};
+use warren_broker::monitoring::counters::{Counters, SharedCounters};
 use warren_broker::operations::Access;
 use warren_broker::ports::Broker;
 use warren_membership::Usage;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use warren_broker::counters::Counters;
+use warren_broker::monitoring::counters::Counters;
 use warren_fields::FieldTable;
 use warren_replication::types::QueueId;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, timeout_at};
-use warren_broker::alarm::{self, Blocked};
+use warren_broker::operations::alarm::{self, Blocked};
 use warren_broker::operations::{Access, OperationError};
 use warren_fields::{FieldTable, ShortStr, Value};
 use warren_message::Message;

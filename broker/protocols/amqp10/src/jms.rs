@@ -3,7 +3,7 @@
 
 use warren_amqp10::transport::Open;
 use warren_amqp10::{Fields, Sections, Symbol, Symbols, condition};
-use warren_broker::vhosts::Metadata;
+use warren_broker::catalog::vhosts::Metadata;
 use warren_catalog::{Arguments, Value};
 use warren_client_layer::channel::Declare;
 use warren_client_layer::context::Context;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use warren_broker::alarm::Blocked;
-use warren_broker::local_channel::Gone;
+use warren_broker::operations::alarm::Blocked;
 use warren_broker::operations::{OperationError, TopicError};
 use warren_broker::ports::ProposalError;
+use warren_broker::transfer::local_channel::Gone;
 use warren_catalog::Refusal;
 
 use warren_backup::BackupError;

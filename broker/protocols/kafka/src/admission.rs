@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use warren_broker::heavy;
 use warren_broker::operations::Partition;
+use warren_broker::process::heavy;
 use warren_catalog::{Arguments, streams};
 use warren_kafka::ErrorCode;
 use warren_kafka::batch::{Batch, Summary};

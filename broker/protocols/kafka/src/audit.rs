@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use tracing::info;
-use warren_broker::events::Event;
+use warren_broker::monitoring::events::Event;
 use warren_fields::Value;
 use warren_kafka::ErrorCode;
 

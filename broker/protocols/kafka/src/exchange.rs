@@ -5,7 +5,7 @@ use std::hash::Hasher;
 use std::sync::Arc;
 
 use fnv::FnvHasher;
-use warren_broker::heavy;
+use warren_broker::process::heavy;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Publish;
 use warren_client_layer::request::{PublishError, Published, RequestChannel};

@@ -2,7 +2,7 @@
 //! broker has accepted them, so the topic's configuration neither changes nor refuses them.
 
 use bytes::Bytes;
-use warren_broker::heavy;
+use warren_broker::process::heavy;
 use warren_catalog::Verb;
 use warren_client_layer::streams::{Bounds, Import, Offset, StreamError};
 use warren_kafka::ErrorCode;

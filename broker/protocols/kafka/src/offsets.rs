@@ -87,7 +87,7 @@ async fn first_since(stream: &Stream, time: u64, isolation: Isolation) -> Result
         let (base, first) = (stored.offset.0.cast_signed(), fetched.bounds.first.0.cast_signed());
         let found = if stored.message.envelope.format() == Format::KAFKA_BATCH {
             let batch = Batch::parse(stored.message.body.clone())?;
-            let records = warren_broker::heavy::unpack(&stored.message, || batch.records())?;
+            let records = warren_broker::process::heavy::unpack(&stored.message, || batch.records())?;
             let mut all = records.iter().flatten().map(|it| (base + i64::from(it.offset_delta), it.timestamp));
             all.find(|(offset, timestamp)| *offset >= first && *timestamp >= time)
         } else {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
-use warren_broker::heavy;
 use warren_broker::operations::Topic;
+use warren_broker::process::heavy;
 use warren_catalog::Verb;
 use warren_client_layer::streams::StreamError;
 use warren_kafka::ErrorCode;

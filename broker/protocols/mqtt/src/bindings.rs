@@ -3,7 +3,7 @@
 //! Each subscription that is not direct is a binding of the session's queue. For a shared subscription, that binding only
 //! records the membership, and the group's queue has the binding that routes.
 
-use warren_broker::mqtt::Subscription;
+use warren_broker::delivery::mqtt::Subscription;
 use warren_broker::operations::{Change, OperationError, Operations};
 use warren_catalog::{Arguments, Bind, Binding, Command, Destination, DestinationName, Value, Verb};
 use warren_client_layer::channel::Declare;

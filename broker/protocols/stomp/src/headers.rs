@@ -8,7 +8,7 @@ use bytes::Bytes;
 use md5::{Digest, Md5};
 use rand::distr::{Alphanumeric, SampleString};
 use tracing::warn;
-use warren_broker::arguments::from_wire;
+use warren_broker::catalog::arguments::from_wire;
 use warren_broker::operations::{SELECTOR, queue_name, queue_selector};
 use warren_client_layer::channel::Declare;
 use warren_client_layer::context::Context;

@@ -1,7 +1,7 @@
 //! Errors of backups and restores.
 
-use warren_broker::alarm::Blocked;
-use warren_broker::backup::FormatError;
+use warren_broker::operations::alarm::Blocked;
+use warren_broker::storage::backup::FormatError;
 use warren_catalog::Refusal;
 use warren_service::PeerError;
 

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use warren_broker::backup::{Record, Saved, decode, take};
-use warren_broker::local_channel::{LocalChannel, Outcome};
+use warren_broker::monitoring::events;
+use warren_broker::operations::alarm;
 use warren_broker::ports::{Broker, ProposalError};
-use warren_broker::{alarm, events};
+use warren_broker::storage::backup::{Record, Saved, decode, take};
+use warren_broker::transfer::local_channel::{LocalChannel, Outcome};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_catalog::{Command, State};
 use warren_convert::CODEC;

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::info;
-use warren_broker::backup::{Note, Record, TRY_AGAIN, decode, take};
+use warren_broker::storage::backup::{Note, Record, TRY_AGAIN, decode, take};
 use warren_catalog::{Queue, State};
 use warren_http_client::model::{BackupPlan, PlannedQueue};
 use warren_replication::types::{Epoch, NodeId, QueueId};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
-use warren_broker::backup::{Note, Record, decode, take};
+use warren_broker::storage::backup::{Note, Record, decode, take};
 use warren_message::RemoteQueue;
 use warren_replication::types::{NodeId, QueueId};
 use warren_service::testing::FakeCluster;

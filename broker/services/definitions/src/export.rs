@@ -1,8 +1,8 @@
 //! Exports everything that a new broker needs, in RabbitMQ's form.
 
 use serde_json::{Map, Value, json};
-use warren_broker::hashes;
-use warren_broker::vhosts::Metadata;
+use warren_broker::auth::hashes;
+use warren_broker::catalog::vhosts::Metadata;
 use warren_catalog::{Destination, State};
 use warren_service::globals;
 

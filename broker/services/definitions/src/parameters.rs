@@ -1,8 +1,8 @@
 //! Runtime parameters of virtual hosts, such as shovels and federation upstreams.
 
 use serde_json::{Map, Value, json};
-use warren_broker::owned::Owned;
-use warren_broker::vhosts;
+use warren_broker::authorization::owned::Owned;
+use warren_broker::catalog::vhosts;
 use warren_catalog::links::SHOVEL_POSITION;
 use warren_catalog::{State, pause, standby};
 use warren_service::globals;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
+use warren_broker::catalog::update::change_policies;
 use warren_broker::ports::{CatalogAccess, ProposalError};
-use warren_broker::update::change_policies;
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 pub(crate) use warren_catalog::policy_change::key;
 use warren_catalog::{DeprecatedFeature, PolicyChange, Queue, Removal, State};

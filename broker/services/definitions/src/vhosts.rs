@@ -1,6 +1,6 @@
 //! Virtual hosts.
 
-use warren_broker::vhosts::Metadata;
+use warren_broker::catalog::vhosts::Metadata;
 
 use crate::error::InputError;
 use crate::fields::{Body, Field, Kind, optional};

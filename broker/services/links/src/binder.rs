@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 use warren_amqp::{Arguments, FieldTable, ShortStr, exchange, queue};
 use warren_amqp_client::{CHANNEL, Client, ClientError, Uri};
-use warren_broker::identity::is_warren;
+use warren_broker::sites::identity::is_warren;
 use warren_broker::sites::supports_links;
 
 use super::connector::Connector;

@@ -9,7 +9,7 @@ use tokio::net::UnixStream;
 use warren_amqp_client::{Client, ClientError, ConnectOptions, Socket, Transport, Uri};
 use warren_amqp10_client::Session;
 use warren_broker::authorization::Principal;
-use warren_broker::identity::LINK_PRODUCT;
+use warren_broker::sites::identity::LINK_PRODUCT;
 
 /// Seconds between heartbeats. They are short because a broker keeps the messages that a dead
 /// link had taken until it notices that the link is dead; and a link should soon notice a dead

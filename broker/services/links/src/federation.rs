@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
-use warren_broker::arguments::to_wire;
 use warren_broker::authorization::Principal;
-use warren_broker::owned::Owned;
+use warren_broker::authorization::owned::Owned;
+use warren_broker::catalog::arguments::to_wire;
 use warren_catalog::links::PURPOSE;
 use warren_catalog::{self as catalog, Exchange, Pattern, Queue, State};
 

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
-use warren_broker::identity::is_warren;
 use warren_broker::routing::copies;
+use warren_broker::sites::identity::is_warren;
 pub(super) use warren_catalog::links::RECEIVED_FROM;
 use warren_convert::amqp091::{notify, origin};
 

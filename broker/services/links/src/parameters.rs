@@ -3,9 +3,9 @@
 use serde_json::Value as Json;
 use warren_amqp::uri::{Uri, unknown_parameters};
 use warren_amqp10_client::uri as amqp10_uri;
+use warren_broker::authorization::owned::Owned;
 use warren_broker::authorization::{Principal, Tag};
 use warren_broker::operations::OperationError;
-use warren_broker::owned::Owned;
 use warren_catalog::{ParameterKey, State, Verb};
 
 use super::error::{ParameterError, PlanError};

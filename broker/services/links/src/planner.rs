@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tracing::warn;
 use warren_amqp::uri::Uri;
 use warren_broker::auth::Backends;
-use warren_broker::owned::Owned;
+use warren_broker::authorization::owned::Owned;
 use warren_catalog::{Command, ParameterKey, Pattern, State, Subject};
 use warren_policy::Link;
 

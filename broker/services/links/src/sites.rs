@@ -12,8 +12,8 @@
 use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, Value};
 use warren_amqp_client::Client;
-use warren_broker::arguments::to_wire;
-use warren_broker::identity::is_warren;
+use warren_broker::catalog::arguments::to_wire;
+use warren_broker::sites::identity::is_warren;
 use warren_broker::sites::{DRAINED, FOR_SITE};
 use warren_catalog::State;
 use warren_catalog::links::PURPOSE;

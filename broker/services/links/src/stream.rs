@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 use warren_amqp::{FieldTable, Value};
 use warren_amqp_client::{ClientError, Uri, socket};
-use warren_broker::identity::{PRODUCT, VERSION, is_warren, says};
+use warren_broker::sites::identity::{PRODUCT, VERSION, is_warren, says};
 
 use super::amqp10;
 use super::connector::Connector;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use warren_amqp::FieldTable;
-use warren_broker::arguments::to_wire;
+use warren_broker::catalog::arguments::to_wire;
 use warren_catalog::links::BOUND_FROM;
 use warren_catalog::{Arguments, Exchange, Value};
 

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use warren_broker::counters::Counters;
-use warren_broker::descriptors;
+use warren_broker::monitoring::counters::Counters;
+use warren_broker::process::descriptors;
 use warren_replication::types::QueueId;
 use warren_service::{Cluster, NodeStats};
 use warren_shard::step::QueueStatus;

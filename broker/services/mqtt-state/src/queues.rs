@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fmt::Write;
 
 use ring::digest::{SHA256, digest};
-use warren_broker::mqtt::Subscription;
+use warren_broker::delivery::mqtt::Subscription;
 use warren_catalog::mqtt::GROUP_PREFIX;
 use warren_catalog::{Arguments, Binding, Destination, State, Value};
 use warren_replication::types::QueueId;

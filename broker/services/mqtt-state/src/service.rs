@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use warren_broker::events;
+use warren_broker::monitoring::events;
 use warren_broker::ports::Broker;
 use warren_catalog::{Command, State, standby};
 use warren_client_layer::Clients;

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tracing::warn;
 use warren_broker::authorization::Principal;
-use warren_broker::incidents::IncidentKind;
-use warren_broker::local_channel::Outcome;
+use warren_broker::monitoring::incidents::IncidentKind;
 use warren_broker::operations::Access;
+use warren_broker::transfer::local_channel::Outcome;
 use warren_catalog::Verb;
 use warren_convert::mqtt::{Expiry, Publication};
 use warren_membership::clock;
@@ -78,7 +78,7 @@ pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec
             let _ = settings.interceptors.apply(will, settings.reception(Some(&publishing[index].0)));
         }
     };
-    let outcomes = warren_broker::mqtt::publish(
+    let outcomes = warren_broker::delivery::mqtt::publish(
         &node.broker,
         &follower.vhost,
         &node.settings.exchange,

@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use warren_broker::catalog::update::change_policies_if;
 use warren_broker::ports::{CatalogAccess, ProposalError};
-use warren_broker::update::change_policies_if;
 use warren_catalog::{PolicyChange, Refusal, Removal, State};
 use warren_http_client::model::PoliciesApplied;
 use warren_policy::Policy;

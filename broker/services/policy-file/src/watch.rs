@@ -20,7 +20,7 @@ use std::time::Duration;
 use rustc_hash::FxHasher;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use warren_broker::events;
+use warren_broker::monitoring::events;
 use warren_broker::ports::CatalogAccess;
 use warren_catalog::State;
 use warren_config::{SourceError, read_text};

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_amqp::{Method, ShortStr, basic, confirm, queue};
 use warren_amqp_client::{CHANNEL, Client, Turn, Uri};
-use warren_broker::staging::HELD;
+use warren_broker::catalog::staging::HELD;
 use warren_links::Connector;
 use warren_membership::Membership;
 use warren_policy::Prepared;

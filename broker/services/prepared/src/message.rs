@@ -7,7 +7,7 @@ use warren_convert::amqp091::delay;
 /// The routing key that a prepared message is to have.
 const ROUTING_KEY: &str = "x-routing-key";
 /// A decision, or the mark of a question.
-const PREPARED: &str = warren_broker::staging::HEADER;
+const PREPARED: &str = warren_broker::catalog::staging::HEADER;
 /// Tells apart the attempts to prepare a message with one `message_id`.
 const ATTEMPT: &str = "x-prepared-attempt";
 /// The number of a question.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use warren_broker::staging;
+use warren_broker::catalog::staging;
 use warren_catalog::State;
 use warren_links::Connector;
 use warren_membership::{Membership, clock};

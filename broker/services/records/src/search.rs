@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 use tokio::time::{Instant, timeout};
-use warren_broker::heavy;
+use warren_broker::process::heavy;
 use warren_client_layer::streams::{Fetch, Fetched, Offset, Start, Stored, Stream, StreamError, Streams, Verb};
 
 use crate::record::{Decoded, Record, decode};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use warren_broker::counters::Counters;
-use warren_broker::integrity::ScrubStats;
+use warren_broker::monitoring::counters::Counters;
 use warren_broker::ports::Broker;
+use warren_broker::storage::integrity::ScrubStats;
 use warren_catalog::State;
 use warren_catalog::balance::{Conditions, Weights};
 use warren_http_client::model::{NodeRow, Resources};

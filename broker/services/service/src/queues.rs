@@ -1,7 +1,7 @@
 //! Inspection of this node's queue replicas, and the removal of chosen messages.
 
+use warren_broker::monitoring::traces::TraceRecord;
 use warren_broker::shard::{Browse, Page, ScheduledMessage, Shards, StreamPositions};
-use warren_broker::traces::TraceRecord;
 use warren_replication::exit::Exit;
 use warren_replication::types::QueueId;
 use warren_shard::step::{Listed, QueueStatus, TopGroups};

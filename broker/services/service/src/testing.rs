@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
-use warren_broker::counters::{Counters, ExchangeStats};
-use warren_broker::direct::Direct;
-use warren_broker::passwords::Passwords;
+use warren_broker::auth::passwords::Passwords;
+use warren_broker::delivery::direct::Direct;
+use warren_broker::monitoring::counters::{Counters, ExchangeStats};
+use warren_broker::monitoring::traces::TraceRecord;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
 use warren_broker::shard::ScheduledMessage;
 use warren_broker::shard::StreamPositions;
-use warren_broker::traces::TraceRecord;
 use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::{Addresses, Command, Outcome, State};
 use warren_http_client::model::{NodeRow, Resources};
@@ -37,8 +37,8 @@ pub struct FakeCluster {
     passwords: Passwords,
     direct: Direct,
     exchange_stats: Arc<ExchangeStats>,
-    events: warren_broker::events::Events,
-    incidents: warren_broker::incidents::Incidents,
+    events: warren_broker::monitoring::events::Events,
+    incidents: warren_broker::monitoring::incidents::Incidents,
 }
 
 /// The cluster's only process.
@@ -64,7 +64,7 @@ impl FakeCluster {
             passwords: Passwords::default(),
             direct: Direct::new(NodeId(1)),
             exchange_stats: Arc::default(),
-            events: warren_broker::events::Events::new().0,
+            events: warren_broker::monitoring::events::Events::new().0,
             incidents: Default::default(),
         };
         fake.agree(&Command::Register {
@@ -165,11 +165,11 @@ impl Broker for FakeCluster {
         &self.direct
     }
 
-    fn events(&self) -> &warren_broker::events::Events {
+    fn events(&self) -> &warren_broker::monitoring::events::Events {
         &self.events
     }
 
-    fn incidents(&self) -> &warren_broker::incidents::Incidents {
+    fn incidents(&self) -> &warren_broker::monitoring::incidents::Incidents {
         &self.incidents
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use warren_broker::events;
+use warren_broker::monitoring::events;
 use warren_catalog::kinds::ExchangeKind;
 use warren_catalog::streams::is_stream;
 use warren_catalog::topics::{MISSING_PARTITIONS, SuperStreamCommand};

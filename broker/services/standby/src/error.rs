@@ -1,8 +1,8 @@
 //! Errors of standby replication and role changes. Texts that begin with "it" are shown at the other site,
 //! after "the other site:".
 
-use warren_broker::backup::FormatError;
 use warren_broker::ports::ProposalError;
+use warren_broker::storage::backup::FormatError;
 use warren_http_client::ClientError;
 use warren_service::NotServing;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use warren_broker::backup::{Record, decode, take};
+use warren_broker::storage::backup::{Record, decode, take};
 use warren_catalog::Queue;
 use warren_message::{Message, RemoteQueue};
 use warren_replication::ranges::RangeSet;

@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use serde_json::{Value, json};
-use warren_broker::backup::{Note, Record, decode, take};
+use warren_broker::storage::backup::{Note, Record, decode, take};
 use warren_catalog::version::FORMAT_4;
 use warren_catalog::{Command, PartitionCommand, Queue, State};
 use warren_definitions::arguments::to_json;

@@ -1,7 +1,7 @@
 //! The interfaces through which the service reaches queues and other nodes.
 
-use warren_broker::backup::Saved;
 use warren_broker::shard::Shards;
+use warren_broker::storage::backup::Saved;
 use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, PeerError};
 use warren_shard::standby::{Contents, Query, Snapshot, Update};

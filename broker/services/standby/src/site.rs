@@ -1,7 +1,7 @@
 //! A site's role, as stored in its catalog.
 
 use serde::{Deserialize, Serialize};
-use warren_broker::update::update;
+use warren_broker::catalog::update::update;
 use warren_catalog::standby::key;
 use warren_catalog::{Command, State, Subject};
 use warren_http_client::model::{Role, SiteAccess, SiteName};

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use warren_backup::find_queue;
-use warren_broker::backup::{Record, Saved};
+use warren_broker::storage::backup::{Record, Saved};
 use warren_catalog::standby::is_passive;
 use warren_convert::amqp091::delay;
 use warren_membership::clock;

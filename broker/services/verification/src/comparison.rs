@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use warren_broker::integrity::{EntryDigest, Findings, LiveOffsets, StateAt};
+use warren_broker::storage::integrity::{EntryDigest, Findings, LiveOffsets, StateAt};
 use warren_replication::ranges::RangeSet;
 use warren_replication::types::{Assignment, Epoch, Index, NodeId, Position, QueueId};
 use warren_service::{BoxFuture, PeerError};

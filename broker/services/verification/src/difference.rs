@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use warren_broker::integrity::{EntryDigest, MessageDigest};
+use warren_broker::storage::integrity::{EntryDigest, MessageDigest};
 
 /// A difference between two intact replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The requests to a replica's node. Each is independent of the others, so the node keeps no state for a comparison.
 
 use serde::{Deserialize, Serialize};
-use warren_broker::integrity::{EntryPage, Inspector, StateReport};
+use warren_broker::storage::integrity::{EntryPage, Inspector, StateReport};
 use warren_replication::types::{Index, Position, QueueId};
 
 /// A request about one replica.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use warren_broker::integrity::{EntryDigest, EntryPage, Findings, LiveOffsets, StateAt, StateReport};
+use warren_broker::storage::integrity::{EntryDigest, EntryPage, Findings, LiveOffsets, StateAt, StateReport};
 use warren_http_client::model::ReplicaVerdict::{self, Different, NotVerified, Verified};
 use warren_message::Message;
 use warren_replication::ranges::RangeSet;

@@ -11,8 +11,8 @@ use warren_replication::types::{Offset, QueueId};
 use warren_selector::Selector;
 
 use super::{OperationError, Operations, selectors};
+use crate::catalog::vhosts::with_default_type;
 use crate::sites;
-use crate::vhosts::with_default_type;
 
 /// The argument that selects where a consumer of a stream begins.
 const OFFSET: &str = "x-stream-offset";

@@ -5,10 +5,12 @@
 //! - `topology.rs`: declaring, deleting, binding; `topics.rs`: streams and super streams
 //! - `replicas.rs`: assigning and moving the replicas of topics, and electing their leaders
 //! - `publish.rs`: the authorization and routing of messages; `routes.rs`: the route cache
+//! - `alarm.rs`: the effect of resource alarms on publishes
 //! - `consume.rs`: the validation of consumers; `selectors.rs`: the selectors of consumers and queues
 //! - `mqtt.rs`: the permissions of MQTT topics and filters
 
 mod access;
+pub mod alarm;
 mod consume;
 mod mqtt;
 mod publish;

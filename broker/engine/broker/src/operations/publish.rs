@@ -13,11 +13,13 @@ use warren_convert::{Incoming, Metadata};
 use warren_replication::types::QueueId;
 
 use super::{Access, OperationError, RouteCache};
-use crate::direct::{self, Address};
-use crate::mqtt::Audience;
+use crate::catalog::staging;
+use crate::delivery::direct::{self, Address};
+use crate::delivery::mqtt::Audience;
 use crate::ports::{Addressed, CatalogAccess};
 use crate::routing::copies;
-use crate::{first_death, sites, staging};
+use crate::sites;
+use crate::transfer::first_death;
 
 /// The channel that publishes a message.
 #[derive(Clone, Copy, Debug)]
@@ -298,7 +300,7 @@ mod tests {
 
     use super::*;
     use crate::auth::Identity;
-    use crate::counters::ExchangeStats;
+    use crate::monitoring::counters::ExchangeStats;
     use crate::ports::{Proposal, ProposalError};
     use crate::routing;
 

@@ -11,8 +11,8 @@ use warren_message::Message;
 use warren_replication::types::QueueId;
 
 use super::{Access, OperationError};
-use crate::counters::{ExchangeCounters, ExchangeStats};
-use crate::mqtt::{Audience, Subscribers};
+use crate::delivery::mqtt::{Audience, Subscribers};
+use crate::monitoring::counters::{ExchangeCounters, ExchangeStats};
 use crate::ports::{Addressed, CatalogAccess, Route, Routing};
 
 /// The maximum number of cached routes. When there are more, the cache is emptied.

@@ -9,8 +9,8 @@ use warren_replication::types::QueueId;
 
 use super::mqtt::check_filter;
 use super::{Access, OperationError, SELECTOR, selectors};
-use crate::mqtt::{Subscription, filter_of};
-use crate::vhosts::with_default_type;
+use crate::catalog::vhosts::with_default_type;
+use crate::delivery::mqtt::{Subscription, filter_of};
 
 /// Checks the operations of one user against the current catalog.
 #[derive(Clone, Copy)]

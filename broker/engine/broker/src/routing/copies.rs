@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Sequence, Value};
 use warren_convert::amqp091::{counts, mark, notify};
 
-use crate::arguments::value_from_wire;
-use crate::first_death;
+use crate::catalog::arguments::value_from_wire;
+use crate::transfer::first_death;
 
 const CC: &str = "CC";
 const BCC: &str = "BCC";

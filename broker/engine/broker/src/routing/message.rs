@@ -10,7 +10,7 @@ use warren_convert::amqp091::delay;
 use warren_mqtt::topic;
 
 use super::copies;
-use crate::arguments::from_wire;
+use crate::catalog::arguments::from_wire;
 use crate::ports::Addressed;
 
 /// A message that is being routed. Derived values are computed at most once, and only if an exchange reads them.

@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use warren_catalog::{Change, State};
 use warren_replication::types::NodeId;
 
-use crate::mqtt::Subscribers;
+use crate::delivery::mqtt::Subscribers;
 use crate::ports::{Addressed, Route, Routing};
 
 pub mod copies;

@@ -20,9 +20,9 @@ use super::message::RoutingInput;
 use super::one_of::OneOf;
 use super::targets::{Found, Targets};
 use super::topic::Topic;
-use crate::mqtt::{Audience, Subscribers, filter_of};
+use crate::catalog::vhosts::Metadata;
+use crate::delivery::mqtt::{Audience, Subscribers, filter_of};
 use crate::ports::{Addressed, Route};
-use crate::vhosts::Metadata;
 
 /// All vhosts by name.
 #[derive(Debug, Default)]

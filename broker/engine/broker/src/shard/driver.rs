@@ -23,9 +23,9 @@ use super::longest_turn::LongestTurn;
 use super::mailbox::Mail;
 use super::reader::Readers;
 use super::{CatalogRequests, clock, now};
-use crate::incidents::Incidents;
+use crate::monitoring::incidents::Incidents;
+use crate::monitoring::traces::Traces;
 use crate::peer::LinkHandle;
-use crate::traces::Traces;
 use crate::transfer::{Moves, ToMover};
 
 /// The maximum number of mailbox items per turn. A turn usually takes everything that arrived during the previous one,

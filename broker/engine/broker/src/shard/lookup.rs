@@ -12,7 +12,7 @@ use warren_replication::types::{Index, QueueId};
 use warren_store::StoreError;
 
 use super::Shards;
-use crate::integrity::LogReader;
+use crate::storage::integrity::LogReader;
 
 /// The size of one read of the log, in bytes. A read returns at least one entry.
 pub(super) const READ_BYTES: usize = 1 << 20;

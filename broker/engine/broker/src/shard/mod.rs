@@ -2,7 +2,7 @@
 //! contents of the mailbox, and then performs the turn's sends, writes and requests. This module contains no queue
 //! logic.
 //!
-//! - `mailbox.rs`: the inputs and their bounds
+//! - `batch.rs`: a connection's requests to queues; `mailbox.rs`: the inputs and their bounds
 //! - `driver.rs`: the task
 //! - `reader.rs`: threads that read logs, so that no turn waits for the disk
 //! - `recovery.rs`: loads the queues from the store at startup
@@ -10,6 +10,7 @@
 //! - `lookup.rs`: reads chosen messages, for `browsing.rs` and for the delay queues that `scheduled.rs` lists
 //! - `standby.rs`: reads queues for a standby site, and updates its copies
 
+pub mod batch;
 mod browsing;
 mod driver;
 mod longest_turn;
@@ -38,10 +39,10 @@ use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage, is_table_damage};
 
-use crate::incidents::{IncidentKind, Incidents};
+use crate::monitoring::incidents::{IncidentKind, Incidents};
+use crate::monitoring::traces::Traces;
 use crate::peer::{LinkEvents, LinkHandle};
-use crate::restart;
-use crate::traces::Traces;
+use crate::process::restart;
 use crate::transfer::{Reports, ToMover};
 use driver::{Driver, NodeContext};
 use longest_turn::LongestTurn;

@@ -61,7 +61,7 @@ impl Readers {
     pub(super) fn run(&self, shard: usize, Job { request, work }: Job) {
         let mailbox = self.mailboxes[shard].clone();
         tokio::spawn(async move {
-            crate::heavy::run(work).await;
+            crate::process::heavy::run(work).await;
             mailbox.put(Mail::Input(Input::Read { request, entries: Vec::new() }));
         });
     }

@@ -6,7 +6,7 @@ use warren_shard::step::Input;
 
 use super::Shards;
 use super::mailbox::Mail;
-use crate::integrity::Repairs;
+use crate::storage::integrity::Repairs;
 
 impl Shards {
     /// The queues that have a replica on this node, in no particular order.

@@ -11,7 +11,7 @@ use warren_store::StoreError;
 
 use super::Shards;
 use super::lookup::look_up;
-use crate::integrity::LogReader;
+use crate::storage::integrity::LogReader;
 
 /// A message in a delay queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,8 +75,8 @@ mod tests {
     use warren_store::{LogStore, MemoryStore};
 
     use super::*;
-    use crate::integrity::testing::FakeRepairs;
     use crate::shard::lookup::READ_BYTES;
+    use crate::storage::integrity::testing::FakeRepairs;
 
     #[test]
     fn scheduled_messages_are_found_and_removed_ones_are_skipped() {

@@ -7,8 +7,8 @@ use warren_shard::step::Input;
 
 use super::mailbox::Mail;
 use super::{Shards, now};
-use crate::backup::{Saved, is_live};
-use crate::integrity::LogReader;
+use crate::storage::backup::{Saved, is_live};
+use crate::storage::integrity::LogReader;
 
 /// How many bytes of a log are read at a time.
 const READ_BYTES: usize = 256 << 10;

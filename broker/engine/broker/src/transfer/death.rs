@@ -11,8 +11,8 @@ use warren_convert::amqp091::{mark, notify};
 use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
 
-use crate::first_death;
 use crate::routing::copies;
+use crate::transfer::first_death;
 
 const X_DEATH: &str = "x-death";
 const FIRST: [&str; 3] = ["x-first-death-reason", "x-first-death-queue", "x-first-death-exchange"];

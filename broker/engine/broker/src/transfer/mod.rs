@@ -12,13 +12,20 @@
 //! - `mover.rs`: the transfers in flight; `task.rs`: the task that drives the mover
 //! - `death.rs`: the headers of dead letters, and cycle detection
 //! - `notice.rs`: outcome notifications
+//! - `redrive.rs`: returns dead letters to their origin; `first_death.rs`: finds that origin
+//! - `history.rs`: the replay of recent-history exchanges
+//! - `local_channel.rs`: the channel of redrives, replays and the broker's own publishes
 //!
 //! Memory is bounded: leaders limit the number of transfers in flight per queue, and these share their bodies with the
 //! log entries.
 
 mod death;
+pub(crate) mod first_death;
+pub mod history;
+pub mod local_channel;
 mod mover;
 mod notice;
+pub mod redrive;
 mod task;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

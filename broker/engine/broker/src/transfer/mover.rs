@@ -20,10 +20,10 @@ use warren_replication::types::{Confirm, Epoch, Offset, QueueId, Session};
 use warren_shard::step::{Deferral, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers, exit_of};
 
 use super::{Moves, Reports, death, exempt_from_deduplication, notice};
-use crate::batch::Batch;
-use crate::mqtt::Outbox;
+use crate::delivery::mqtt::Outbox;
 use crate::ports::{Addressed, Routing};
 use crate::routing::{copies, no_longer_delayed};
+use crate::shard::batch::Batch;
 
 /// The same warning is logged at most once in this time.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);

@@ -18,7 +18,7 @@ use warren_shard::step::{Deferral, Input, Local, Obstacle, Refusal, Resumption, 
 
 use super::Moves;
 use super::mover::Mover;
-use crate::mqtt::Subscriber;
+use crate::delivery::mqtt::Subscriber;
 use crate::ports::Routing;
 use crate::routing::Routes;
 

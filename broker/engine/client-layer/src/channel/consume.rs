@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::links::LinkOptions;
 use rand::distr::{Alphanumeric, SampleString};
-use warren_broker::arguments::from_wire;
+use warren_broker::catalog::arguments::from_wire;
+use warren_broker::delivery::{consumer_timeout, direct};
 use warren_broker::operations::{Consuming, Granted};
-use warren_broker::{consumer_timeout, direct};
 use warren_convert::amqp091::origin;
 use warren_convert::stored;
 use warren_fields::{FieldTable, ShortStr};

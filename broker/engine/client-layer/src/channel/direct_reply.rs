@@ -1,7 +1,7 @@
 //! Direct reply-to: the channel's consumer of the pseudo-queue, and the replies that it receives.
 
 use bytes::Bytes;
-use warren_broker::direct::{self, Address};
+use warren_broker::delivery::direct::{self, Address};
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Outcome, Refusal};
 use warren_fields::ShortStr;

@@ -36,7 +36,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use rustc_hash::FxHashMap;
-use warren_broker::counters::Counters;
+use warren_broker::monitoring::counters::Counters;
 use warren_broker::operations::PublishRouter;
 pub use warren_convert::amqp091::Publish;
 use warren_fields::ShortStr;

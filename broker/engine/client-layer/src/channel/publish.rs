@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_broker::direct::Address;
-use warren_broker::mqtt::Audience;
+use warren_broker::catalog::staging;
+use warren_broker::delivery::direct::Address;
+use warren_broker::delivery::mqtt::Audience;
+use warren_broker::operations::alarm;
 use warren_broker::operations::{Destinations, OperationError, PublishSource};
 use warren_broker::routing::copies;
-use warren_broker::{alarm, staging};
 use warren_convert::amqp091::schedule;
 use warren_convert::stored::StoredPublish;
 use warren_convert::{Incoming, Metadata};

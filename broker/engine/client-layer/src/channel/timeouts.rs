@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
-use warren_broker::consumer_timeout;
+use warren_broker::delivery::consumer_timeout;
 use warren_replication::types::QueueId;
 use warren_shard::step::Local;
 

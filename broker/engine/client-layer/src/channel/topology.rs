@@ -1,6 +1,6 @@
 //! Declares, binds, purges and deletes. A request that changes nothing is answered from this node's copy of the catalog.
 
-use warren_broker::direct::Address;
+use warren_broker::delivery::direct::Address;
 use warren_broker::operations::{Change, OperationError, Operations, Present};
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Arguments, Command, DeclareQueue, Outcome, Refusal, Verb};

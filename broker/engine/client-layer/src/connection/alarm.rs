@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::ReusableBoxFuture;
-use warren_broker::alarm::LOW_ON_MEMORY;
+use warren_broker::operations::alarm::LOW_ON_MEMORY;
 
 use super::throttle::Throttle;
 

@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, warn};
-use warren_broker::events;
+use warren_broker::monitoring::events;
 use warren_broker::ports::{Broker, ProposalError};
 use warren_catalog::{Command, Owner};
 

@@ -19,8 +19,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use warren_broker::direct::{Inbox, Reply as DirectReply};
-use warren_broker::mqtt::Pause;
+use warren_broker::delivery::direct::{Inbox, Reply as DirectReply};
+use warren_broker::delivery::mqtt::Pause;
 
 use crate::channel::Channel;
 use crate::context::{Context, ProposalResult, QueueEvents, next_queue_events};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use rustc_hash::FxHashSet;
-use warren_broker::firehose::Traced;
+use warren_broker::monitoring::firehose::Traced;
 use warren_convert::amqp091::converted;
 use warren_message::Message;
 use warren_replication::types::{QueueId, Session};

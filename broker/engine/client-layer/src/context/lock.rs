@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_broker::events::BROKER;
+use warren_broker::monitoring::events::BROKER;
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Arguments, Command, DeclareQueue, Refusal, Value};
 

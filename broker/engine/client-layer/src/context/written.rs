@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use warren_broker::batch::Batch;
+use warren_broker::shard::batch::Batch;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::types::QueueId;
 

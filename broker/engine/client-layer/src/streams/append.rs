@@ -1,7 +1,7 @@
 //! Appends messages and transaction markers to a stream.
 
 use tokio::sync::oneshot;
-use warren_broker::counters::Counters;
+use warren_broker::monitoring::counters::Counters;
 use warren_broker::operations::OperationError;
 use warren_message::{Envelope, Message, Part, Producer, Transactional};
 use warren_queue_messages::{NamedAnswer, NamedRequest};

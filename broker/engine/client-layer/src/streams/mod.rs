@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use warren_broker::alarm;
-use warren_broker::counters::{Counters, SharedCounters};
+use warren_broker::monitoring::counters::{Counters, SharedCounters};
 use warren_broker::operations::Access;
+use warren_broker::operations::alarm;
 use warren_catalog::Resource;
 pub use warren_catalog::Verb;
 pub use warren_queue_messages::{

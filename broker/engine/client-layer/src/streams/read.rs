@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use warren_broker::counters::Counters;
+use warren_broker::monitoring::counters::Counters;
 use warren_shard::step::{Local, ToChannel};
 
 use super::{Bounds, Fetch, Fetched, Isolation, Start, Stream, StreamError, Verb};

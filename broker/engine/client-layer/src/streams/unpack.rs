@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use warren_broker::heavy;
+use warren_broker::process::heavy;
 use warren_convert::{CODEC, batch, select};
 use warren_message::{Malformed, Message};
 use warren_selector::Selector;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use warren_amqp::{PropertiesBuilder, ShortStr};
-use warren_broker::counters::Counters;
+use warren_broker::monitoring::counters::Counters;
 use warren_catalog::{Command, Owner};
 use warren_fake_broker::{FakeBroker, PROCESS, TIMEOUT};
 use warren_message::Message;

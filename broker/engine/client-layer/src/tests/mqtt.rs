@@ -1,6 +1,6 @@
 //! The routing of publishes to MQTT subscriptions.
 
-use warren_broker::mqtt::{Subscriber, Subscription};
+use warren_broker::delivery::mqtt::{Subscriber, Subscription};
 use warren_broker::ports::Broker;
 use warren_catalog::{Arguments, Bind, TopicPermissions};
 use warren_convert::mqtt::{MqttPublish, Publication};

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
 use warren_broker::auth::Identity;
-use warren_broker::counters::Counters;
-use warren_broker::direct::Inbox;
+use warren_broker::catalog::vhosts::Metadata;
+use warren_broker::delivery::direct::Inbox;
+use warren_broker::monitoring::counters::Counters;
 use warren_broker::operations::{Access, OperationError};
 use warren_broker::ports::Broker;
-use warren_broker::vhosts::Metadata;
 use warren_catalog::{Bind, Command, Owner};
 use warren_fake_broker::PROCESS;
 

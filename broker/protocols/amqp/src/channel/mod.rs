@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use tokio::time::Instant;
 use warren_amqp::{Arguments as _, MethodId, Payload, basic};
-use warren_broker::direct::Reply as DirectReply;
+use warren_broker::delivery::direct::Reply as DirectReply;
 use warren_catalog::DeprecatedFeature;
 use warren_client_layer::channel::{self as shared, Publish};
 use warren_client_layer::context::{Context, ProposalResult, QueueEvent, Retained};

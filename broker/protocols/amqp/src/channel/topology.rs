@@ -1,7 +1,7 @@
 //! Maps the methods of the classes `exchange` and `queue` to operations of the client layer.
 
 use warren_amqp::{FieldTable, Method, ShortStr, exchange, queue};
-use warren_broker::arguments::from_wire;
+use warren_broker::catalog::arguments::from_wire;
 use warren_broker::operations::{Change, OperationError, Operations, exchange_name, queue_name};
 use warren_catalog::{Bind, DeclareExchange, DestinationName, ExchangeKind, Refusal, Verb};
 use warren_client_layer::channel::{Declare, Delete};

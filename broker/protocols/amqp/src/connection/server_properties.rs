@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use warren_amqp::{FieldTable, Sequence, Value};
-use warren_broker::identity::{BROKER, LINK_PRODUCT, PRODUCT, VERSION, WARREN, says};
+use warren_broker::sites::identity::{BROKER, LINK_PRODUCT, PRODUCT, VERSION, WARREN, says};
 use warren_broker::sites::{DRAINED, SERVES_LINKS};
 
 use super::Settings;
@@ -81,7 +81,7 @@ impl EarlyLinks {
 
 #[cfg(test)]
 mod tests {
-    use warren_broker::identity::is_warren;
+    use warren_broker::sites::identity::is_warren;
 
     use super::*;
 

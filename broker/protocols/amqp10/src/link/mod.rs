@@ -21,7 +21,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use warren_amqp10::transport::{self, Attach, Flow, Transfer};
 use warren_amqp10::{condition, messaging};
-use warren_broker::direct;
+use warren_broker::delivery::direct;
 use warren_catalog::DeprecatedFeature;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, ClosingChannel, Disposition};

@@ -3,7 +3,7 @@
 use warren_amqp10::messaging::{DeliveryState, Source, Target, TargetOrCoordinator};
 use warren_amqp10::transport::{self, Attach, sender_settle_mode};
 use warren_amqp10::{Symbols, Value, condition};
-use warren_broker::direct;
+use warren_broker::delivery::direct;
 use warren_catalog::DeprecatedFeature;
 use warren_client_layer::channel::{Declare, unique_name};
 use warren_fields::{FieldTable, ShortStr, Value as Field};

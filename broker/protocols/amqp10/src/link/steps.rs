@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use warren_amqp10::condition;
-use warren_broker::direct;
+use warren_broker::delivery::direct;
 use warren_catalog::{Bind, Verb};
 use warren_client_layer::channel::{Consume, Declare, Delete};
 use warren_client_layer::{ChannelError, MAX_SUBSCRIPTION_RESTARTS};

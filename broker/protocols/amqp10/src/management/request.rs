@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use warren_amqp10::{Items, Value};
-use warren_broker::arguments::from_wire;
+use warren_broker::catalog::arguments::from_wire;
 use warren_catalog::{Arguments, Bind, DeclareExchange, DestinationName, ExchangeKind, Refusal};
 use warren_client_layer::channel::Declare;
 use warren_client_layer::context::Context;

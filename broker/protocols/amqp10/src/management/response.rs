@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use warren_amqp10::{Encode, Encoded, Value, encode, section};
-use warren_broker::arguments::to_wire;
+use warren_broker::catalog::arguments::to_wire;
 use warren_catalog::{Arguments, Bind, DestinationName};
 use warren_client_layer::context::Context;
 use warren_convert::amqp10::encode_table;

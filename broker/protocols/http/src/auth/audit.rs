@@ -15,7 +15,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tracing::info;
 use warren_amqp::Value;
-use warren_broker::events::Event;
+use warren_broker::monitoring::events::Event;
 
 use crate::error::ApiError;
 use crate::listener::Caller;

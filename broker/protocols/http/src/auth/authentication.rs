@@ -9,9 +9,9 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use warren_broker::auth::passwords::PasswordError;
+use warren_broker::auth::refused;
 use warren_broker::auth::{Credentials, Identity, LoginError, Proof, identify};
-use warren_broker::passwords::PasswordError;
-use warren_broker::refused;
 
 use crate::auth::sessions;
 use crate::error::{ApiError, ApiResult};

@@ -26,7 +26,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use warren_broker::auth::Identity;
-use warren_broker::update::update;
+use warren_broker::catalog::update::update;
 use warren_catalog::{Command, ParameterKey, State, Subject};
 use warren_definitions::policies::COMPONENT;
 

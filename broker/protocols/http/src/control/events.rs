@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use warren_amqp::{FieldTable, ShortStr};
-use warren_broker::arguments::from_wire;
-use warren_broker::events::{Event, MAX_WATCHERS, Watcher};
+use warren_broker::catalog::arguments::from_wire;
+use warren_broker::monitoring::events::{Event, MAX_WATCHERS, Watcher};
 use warren_definitions::arguments::to_json;
 
 use crate::error::{ApiError, ApiResult};

@@ -9,7 +9,7 @@ use axum::middleware::{Next, from_fn};
 use axum::routing::{get, post, put};
 use axum::{Extension, Json, Router};
 use tokio::sync::mpsc;
-use warren_broker::descriptors;
+use warren_broker::process::descriptors;
 use warren_http_client::model::{NodeStatus, Operated, control_paths};
 use warren_service::globals;
 

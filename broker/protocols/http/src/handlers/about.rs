@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::response::IntoResponse;
 use serde_json::{Value, json};
 use warren_amqp::ShortStr;
-use warren_broker::hashes;
+use warren_broker::auth::hashes;
 use warren_catalog::DeprecatedFeature;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Disposition, Publish};
@@ -120,8 +120,8 @@ pub(crate) async fn version(api: Api) -> Json<String> {
 }
 
 pub(crate) async fn hash_password(api: Api, Path(password): Path<String>) -> ApiResult<Json<Value>> {
-    let for_scram = warren_broker::scram::is_enabled(&*api.cluster);
-    let own = warren_broker::passwords::hash(password, for_scram)
+    let for_scram = warren_broker::auth::scram::is_enabled(&*api.cluster);
+    let own = warren_broker::auth::passwords::hash(password, for_scram)
         .await
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
     Ok(Json(json!({"ok": hashes::show(&own).0})))

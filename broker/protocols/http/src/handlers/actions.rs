@@ -5,8 +5,8 @@
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::StatusCode;
+use warren_broker::catalog::update::update;
 use warren_broker::ports::ProposalError;
-use warren_broker::update::update;
 use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Command, Node, Queue, Refusal, State, Subject};
 use warren_http_client::model::QueueAction;

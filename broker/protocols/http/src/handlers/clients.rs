@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use serde_json::{Map, Value, json};
-use warren_broker::arguments::from_wire;
+use warren_broker::catalog::arguments::from_wire;
 use warren_catalog::{Queue, State, Value as Argument};
 use warren_client_layer::report::{ChannelReport, ConnectionInfo, ConnectionReport, ConsumerReport};
 use warren_definitions::arguments::to_json;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::http::{Method, StatusCode};
-use warren_broker::incidents::Incident;
+use warren_broker::monitoring::incidents::Incident;
 use warren_http_client::encode;
 use warren_http_client::model::{IncidentRow, IncidentsView};
 use warren_service::node_name;

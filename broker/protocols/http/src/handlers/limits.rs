@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use serde_json::{Map, Value, json};
 use warren_broker::authorization::Tag;
-use warren_broker::update::update;
+use warren_broker::catalog::update::update;
 use warren_catalog::{Command, Quota, State, Subject, Tenant, UserLimits, VhostLimits};
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_definitions::limits::{amend_user, amend_vhost, of_user, of_vhost};

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use warren_amqp::{Properties, PropertiesBuilder, ShortStr};
-use warren_broker::arguments::{from_wire, to_wire};
+use warren_broker::catalog::arguments::{from_wire, to_wire};
 use warren_broker::operations::{OperationError, Operations};
 use warren_catalog::{Refusal, Verb};
 use warren_client_layer::ChannelError;

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use warren_broker::descriptors;
+use warren_broker::process::descriptors;
 use warren_catalog::State;
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{LocalQueue, QueueStats, Resources};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::Path;
-use warren_broker::redrive::{Redrive, RedriveError, Redriven, run};
+use warren_broker::transfer::redrive::{Redrive, RedriveError, Redriven, run};
 use warren_catalog::Refusal;
 use warren_definitions::fields::{Body, Field, Kind, optional};
 use warren_http_client::model::RedriveRow;

@@ -2,7 +2,7 @@
 
 use axum::extract::Path;
 use serde_json::{Value, json};
-use warren_broker::arguments::from_wire;
+use warren_broker::catalog::arguments::from_wire;
 use warren_client_layer::report::{LinkReport, SessionReport};
 use warren_definitions::arguments::to_json;
 

@@ -10,7 +10,7 @@ use axum::extract::Path;
 use axum::http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use warren_broker::traces::TraceRecord;
+use warren_broker::monitoring::traces::TraceRecord;
 use warren_catalog::State;
 use warren_replication::message::SettleReason;
 use warren_replication::types::NodeId;

@@ -1,6 +1,6 @@
 //! Incidents, and damaged replicas.
 
-use warren_broker::incidents::IncidentKind;
+use warren_broker::monitoring::incidents::IncidentKind;
 use warren_broker::ports::Broker;
 use warren_replication::types::{Damage, Index};
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use futures_util::StreamExt;
-use warren_broker::update::update;
+use warren_broker::catalog::update::update;
 use warren_catalog::{State, Subject};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::{RESOURCE_BROKER, RESOURCE_TOPIC, alter_configs, incremental_alter_configs};

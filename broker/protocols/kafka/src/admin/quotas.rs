@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use warren_broker::authorization::Tag;
-use warren_broker::update::update;
+use warren_broker::catalog::update::update;
 use warren_catalog::{State, Subject};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::alter_client_quotas::{self, EntityPart, Operation};

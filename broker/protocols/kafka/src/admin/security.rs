@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use warren_broker::auth::scram::{self, Mechanism};
 use warren_broker::authorization::Tag;
-use warren_broker::scram::{self, Mechanism};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::describe_user_scram_credentials::{self, Credential, UserResult};
 use warren_kafka::messages::{create_acls, delete_acls, describe_acls};

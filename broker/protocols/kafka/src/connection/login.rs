@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::timeout;
+use warren_broker::auth::scram;
 use warren_broker::auth::{Credentials, Proof};
-use warren_broker::scram;
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{Handshake, Open, OpenError};

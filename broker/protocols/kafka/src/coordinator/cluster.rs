@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_broker::incidents::IncidentKind;
+use warren_broker::monitoring::incidents::IncidentKind;
 use warren_client_layer::Clients;
 use warren_client_layer::streams::{
     Author, Expected, Offset, ProducerInfo, QueueId, Role, StoredPosition, Stream, StreamError, Streams, TransactionId,

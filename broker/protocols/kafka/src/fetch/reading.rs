@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tokio::time::{Instant, timeout_at};
-use warren_broker::heavy;
+use warren_broker::process::heavy;
 use warren_client_layer::streams::{Bounds, Fetch, Fetched, Isolation, Offset, Start, StreamError};
 use warren_convert::kafka::Served;
 use warren_kafka::messages::fetch::{AbortedTransaction, PartitionData, Request, TopicResponse};

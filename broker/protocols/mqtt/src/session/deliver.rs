@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
-use warren_broker::mqtt::{Run, publication_of};
+use warren_broker::delivery::mqtt::{Run, publication_of};
 use warren_client_layer::channel::{
     Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Rejection, Reply, Sink,
 };

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
-use warren_broker::mqtt::Subscriber;
+use warren_broker::delivery::mqtt::Subscriber;
 use warren_broker::operations::Operations;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Channel;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use tracing::warn;
-use warren_broker::mqtt::Subscriber;
+use warren_broker::delivery::mqtt::Subscriber;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, Consume, Delete};
 use warren_client_layer::context::Context;

@@ -1,6 +1,6 @@
 //! Translates frames into steps. A frame is checked completely before its first step is added.
 
-use warren_broker::arguments::from_wire;
+use warren_broker::catalog::arguments::from_wire;
 use warren_catalog::Bind;
 use warren_client_layer::channel::{Consume, Disposition};
 use warren_client_layer::{ChannelError, MAX_SUBSCRIPTION_RESTARTS};

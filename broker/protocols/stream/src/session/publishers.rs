@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 
 use tracing::{debug, warn};
-use warren_broker::heavy;
+use warren_broker::process::heavy;
 use warren_catalog::Verb;
 use warren_client_layer::report::PublisherReport;
 use warren_client_layer::streams::{Stream, StreamError};

@@ -1,9 +1,9 @@
 //! Imports virtual hosts, users and permissions.
 
 use serde_json::{Map, Value, json};
-use warren_broker::hashes::{self, ForeignHashError};
-use warren_broker::passwords;
-use warren_broker::vhosts::Metadata;
+use warren_broker::auth::hashes::{self, ForeignHashError};
+use warren_broker::auth::passwords;
+use warren_broker::catalog::vhosts::Metadata;
 use warren_catalog::{Command, Subject, TopicPermissions};
 
 use super::defects::UnboundTopics;
@@ -86,7 +86,7 @@ impl Import {
         let given: String = body.text_or_empty("password_hash").split_whitespace().collect();
         if let Some(password) = body.text("password").filter(|password| given.is_empty() && !password.is_empty()) {
             // A new salt would turn every import into a change of the password.
-            let is_complete = !self.for_scram || warren_broker::scram::has_verifiers(&current);
+            let is_complete = !self.for_scram || warren_broker::auth::scram::has_verifiers(&current);
             return match is_complete && passwords::is_hash_of(current.clone(), password.to_owned()).await {
                 true => Ok(current),
                 false => passwords::hash(password.to_owned(), self.for_scram).await.map_err(EntryError::value),

@@ -1,8 +1,8 @@
 //! Applies a prepared import to the cluster, whose catalog may have changed since the import was tried.
 
 use tokio::task::JoinSet;
+use warren_broker::catalog::update::{change_policies, update};
 use warren_broker::ports::ProposalError;
-use warren_broker::update::{change_policies, update};
 use warren_catalog::{
     Command, DeclareExchange, DeclareQueue, Outcome, Owner, PartitionCommand, PolicyChange, Refusal, State, Subject,
 };

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use serde_json::{Map, Value, json};
-use warren_broker::events;
+use warren_broker::monitoring::events;
 use warren_catalog::{Command, Owner, ParameterKey, Pattern, Refusal, State, Subject};
 use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
 use warren_policy::Policy;
@@ -131,7 +131,7 @@ impl Import {
             cluster: cluster.configured_name().to_owned(),
             only: only.map(str::to_owned),
             is_own_export: all.get("explanation").and_then(Value::as_str).is_some_and(|by| by.starts_with(EXPORTED_BY)),
-            for_scram: warren_broker::scram::is_enabled(cluster),
+            for_scram: warren_broker::auth::scram::is_enabled(cluster),
             limits: Vec::new(),
             unbound_topics: Vec::new(),
             of_new_queues: Vec::new(),

@@ -1,6 +1,6 @@
 //! Finds the existing objects whose values an import replaces.
 
-use warren_broker::vhosts;
+use warren_broker::catalog::vhosts;
 use warren_catalog::policy_change::key_of;
 use warren_catalog::{Command, ParameterKey, State, UserLimits, VhostLimits};
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 use warren_broker::authorization::Principal;
-use warren_broker::owned::Owned;
+use warren_broker::authorization::owned::Owned;
 use warren_catalog::{Command, ParameterKey, PolicyChange, Removal};
 use warren_links::ParameterError;
 use warren_policy::Policy;

@@ -2,8 +2,8 @@
 
 use parking_lot::{Mutex, RwLockReadGuard};
 use serde_json::{Value, json};
+use warren_broker::catalog::vhosts::Metadata;
 use warren_broker::ports::{CatalogAccess, Proposal};
-use warren_broker::vhosts::Metadata;
 use warren_catalog::{Command, State, VERSION, VhostLimits};
 use warren_replication::types::Process;
 use warren_service::testing::FakeCluster;

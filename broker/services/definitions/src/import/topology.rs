@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use serde_json::{Map, Value};
-use warren_broker::vhosts::with_default_type;
+use warren_broker::catalog::vhosts::with_default_type;
 use warren_catalog::kinds::check_headers_binding;
 use warren_catalog::pause::Pause;
 use warren_catalog::topics::SuperStreamCommand;

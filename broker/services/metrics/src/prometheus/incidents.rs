@@ -1,6 +1,6 @@
 //! Metrics of integrity incidents.
 
-use warren_broker::incidents::{IncidentKind, Incidents};
+use warren_broker::monitoring::incidents::{IncidentKind, Incidents};
 
 use super::{Gauges, Registry};
 

@@ -4,7 +4,11 @@ use warren_mqtt_state::{Statistics, Totals};
 
 use super::{Counter, Gauges, Registry, gauge};
 
-pub(super) fn register(registry: &mut Registry, statistics: &Statistics, direct: warren_broker::mqtt::Statistics) {
+pub(super) fn register(
+    registry: &mut Registry,
+    statistics: &Statistics,
+    direct: warren_broker::delivery::mqtt::Statistics,
+) {
     let mut per_vhost = |name: &str, help: &str, value: fn(&Totals) -> u64| {
         let gauges = Gauges::default();
         for totals in &statistics.vhosts {

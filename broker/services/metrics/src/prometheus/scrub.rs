@@ -1,6 +1,6 @@
 //! Metrics of the scrubber.
 
-use warren_broker::integrity::ScrubStats;
+use warren_broker::storage::integrity::ScrubStats;
 
 use super::{ConstCounter, Registry, gauge};
 

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use tracing::info;
 use warren_amqp::{Method, Payload, channel};
-use warren_broker::direct::Reply as DirectReply;
+use warren_broker::delivery::direct::Reply as DirectReply;
 use warren_client_layer::channel::ClosingChannel;
 use warren_client_layer::context::{Context, ProposalResult, QueueEvents};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use warren_amqp::{FieldTable, Method, PROTOCOL_HEADER, Value, basic, channel, connection, queue, tx};
-use warren_broker::identity::{LINK_PRODUCT, PRODUCT};
+use warren_broker::sites::identity::{LINK_PRODUCT, PRODUCT};
 use warren_catalog::Command;
 
 use super::super::testing::{Client, Node, short};

@@ -3,8 +3,8 @@
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
-use warren_broker::local_channel::Gone;
 use warren_broker::operations::{Operations, Present, queue_name};
+use warren_broker::transfer::local_channel::Gone;
 use warren_catalog::{Arguments, Command, DeclareQueue, Outcome};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Delete;

@@ -1,6 +1,8 @@
 //! Multi-active sites, as clients and operators see them: which queues hold messages for another site, whether this
 //! site is drained, and which sites are marked as lost.
 
+pub mod identity;
+
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -15,7 +15,7 @@ pub use warren_ranges::spilled_bytes;
 use warren_ranges::{PAGE_BYTES, Page, PageStore, Pager};
 use warren_store::DiskSpace;
 
-use crate::restart;
+use crate::process::restart;
 
 /// The file's name in the data directory, while it is created.
 const NAME: &str = "spill";

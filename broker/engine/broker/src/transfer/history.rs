@@ -12,9 +12,9 @@ use warren_message::Message;
 use warren_queue_messages::ReadFrom;
 use warren_replication::types::{Offset, QueueId};
 
-use crate::local_channel::{Gone, LocalChannel};
-use crate::mqtt::Outbox;
+use crate::delivery::mqtt::Outbox;
 use crate::ports::{Addressed, Broker, Proposal, ProposalError};
+use crate::transfer::local_channel::{Gone, LocalChannel};
 
 /// The maximum number of messages that are replayed at a time. The stream's delivery window limits their size.
 const BATCH: u32 = 256;

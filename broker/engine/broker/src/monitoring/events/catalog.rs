@@ -13,7 +13,7 @@ use warren_catalog::{BindingChange, Change, Command, Destination, ParameterKey, 
 use warren_policy::{Policy, Setting};
 
 use super::{BROKER, Event, Events, pid, terms};
-use crate::vhosts;
+use crate::catalog::vhosts;
 
 /// A command that is being proposed, and its events.
 #[derive(Debug)]
@@ -149,7 +149,7 @@ fn parameter(key: &ParameterKey) -> Vec<(&'static str, Value)> {
 }
 
 fn parameter_set(key: &ParameterKey, value: &str) -> Option<Event> {
-    let value = crate::owned::Owned::parse(value).value;
+    let value = crate::authorization::owned::Owned::parse(value).value;
     if key.component == vhosts::COMPONENT {
         let metadata = serde_json::from_value(value).unwrap_or_default();
         return Some(Event::new("vhost.updated", vhost(&key.vhost, &metadata)));

@@ -16,8 +16,8 @@ use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
 use warren_shard::step::{Local, ToChannel};
 
-use crate::batch::Batch;
 use crate::ports::Broker;
+use crate::shard::batch::Batch;
 
 /// The first connection number of local channels. Client connections count up from 1 and never reach it.
 const FIRST_CONNECTION: u64 = 1 << 60;

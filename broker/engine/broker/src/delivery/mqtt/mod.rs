@@ -39,9 +39,10 @@ pub use subscribers::{Audience, Statistics, Subscribers};
 pub use subscription::Subscription;
 pub(crate) use subscription::filter_of;
 
-use crate::local_channel::{LocalChannel, Outcome};
+use crate::delivery;
 use crate::ports::{Addressed, Broker};
-use crate::{delivery, first_death};
+use crate::transfer::first_death;
+use crate::transfer::local_channel::{LocalChannel, Outcome};
 
 /// The encoded [`Publication`] that subscribers receive for a message of any format. `None` if its routing key is not a
 /// valid topic.

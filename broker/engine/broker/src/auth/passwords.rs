@@ -11,9 +11,9 @@ use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use crate::hashes;
-use crate::scram::{self, ClientKey};
-use crate::throttle::{Decision, Keys, Throttle};
+use crate::auth::hashes;
+use crate::auth::scram::{self, ClientKey};
+use crate::auth::throttle::{Decision, Keys, Throttle};
 
 /// Each hash computation takes a core and about 20 MB.
 const MAX_CONCURRENT_HASHES: usize = 2;

@@ -9,9 +9,9 @@ use warren_convert::Metadata;
 use warren_convert::amqp091::schedule;
 use warren_message::ScheduleCommand;
 
+use crate::catalog::staging;
 use crate::ports::Broker;
 use crate::routing::copies;
-use crate::staging;
 
 /// The reason for blocking publishers while there is a memory alarm and no disk alarm.
 pub const LOW_ON_MEMORY: &str = "low on memory";

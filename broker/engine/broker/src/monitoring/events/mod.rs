@@ -26,9 +26,9 @@ use warren_catalog::State;
 use warren_catalog::topology::{DEFAULT_VHOST, EVENT_EXCHANGE, LOG_EXCHANGE};
 use warren_message::Message;
 
-use crate::local_channel::LocalChannel;
-use crate::mqtt::Outbox;
+use crate::delivery::mqtt::Outbox;
 use crate::ports::{Addressed, Broker};
+use crate::transfer::local_channel::LocalChannel;
 
 pub use catalog::Changing;
 pub use terms::terms;

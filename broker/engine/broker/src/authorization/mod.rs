@@ -6,6 +6,9 @@
 //! [`permits`] never calls an LDAP or HTTP backend. It reads the login's known answers, and refuses if one is missing.
 //! The channel or handler then asks the backend, and repeats the operation.
 
+mod client_id;
+pub mod owned;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -14,7 +17,7 @@ use warren_catalog::{Resource, State, Verb};
 use warren_oauth::{Grants, Permission};
 
 use crate::auth::Identity;
-pub use crate::client_id::ClientId;
+pub use client_id::ClientId;
 
 /// The name under which permissions refer to the default exchange.
 pub(crate) const DEFAULT_EXCHANGE: &str = "amq.default";

@@ -13,13 +13,13 @@ use warren_message::{Message, Sender};
 use warren_replication::message::SettleReason;
 use warren_replication::types::QueueId;
 
-use crate::alarm::{self, Blocked};
-use crate::first_death::{self, FirstDeath};
-use crate::local_channel::{Gone, LocalChannel, Outcome};
+use crate::operations::alarm::{self, Blocked};
 use crate::operations::{Access, OperationError};
 use crate::ports::Broker;
 use crate::routing::copies;
 use crate::transfer;
+use crate::transfer::first_death::{self, FirstDeath};
+use crate::transfer::local_channel::{Gone, LocalChannel, Outcome};
 
 /// The maximum number of messages in flight, and their approximate maximum size in bytes.
 const MAX_MESSAGES: usize = 256;

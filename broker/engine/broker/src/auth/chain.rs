@@ -8,10 +8,10 @@ use bytes::Bytes;
 use warren_auth::{Account, AuthStep, Backend, Backends, Password, Profile};
 use warren_oauth::is_token;
 
+use crate::auth::passwords::{Admitted, Attempt, PasswordError};
+use crate::auth::scram::ClientKey;
 use crate::auth::{Credentials, Identity, LoginError, Proof, fold, renew};
-use crate::passwords::{Admitted, Attempt, PasswordError};
 use crate::ports::Broker;
-use crate::scram::ClientKey;
 
 const WRONG: LoginError = LoginError::Password(PasswordError::Wrong);
 

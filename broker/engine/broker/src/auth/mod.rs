@@ -1,4 +1,15 @@
 //! Authenticates clients by password, access token or certificate.
+//!
+//! - `chain.rs`: logins through the configured backends
+//! - `passwords.rs`, `scram.rs`: password checks; `hashes.rs`: imported password hashes
+//! - `throttle.rs`: login throttling; `refused.rs`: the log of rejected clients
+
+mod chain;
+pub mod hashes;
+pub mod passwords;
+pub mod refused;
+pub mod scram;
+mod throttle;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,10 +22,9 @@ use warren_catalog::State;
 use warren_oauth::is_token;
 pub use warren_oauth::{Grants, TokenError};
 
-use crate::chain;
-use crate::passwords::{Attempt, PasswordError};
+use self::passwords::{Attempt, PasswordError};
+use self::scram::ClientKey;
 use crate::ports::Broker;
-use crate::scram::ClientKey;
 
 /// The name that a client claims, and its proof.
 #[derive(Clone, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use warren_shard::schedule::DueTimes;
 use warren_store::{Database, StoreError, StoreSnapshot};
 
 use super::record::{Note, Record, Saved};
-use crate::integrity::{Checked, LogReader, Repairs};
+use crate::storage::integrity::{Checked, LogReader, Repairs};
 
 /// The target size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -235,7 +235,7 @@ mod tests {
 
     use super::super::record::{decode, take};
     use super::*;
-    use crate::integrity::testing::FakeRepairs;
+    use crate::storage::integrity::testing::FakeRepairs;
 
     const QUEUE: QueueId = QueueId(3);
     const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };

@@ -1,4 +1,11 @@
-//! The form in which AMQP 0-9-1 and HTTP clients see a stored message.
+//! The last step of a message: its form for consumers, and the deliveries that bypass queues.
+//!
+//! - `consumer_timeout.rs`: the acknowledgement timeout
+//! - `direct.rs`: direct reply-to; `mqtt`: MQTT subscriptions, with and without a queue
+
+pub mod consumer_timeout;
+pub mod direct;
+pub mod mqtt;
 
 use bytes::BytesMut;
 use warren_amqp::with_long_header;
