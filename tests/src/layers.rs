@@ -25,8 +25,12 @@ const IO_CRATES: [&str; 2] = ["proto/peer", "replication/store"];
 const OTHER_PURE_CRATES: [&str; 3] = ["membership/catalog", "broker/engine/queue", "broker/engine/shard"];
 /// The crates in `proto/` that belong to no wire protocol.
 const NEUTRAL_CRATES: [&str; 4] = ["proto/fields", "proto/message", "proto/queue-messages", "proto/selector"];
-/// The one use of another protocol's codec. The HTTP API defines its messages as AMQP 0-9-1 properties.
-const SHARED_CODEC: (&str, &str) = ("broker/protocols/http", "proto/amqp");
+/// The crates of the engine that handle the messages of all protocols, through `proto/convert`.
+const SHARED_BY_PROTOCOLS: [&str; 2] = ["broker/engine/broker", "broker/engine/client-layer"];
+/// The permitted uses of a foreign codec. The HTTP API defines its messages as AMQP 0-9-1 properties, and the broker
+/// matches MQTT's topic filters.
+const SHARED_CODECS: [(&str, &str); 2] =
+    [("broker/protocols/http", "proto/amqp"), ("broker/engine/broker", "proto/mqtt")];
 /// Libraries that only the server needs.
 const SERVER_LIBRARIES: [&str; 4] = ["chitchat", "openraft", "rocksdb", "tonic"];
 
@@ -123,12 +127,12 @@ impl Workspace {
         found
     }
 
-    /// Whether a protocol or the client layer would use the codec of a protocol that is not its own.
+    /// Whether a protocol, the client layer or the broker would use the codec of a protocol that is not its own.
     fn is_foreign_codec(&self, directory: &str, dependency: &str) -> bool {
         let server = dependency.strip_prefix("proto/").map(|name| format!("broker/protocols/{name}"));
-        (Layer::of(directory) == Some(Layer::Protocol) || directory == "broker/engine/client-layer")
+        (Layer::of(directory) == Some(Layer::Protocol) || SHARED_BY_PROTOCOLS.contains(&directory))
             && server.is_some_and(|server| server != directory && self.0.contains_key(&server))
-            && (directory, dependency) != SHARED_CODEC
+            && !SHARED_CODECS.contains(&(directory, dependency))
     }
 
     fn violations(&self) -> Vec<String> {
@@ -198,6 +202,7 @@ fn each_rule_detects_a_violation() {
         ("broker/protocols/mqtt", "proto/amqp", "broker/protocols/mqtt uses the codec proto/amqp"),
         ("broker/protocols/http", "proto/kafka", "broker/protocols/http uses the codec proto/kafka"),
         ("broker/engine/client-layer", "proto/amqp10", "broker/engine/client-layer uses the codec proto/amqp10"),
+        ("broker/engine/broker", "proto/amqp", "broker/engine/broker uses the codec proto/amqp"),
         ("broker/node", "tools/load", "broker/node (Node) depends on tools/load (Tool)"),
         ("tools/load", "broker/node", "tools/load (Tool) depends on broker/node (Node)"),
         ("client", "replication/store", "client is a client library, but depends on rocksdb"),

@@ -7,7 +7,7 @@ use warren_message::block::Row;
 use warren_message::{Annotation, Codec, Envelope, Format, Malformed, Message, Origin, VisitKey};
 use warren_selector::Selector;
 
-use crate::amqp091::origin;
+use crate::view::origin;
 use crate::{amqp10, amqp091, batch, kafka, keys, mqtt, select, stream};
 
 /// The codec for the formats of all protocols.

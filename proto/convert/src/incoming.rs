@@ -5,8 +5,9 @@ use warren_amqp::wire::WireError;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr};
 use warren_message::{Message, ScheduleCommand};
 
-use crate::amqp091::schedule;
+use crate::amqp091::converted;
 use crate::intercept::TooLarge;
+use crate::view::schedule;
 
 /// A published message of any format. The broker authorizes and routes it through this trait, and then stores it.
 pub trait Incoming {
@@ -104,7 +105,13 @@ impl Metadata {
         })
     }
 
-    /// Encodes stored properties again, with this metadata and without the broker's [mark](crate::amqp091::mark).
+    /// Reads a stored message of any format, even if it has no [view](crate::view).
+    #[must_use]
+    pub fn of(message: &Message) -> Option<Self> {
+        Self::parse(&converted(message.clone()).properties).ok()
+    }
+
+    /// Encodes stored properties again, with this metadata and without the broker's [mark](crate::view::mark).
     #[must_use]
     pub fn rewrite(self, properties: &Bytes) -> Bytes {
         self.encode(Properties::parse(properties).map(|parsed| parsed.to_builder()).unwrap_or_default())

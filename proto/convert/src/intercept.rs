@@ -8,7 +8,7 @@ use warren_amqp::{FieldTable, Properties, Value as Field, with_long_header};
 use warren_amqp10::Value;
 
 use crate::Incoming;
-use crate::amqp091::mark;
+use crate::view::mark;
 
 /// The header with the time at which a node has received the message, in milliseconds since 1970.
 const TIMESTAMP: &str = "timestamp_in_ms";

@@ -5,7 +5,7 @@ use warren_amqp10::Sections;
 use warren_message::{Format, Message};
 
 use crate::mqtt::Publication;
-use crate::{CODEC, amqp10, mqtt};
+use crate::{CODEC, amqp10, amqp091, mqtt};
 
 /// The format and the body of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,9 +14,17 @@ pub struct Original(Option<(Format, Bytes)>);
 impl Original {
     /// Keeps nothing if the message has another format than AMQP 1.0 or MQTT.
     #[must_use]
-    pub fn of(message: &Message) -> Self {
+    pub(crate) fn of(message: &Message) -> Self {
         let format = message.envelope.format();
         Self(matches!(format, Format::AMQP_10 | Format::MQTT).then(|| (format, message.body.clone())))
+    }
+
+    /// Reduces a message to its payload and a complete [view](crate::view), which may then be changed freely.
+    #[must_use]
+    pub fn take(message: &mut Message) -> Self {
+        let original = Self::of(message);
+        amqp091::convert(message);
+        original
     }
 
     /// [`mqtt::topic_of`] for the message that [`Self::restore`] makes of `changed`.

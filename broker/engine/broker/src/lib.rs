@@ -7,7 +7,7 @@
 //! 3. [`routing`] finds its queues.
 //! 4. [`shard`] runs these queues, and writes their logs.
 //! 5. [`peer`] carries it to leaders and mirrors on other nodes.
-//! 6. [`delivery`] prepares it for a consumer.
+//! 6. [`delivery`] limits how long a consumer may hold it, and serves the consumers that have no queue.
 //! 7. [`transfer`] moves it to another queue if it is dead-lettered, due or redriven.
 //!
 //! Beside that path are [`catalog`], [`sites`], [`storage`], [`monitoring`] and [`process`].

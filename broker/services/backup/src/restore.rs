@@ -14,7 +14,7 @@ use warren_broker::transfer::local_channel::{LocalChannel, Outcome};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_catalog::{Command, State};
 use warren_convert::CODEC;
-use warren_convert::amqp091::{delay, mark, origin};
+use warren_convert::view::{delay, mark, origin};
 use warren_http_client::model::Restored;
 use warren_membership::clock;
 use warren_message::{History, Message, Origin, RemoteQueue};

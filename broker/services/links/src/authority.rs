@@ -12,7 +12,7 @@ use warren_broker::auth::Backends;
 use warren_broker::authorization::{Principal, Tag};
 use warren_broker::operations::{Access, OperationError};
 use warren_catalog::{State, Verb};
-use warren_convert::amqp091::notify;
+use warren_convert::view::notify;
 
 use super::plan::{Federated, From, LinkPlan, QueuePlan, To};
 

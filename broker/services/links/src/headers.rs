@@ -8,7 +8,7 @@ use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, ShortSt
 use warren_broker::routing::copies;
 use warren_broker::sites::identity::is_warren;
 pub(super) use warren_catalog::links::RECEIVED_FROM;
-use warren_convert::amqp091::{notify, origin};
+use warren_convert::view::{notify, origin};
 
 use super::amqp10::Additions;
 

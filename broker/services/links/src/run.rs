@@ -13,8 +13,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::warn;
 use warren_amqp::Properties;
 use warren_amqp_client::Turn;
-use warren_convert::amqp091::origin;
 use warren_convert::stored;
+use warren_convert::view::origin;
 
 use super::ends::{Delivery, Source, Target, open_target};
 use super::error::LinkError;

@@ -2,7 +2,7 @@
 //! site. `warren_broker::sites` is what clients and operators see of sites.
 //!
 //! At each other site a link queue holds the messages that this site has not taken yet. A message
-//! is identified by its place in that queue (`warren_convert::amqp091::origin`), so it arrives exactly once,
+//! is identified by its place in that queue (`warren_convert::view::origin`), so it arrives exactly once,
 //! whatever fails in between (§4.8). Messages that came over such a link are not put into the
 //! link queues here, since every site copies from every other directly.
 //!
@@ -17,7 +17,7 @@ use warren_broker::sites::identity::is_warren;
 use warren_broker::sites::{DRAINED, FOR_SITE};
 use warren_catalog::State;
 use warren_catalog::links::PURPOSE;
-use warren_convert::amqp091::origin;
+use warren_convert::view::origin;
 use warren_policy::{Credentials, Link, Site, Sites};
 
 use super::buffer;

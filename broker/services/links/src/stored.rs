@@ -2,7 +2,7 @@
 //! its format, routing keys and annotations.
 
 use warren_amqp::ShortStr;
-use warren_convert::{CODEC, amqp091, stored};
+use warren_convert::{CODEC, amqp091, stored, view};
 use warren_membership::clock;
 use warren_message::{Envelope, Format, History, Message, Sender};
 
@@ -27,7 +27,7 @@ pub(super) fn prepare(
             let mut envelope = Envelope::default();
             // A federated queue asks for no positions, so a client has written that header.
             if kind != Kind::QueueFederation {
-                envelope.annotations.sender.origin = amqp091::origin::take_position(&mut properties);
+                envelope.annotations.sender.origin = view::origin::take_position(&mut properties);
             }
             let key = queue.unwrap_or(&delivery.routing_key).clone().into_bytes();
             (Message::bare(exchange.clone().into_bytes(), key, properties, delivery.body.clone()), envelope)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
-use warren_convert::amqp091::delay;
+use warren_convert::view::delay;
 
 /// The routing key that a prepared message is to have.
 const ROUTING_KEY: &str = "x-routing-key";

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use warren_backup::find_queue;
 use warren_broker::storage::backup::{Record, Saved};
 use warren_catalog::standby::is_passive;
-use warren_convert::amqp091::delay;
+use warren_convert::view::delay;
 use warren_membership::clock;
 use warren_message::ScheduleCommand;
 use warren_replication::types::{NodeId, QueueId};

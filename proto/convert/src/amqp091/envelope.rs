@@ -6,7 +6,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, Value};
 use warren_message::{Annotations, Envelope, GROUP_HEADER, Notify};
 
-use super::{delay, mark, notify, schedule};
+use crate::view::{delay, mark, notify, schedule};
 
 pub(super) const FILTER_VALUE: &str = "x-stream-filter-value";
 

@@ -1,19 +1,16 @@
-//! AMQP 0-9-1 messages. The submodules define the headers that the broker acts on.
+//! AMQP 0-9-1 messages.
 
-pub mod counts;
-pub mod delay;
+pub mod delivery;
 mod envelope;
-pub mod mark;
-pub mod notify;
-pub mod origin;
 mod publish;
-pub mod schedule;
 
 use bytes::Bytes;
+use warren_amqp::uri::Uri;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 use warren_message::{EncodedEnvelope, Format, GROUP_HEADER, Message};
 
 use crate::CODEC;
+use crate::view::mark;
 
 pub use envelope::envelope;
 pub(crate) use envelope::header;
@@ -42,6 +39,12 @@ pub fn convert(message: &mut Message) {
 pub fn converted(mut message: Message) -> Message {
     convert(&mut message);
     message
+}
+
+/// The host and port in a broker's URI, without the credentials; `None` if the URI is invalid.
+#[must_use]
+pub fn authority(uri: &str) -> Option<String> {
+    uri.parse::<Uri>().ok().map(|uri| uri.authority)
 }
 
 #[cold]

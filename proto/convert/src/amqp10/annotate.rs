@@ -7,8 +7,9 @@ use warren_message::{Annotation, EXCUSED_ANNOTATION, Format, Message};
 
 use super::publish::{DELIVERY_TIME, delivery_time};
 use super::to_091::MAX_HEADERS;
-use crate::amqp091::counts::{self, Counts};
-use crate::amqp091::{converted, mark};
+use crate::amqp091::converted;
+use crate::view::counts::{self, Counts};
+use crate::view::mark;
 
 /// The headers and annotations that instruct the broker or that it writes. A name that ends in `-` is a prefix.
 const RESERVED: &str = "x-basic- x-cache-ttl x-cc x-check-after x-correlation-id x-death x-deduplication-header x-delay \

@@ -9,8 +9,8 @@ use warren_message::{Format, Message};
 use super::from_091::{annotation, encode_head};
 use super::values::{distinct, text};
 use super::{EXCHANGE, ROUTING_KEY, deaths};
-use crate::amqp091::counts::Reported;
 use crate::intercept::{RECEIVED_TIME, SENT_TIME};
+use crate::view::counts::Reported;
 
 const STREAM_OFFSET: &str = "x-stream-offset";
 const DELIVERY_COUNT: &str = "x-delivery-count";

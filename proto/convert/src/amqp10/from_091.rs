@@ -8,8 +8,8 @@ use warren_message::Message;
 
 use super::values::{distinct, entry, text, timestamp};
 use super::{CC, Delivered, ENCODED_BODY, TYPE, UUID_URN, deaths};
-use crate::amqp091::counts;
 use crate::mqtt;
+use crate::view::counts;
 
 /// The bytes that are escaped in an address (RFC 3986).
 pub(crate) const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

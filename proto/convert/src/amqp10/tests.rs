@@ -135,7 +135,7 @@ fn a_dead_letter_keeps_its_bare_message_and_loses_its_time_to_live() {
 
 #[test]
 fn consumers_cannot_set_the_headers_that_the_broker_acts_on() {
-    use crate::amqp091::{counts, delay, notify, origin, schedule};
+    use crate::view::{counts, delay, notify, origin, schedule};
     let headers =
         [counts::HEADER, delay::HEADER, notify::HEADER, notify::CHECK_AFTER, origin::HEADER, schedule::HEADER];
     assert!(headers.into_iter().chain([super::CC, warren_message::GROUP_HEADER]).all(super::is_reserved));

@@ -6,8 +6,8 @@ use warren_message::Message;
 use warren_mqtt::{Property, topic};
 
 use super::{CORRELATION, Publication, RESPONSE_TOPIC, request};
-use crate::amqp091::origin;
 use crate::headers::as_bytes;
+use crate::view::origin;
 
 /// The encoded [`Publication`] for a bare 0-9-1 message. `None` if its routing key is not a valid topic.
 #[must_use]

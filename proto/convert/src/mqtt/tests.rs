@@ -8,6 +8,7 @@ use super::*;
 use crate::CODEC;
 use crate::Original;
 use crate::amqp091::converted;
+use crate::view::delay;
 
 fn encoded(properties: &[Property<'_>]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -142,9 +143,9 @@ fn a_dead_letter_loses_its_expiry_and_follows_its_routing_key() {
 fn user_properties_instruct_the_broker_like_headers() {
     let properties = encoded(&[Property::User("x-delay", "50")]);
     let message = stored(&Publication { topic: "a", properties: &properties, ..Default::default() });
-    assert_eq!(amqp091::delay::of(&message), 50);
-    let moved = amqp091::delay::set(message.clone(), 70);
-    assert_eq!((amqp091::delay::of(&moved), for_delivery(&moved)), (70, Some(message.body)));
+    assert_eq!(delay::of(&message), 50);
+    let moved = delay::set(message.clone(), 70);
+    assert_eq!((delay::of(&moved), for_delivery(&moved)), (70, Some(message.body)));
 }
 
 #[test]

@@ -15,8 +15,8 @@ use warren_stomp::Version;
 
 use crate::amqp10::{Delivered, encode_for_delivery};
 use crate::amqp091::converted;
-use crate::amqp091::counts::{self, Counts};
 use crate::mqtt::Publication;
+use crate::view::counts::{self, Counts};
 use crate::{CODEC, Original, kafka, mqtt, stomp};
 
 /// The payload of a frame of the usual 128 KiB, without the fixed fields of a content header.

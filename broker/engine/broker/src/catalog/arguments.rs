@@ -1,7 +1,7 @@
-//! Converts field tables between AMQP's encoding and the catalog.
+//! Converts field tables to and from the catalog's arguments.
 
-use warren_amqp::{FieldTable, Value as Wire};
 use warren_catalog::{Arguments, Value};
+use warren_fields::{FieldTable, Value as Wire};
 
 /// Converts a table for the catalog. If a name occurs twice, the first field wins.
 #[must_use]
@@ -38,7 +38,7 @@ pub fn value_from_wire(value: Wire) -> Value {
     }
 }
 
-/// Converts a table from the catalog to AMQP's encoding.
+/// Converts the catalog's arguments to a field table.
 #[must_use]
 pub fn to_wire(arguments: &Arguments) -> FieldTable {
     let field =

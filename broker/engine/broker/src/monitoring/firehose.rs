@@ -3,7 +3,8 @@
 //! client's connection makes the copies.
 
 use bytes::Bytes;
-use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
+use warren_convert::view::{self, Generated};
+use warren_fields::{FieldArray, FieldTable, ShortStr, Value};
 use warren_message::{EncodedEnvelope, Message};
 
 use crate::routing::copies;
@@ -45,16 +46,14 @@ impl Traced {
             return None;
         }
         let text = |bytes: &Bytes| Value::LongStr(bytes.clone());
-        // This cannot fail, because unreadable properties are refused when a message is published.
-        let properties = Properties::parse(&message.properties).ok();
-        let headers = properties.as_ref().and_then(Properties::headers);
+        let headers = view::headers(&message.properties);
         let others = headers.and_then(|headers| copies::keys(&headers).ok()).unwrap_or_default();
         let keys = std::iter::once(&message.routing_key).chain(&others).map(text);
         let user = if self.user.is_empty() { "none" } else { &self.user };
         let headers = FieldTable::from([
             ("exchange_name", text(&message.exchange)),
             ("routing_keys", Value::Array(keys.collect())),
-            ("properties", Value::Table(properties.map(|properties| property_table(&properties)).unwrap_or_default())),
+            ("properties", Value::Table(view::to_table(&message.properties))),
             ("node", Value::text(self.node.as_str())),
             ("vhost", Value::text(self.vhost.as_str())),
             ("connection", Value::text(self.connection.as_str())),
@@ -66,33 +65,8 @@ impl Traced {
             envelope: EncodedEnvelope::default(),
             exchange: EXCHANGE.into(),
             routing_key: ShortStr::truncated(key).into_bytes(),
-            properties: PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.encode(),
+            properties: Generated { headers, ..Generated::default() }.encode(),
             body: message.body.clone(),
         })
     }
-}
-
-/// A message's properties by name, as clients may see them.
-fn property_table(properties: &Properties) -> FieldTable {
-    let shown = Properties::parse(&copies::visible_unqueued(properties.as_bytes())).ok();
-    let visible = shown.as_ref().unwrap_or(properties).to_builder();
-    let number =
-        |n: u64| i32::try_from(n).map_or_else(|_| Value::I64(i64::try_from(n).unwrap_or(i64::MAX)), Value::I32);
-    let fields = [
-        ("content_type", visible.content_type.map(Value::LongStr)),
-        ("content_encoding", visible.content_encoding.map(Value::LongStr)),
-        ("headers", visible.headers.map(Value::Table)),
-        ("delivery_mode", visible.delivery_mode.map(|mode| number(mode.into()))),
-        ("priority", visible.priority.map(|priority| number(priority.into()))),
-        ("correlation_id", visible.correlation_id.map(Value::LongStr)),
-        ("reply_to", visible.reply_to.map(Value::LongStr)),
-        ("expiration", visible.expiration.map(Value::LongStr)),
-        ("message_id", visible.message_id.map(Value::LongStr)),
-        ("timestamp", visible.timestamp.map(number)),
-        ("type", visible.kind.map(Value::LongStr)),
-        ("user_id", visible.user_id.map(Value::LongStr)),
-        ("app_id", visible.app_id.map(Value::LongStr)),
-        ("cluster_id", visible.cluster_id.map(Value::LongStr)),
-    ];
-    fields.into_iter().filter_map(|(name, value)| Some((ShortStr::from_static(name), value?))).collect()
 }

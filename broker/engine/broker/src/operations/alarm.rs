@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_amqp::has_header;
 use warren_catalog::State;
 use warren_convert::Metadata;
-use warren_convert::amqp091::schedule;
+use warren_convert::view::{has_header, schedule};
 use warren_message::ScheduleCommand;
 
 use crate::catalog::staging;

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tracing::debug;
-use warren_amqp::Sequence;
-use warren_amqp::table::MAX_DEPTH;
-use warren_amqp::wire::WireError;
 use warren_catalog::State;
-use warren_convert::amqp091::{delay, notify, schedule};
+use warren_convert::view::{delay, hidden, notify, origin, schedule};
 use warren_convert::{Incoming, Metadata};
+use warren_fields::table::MAX_DEPTH;
+use warren_fields::wire::WireError;
 use warren_replication::types::QueueId;
 
 use super::{Access, OperationError, RouteCache};
@@ -154,7 +153,7 @@ impl PublishRouter {
             let addressed = Addressed { keys: &keys, topic: message.topic(), metadata: Some(&metadata) };
             (destinations.queues, destinations.audience) = routes.find_all(cluster, access, exchange, addressed)?;
         }
-        message.set_properties(copies::for_storage(properties));
+        message.set_properties(hidden::for_storage(properties));
         Ok(())
     }
 }
@@ -255,7 +254,7 @@ fn validate(
     if let Some(named) = user_id.filter(|named| named != access.user.as_bytes() && !may_impersonate()) {
         return Err(OperationError::PreconditionFailed(access.user_id_mismatch(&named)));
     }
-    Sequence::read(properties).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
+    origin::check_sequence(properties).map_err(|error| OperationError::PreconditionFailed(error.to_string()))?;
     let headers = headers.unwrap_or_default();
     let request = notify::read(&headers).map_err(|text| OperationError::PreconditionFailed(text.to_owned()))?;
     Ok(Directives {
@@ -295,7 +294,8 @@ mod tests {
     use parking_lot::{RwLock, RwLockReadGuard};
     use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
     use warren_catalog::{Command, Pattern, Permissions};
-    use warren_convert::amqp091::{Publish, mark};
+    use warren_convert::amqp091::Publish;
+    use warren_convert::view::mark;
     use warren_replication::types::Process;
 
     use super::*;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use rustc_hash::FxHashMap;
-use warren_amqp::ShortStr;
 use warren_catalog::{ExchangeKind, Refusal, Resource, Verb};
 use warren_convert::Incoming;
+use warren_fields::ShortStr;
 use warren_message::Message;
 use warren_replication::types::QueueId;
 

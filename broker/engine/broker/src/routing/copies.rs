@@ -1,19 +1,14 @@
 //! Sender-selected distribution: the headers `CC` and `BCC` add routing keys. Consumers see `CC`, but not `BCC`. As in
 //! RabbitMQ, a dead letter that keeps its routing key is routed by all keys again.
-//!
-//! Stored messages therefore keep their `BCC`, and carry the broker's [`mark`]. A delivery checks only that bit to find out
-//! whether it must hide a header. The mark also covers a request for notifications ([`notify`]) and the hidden records of a
-//! message's first death and of its [`counts`].
 
-use bytes::{Bytes, BytesMut};
-use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Sequence, Value};
-use warren_convert::amqp091::{counts, mark, notify};
+use bytes::Bytes;
+use warren_convert::view::hidden::BCC;
+use warren_convert::view::mark;
+use warren_fields::{FieldTable, Value};
 
 use crate::catalog::arguments::value_from_wire;
-use crate::transfer::first_death;
 
 const CC: &str = "CC";
-const BCC: &str = "BCC";
 
 /// A `CC` or `BCC` that is not an array.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,59 +62,12 @@ pub fn is_one(header: &[u8]) -> bool {
     header == CC.as_bytes() || header == BCC.as_bytes()
 }
 
-/// Whether clients never see this header.
-fn is_hidden(header: &[u8]) -> bool {
-    header == BCC.as_bytes() || header == first_death::HEADER.as_bytes() || header == counts::HEADER.as_bytes()
-}
-
-/// Whether messages with these headers are marked.
-fn needs_mark(headers: &FieldTable) -> bool {
-    headers.iter().any(|(name, _)| is_hidden(&name) || name == notify::HEADER)
-}
-
-/// The properties to store for a message from a client. If the client has set the mark itself, it is removed.
-#[must_use]
-pub fn for_storage(properties: Bytes) -> Bytes {
-    let Ok(parsed) = Properties::parse(&properties) else { return properties };
-    match (parsed.headers().is_some_and(|headers| needs_mark(&headers)), mark::is_set(&properties)) {
-        (true, _) => mark::set(&properties),
-        (false, true) => parsed.to_builder().encode(),
-        (false, false) => properties,
-    }
-}
-
-/// Encodes properties with changed headers. They keep the mark of `before` if the new headers need it.
-#[must_use]
-pub fn with_headers(before: &Bytes, properties: PropertiesBuilder) -> Bytes {
-    let is_marked = mark::is_set(before) && properties.headers.as_ref().is_some_and(needs_mark);
-    let encoded = properties.encode();
-    if is_marked { mark::set(&encoded) } else { encoded }
-}
-
-/// The properties to show to clients; `None` if nothing has to be hidden.
-#[must_use]
-pub fn visible(properties: &Bytes) -> Option<Bytes> {
-    if !mark::is_set(properties) {
-        return None;
-    }
-    let parsed = Properties::parse(properties).ok()?;
-    let headers = parsed.headers().map(|headers| headers.iter().filter(|(name, _)| !is_hidden(name)).collect());
-    Some(PropertiesBuilder { headers, ..parsed.to_builder() }.encode())
-}
-
-/// The properties to show of a message that has passed no queue, such as a direct reply or a traced
-/// publish. These still have the publisher's session, which a queue would have removed.
-#[must_use]
-pub fn visible_unqueued(properties: &Bytes) -> Bytes {
-    let mut properties = visible(properties).unwrap_or_else(|| properties.clone());
-    Sequence::take(&mut properties, &mut BytesMut::new());
-    properties
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
-    use warren_amqp::FieldArray;
+    use warren_amqp::{FieldArray, Properties, PropertiesBuilder};
+    use warren_convert::view::hidden::{self, for_storage, visible};
+    use warren_convert::view::{Editor, notify};
 
     use super::*;
 
@@ -155,18 +103,18 @@ mod tests {
         assert_eq!(Properties::parse(&stored).unwrap().headers(), Some(both.clone()));
         let visible = Properties::parse(&visible(&stored).unwrap()).unwrap();
         assert_eq!(visible.headers(), Some(FieldTable::from([("CC", array(&[Value::from("b")]))])));
-        assert_eq!((visible.priority(), super::visible(visible.as_bytes())), (Some(3), None));
+        assert_eq!((visible.priority(), hidden::visible(visible.as_bytes())), (Some(3), None));
         // Changed headers hide `BCC` as well, as long as it is among them.
-        let other = |headers: &FieldTable| with_headers(&stored, properties(headers).to_builder());
-        assert!(super::visible(&other(&both)).is_some());
-        assert_eq!(super::visible(&other(&FieldTable::from([("x", Value::from(1))]))), None);
+        let other = |headers: &FieldTable| Editor::parse(&stored).unwrap().encode(Some(headers.clone()));
+        assert!(hidden::visible(&other(&both)).is_some());
+        assert_eq!(hidden::visible(&other(&FieldTable::from([("x", Value::from(1))]))), None);
     }
 
     #[test]
     fn notification_requests_are_stored_with_the_mark_and_delivered_without_it() {
         let requesting = properties(&FieldTable::from([(notify::HEADER, Value::from("q"))]));
         let stored = for_storage(requesting.as_bytes().clone());
-        assert!(mark::is_set(&stored) && mark::is_set(&with_headers(&stored, requesting.to_builder())));
+        assert!(mark::is_set(&stored) && mark::is_set(&Editor::parse(&stored).unwrap().encode(requesting.headers())));
         assert_eq!(visible(&stored).as_ref(), Some(requesting.as_bytes()));
     }
 

@@ -82,7 +82,7 @@ impl ConsistentHash {
                 let value = message.headers().and_then(|headers| headers.get(name));
                 value.map_or_else(
                     || hash(&[]),
-                    |value| hash(&warren_amqp::FieldArray::from_iter([value]).as_bytes()[..]),
+                    |value| hash(&warren_fields::FieldArray::from_iter([value]).as_bytes()[..]),
                 )
             }
             HashOn::CorrelationId => {

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use warren_amqp::FieldTable;
 use warren_catalog::{Arguments, Destination, jms};
 use warren_convert::select;
+use warren_fields::FieldTable;
 use warren_selector::CompiledSelector;
 
 use super::targets::{Found, Targets};

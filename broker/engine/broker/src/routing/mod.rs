@@ -34,8 +34,6 @@ mod topic;
 use locality::Localities;
 use table::Table;
 
-pub use message::no_longer_delayed;
-
 /// The routing table of all vhosts, compiled from the catalog as this node has applied it.
 ///
 /// Connections cache routes under the generation that they read *before* a lookup, and the

@@ -1,6 +1,6 @@
 //! How Warren's brokers and links recognize each other: by the properties that both sides send in AMQP's handshake.
 
-use warren_amqp::FieldTable;
+use warren_fields::FieldTable;
 
 /// The property that names the product: the broker that clients should expect, or the client itself.
 pub const PRODUCT: &str = "product";

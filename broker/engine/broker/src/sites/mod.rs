@@ -6,10 +6,10 @@ pub mod identity;
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use warren_amqp::FieldTable;
-use warren_amqp::uri::Uri;
 pub use warren_catalog::links::FOR_SITE;
 use warren_catalog::{ParameterKey, Queue, State};
+use warren_convert::amqp091::authority;
+use warren_fields::FieldTable;
 use warren_policy::{Link, Scope, Sites};
 pub use warren_queue::ONLY_RESERVED;
 use warren_replication::types::QueueId;
@@ -124,8 +124,7 @@ pub fn rejection(catalog: &State, cluster: &str, vhost: &str) -> Option<String> 
     let sites = policies(catalog, Some(vhost)).flat_map(|(_, sites)| &sites.sites);
     // All sites can use the same policy file, so it may name this one, too.
     for site in sites.filter(|site| site.name != cluster) {
-        let hosts: Vec<String> =
-            site.uris.iter().filter_map(|uri| uri.parse().ok()).map(|uri: Uri| uri.authority).collect();
+        let hosts: Vec<String> = site.uris.iter().filter_map(|uri| authority(uri)).collect();
         let other = format!("site '{}' at {}", site.name, hosts.join(", "));
         if !others.contains(&other) {
             others.push(other);

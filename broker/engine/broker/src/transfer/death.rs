@@ -3,11 +3,11 @@
 //! are replaced at each death.
 
 use bytes::Bytes;
-use warren_amqp::{FieldArray, FieldTable, Properties, PropertiesBuilder, Value};
 use warren_catalog::links::RECEIVED_FROM;
 use warren_convert::Metadata;
-use warren_convert::amqp091::counts::{self, Counts};
-use warren_convert::amqp091::{mark, notify};
+use warren_convert::view::counts::{self, Counts};
+use warren_convert::view::{self, Editor, notify};
+use warren_fields::{FieldArray, FieldTable, Value};
 use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
 
@@ -39,9 +39,8 @@ pub(super) fn of(
     time: u64,
     max_size: usize,
 ) -> Message {
-    let properties = Properties::parse(&message.properties).map(|properties| properties.to_builder());
-    let mut properties = properties.unwrap_or_default();
-    let headers = properties.headers.take().unwrap_or_default();
+    let mut editor = Editor::parse(&message.properties).unwrap_or_default();
+    let headers = editor.take_headers().unwrap_or_default();
 
     // `BCC` keys are left out, although the message may be routed by them again.
     let keys = std::iter::once(message.routing_key.clone()).chain(copies::visible_keys(&headers).unwrap_or_default());
@@ -53,7 +52,7 @@ pub(super) fn of(
         (name("routing-keys"), Value::Array(keys.map(Value::LongStr).collect())),
     ];
     // The expiration must not apply again in the next queue.
-    death.extend(properties.expiration.take().map(|ttl| (name("original-expiration"), Value::LongStr(ttl))));
+    death.extend(editor.take_expiration().map(|ttl| (name("original-expiration"), Value::LongStr(ttl))));
 
     let mut fields: Fields = headers.iter().collect();
     add_death(&mut fields, death);
@@ -62,17 +61,15 @@ pub(super) fn of(
     fields.retain(|(name, _)| !notify::is_one(name) && name != counts::HEADER);
     let counts = Counts::of(&message.properties);
     let failures = counts.failures.saturating_add(counts.failed_of(failures));
-    let mut before = message.properties.clone();
     if failures > 0 {
         set(&mut fields, counts::HEADER, Counts { failures, ..Counts::default() }.to_field());
-        before = mark::set(&before);
+        editor.mark();
     }
     if to.routing_key.is_some() {
         fields.retain(|(name, _)| !copies::is_one(name));
     }
     let properties = loop {
-        let headers = Some(fields.iter().cloned().collect());
-        let written = copies::with_headers(&before, PropertiesBuilder { headers, ..properties.clone() });
+        let written = editor.encode(Some(fields.iter().cloned().collect()));
         if written.len() <= max_size || !remove_oldest(&mut fields) {
             break written;
         }
@@ -87,11 +84,12 @@ pub(super) fn of(
 
 /// Removes the clusters that a dead letter had passed through before it died. Links would not take it to them.
 pub(super) fn forget_hops(message: &mut Message) {
-    let Ok(parsed) = Properties::parse(&message.properties) else { return };
-    let Some(headers) = parsed.headers().filter(|headers| headers.get(RECEIVED_FROM).is_some()) else { return };
-    let headers = Some(headers.iter().filter(|(name, _)| name != RECEIVED_FROM).collect());
-    message.properties =
-        copies::with_headers(&message.properties, PropertiesBuilder { headers, ..parsed.to_builder() });
+    if view::has_header(&message.properties, RECEIVED_FROM)
+        && let Some(mut editor) = Editor::parse(&message.properties)
+    {
+        let headers = editor.take_headers().unwrap_or_default();
+        message.properties = editor.encode(Some(headers.iter().filter(|(name, _)| name != RECEIVED_FROM).collect()));
+    }
 }
 
 /// Adds a death to a message's headers.
@@ -223,6 +221,9 @@ pub(super) fn is_cycle(queue: &str, deaths: &[FieldTable]) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
+    use warren_amqp::{Properties, PropertiesBuilder};
+    use warren_convert::view::hidden;
+
     use super::*;
 
     const TIME: u64 = 1_795_375_331;
@@ -333,17 +334,17 @@ mod tests {
     #[test]
     fn bcc_keys_are_kept_but_hidden() {
         let fields = FieldTable::from([("BCC", keys(&["b"])), ("CC", keys(&["c"]))]);
-        let published = copies::for_storage(with(fields).encode());
+        let published = hidden::for_storage(with(fields).encode());
         let message = Message::bare(Bytes::new(), "k".into(), published, "x".into());
         let dead = of(&message, "q", Reason::Expired, &to("dlx", None), TIME);
         assert_eq!(copies::keys(&headers(&dead)).unwrap(), ["c", "b"]);
-        let shown = copies::visible(&dead.properties).unwrap();
+        let shown = hidden::visible(&dead.properties).unwrap();
         let shown = Metadata::parse(&shown).unwrap();
         assert_eq!(shown.headers.as_ref().unwrap().get("BCC"), None);
         assert_eq!(deaths(&shown)[0].get("routing-keys"), Some(keys(&["k", "c"])));
         let again = of(&dead, "q", Reason::Expired, &to("dlx", Some("own")), TIME);
         assert_eq!(copies::keys(&headers(&again)), Ok(vec![]));
-        assert_eq!(copies::visible(&again.properties), None);
+        assert_eq!(hidden::visible(&again.properties), None);
     }
 
     #[test]

@@ -2,15 +2,13 @@
 //!
 //! The headers `x-death` and `x-first-death-queue` normally record this, and `x-failed-in` does for a message that a
 //! client library has parked. But publishers can set them too, and consumers expect to receive them unchanged. If they
-//! come from a publisher that may not write to every queue, the broker adds the hidden header [`HEADER`], which
+//! come from a publisher that may not write to every queue, the broker adds the hidden header [`FIRST_DEATH`], which
 //! overrides them: it is void until the message is really dead-lettered, and then records that death.
 
 use bytes::Bytes;
-use warren_amqp::{FieldTable, Value};
+use warren_convert::view::hidden::FIRST_DEATH;
+use warren_fields::{FieldTable, Value};
 use warren_message::Message;
-
-/// The hidden header. Consumers never see it ([`crate::routing::copies::visible`]).
-pub(crate) const HEADER: &str = "x-warren-first-death";
 
 const DEATHS: &str = "x-death";
 const FIRST_QUEUE: &str = "x-first-death-queue";
@@ -28,18 +26,18 @@ pub(crate) struct FirstDeath {
 
 /// Whether [`read`] uses this header.
 pub(crate) fn is_claimed_by(header: &[u8]) -> bool {
-    [DEATHS, FIRST_QUEUE, FAILED_IN, HEADER].iter().any(|name| header == name.as_bytes())
+    [DEATHS, FIRST_QUEUE, FAILED_IN, FIRST_DEATH].iter().any(|name| header == name.as_bytes())
 }
 
 /// The headers of an untrusted publisher, changed so that [`read`] ignores the deaths that they claim.
 pub(crate) fn distrust(headers: &FieldTable) -> FieldTable {
-    let others = headers.iter().filter(|(name, _)| name != HEADER);
-    others.chain([(Bytes::from_static(HEADER.as_bytes()), Value::Void)]).collect()
+    let others = headers.iter().filter(|(name, _)| name != FIRST_DEATH);
+    others.chain([(Bytes::from_static(FIRST_DEATH.as_bytes()), Value::Void)]).collect()
 }
 
 /// Records that `message` dies in `queue`, if all its earlier deaths are distrusted claims.
 pub(crate) fn record(headers: &mut [(Bytes, Value)], queue: &str, message: &Message) {
-    let Some((_, void)) = headers.iter_mut().find(|(name, value)| name == HEADER && *value == Value::Void) else {
+    let Some((_, void)) = headers.iter_mut().find(|(name, value)| name == FIRST_DEATH && *value == Value::Void) else {
         return;
     };
     *void = Value::Table(FieldTable::from([
@@ -52,7 +50,7 @@ pub(crate) fn record(headers: &mut [(Bytes, Value)], queue: &str, message: &Mess
 /// The first death in these headers; `None` if there is none that can be trusted.
 pub(crate) fn read(headers: &FieldTable) -> Option<FirstDeath> {
     let table = |value: Value| if let Value::Table(table) = value { Some(table) } else { None };
-    let (queue, death) = match headers.get(HEADER) {
+    let (queue, death) = match headers.get(FIRST_DEATH) {
         Some(recorded) => {
             let death = table(recorded)?;
             (text(death.get("queue"))?, Some(death))

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use warren_catalog::{Bind, Command, DestinationName, history};
-use warren_convert::{Metadata, amqp091, mqtt};
+use warren_convert::{Metadata, mqtt};
 use warren_message::Message;
 use warren_queue_messages::ReadFrom;
 use warren_replication::types::{Offset, QueueId};
@@ -100,7 +100,7 @@ impl Replay {
                 (exchange.as_str(), std::str::from_utf8(&message.routing_key).unwrap_or_default())
             }
         };
-        let metadata = Metadata::parse(&amqp091::converted(message.clone()).properties).ok();
+        let metadata = Metadata::of(message);
         let addressed = Addressed { keys: &[key], topic: mqtt::topic_of(message), metadata: metadata.as_ref() };
         let route = self.broker.routing().route_message(&self.bind.vhost, exchange, addressed).unwrap_or_default();
         outbox.push(route.audience, message);

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use rustc_hash::FxHashSet;
 use tokio::sync::mpsc;
 use warren_convert::Original;
-use warren_convert::amqp091;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, NamedAnswer, NamedRequest, ReadFrom, Reading};
 use warren_replication::keys::Key;
@@ -45,7 +44,7 @@ pub struct LocalChannel {
 pub(crate) struct Got {
     /// Its queue or partition, and its offset there.
     pub(crate) place: (QueueId, Offset),
-    /// The message in AMQP 0-9-1, with its hidden headers; see [`crate::delivery::prepare`].
+    /// The message after [`Original::take`], with its hidden headers.
     pub(crate) message: Message,
     pub(crate) original: Original,
 }
@@ -74,7 +73,7 @@ impl LocalChannel {
     }
 
     /// Opens a channel for restoring messages from a backup. Each message carries its origin
-    /// (`warren_convert::amqp091::origin`), by which queues drop duplicates.
+    /// (`warren_convert::view::origin`), by which queues drop duplicates.
     #[must_use]
     pub fn restoring(broker: Arc<dyn Broker>) -> Self {
         Self::of_kind(broker, SessionKind::Restore)
@@ -179,10 +178,10 @@ impl LocalChannel {
         let mut got = Vec::new();
         for _ in numbers {
             let answer = self.next(|event| match event {
-                ToChannel::Got { queue, found, .. } => Some(Ok(found.clone().map(|(offset, _, message, _)| Got {
+                ToChannel::Got { queue, found, .. } => Some(Ok(found.clone().map(|(offset, _, mut message, _)| Got {
                     place: (*queue, offset),
-                    original: Original::of(&message),
-                    message: amqp091::converted(message),
+                    original: Original::take(&mut message),
+                    message,
                 }))),
                 ToChannel::Gone { .. } => Some(Err(Gone)),
                 _ => None,

@@ -7,11 +7,9 @@ use std::time::{Duration, Instant};
 use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 use tracing::warn;
-use warren_amqp::Properties;
 use warren_catalog::{Queue, State, Value};
-use warren_convert::Metadata;
-use warren_convert::Original;
-use warren_convert::amqp091::{self, mark};
+use warren_convert::view::{delay, mark};
+use warren_convert::{CODEC, Metadata, Original};
 use warren_message::{Message, Origin, RemoteQueue};
 use warren_policy::QueueType;
 use warren_queue::{DeadLetter, Reason};
@@ -22,7 +20,7 @@ use warren_shard::step::{Deferral, Input, Local, Obstacle, Progress, ToChannel, 
 use super::{Moves, Reports, death, exempt_from_deduplication, notice};
 use crate::delivery::mqtt::Outbox;
 use crate::ports::{Addressed, Routing};
-use crate::routing::{copies, no_longer_delayed};
+use crate::routing::copies;
 use crate::shard::batch::Batch;
 
 /// The same warning is logged at most once in this time.
@@ -175,9 +173,7 @@ impl Mover {
             self.sources.entry(queue).or_insert_with(|| Source { epoch, blocked: FxHashSet::default() }).epoch = epoch;
             let dead_letter = dead_letter.map(Arc::new);
             for mut transfer in transfers {
-                // Deaths and notifications are recorded in AMQP 0-9-1 headers.
-                let original = Original::of(&transfer.message);
-                amqp091::convert(&mut transfer.message);
+                let original = Original::take(&mut transfer.message);
                 let progress = transfer.resumption.as_ref().map(|resumption| &resumption.progress);
                 let moving = Moving {
                     source: queue,
@@ -249,7 +245,7 @@ impl Mover {
         });
         let Some((last, others)) = targets.split_last() else { return self.finish(catalog, now, moving) };
         if let Some(origin) = moving.origin() {
-            let mut envelope = amqp091::envelope(&message.properties);
+            let mut envelope = CODEC.bare_envelope(&message.properties);
             envelope.annotations.sender.origin = Some(origin);
             // A delayed message reaches its first queue, whose deduplication applies as to any publish.
             if !moving.is_notice && moving.transfer.reason.is_death() && catalog.reads_format_4() {
@@ -420,8 +416,7 @@ fn max_bytes(queue: &Queue) -> Option<u64> {
 
 /// Rewrites the headers of a message whose delay has elapsed.
 fn due(message: &Message) -> Message {
-    let properties = Properties::parse(&message.properties).ok();
-    let properties = properties.as_ref().and_then(no_longer_delayed);
+    let properties = delay::negate(&message.properties);
     Message { properties: properties.unwrap_or_else(|| message.properties.clone()), ..message.clone() }
 }
 

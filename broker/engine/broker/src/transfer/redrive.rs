@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use warren_amqp::{FieldTable, Properties, PropertiesBuilder};
 use warren_catalog::{State, Verb};
-use warren_convert::{CODEC, amqp091};
+use warren_convert::CODEC;
+use warren_convert::view::{self, Editor};
+use warren_fields::FieldTable;
 use warren_message::{Message, Sender};
 use warren_replication::message::SettleReason;
 use warren_replication::types::QueueId;
@@ -16,7 +17,6 @@ use warren_replication::types::QueueId;
 use crate::operations::alarm::{self, Blocked};
 use crate::operations::{Access, OperationError};
 use crate::ports::Broker;
-use crate::routing::copies;
 use crate::transfer;
 use crate::transfer::first_death::{self, FirstDeath};
 use crate::transfer::local_channel::{Gone, LocalChannel, Outcome};
@@ -86,7 +86,7 @@ impl Redrive {
 fn is_history_header(header: &[u8]) -> bool {
     first_death::is_claimed_by(header)
         || header == b"x-delivery-count"
-        || header == amqp091::counts::HEADER.as_bytes()
+        || header == view::counts::HEADER.as_bytes()
         || header.starts_with(b"x-first-death-")
         || header.starts_with(b"x-last-death-")
 }
@@ -94,21 +94,15 @@ fn is_history_header(header: &[u8]) -> bool {
 /// The message as it was before its first death, as far as its headers show. Its expiration is not restored, so that
 /// the redriven message does not expire again.
 fn restored(message: &Message, origin: Option<FirstDeath>) -> Message {
-    let parsed = Properties::parse(&message.properties).ok();
-    let headers = parsed.as_ref().and_then(Properties::headers);
-    let properties = match (parsed, headers) {
-        (Some(parsed), Some(headers)) => {
-            let headers: FieldTable = headers.iter().filter(|(name, _)| !is_history_header(name)).collect();
-            let headers = (!headers.is_empty()).then_some(headers);
-            copies::with_headers(&message.properties, PropertiesBuilder { headers, ..parsed.to_builder() })
-        }
-        _ => message.properties.clone(),
-    };
+    let properties = Editor::parse(&message.properties).and_then(|mut editor| {
+        let headers: FieldTable = editor.take_headers()?.iter().filter(|(name, _)| !is_history_header(name)).collect();
+        Some(editor.encode((!headers.is_empty()).then_some(headers)))
+    });
     let FirstDeath { exchange, routing_key, .. } = origin.unwrap_or_default();
     Message::bare(
         exchange.unwrap_or_else(|| message.exchange.clone()),
         routing_key.unwrap_or_else(|| message.routing_key.clone()),
-        properties,
+        properties.unwrap_or_else(|| message.properties.clone()),
         message.body.clone(),
     )
 }
@@ -128,8 +122,7 @@ enum Obstacle {
 
 /// Finds the queue for a message, and the message to publish there.
 fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueId, Message), Obstacle> {
-    let headers = Properties::parse(&message.properties).ok().and_then(|properties| properties.headers());
-    let origin = headers.as_ref().and_then(first_death::read);
+    let origin = view::headers(&message.properties).as_ref().and_then(first_death::read);
     let name = match (&redrive.to, &origin) {
         (Some(to), _) => to,
         (None, Some(origin)) => &origin.queue,
@@ -142,7 +135,7 @@ fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueI
         return Err(Obstacle::AlreadyThere(name.to_string()));
     }
     let mut message = restored(message, origin.clone());
-    let mut envelope = amqp091::envelope(&message.properties);
+    let mut envelope = CODEC.bare_envelope(&message.properties);
     if catalog.reads_format_4() {
         // Neither a deduplication key nor a selector may keep the queue from storing it.
         envelope.annotations.sender.history = Some(transfer::moved_now());
@@ -248,7 +241,7 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
 #[allow(clippy::unwrap_used)]
 mod tests {
     use bytes::Bytes;
-    use warren_amqp::Value;
+    use warren_amqp::{Properties, PropertiesBuilder, Value};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value as Wire};
 use warren_catalog::{
     Addresses, Arguments, Bind, Command, DeclareExchange, DeclareQueue, ExchangeKind, Owner, State, Value,
 };
-use warren_convert::amqp091::mark;
+use warren_convert::view::mark;
 use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::exit::Exit;

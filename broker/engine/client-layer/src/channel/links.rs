@@ -1,6 +1,6 @@
 //! Prepares deliveries for the links between clusters (REPLICATION.md §4.8).
 
-use warren_convert::amqp091::origin;
+use warren_convert::view::origin;
 use warren_convert::{CODEC, stored};
 use warren_message::{Message, Origin, RemoteQueue};
 use warren_replication::types::{Offset, QueueId};

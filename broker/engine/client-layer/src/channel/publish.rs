@@ -9,8 +9,8 @@ use warren_broker::delivery::mqtt::Audience;
 use warren_broker::operations::alarm;
 use warren_broker::operations::{Destinations, OperationError, PublishSource};
 use warren_broker::routing::copies;
-use warren_convert::amqp091::schedule;
 use warren_convert::stored::StoredPublish;
+use warren_convert::view::{hidden, schedule};
 use warren_convert::{Incoming, Metadata};
 use warren_message::Message;
 use warren_replication::types::{QueueId, SessionKind};
@@ -212,7 +212,7 @@ impl Channel {
         if ctx.is_traced() {
             ctx.trace_publish(self.number, &message, &queues);
         }
-        let reply = || Message { properties: copies::visible_unqueued(&message.properties), ..message.clone() };
+        let reply = || Message { properties: hidden::visible_unqueued(&message.properties), ..message.clone() };
         ctx.replies.extend(replies.into_iter().map(|address| (address, reply())));
         ctx.outbox.push(audience, &message);
         ctx.account.charge(1, message.weight());

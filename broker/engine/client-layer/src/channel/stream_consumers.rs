@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
-use warren_convert::amqp091::{mark, notify};
+use warren_convert::view::{mark, notify};
 use warren_message::{Malformed, Message};
 use warren_queue_messages::{ReadFrom, Reading};
 use warren_replication::types::{Offset, QueueId};

@@ -5,8 +5,8 @@ use warren_amqp10::Sections;
 use warren_broker::operations::OperationError;
 use warren_catalog::{Arguments, Bind, Pattern, Permissions};
 use warren_convert::amqp10::Amqp10Publish;
-use warren_convert::amqp091::mark;
 use warren_convert::mqtt::{MqttPublish, Publication};
+use warren_convert::view::mark;
 use warren_convert::{Incoming, Metadata};
 use warren_shard::step::Local;
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_convert::amqp091::origin;
+use warren_convert::view::origin;
 use warren_message::Message;
 use warren_queue::{KeyCompaction, Kind, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Fetched, NamedAnswer, ReadFrom, Reading, Start};

@@ -10,8 +10,8 @@ use warren_client_layer::Settings;
 use warren_client_layer::channel::Delivery;
 use warren_client_layer::report::LinkReport;
 use warren_convert::amqp10::{Delivered, encode_for_delivery};
-use warren_convert::amqp091::counts::Counts;
 use warren_convert::intercept::{self, Interceptors};
+use warren_convert::view::counts::Counts;
 use warren_message::Format;
 
 use super::Turn;
@@ -150,7 +150,7 @@ impl Consumer {
         }
         let mut received_time = None;
         if message.envelope.format() != Format::AMQP_10 {
-            warren_broker::delivery::prepare(&mut message, None, &mut shared.head);
+            warren_convert::amqp091::delivery::prepare(&mut message, None, &mut shared.head);
             if self.adds_received_time {
                 received_time = intercept::received_time(&message.properties);
             }

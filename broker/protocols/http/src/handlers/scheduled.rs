@@ -1,5 +1,5 @@
 //! Lists, cancels and reschedules the messages in delayed-message exchanges. These are
-//! found by their `message-id`. Changes go the way of a client's publish (`warren_convert::amqp091::schedule`).
+//! found by their `message-id`. Changes go the way of a client's publish (`warren_convert::view::schedule`).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use warren_broker::shard::ScheduledMessage;
 use warren_catalog::Verb;
 use warren_client_layer::channel::Publish;
 use warren_client_layer::request::Published;
-use warren_convert::amqp091::{delay, schedule};
+use warren_convert::view::{delay, schedule};
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{Rescheduling, ScheduledPage, ScheduledRow};
 use warren_replication::types::{NodeId, QueueId};

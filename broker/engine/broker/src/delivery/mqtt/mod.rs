@@ -26,10 +26,11 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use warren_amqp::ShortStr;
-use warren_convert::amqp091::{mark, notify};
+use warren_convert::amqp091::delivery;
 use warren_convert::mqtt::{self, MqttPublish, Publication};
+use warren_convert::view::{mark, notify};
 use warren_convert::{Incoming, Metadata};
+use warren_fields::ShortStr;
 use warren_message::{Format, Message, Sender};
 
 pub use fan_out::{Outbox, Pause};
@@ -39,7 +40,6 @@ pub use subscribers::{Audience, Statistics, Subscribers};
 pub use subscription::Subscription;
 pub(crate) use subscription::filter_of;
 
-use crate::delivery;
 use crate::ports::{Addressed, Broker};
 use crate::transfer::first_death;
 use crate::transfer::local_channel::{LocalChannel, Outcome};

@@ -6,10 +6,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
-use warren_amqp::{FieldArray, FieldTable, ShortStr, Value};
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 use warren_catalog::standby;
 use warren_catalog::{BindingChange, Change, Command, Destination, ParameterKey, State, UserLimits, VhostLimits};
+use warren_fields::{FieldArray, FieldTable, ShortStr, Value};
 use warren_policy::{Policy, Setting};
 
 use super::{BROKER, Event, Events, pid, terms};

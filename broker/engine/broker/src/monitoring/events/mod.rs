@@ -21,9 +21,10 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::warn;
-use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
 use warren_catalog::State;
 use warren_catalog::topology::{DEFAULT_VHOST, EVENT_EXCHANGE, LOG_EXCHANGE};
+use warren_convert::view::Generated;
+use warren_fields::{FieldTable, ShortStr, Value};
 use warren_message::Message;
 
 use crate::delivery::mqtt::Outbox;
@@ -147,27 +148,23 @@ impl Events {
         let Event { key, fields } = event;
         let headers: FieldTable =
             fields.into_iter().map(|(name, value)| (ShortStr::from_static(name), value)).collect();
-        let properties = PropertiesBuilder {
-            headers: Some(headers),
-            delivery_mode: Some(2),
-            timestamp: Some(now.as_secs()),
-            ..PropertiesBuilder::default()
-        };
-        self.publish(EVENT_EXCHANGE, key, &properties, Bytes::new());
+        let properties =
+            Generated { headers, is_persistent: true, timestamp: Some(now.as_secs()), ..Generated::default() };
+        self.publish(EVENT_EXCHANGE, key, properties, Bytes::new());
     }
 
     /// Publishes a line of the log. `level` is `info`, `warning` or `error`.
     pub fn log(&self, node: &str, level: &'static str, line: String) {
-        let properties = PropertiesBuilder {
+        let properties = Generated {
             content_type: Some("text/plain".into()),
-            headers: Some([("node", Value::text(node))].into()),
+            headers: [("node", Value::text(node))].into(),
             timestamp: Some(since_1970().as_secs()),
-            ..PropertiesBuilder::default()
+            ..Generated::default()
         };
-        self.publish(LOG_EXCHANGE, level, &properties, line.into());
+        self.publish(LOG_EXCHANGE, level, properties, line.into());
     }
 
-    fn publish(&self, exchange: &'static str, key: &'static str, properties: &PropertiesBuilder, body: Bytes) {
+    fn publish(&self, exchange: &'static str, key: &'static str, properties: Generated, body: Bytes) {
         let (exchange, routing_key) = (exchange.into(), key.into());
         if self.to.try_send(Message::bare(exchange, routing_key, properties.encode(), body)).is_err() {
             self.lost.fetch_add(1, Relaxed);

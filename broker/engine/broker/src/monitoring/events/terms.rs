@@ -1,8 +1,8 @@
 //! Formats tables as RabbitMQ's events do: as a list with one text per field, in Erlang's syntax.
 
 use bytes::Bytes;
-use warren_amqp::Value as Wire;
 use warren_catalog::{Arguments, Value};
+use warren_fields::Value as Wire;
 
 /// Formats a table.
 #[must_use]

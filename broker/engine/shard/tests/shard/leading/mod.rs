@@ -12,7 +12,7 @@ mod succession;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_convert::amqp091::origin;
+use warren_convert::view::origin;
 use warren_message::Message;
 use warren_queue::Rules;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};

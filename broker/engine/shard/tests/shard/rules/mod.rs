@@ -13,7 +13,7 @@ mod selectors;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
-use warren_convert::amqp091::mark;
+use warren_convert::view::mark;
 use warren_message::Message;
 use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Share};

@@ -1,9 +1,10 @@
 //! The header `x-delay`: how long a delayed-message exchange delays a message.
 
+use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, Value};
 use warren_message::Message;
 
-use super::{converted, mark};
+use super::{Editor, mark};
 use crate::{CODEC, Original};
 
 /// The header with the delay in milliseconds.
@@ -58,8 +59,8 @@ pub fn set_remaining(message: Message, millis: u64) -> Message {
 /// The message with another delay in its header, of one millisecond at least. Unlike [`set_remaining`], this also works
 /// for a message that is stored without its envelope.
 #[must_use]
-pub fn set(message: Message, millis: u64) -> Message {
-    let (original, message) = (Original::of(&message), converted(message));
+pub fn set(mut message: Message, millis: u64) -> Message {
+    let original = Original::take(&mut message);
     let Ok(parsed) = Properties::parse(&message.properties) else { return message };
     let mut builder = parsed.to_builder();
     let others = builder.headers.unwrap_or_default();
@@ -70,9 +71,51 @@ pub fn set(message: Message, millis: u64) -> Message {
     original.restore(Message { properties, ..message })
 }
 
+/// The properties of a message whose delay has elapsed. As RabbitMQ's plugin does, this negates
+/// `x-delay`, so that the message is not delayed again. The result is an integer, whatever type the
+/// header had.
+#[must_use]
+pub fn negate(view: &Bytes) -> Option<Bytes> {
+    let mut editor = Editor::parse(view)?;
+    let headers = editor.take_headers()?;
+    let elapsed = -i64::from(read(&headers)?);
+    let elapsed = i32::try_from(elapsed).map_or(Value::I64(elapsed), Value::I32);
+    let negated = headers.iter().map(|(name, value)| {
+        let is_delay = name == HEADER;
+        (name, if is_delay { elapsed.clone() } else { value })
+    });
+    Some(editor.encode(Some(negated.collect())))
+}
+
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
+    use warren_amqp::PropertiesBuilder;
+
     use super::*;
+
+    fn properties(headers: FieldTable) -> Properties {
+        let builder = PropertiesBuilder { headers: Some(headers), priority: Some(3), ..PropertiesBuilder::default() };
+        Properties::parse(&builder.encode()).unwrap()
+    }
+
+    #[test]
+    fn an_elapsed_delay_is_negated_and_not_applied_again() {
+        let longest = -i64::from(u32::MAX);
+        for (before, after) in [
+            (Value::I32(7), Value::I32(-7)),
+            (Value::I64(7), Value::I32(-7)),
+            (Value::U32(u32::MAX), Value::I64(longest)),
+            (Value::from("7"), Value::I32(-7)),
+            (Value::F64(7.5), Value::I32(-7)),
+        ] {
+            let headers = FieldTable::from([("a", Value::from(1)), ("x-delay", before), ("b", Value::from(2))]);
+            let negated = Properties::parse(&negate(properties(headers).as_bytes()).unwrap()).unwrap();
+            let expected = FieldTable::from([("a", Value::from(1)), ("x-delay", after), ("b", Value::from(2))]);
+            assert_eq!(negated.headers(), Some(expected.clone()));
+            assert_eq!((read(&expected), negated.priority()), (None, Some(3)));
+        }
+    }
 
     #[test]
     fn a_delay_is_a_positive_number_of_any_type() {

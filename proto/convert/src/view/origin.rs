@@ -2,13 +2,22 @@
 //! session. They move to the envelope when the message is sealed, and are never stored.
 
 use bytes::{Bytes, BytesMut};
-use warren_amqp::{FieldTable, Properties, Sequence, Value};
+use warren_amqp::{BadSequence, FieldTable, Properties, Sequence, Value};
 use warren_message::{Origin, RemoteQueue};
 
 use super::mark;
 
 /// The name of the header with the position, and of the argument by which a consumer requests it.
 pub const HEADER: &str = "x-warren-origin";
+
+/// Checks the position in the publisher's session, if the message states one.
+///
+/// # Errors
+/// The header is malformed.
+#[inline]
+pub fn check_sequence(properties: &[u8]) -> Result<(), BadSequence> {
+    Sequence::read(properties).map(drop)
+}
 
 pub(crate) fn take_sequence(properties: &mut Bytes, scratch: &mut BytesMut) -> Option<Origin> {
     let Sequence { session, number, floor } = Sequence::take(properties, scratch)?;
