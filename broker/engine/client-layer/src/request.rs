@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, timeout_at};
 use warren_broker::operations::alarm::{self, Blocked};
-use warren_broker::operations::{Access, OperationError};
+use warren_broker::operations::{Access, OperationError, Published};
 use warren_fields::{FieldTable, ShortStr, Value};
 use warren_message::Message;
 
@@ -31,17 +31,6 @@ pub struct RequestChannel {
     channel: Channel,
     results: Results,
     timeout: Duration,
-}
-
-/// The result of a publish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Published {
-    /// All of the message's queues have confirmed it.
-    Confirmed,
-    /// The message is mandatory and reached no queue, or is a schedule command that matched no delayed message.
-    Returned,
-    /// A queue is full, was deleted, or did not confirm the message in time.
-    Rejected,
 }
 
 /// Why a message was not published.

@@ -5,10 +5,11 @@ use std::hash::Hasher;
 use std::sync::Arc;
 
 use fnv::FnvHasher;
+use warren_broker::operations::Published;
 use warren_broker::process::heavy;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::Publish;
-use warren_client_layer::request::{PublishError, Published, RequestChannel};
+use warren_client_layer::request::{PublishError, RequestChannel};
 use warren_fields::ShortStr;
 use warren_kafka::batch::Batch;
 use warren_kafka::{ErrorCode, Uuid};

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use warren_broker::monitoring::events;
+use warren_broker::operations::Published;
 use warren_broker::operations::alarm;
 use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::storage::backup::{Record, Saved, decode, take};
-use warren_broker::transfer::local_channel::{LocalChannel, Outcome};
+use warren_broker::transfer::local_channel::LocalChannel;
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_catalog::{Command, State};
 use warren_convert::CODEC;
@@ -327,10 +328,14 @@ impl Restore {
         let spans: Vec<u64> = messages.iter().map(|it| if it.is_placeholder() { 0 } else { it.span() }).collect();
         let messages = messages.into_iter().map(|message| (vec![queue], message)).collect();
         let outcomes = self.channel.publish_each(messages).await;
-        let refused = outcomes.iter().position(|outcome| *outcome != Outcome::Kept);
+        let refused = outcomes.iter().position(|outcome| *outcome != Published::Confirmed);
         self.result.refused = refused.and_then(|nth| offsets.get(nth)).map(|offset| offset.0);
-        self.result.restored +=
-            outcomes.iter().zip(spans).filter(|(it, _)| **it == Outcome::Kept).map(|(_, span)| span).sum::<u64>();
+        self.result.restored += outcomes
+            .iter()
+            .zip(spans)
+            .filter(|(it, _)| **it == Published::Confirmed)
+            .map(|(_, span)| span)
+            .sum::<u64>();
         Ok(())
     }
 }

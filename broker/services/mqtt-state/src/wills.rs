@@ -9,8 +9,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use warren_broker::authorization::Principal;
 use warren_broker::monitoring::incidents::IncidentKind;
-use warren_broker::operations::Access;
-use warren_broker::transfer::local_channel::Outcome;
+use warren_broker::operations::{Access, Published};
 use warren_catalog::Verb;
 use warren_convert::mqtt::{Expiry, Publication};
 use warren_membership::clock;
@@ -89,9 +88,9 @@ pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec
     for ((client_id, will, _, own), outcome) in publishing.into_iter().zip(outcomes) {
         let is_recent = will.since.is_some_and(|since| clock::wall() < since.saturating_add(RETRY_PERIOD));
         match outcome {
-            Outcome::Refused if is_recent && started.elapsed() >= SLOW_REFUSAL => continue,
-            Outcome::Refused => dropped(&client_id, &"a subscriber's queue is full or unavailable"),
-            Outcome::Kept | Outcome::Missed => _ = node.counters.wills_published.fetch_add(1, Relaxed),
+            Published::Rejected if is_recent && started.elapsed() >= SLOW_REFUSAL => continue,
+            Published::Rejected => dropped(&client_id, &"a subscriber's queue is full or unavailable"),
+            Published::Confirmed | Published::Returned => _ = node.counters.wills_published.fetch_add(1, Relaxed),
         }
         records.extend(own);
     }

@@ -24,7 +24,7 @@ use warren_catalog::{DeprecatedFeature, Refusal};
 
 pub use access::{Access, Visitor};
 pub use consume::{Consuming, Granted, not_for_streams};
-pub use publish::{Destinations, PublishRouter, PublishSource};
+pub use publish::{Destinations, PublishRouter, PublishSource, Published};
 pub use replicas::{Election, PLACEMENT_TAG};
 pub use routes::RouteCache;
 pub use selectors::{SELECTOR, queue_selector};

@@ -42,6 +42,17 @@ pub struct Destinations {
     pub replies: Vec<Address>,
 }
 
+/// The result of a publish. If it went to several queues, the worst outcome wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Published {
+    /// All of the message's queues have confirmed it.
+    Confirmed,
+    /// The message is mandatory and reached no queue, or is a schedule command that matched no delayed message.
+    Returned,
+    /// A queue is full, was deleted, or did not confirm the message in time.
+    Rejected,
+}
+
 /// Authorizes and routes the messages of one channel. It caches the last valid properties, because publishers tend to
 /// repeat them.
 #[derive(Debug, Default)]

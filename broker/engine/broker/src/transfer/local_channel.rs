@@ -1,5 +1,6 @@
 //! A channel for messages that the broker moves itself: events, exchange history, redrives and restores. It addresses
-//! queues by ID and checks no permissions, so client protocols use `warren-client-layer` instead.
+//! queues by ID and checks no permissions, so client protocols use `warren-client-layer` instead. That layer's
+//! channels accept only names, which keeps clients from bypassing authorization.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -15,6 +16,7 @@ use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
 use warren_shard::step::{Local, ToChannel};
 
+use crate::operations::Published;
 use crate::ports::Broker;
 use crate::shard::batch::Batch;
 
@@ -49,17 +51,6 @@ pub(crate) struct Got {
     pub(crate) original: Original,
 }
 
-/// The result of a publish. If it went to several queues, the worst outcome wins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Outcome {
-    /// Every queue has confirmed it.
-    Kept,
-    /// The publish was a schedule command, and no delayed message matched it.
-    Missed,
-    /// A queue is full or was deleted, or did not answer in time.
-    Refused,
-}
-
 /// The error for a queue that was deleted before it answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the queue was deleted during the request")]
@@ -87,17 +78,12 @@ impl LocalChannel {
         Self { broker, session, events, buffered: Vec::new(), queues: FxHashSet::default(), sequence: 0 }
     }
 
-    /// Publishes messages, each to its own queues. Returns whether all of them are confirmed.
-    pub(crate) async fn publish_all(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> bool {
-        self.publish_each(messages).await.into_iter().all(|outcome| outcome == Outcome::Kept)
-    }
-
     /// Publishes messages, each to its own queues, and returns the outcome of each.
-    pub async fn publish_each(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> Vec<Outcome> {
+    pub async fn publish_each(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> Vec<Published> {
         let mut batch = Batch::default();
         let mut unconfirmed = FxHashSet::default();
         let mut sequences = Vec::with_capacity(messages.len());
-        let mut outcomes = vec![Outcome::Kept; messages.len()];
+        let mut outcomes = vec![Published::Confirmed; messages.len()];
         for (queues, message) in messages {
             let sequence = self.sequence + 1;
             self.sequence += message.span();
@@ -112,14 +98,16 @@ impl LocalChannel {
         while !unconfirmed.is_empty() {
             let answered = self.next(|event| match event {
                 ToChannel::Confirmed(queue, confirms) => {
-                    Some((*queue, confirms.iter().map(Confirm::range).collect(), Outcome::Kept))
+                    Some((*queue, confirms.iter().map(Confirm::range).collect(), Published::Confirmed))
                 }
-                ToChannel::Refused(queue, ranges, _) => Some((*queue, ranges.clone(), Outcome::Refused)),
-                ToChannel::Missed(queue, ranges) => Some((*queue, ranges.clone(), Outcome::Missed)),
+                ToChannel::Refused(queue, ranges, _) => Some((*queue, ranges.clone(), Published::Rejected)),
+                ToChannel::Missed(queue, ranges) => Some((*queue, ranges.clone(), Published::Returned)),
                 _ => None,
             });
             // The event channel closes only when the node is stopping.
-            let Some((queue, ranges, outcome)) = answered.await else { return vec![Outcome::Refused; outcomes.len()] };
+            let Some((queue, ranges, outcome)) = answered.await else {
+                return vec![Published::Rejected; outcomes.len()];
+            };
             for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
                 if unconfirmed.remove(&(queue, sequence))
                     && let Some(worst) =

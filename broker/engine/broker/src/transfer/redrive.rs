@@ -15,11 +15,11 @@ use warren_replication::message::SettleReason;
 use warren_replication::types::QueueId;
 
 use crate::operations::alarm::{self, Blocked};
-use crate::operations::{Access, OperationError};
+use crate::operations::{Access, OperationError, Published};
 use crate::ports::Broker;
 use crate::transfer;
 use crate::transfer::first_death::{self, FirstDeath};
-use crate::transfer::local_channel::{Gone, LocalChannel, Outcome};
+use crate::transfer::local_channel::{Gone, LocalChannel};
 
 /// The maximum number of messages in flight, and their approximate maximum size in bytes.
 const MAX_MESSAGES: usize = 256;
@@ -157,7 +157,7 @@ pub async fn copy(broker: Arc<dyn Broker>, messages: Vec<Message>, to: QueueId) 
         (vec![to], message)
     });
     let outcomes = LocalChannel::open(broker).publish_each(publishes.collect()).await;
-    outcomes.into_iter().map(|outcome| outcome == Outcome::Kept).collect()
+    outcomes.into_iter().map(|outcome| outcome == Published::Confirmed).collect()
 }
 
 /// The number of ready messages in a queue.
@@ -214,7 +214,7 @@ pub async fn run(broker: Arc<dyn Broker>, redrive: &Redrive) -> Result<Redriven,
         let outcomes = channel.publish_each(publishes).await;
         let mut arrived = Vec::with_capacity(places.len());
         for ((place, queue), outcome) in places.into_iter().zip(outcomes) {
-            if outcome == Outcome::Kept {
+            if outcome == Published::Confirmed {
                 arrived.push(place);
             } else {
                 let catalog = broker.catalog();

@@ -8,14 +8,14 @@ use warren_broker::auth::Identity;
 use warren_broker::catalog::vhosts::Metadata;
 use warren_broker::delivery::direct::Inbox;
 use warren_broker::monitoring::counters::Counters;
-use warren_broker::operations::{Access, OperationError};
+use warren_broker::operations::{Access, OperationError, Published};
 use warren_broker::ports::Broker;
 use warren_catalog::{Bind, Command, Owner};
 use warren_fake_broker::PROCESS;
 
 use super::{Node, ONE, TWO, message};
 use crate::channel::{Disposition, Publish};
-use crate::request::{PublishError, Published, RequestChannel};
+use crate::request::{PublishError, RequestChannel};
 use crate::{ChannelError, Settings};
 
 impl Node {

@@ -9,10 +9,10 @@ use axum::response::IntoResponse;
 use serde_json::{Value, json};
 use warren_amqp::ShortStr;
 use warren_broker::auth::hashes;
+use warren_broker::operations::Published;
 use warren_catalog::DeprecatedFeature;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Disposition, Publish};
-use warren_client_layer::request::Published;
 use warren_definitions::fields::{Body, Field, Kind, required};
 
 use crate::auth::access::log_in_to_page;

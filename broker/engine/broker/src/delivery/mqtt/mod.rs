@@ -40,9 +40,10 @@ pub use subscribers::{Audience, Statistics, Subscribers};
 pub use subscription::Subscription;
 pub(crate) use subscription::filter_of;
 
+use crate::operations::Published;
 use crate::ports::{Addressed, Broker};
 use crate::transfer::first_death;
-use crate::transfer::local_channel::{LocalChannel, Outcome};
+use crate::transfer::local_channel::LocalChannel;
 
 /// The encoded [`Publication`] that subscribers receive for a message of any format. `None` if its routing key is not a
 /// valid topic.
@@ -66,7 +67,7 @@ pub async fn publish(
     exchange: &str,
     publications: Vec<(Bytes, Sender)>,
     intercept: impl Fn(usize, &mut MqttPublish<'_>),
-) -> Vec<Outcome> {
+) -> Vec<Published> {
     let (routing, mut outbox, name) = (broker.routing(), Outbox::default(), ShortStr::truncated(exchange));
     let route = |(index, (body, sender)): (usize, (Bytes, Sender))| {
         let Some(publication) = Publication::parse(&body) else { return Default::default() };

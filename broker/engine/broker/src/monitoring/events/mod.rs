@@ -190,7 +190,7 @@ pub async fn publish(mut queue: EventQueue, broker: Arc<dyn Broker>) {
         });
         let routed = routed.collect();
         routing.subscribers().publish_now(outbox);
-        if timeout(CONFIRM_TIMEOUT, channel.publish_all(routed)).await.is_err() {
+        if timeout(CONFIRM_TIMEOUT, channel.publish_each(routed)).await.is_err() {
             warn!("a queue bound to {EVENT_EXCHANGE} or {LOG_EXCHANGE} is not responding: it may miss recent events");
             channel = LocalChannel::open(Arc::clone(&broker));
         }
