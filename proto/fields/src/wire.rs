@@ -16,7 +16,7 @@ pub enum WireError {
     #[error("truncated field")]
     Truncated,
     /// There are bytes after the last field.
-    #[error("{0} octets behind the last field")]
+    #[error("{0} trailing bytes after the last field")]
     Trailing(usize),
     /// A short string of a method is not UTF-8.
     #[error("malformed UTF-8 in shortstr")]
@@ -120,7 +120,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads a short string of a method with content. It may have any bytes, as with RabbitMQ.
     #[inline]
-    pub fn short_octets(&mut self) -> Result<ShortStr, WireError> {
+    pub fn raw_short_str(&mut self) -> Result<ShortStr, WireError> {
         let length = self.u8()?;
         self.take(usize::from(length)).map(ShortStr::from_wire)
     }

@@ -112,8 +112,8 @@ impl Marks {
     /// Whether a header is removed.
     pub(super) fn drops(&self, header: &[u8]) -> bool {
         self.distrust && header == origin::HEADER.as_bytes()
-            || self.drop_copies && copies::is_one(header)
-            || self.drop_notify && notify::is_one(header)
+            || self.drop_copies && copies::is_header(header)
+            || self.drop_notify && notify::is_header(header)
     }
 
     /// Whether the encoded properties may have a header to drop. Searching the bytes is much cheaper than

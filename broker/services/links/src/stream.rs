@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 use warren_amqp::{FieldTable, Value};
 use warren_amqp_client::{ClientError, Uri, socket};
-use warren_broker::sites::identity::{PRODUCT, VERSION, is_warren, says};
+use warren_broker::sites::identity::{PRODUCT, VERSION, has_property, is_warren};
 
 use super::amqp10;
 use super::connector::Connector;
@@ -107,7 +107,7 @@ fn rejects_offsets_in_queues(server: &FieldTable) -> bool {
     let version = server.get(VERSION);
     let numbers = version.as_ref().and_then(Value::as_str).unwrap_or_default().split('.');
     let numbers: Vec<u32> = numbers.map_while(|number| number.parse().ok()).collect();
-    is_warren(server) || says(server, PRODUCT, "RabbitMQ") && numbers[..] >= [3, 10][..]
+    is_warren(server) || has_property(server, PRODUCT, "RabbitMQ") && numbers[..] >= [3, 10][..]
 }
 
 /// Whether the stream is the one in which a position was reached. If it was deleted and declared again, or restored from

@@ -316,7 +316,7 @@ fn method_struct(m: &Method, out: &mut String) -> Result<()> {
         } else {
             // RabbitMQ does not look at the text of what comes with content.
             let reader = match run[0].kind {
-                Kind::ShortStr if m.content => "short_octets",
+                Kind::ShortStr if m.content => "raw_short_str",
                 kind => kind.reader(),
             };
             writeln!(out, "            let {} = from.{reader}()?;", run[0].name)?;

@@ -39,7 +39,7 @@ pub fn read(headers: &FieldTable) -> Result<Option<Request>, &'static str> {
 
 /// Whether this is the name of one of the two headers.
 #[must_use]
-pub fn is_one(header: &[u8]) -> bool {
+pub fn is_header(header: &[u8]) -> bool {
     header == HEADER.as_bytes() || header == CHECK_AFTER.as_bytes()
 }
 
@@ -48,7 +48,7 @@ pub fn remove(properties: &mut Bytes) {
     let Some(parsed) = encoded_header(properties, HEADER).and_then(|_| Properties::parse(properties).ok()) else {
         return;
     };
-    let headers = parsed.headers().map(|headers| headers.iter().filter(|(name, _)| !is_one(name)).collect());
+    let headers = parsed.headers().map(|headers| headers.iter().filter(|(name, _)| !is_header(name)).collect());
     *properties = PropertiesBuilder { headers, ..parsed.to_builder() }.encode();
 }
 

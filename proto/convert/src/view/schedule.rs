@@ -27,7 +27,7 @@ pub fn read(headers: &FieldTable, message_id: Option<&[u8]>) -> Result<Option<Sc
 
 /// Whether these properties may hold a command. It is cheap enough to call for every message.
 #[must_use]
-pub fn is_likely(properties: &[u8]) -> bool {
+pub fn may_be_command(properties: &[u8]) -> bool {
     warren_amqp::has_header(properties, HEADER)
 }
 

@@ -41,7 +41,7 @@ pub fn check(broker: &dyn Broker) -> Result<(), Blocked> {
 /// memory alarm would never end if it blocked these publishes.
 #[must_use]
 pub fn frees_memory(catalog: &State, vhost: &str, (exchange, routing_key): (&str, &str), properties: &Bytes) -> bool {
-    if !has_header(properties, staging::HEADER) && !schedule::is_likely(properties) {
+    if !has_header(properties, staging::HEADER) && !schedule::may_be_command(properties) {
         return false;
     }
     let has_copies =

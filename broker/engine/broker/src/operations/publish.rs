@@ -272,7 +272,7 @@ fn validate(
         direct_reply: reply_to.is_some_and(|queue| queue == direct::QUEUE),
         copies: copies::is_requested(properties, &headers),
         notify: request.is_some(),
-        schedule: schedule::is_likely(properties),
+        schedule: schedule::may_be_command(properties),
         requires_delay: delay::is_required(&headers),
         untrusted_deaths: headers.names().any(first_death::is_claimed_by),
     })

@@ -21,7 +21,7 @@ pub struct UnacceptableHeader {
 /// Whether the headers name further routing keys, or the mark is set.
 #[must_use]
 pub fn is_requested(properties: &[u8], headers: &FieldTable) -> bool {
-    mark::is_set(properties) || headers.names().any(is_one)
+    mark::is_set(properties) || headers.names().any(is_header)
 }
 
 /// The distinct routing keys in `CC` and `BCC`. Values that are not text are ignored.
@@ -58,7 +58,7 @@ fn keys_of(headers: &FieldTable, header: &'static str) -> Result<Vec<Bytes>, Una
 
 /// Whether this is the name of one of the two headers.
 #[must_use]
-pub fn is_one(header: &[u8]) -> bool {
+pub fn is_header(header: &[u8]) -> bool {
     header == CC.as_bytes() || header == BCC.as_bytes()
 }
 

@@ -16,11 +16,11 @@ pub const LINK_PRODUCT: &str = "warren link";
 /// Whether a broker with these properties is Warren. Early versions identify themselves in `product`.
 #[must_use]
 pub fn is_warren(server: &FieldTable) -> bool {
-    says(server, BROKER, WARREN) || says(server, PRODUCT, WARREN)
+    has_property(server, BROKER, WARREN) || has_property(server, PRODUCT, WARREN)
 }
 
 /// Whether the property `name` has the value `expected`.
 #[must_use]
-pub fn says(properties: &FieldTable, name: &str, expected: &str) -> bool {
+pub fn has_property(properties: &FieldTable, name: &str, expected: &str) -> bool {
     properties.get(name).is_some_and(|value| value.as_str() == Some(expected))
 }

@@ -58,7 +58,7 @@ pub(super) fn of(
     add_death(&mut fields, death);
     first_death::record(&mut fields, queue, message);
     // The publisher is notified of this death, so the dead letter must not request further notifications.
-    fields.retain(|(name, _)| !notify::is_one(name) && name != counts::HEADER);
+    fields.retain(|(name, _)| !notify::is_header(name) && name != counts::HEADER);
     let counts = Counts::of(&message.properties);
     let failures = counts.failures.saturating_add(counts.failed_of(failures));
     if failures > 0 {
@@ -66,7 +66,7 @@ pub(super) fn of(
         editor.mark();
     }
     if to.routing_key.is_some() {
-        fields.retain(|(name, _)| !copies::is_one(name));
+        fields.retain(|(name, _)| !copies::is_header(name));
     }
     let properties = loop {
         let written = editor.encode(Some(fields.iter().cloned().collect()));

@@ -315,7 +315,7 @@ impl Mover {
         if keeps && routes.as_ref().is_none_or(Vec::is_empty) {
             self.warn_throttled(now, "dead letters have no route and are kept until they have one", example);
         } else if routes.is_none() {
-            self.warn_throttled(now, "dead messages are dropped: their exchange does not exist", example);
+            self.warn_throttled(now, "dead letters are dropped: their exchange does not exist", example);
         }
         let mut targets = routes.filter(|routes| !routes.is_empty()).ok_or(Some(Exit::Unroutable))?;
         if !matches!(reason, Reason::Due | Reason::Rejected) {
@@ -326,7 +326,7 @@ impl Mover {
                 };
                 let warning = match keeps {
                     true => "dead letters are not routed to a queue that would form a cycle",
-                    false => "dead messages are dropped: they would go round for ever",
+                    false => "dead letters are dropped: their route forms a cycle",
                 };
                 self.warn_throttled(now, warning, || format!("{} to {}", queue.resource(), to.resource()));
                 false

@@ -220,7 +220,7 @@ impl Channel {
         let sequence = ctx.unconfirmed.update(&mut self.confirms, |confirms| confirms.publish(&queues, weight));
         self.schedule_confirms(ctx);
         let Some((last, others)) = queues.split_last() else { return };
-        if mandatory && schedule::is_likely(&message.properties) {
+        if mandatory && schedule::may_be_command(&message.properties) {
             self.schedule_commands.insert(sequence, message.clone());
         }
         for queue in others {

@@ -57,7 +57,7 @@ impl ClosingConnection {
             channels.retain(|_, channel| !channel.is_closed());
             context.flush();
             // During an outage no answer would come, and the client must know before its queues are deleted elsewhere.
-            if channels.is_empty() || context.is_sent_away {
+            if channels.is_empty() || context.is_closed_by_outage {
                 break;
             }
             let deadline = context.barrier_deadline.unwrap_or_else(Instant::now);
@@ -83,7 +83,7 @@ impl ClosingConnection {
     /// Waits until the exclusive queues are deleted, for at most the close timeout. A protocol calls this after
     /// [`ClosingConnection::wait_for_queues`] and before it confirms the close to its client.
     pub async fn wait_for_cleanup(&mut self) {
-        if let Some(cleanup) = self.cleanup.take().filter(|_| !self.context.is_sent_away) {
+        if let Some(cleanup) = self.cleanup.take().filter(|_| !self.context.is_closed_by_outage) {
             // After a timeout, the task continues in the background.
             let _ = timeout(self.context.settings().close_timeout, cleanup).await;
         }

@@ -197,7 +197,7 @@ impl Connection {
                     Request::Report(sender) => Event::Report(ReportRequest(sender)),
                     Request::Close(reason) if context.access.visitor.is_some() => Event::Close(CloseReason::Redirected(reason)),
                     Request::Close(reason) => {
-                        context.is_sent_away = context.clients.has_outage();
+                        context.is_closed_by_outage = context.clients.has_outage();
                         Event::Close(CloseReason::Forced(reason))
                     }
                 },

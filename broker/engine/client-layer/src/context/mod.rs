@@ -96,7 +96,7 @@ pub struct Context {
     /// Whether the connection is closing, so that its exclusive queues are about to be deleted.
     pub(crate) is_closing: bool,
     /// Whether the node has closed the connection because of an outage.
-    pub(crate) is_sent_away: bool,
+    pub(crate) is_closed_by_outage: bool,
     /// When the last barrier times out.
     pub(crate) barrier_deadline: Option<Instant>,
     /// When to check a consumer timeout that is too short for the regular ticks.
@@ -163,7 +163,7 @@ impl Context {
             confirming: Vec::new(),
             owns_queues: false,
             is_closing: false,
-            is_sent_away: false,
+            is_closed_by_outage: false,
             barrier_deadline: None,
             next_timeout_check: None,
             first_sequence: 1,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use warren_amqp::{FieldTable, Sequence, Value};
-use warren_broker::sites::identity::{BROKER, LINK_PRODUCT, PRODUCT, VERSION, WARREN, says};
+use warren_broker::sites::identity::{BROKER, LINK_PRODUCT, PRODUCT, VERSION, WARREN, has_property};
 use warren_broker::sites::{DRAINED, SERVES_LINKS};
 
 use super::Settings;
@@ -66,7 +66,7 @@ pub(super) struct EarlyLinks(Mutex<HashMap<IpAddr, Instant>>);
 impl EarlyLinks {
     /// Remembers the address if the client is such a link. Links of later versions send their version.
     pub(super) fn record(&self, client: &FieldTable, address: IpAddr) {
-        if says(client, PRODUCT, LINK_PRODUCT) && client.get(VERSION).is_none() {
+        if has_property(client, PRODUCT, LINK_PRODUCT) && client.get(VERSION).is_none() {
             let mut seen = self.0.lock();
             seen.retain(|_, when| when.elapsed() < RECONNECT_WINDOW);
             seen.insert(address, Instant::now());
@@ -87,9 +87,9 @@ mod tests {
 
     #[test]
     fn links_recognize_warren_regardless_of_the_product() {
-        let says = |product| FieldTable::from([("product", Value::from(product)), ("version", Value::from("1.0.0"))]);
+        let server = |product| FieldTable::from([("product", Value::from(product)), ("version", Value::from("1.0.0"))]);
         assert!(is_warren(&build(&Settings::default(), "warren", false, (true, true), false)));
-        assert!(is_warren(&says("Warren")), "an early version");
-        assert!(!is_warren(&says("RabbitMQ")));
+        assert!(is_warren(&server("Warren")), "an early version");
+        assert!(!is_warren(&server("RabbitMQ")));
     }
 }

@@ -96,7 +96,7 @@ fn untrusted(view: &Bytes, metadata: Metadata) -> Bytes {
         Some(headers) => {
             // The mark that hides the added header would also enable a request for notifications.
             let headers = first_death::distrust(headers);
-            let headers = headers.iter().filter(|(name, _)| !notify::is_one(name)).collect();
+            let headers = headers.iter().filter(|(name, _)| !notify::is_header(name)).collect();
             mark::set(&Metadata { headers: Some(headers), ..metadata }.rewrite(view))
         }
         None => view.clone(),
