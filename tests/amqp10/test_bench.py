@@ -7,8 +7,7 @@ import unittest
 import urllib.parse
 
 from tests.amqp10.harness import Broker
-from tests.mqtt.brokers import LONG_LEASE
-from tests.support.cluster import WARREN, Cluster, eventually
+from tests.support.cluster import LONG_LEASE, WARREN, Cluster, eventually
 
 # The first load exceeds the credit of both links.
 LOADS = [(3000, "--size 100 --window 5000 --prefetch 50"), (200, "--window 0 --no-ack"), (5, "--size 300000")]

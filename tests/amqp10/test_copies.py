@@ -8,10 +8,8 @@ from tests.amqp10.activemq import LARGE
 from tests.amqp10.cases import bodies, declare, take
 from tests.amqp10.harness import Broker
 from tests.amqp10.wire import Described, Raw, long, message, symbolic, symbols, timestamp
-from tests.support.cluster import Cluster, eventually
+from tests.support.cluster import LONG_LEASE, Cluster, eventually
 
-# On a busy machine, a node would lose the default lease and refuse commands.
-LONG_LEASE = "cluster.lease=5s"
 BARE = [
     message(properties={"subject": "kept", "correlation_id": b"\0"}, application={"count": long(7)}, value=[1], footer=symbolic({"x-sum": 1})),
     # A longer encoding than necessary, which a conversion would not keep.

@@ -13,6 +13,7 @@ HERE = pathlib.Path(__file__).parent
 
 from tests.conversions.client import Mqtt
 from tests.stomp.harness import StompCluster
+from tests.support.cluster import LONG_LEASE
 
 # The column of each protocol in the tables, and its listener.
 PROTOCOLS = {"Amqp091": (0, "amqp"), "Amqp10": (1, "amqp"), "Stream": (1, "stream"), "Stomp": (2, "stomp"), "Kafka": (3, "kafka"),
@@ -91,7 +92,8 @@ class Matrix(unittest.TestCase):
     maxDiff = None
 
     def test_each_protocol_reads_the_messages_of_each_protocol(self):
-        cluster = self.enterContext(StompCluster('stream.listen="127.0.0.1:0"', 'kafka.listen="127.0.0.1:0"', 'mqtt.listen="127.0.0.1:0"'))
+        listeners = (f'{name}.listen="127.0.0.1:0"' for name in ("stream", "kafka", "mqtt"))
+        cluster = self.enterContext(StompCluster(LONG_LEASE, *listeners))
         broker = cluster.broker()
         queues = {protocol: ["stream", f"queue-{protocol}"][:1 + (protocol in WITH_QUEUES)] for protocol in PROTOCOLS if protocol != "Mqtt"}
         channel = broker.channel()

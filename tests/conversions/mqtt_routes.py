@@ -6,12 +6,13 @@ import unittest
 import pika
 from tests.conversions.client import Mqtt
 from tests.conversions.matrix import StompCluster
+from tests.support.cluster import LONG_LEASE
 
 
 class Subscribed(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = cls.enterClassContext(StompCluster('mqtt.listen="127.0.0.1:0"', "cluster.lease=5s"))
+        cls.cluster = cls.enterClassContext(StompCluster('mqtt.listen="127.0.0.1:0"', LONG_LEASE))
 
     def setUp(self):
         self.broker = self.enterContext(contextlib.closing(self.cluster.broker()))

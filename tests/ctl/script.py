@@ -29,6 +29,10 @@ class Target:
         return subprocess.run([self.programs / words[0], *words[1:]], env=self.environment, input=stdin, text=True,
                               capture_output=True, timeout=90, check=False)
 
+    def run_until_answered(self, words: list[str], stdin: str) -> subprocess.CompletedProcess:
+        """`--timeout` also limits each request, and a busy node may need longer than that."""
+        return eventually("answered", lambda: "did not respond within" not in (ended := self.run(words, stdin)).stderr and ended)
+
 
 class Clients:
     """The steps between commands."""
@@ -113,7 +117,7 @@ def run(target: Target, log=None) -> dict[str, dict]:
         mode, command = re.fullmatch(r"(?:([a-z-]+): )?(.*)", line).groups()
         words = shlex.split(re.sub(r"\$[A-Z]+", lambda name: values[name[0]], command))
         words, stdin = (words[:-2], words[-1] + "\n") if "<<<" in words else (words, "")
-        ended = target.run(words, stdin)
+        ended = target.run_until_answered(words, stdin) if mode == "retry" else target.run(words, stdin)
         if log:
             print(f"$ {command}  [{ended.returncode}]\n{ended.stdout}", end="", file=log)
             print("".join(f"! {line}\n" for line in ended.stderr.splitlines()), end="", file=log, flush=True)

@@ -8,7 +8,7 @@ import unittest.mock
 
 import yaml
 from tests.drop_in import certificates
-from tests.drop_in.engine.containers import TIMEOUT, eventually
+from tests.drop_in.engine.containers import TIMEOUT, Network, eventually
 from tests.drop_in.engine.kubernetes import NAMESPACE
 from tests.drop_in.support import PORTS, TLS_PORTS, Case, api, connect, publish, receive
 
@@ -52,7 +52,19 @@ class Chart(Case):
         self.check_inside_and_outside("kustomized.yaml", "warren", ("warren", "warren-tls"), brokers)
 
     def test_pods_that_start_together_find_each_other_when_their_names_appear(self):
+        for _ in range(3):
+            if self.forms_before_gossip_resolves_again():
+                return
+            self.network.close()
+            directory = self.network.directory / "next"
+            directory.mkdir()
+            self.network = Network(directory)
+        self.fail("the pods found each other only after gossip had resolved their names again")
+
+    def forms_before_gossip_resolves_again(self) -> bool:
+        """Gossip resolves names once a minute, so a run that takes longer on a busy machine is inconclusive."""
         cluster = self.apply((RENDERED / "default.yaml").read_text())
+        next_resolution = time.monotonic() + 60
         # The Service lists no pod yet.
         with unittest.mock.patch.object(self.network, "publish_names"):
             for ordinal in range(3):
@@ -61,10 +73,8 @@ class Chart(Case):
                 pod.wait_for_log("found 1 of 3 nodes")
                 self.assertFalse(cluster.passes(pod, cluster.container["readinessProbe"]))
         self.network.publish_names()
-        since = time.monotonic()
         cluster.up()
-        # Gossip itself resolves names once a minute.
-        self.assertLess(time.monotonic() - since, 40)
+        return time.monotonic() < next_resolution
 
     def test_pods_recover_while_the_first_is_down_and_a_rollout_waits_for_it(self):
         cluster = self.apply((RENDERED / "default.yaml").read_text()).up()

@@ -20,11 +20,10 @@ from confluent_kafka.admin import (
 from tests.kafka.differential.program import errors
 from tests.kafka.harness import KafkaCluster, poll
 from tests.kafka.source import Load, configs, contents, create, drain, produce, reader, retried, small_kafka
-from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.test_tools import call
 from tests.kafka.wire import Client
 from tests.support.certificates import Authority
-from tests.support.cluster import PATIENCE, WARREN, eventually, free_port
+from tests.support.cluster import LONG_LEASE, PATIENCE, WARREN, eventually, free_port
 
 KAFKA_NODES = 3 if os.environ.get("SOAK") else 1
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"

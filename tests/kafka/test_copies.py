@@ -16,9 +16,8 @@ import pika
 from tests.kafka import wire
 from tests.kafka.harness import KafkaCluster, read_to_end
 from tests.kafka.test_offsets import alter, offsets
-from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.wire import string
-from tests.support.cluster import NotYet, eventually
+from tests.support.cluster import LONG_LEASE, NotYet, eventually
 
 HOUR = 3_600_000
 EARLIEST, LATEST = -2, -1

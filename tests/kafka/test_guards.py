@@ -13,10 +13,9 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from tests.authentication.servers import Service, password
 from tests.kafka.harness import KafkaCluster
-from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.test_server import sasl
 from tests.kafka.wire import Client, array, string
-from tests.support.cluster import PATIENCE, WARREN, basic_login, eventually
+from tests.support.cluster import LONG_LEASE, PATIENCE, WARREN, basic_login, eventually
 
 STREAM = {"x-queue-type": "stream"}
 FIRST = {"x-stream-partition-order": 0}

@@ -10,10 +10,9 @@ from confluent_kafka.admin import AdminClient
 from tests.kafka import wire
 from tests.kafka.groups import COORDINATOR_STREAM, answered, checked, commit, coordinator, listed, retried
 from tests.kafka.harness import KafkaCluster, poll
-from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.wire import array, string
 from tests.stream import wire as stream
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import LONG_LEASE, PATIENCE, eventually
 
 STREAM_LISTENER = "stream.listen=127.0.0.1:0"
 SINGLE_COORDINATOR = """

@@ -7,10 +7,7 @@ import unittest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from tests.kafka import wire
 from tests.kafka.harness import KafkaCluster, poll, read_to_end
-from tests.support.cluster import PATIENCE, Node, eventually
-
-# On a busy machine, a node would lose the default lease and refuse commands.
-LONG_LEASE = "cluster.lease=5s"
+from tests.support.cluster import LONG_LEASE, PATIENCE, Node, eventually
 
 
 def partitions(node: Node, group: str, field: str) -> list:

@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from tests.kafka import wire
 from tests.kafka.harness import KafkaCluster, poll
-from tests.support.cluster import PATIENCE, Node, eventually, request, response_to
+from tests.support.cluster import LONG_LEASE, PATIENCE, Node, eventually, request, response_to
 
 
 def records_path(topic: str, **query) -> str:
@@ -29,8 +29,7 @@ def values(found: dict) -> list:
 class StreamsApi(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        # On a busy machine, a node would lose the default lease and refuse commands.
-        cls.cluster = cls.enterClassContext(KafkaCluster("cluster.lease=5s"))
+        cls.cluster = cls.enterClassContext(KafkaCluster(LONG_LEASE))
         cls.node = cls.cluster.nodes[0]
 
     def search(self, topic: str, node: Node | None = None, **query) -> dict:

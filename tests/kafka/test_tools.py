@@ -12,9 +12,8 @@ from confluent_kafka import Producer
 from tests.kafka.differential.codec import Codec
 from tests.kafka.differential.program import errors
 from tests.kafka.harness import KafkaCluster
-from tests.kafka.test_operations import LONG_LEASE
 from tests.kafka.wire import Client, batch, record
-from tests.support.cluster import PATIENCE, at_a_feasible_pace, eventually
+from tests.support.cluster import LONG_LEASE, PATIENCE, at_a_feasible_pace, eventually
 from tests.support.tokens import token, trust_tokens
 
 MECHANISMS = 'kafka.mechanisms=["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER", "ANONYMOUS"]'

@@ -11,10 +11,8 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from tests.kafka import flexible, wire
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.test_tools import call
-from tests.support.cluster import PATIENCE, eventually, freeze
+from tests.support.cluster import LONG_LEASE, PATIENCE, eventually, freeze
 
-# On a busy machine, a node would lose the default lease and refuse commands.
-LONG_LEASE = "cluster.lease=5s"
 POLICY = """
 [[policy]]
 name = "everywhere"

@@ -16,8 +16,6 @@ from tests.support.broker import BaseBroker
 from tests.support.cluster import Cluster, eventually, free_port
 
 LOGIN = ("guest", "guest")
-# On a busy machine, a node would lose the default lease and close its connections.
-LONG_LEASE = "cluster.lease=5s"
 
 
 class MqttCluster(Cluster):

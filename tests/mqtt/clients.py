@@ -7,10 +7,10 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.mqtt.brokers import LONG_LEASE, Mosquitto, MqttCluster, Scope
+from tests.mqtt.brokers import Mosquitto, MqttCluster, Scope
 from tests.mqtt.client import RETAIN_AS_PUBLISHED
 from tests.mqtt.packets import V5
-from tests.support.cluster import eventually, in_sync
+from tests.support.cluster import LONG_LEASE, eventually, in_sync
 from tests.support.jars import JVM, download
 
 HERE = pathlib.Path(__file__).parent

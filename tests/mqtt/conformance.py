@@ -8,9 +8,10 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.mqtt import cases
-from tests.mqtt.brokers import LONG_LEASE, Mosquitto, MqttCluster, Scope
+from tests.mqtt.brokers import Mosquitto, MqttCluster, Scope
 from tests.mqtt.cases import connections, delivery, retained, sessions, subscriptions  # noqa: F401
 from tests.mqtt.packets import V3, V5
+from tests.support.cluster import LONG_LEASE
 
 STATEMENTS = tomllib.loads(pathlib.Path(__file__).with_name("statements.toml").read_text())
 

@@ -8,9 +8,9 @@ import tempfile
 import unittest
 import urllib.error
 
-from tests.mqtt.brokers import LONG_LEASE, MqttCluster, Scope
+from tests.mqtt.brokers import MqttCluster, Scope
 from tests.mqtt.packets import V5, Kind
-from tests.support.cluster import eventually, freeze, in_sync
+from tests.support.cluster import LONG_LEASE, eventually, freeze, in_sync
 
 
 def rows(node, command, *fields):

@@ -10,11 +10,11 @@ import urllib.parse
 import pika
 from tests.authentication.servers import Service, password
 from tests.mqtt import packets
-from tests.mqtt.brokers import LONG_LEASE, MqttCluster, Scope
+from tests.mqtt.brokers import MqttCluster, Scope
 from tests.mqtt.packets import V3, V5, Kind
 from tests.stomp.wire import Stream, WebSocket
 from tests.support.certificates import Authority
-from tests.support.cluster import eventually
+from tests.support.cluster import LONG_LEASE, eventually
 from tests.support.tokens import token, trust_tokens
 
 

@@ -37,8 +37,7 @@ def federate(down: Cluster, up: Cluster) -> None:
 
 
 def queue_length(cluster: Cluster, queue: str) -> int:
-    """The number of ready messages. It waits for a running leader, which a busy machine may replace at any time."""
-    return eventually("running", lambda: (row := cluster.nodes[0].queue(queue)) and row["state"] == "running" and row)["ready"]
+    return cluster.nodes[0].running_queue(queue)["ready"]
 
 
 def exchanges(a: Cluster, b: Cluster) -> None:

@@ -18,7 +18,6 @@ import math
 import os
 import pathlib
 import re
-import signal
 import sys
 import time
 
@@ -174,17 +173,24 @@ def whole(site: Machines):
 
 
 def leader(site: Machines) -> Node:
-    """Who leads all queues, and so runs all links."""
-    leaders = {queue["leader"] for queue in site.nodes[2].get("/api/queues")}
-    assert len(leaders) == 1, leaders
-    return site.named(leaders.pop())
+    """The node that leads all queues, and so runs all links. Failovers on a busy machine may have spread them."""
+
+    def look() -> str:
+        leaders = {queue["leader"] for queue in site.nodes[2].get("/api/queues")}
+        if leaders not in ({node.name} for node in site.nodes[:2]):
+            gather(site)
+            raise NotYet(leaders)
+        return leaders.pop()
+
+    return site.named(eventually("led by one node", look))
 
 
 def gather(site: Machines) -> None:
     """Lets one node lead everything, and the third one nothing for good."""
     eventually("whole", whole(site))
     for node in site.nodes[1:]:
-        site.nodes[0].warren("node", "drain", node.name)
+        # The command gives up if the first node drops out of sync meanwhile.
+        eventually(f"drained: {node.name}", lambda: site.nodes[0].attempt("node", "drain", node.name).returncode == 0)
     site.nodes[0].warren("node", "undrain", site.nodes[1].name)
 
 
@@ -198,8 +204,8 @@ def kill_all(site: Machines):
 @contextlib.contextmanager
 def rolling_restart(site: Machines):
     for node in site.nodes:
-        os.kill(node.pid, signal.SIGTERM)
-        eventually("stopped", lambda node=node: not (node.folder / "pid").exists())
+        node.stop()
+        assert not (node.folder / "pid").exists(), "the shutdown was not clean"
         site.run(node)
         eventually("whole", whole(site))
     yield
@@ -269,6 +275,8 @@ def account(every: list[Flow]) -> None:
             publisher.over.set()
     wrong = []
     for flow in every:
+        for publisher in flow.publishers:
+            publisher.join(60)
         try:
             eventually(f"all of {flow.name} there", flow.has_come())
         except TimeoutError as error:

@@ -17,6 +17,7 @@ import collections
 import contextlib
 import json
 import pathlib
+import re
 import ssl
 import sys
 import tempfile
@@ -26,7 +27,7 @@ import tomllib
 
 import pika
 from tests.support.certificates import Authority
-from tests.support.cluster import PATIENCE, Cluster, eventually, free_port, in_sync
+from tests.support.cluster import PATIENCE, Cluster, NotYet, eventually, free_port, in_sync
 
 # The sample's shovels go from a queue to one of the same name.
 SAMPLE = (pathlib.Path(__file__).parents[2] / "deploy/remote.toml").read_text()
@@ -93,6 +94,18 @@ def runs(node, name: str, moved: int = 0):
     return look
 
 
+def await_error(node, name: str, pattern: str) -> None:
+    """Waits until the shovel reports this error. An earlier attempt may have timed out instead."""
+
+    def look() -> bool:
+        found = status(node, name) or {}
+        if not re.search(pattern, found.get("last_error") or ""):
+            raise NotYet(found)
+        return True
+
+    eventually(f"failing with {pattern}", look)
+
+
 def account(seen: collections.Counter, count: int) -> int:
     missing = [number for number in range(count) if number not in seen]
     assert not missing, f"{len(missing)} of {count} messages were lost, from {missing[0]}"
@@ -111,11 +124,18 @@ def hurt(near: Cluster, far: Cluster, count: int) -> None:
     """Kills the node that runs the shovel, then the one that it publishes to."""
     one = near.nodes[0]
     fill(one, ARCHIVE, count // 2)
-    leader = eventually("in sync", in_sync(one, ARCHIVE, 3))["leader"]
+    eventually("in sync", in_sync(one, ARCHIVE, 3))
     apply(one, to=far)
-    link = eventually("at work", runs(one, ARCHIVE, 1))
-    assert link["node"] == leader, f"the shovel runs on {link['node']}, its queue is led by {leader}"
 
+    def runs_on_the_leader() -> str:
+        """A busy machine may replace the leader, and the shovel follows it."""
+        link, queue = runs(one, ARCHIVE)(), in_sync(one, ARCHIVE, 3)()
+        if not (link and queue and link["node"] == queue["leader"]):
+            raise NotYet(link, queue)
+        return link["node"]
+
+    eventually("moving messages", lambda: far.nodes[0].running_queue(ARCHIVE)["ready"])
+    leader = eventually("running on the queue's leader", runs_on_the_leader)
     victim = near.named(leader)
     other = near.others(victim)[0]
     victim.kill()
@@ -127,13 +147,12 @@ def hurt(near: Cluster, far: Cluster, count: int) -> None:
     eventually("moved", runs(other, ARCHIVE, 1))
     near.run(victim)
 
-    there = eventually("a target", lambda: far.nodes[0].queue(ARCHIVE))
-    target_leader = far.named(there["leader"])
+    target_leader = far.named(far.nodes[0].running_queue(ARCHIVE)["leader"])
     target_leader.kill()
     far.run(target_leader)
     alive = far.others(target_leader)[0]
 
-    eventually("an empty source", lambda: (q := other.queue(ARCHIVE)) and q["ready"] + q["unacked"] == 0, 120)
+    eventually("an empty source", lambda: (q := other.running_queue(ARCHIVE)) and q["ready"] + q["unacked"] == 0, 120)
     seen = take_all(alive, ARCHIVE, count)
     doubled = account(seen, count)
     print(f"{count} messages, both ends killed: 0 lost, {doubled} twice; {json.dumps(status(other, ARCHIVE))}")
@@ -151,11 +170,11 @@ def counted(node, count: int) -> None:
     a_to_b = {"src-queue": "counted.a", "dest-queue": "counted.b"}
     carry_out(node, "none", **a_to_b, **{"delete-after": 0})
     carry_out(node, "some", **a_to_b, **{"src-delete-after": count // 2})
-    eventually("half", lambda: node.queue("counted.b")["ready"] == count // 2)
-    eventually("the other half", lambda: node.queue("counted.a")["ready"] == count - count // 2)
+    eventually("half", lambda: node.running_queue("counted.b")["ready"] == count // 2)
+    eventually("the other half", lambda: node.running_queue("counted.a")["ready"] == count - count // 2)
     # Without acknowledgements, too, nothing is taken that is not wanted.
     carry_out(node, "rest", **a_to_b, **{"src-delete-after": "queue-length", "ack-mode": "no-ack"})
-    eventually("all", lambda: node.queue("counted.b")["ready"] == count)
+    eventually("all", lambda: node.running_queue("counted.b")["ready"] == count)
     assert account(take_all(node, "counted.b", count), count) == 0
     print(f"{count} messages in two counted shovels: each once")
 
@@ -176,7 +195,8 @@ def full(node, count: int) -> None:
 
     eventually("blocked, with all that waits", is_blocked)
     time.sleep(4)  # Again and again refused, nothing must change.
-    assert is_blocked(), status(node, "full")
+    # A dropped message would lower the lag permanently, whereas a slow leader only delays the report.
+    eventually("still blocked", is_blocked)
     began, seen = time.monotonic(), []
     with node.connect() as connection:
         for method, _, body in connection.channel().consume("full.b", auto_ack=True, inactivity_timeout=PATIENCE):
@@ -264,17 +284,15 @@ def encrypted(near, far, count: int) -> None:
         fill(near, "tls.source", count)
         uri = f"amqps://guest:guest@127.0.0.1:{port}?server_name_indication=localhost"
         add(near, "stranger", **{"src-queue": "tls.source", "dest-uri": uri, "dest-queue": "tls.target"})
-        refused = eventually("refused", lambda: (found := status(near, "stranger")) and found.get("last_error"))
-        assert "certificate" in refused.lower() or "issuer" in refused.lower(), refused
+        await_error(near, "stranger", "(?i)certificate|issuer")
         near.warren("shovel", "delete", "stranger")
         # Not for its address, either, unless any name will do.
         trusting = f"amqps://guest:guest@127.0.0.1:{port}?cacertfile={authority}"
         add(near, "misnamed", **{"src-queue": "tls.source", "dest-uri": trusting, "dest-queue": "tls.target"})
-        refused = eventually("refused", lambda: (found := status(near, "misnamed")) and found.get("last_error"))
-        assert "not valid for name" in refused, refused
+        await_error(near, "misnamed", "not valid for name")
         near.warren("shovel", "delete", "misnamed")
-        add(near, "tls", **{"src-queue": "tls.source", "dest-uri": f"{trusting}&server_name_indication=disable",
-                            "dest-queue": "tls.target", "src-delete-after": count // 2})
+        carry_out(near, "tls", **{"src-queue": "tls.source", "dest-uri": f"{trusting}&server_name_indication=disable",
+                                  "dest-queue": "tls.target", "src-delete-after": count // 2})
         eventually("half", lambda: (q := far.queue("tls.target")) and q["ready"] == count // 2)
         add(near, "tls", **{"src-queue": "tls.source", "dest-uri": f"{uri}&cacertfile={authority}",
                             "dest-queue": "tls.target"})

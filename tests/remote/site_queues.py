@@ -84,7 +84,7 @@ def beside_the_leader(site: Cluster) -> Node:
 
 def linked(site: Cluster):
     """For `eventually`: the site's link is with the other."""
-    return lambda: all(link["state"] in ("running", "idle") for link in status(site)["inbound"]) and status(site)["inbound"]
+    return lambda: (links := status(site)["inbound"]) and all(link["state"] in ("running", "idle") for link in links)
 
 
 def consigned(site: Cluster) -> int:
@@ -174,7 +174,8 @@ def under_load(a: Cluster, b: Cluster, roads: list[Deaf], cut: float, rate: floa
     time.sleep(cut)
     eventually("work goes on at a", moved(at_a, "a"))
     eventually("work goes on at b", moved(at_b, "b"))
-    stuck = consigned(b)
+    # The lag reads 0 while the queue's leader does not respond.
+    stuck = eventually("reported as consigned", lambda: consigned(b))
     assert stuck == PREFETCH, f"{stuck} are consigned"
     for road in roads:
         road.heal()
@@ -228,7 +229,7 @@ def drained(a: Cluster, b: Cluster) -> None:
     """Everything leaves a site that is drained, though nobody waits for it elsewhere."""
     for site in (a, b):
         # A link looks a few times a second whether somebody waits.
-        eventually("nobody waits", lambda: all(link["state"] == "idle" for link in status(site)["inbound"]))
+        eventually("nobody waits", lambda: {link["state"] for link in status(site)["inbound"]} == {"idle"})
     bodies = [f"drained {number}".encode() for number in range(500)]
     a.nodes[0].publish("", QUEUE, bodies, PERSISTENT, confirm=True)
     time.sleep(1)  # What must not come has no sign of its own.
@@ -265,6 +266,7 @@ def lost(a: Cluster, b: Cluster, roads: list[Deaf], rate: float) -> None:
     assert refused.returncode and "is not lost" in refused.stderr, refused
     cut_with_much_on_its_way(a, b, roads, None)
     publisher.over.set()
+    publisher.join(60)
     a.kill_all()
     at_a.over.set()
     eventually("its link is gone", lambda: not any(out["connected"] for out in status(b)["outbound"]))
@@ -274,7 +276,7 @@ def lost(a: Cluster, b: Cluster, roads: list[Deaf], rate: float) -> None:
     assert f"{PREFETCH} messages" in b.nodes[0].warren("site", "reclaim", "berlin")
     eventually("all taken", lambda: left(b) == 0)
     at_b.stop()
-    publisher.join(60)
+    at_a.join(60)
     assert len(rest) == len(set(rest)), "a message came twice at one site"
     twice = set(rest) & set(taken)
     assert {f"lost {number}".encode() for number in publisher.confirmed} <= set(rest) | set(taken)

@@ -236,8 +236,8 @@ def under_load(a: Cluster, b: Cluster, roads: list[Road], cut: float, rate: floa
     link = eventually("linked again", linked(b), 120)
     print(f"cut for {cut:.0f} s, {lag} messages waited at a; linked again after {time.monotonic() - healed:.1f} s")
     moved = link["moved"]
-    eventually("taking", lambda: linked(b)() and linked(b)()["moved"] > moved)
-    runner = b.named(linked(b)()["node"])
+    link = eventually("taking", lambda: (found := linked(b)()) and found["moved"] > moved and found)
+    runner = b.named(link["node"])
     runner.kill()
     eventually("linked from another node", lambda: (found := linked(b)()) and found["node"] != runner.name and found)
     # Back so soon that nobody may have noticed, it would take the link again.

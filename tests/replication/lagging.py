@@ -19,7 +19,7 @@ import time
 import tomllib
 
 from tests.support import amqp
-from tests.support.cluster import WARREN, Cluster, eventually, freeze
+from tests.support.cluster import LONG_LEASE, WARREN, Cluster, eventually, freeze
 
 QUEUE = "lagging"
 POLICY = pathlib.Path(__file__).resolve().parents[2] / "deploy" / "async.toml"
@@ -28,6 +28,8 @@ DETECTION = 0.8
 # Confirms count as held up after this many seconds.
 STALL = 0.2
 ATTEMPTS = 10
+# Only max-lag may delay the confirms, even if the frozen backup led the catalog, and no node may be excluded as slow.
+SETTINGS = (LONG_LEASE, "cluster.latency-tolerance=1s")
 
 
 def stalls(publisher: amqp.PipelinedPublisher, before: int) -> int | None:
@@ -136,6 +138,8 @@ def drained(cluster, messages, max_lag):
         # It was found dead first.
         os.kill(process, signal.SIGCONT)
         eventually("a backup that trails again", trails(third, backup.name))
+    else:
+        raise AssertionError(f"the primary did not report the frozen backup's lag in {ATTEMPTS} attempts")
     lacks = lag["messages"]
     assert lacks > 0, "the backup has everything although it is frozen"
     drain_it = [WARREN, "node", "drain", primary.name, "--node", third.http]
@@ -150,7 +154,7 @@ def drained(cluster, messages, max_lag):
     total = behind + 2 * messages
     eventually("confirmed", lambda: len(publisher.confirmed) == total)
     publisher.stop()
-    now = third.queue(QUEUE)
+    now = third.running_queue(QUEUE)
     assert now["leader"] == backup.name, now
     assert now.get("unclean") == row.get("unclean"), "a planned move was told of as one that may lose something"
     got = drain(third, total)
@@ -165,7 +169,7 @@ def main():
     given = parser.parse_args()
     policy = tomllib.loads(POLICY.read_text())["policy"][0]["primary-backup"]
     for attempts_left in reversed(range(ATTEMPTS)):
-        with Cluster() as cluster:
+        with Cluster(*SETTINGS) as cluster:
             cluster.nodes[0].warren("policy", "apply", POLICY)
             outages = []
             try:

@@ -25,6 +25,11 @@ def view(node: Node) -> dict:
     return node.report("status")
 
 
+def catalog_leader(observer: Node) -> str:
+    """Waits for the end of an election."""
+    return eventually("elected", lambda: view(observer)["raft_leader"])
+
+
 def is_down(node: Node, observer: Node) -> bool:
     return not next(it for it in view(observer)["nodes"] if it["name"] == node.name)["alive"]
 
@@ -80,7 +85,7 @@ class Suspicion(unittest.TestCase):
 class CatalogLeader(unittest.TestCase):
     def test_a_leader_whose_entries_were_replaced_by_a_snapshot_can_lead_again(self):
         cluster = self.enterContext(Cluster("cluster.snapshot-interval=10"))
-        first = cluster.named(view(cluster.nodes[0])["raft_leader"])
+        first = cluster.named(catalog_leader(cluster.nodes[0]))
         others = cluster.others(first)
 
         def add_vhost(node: Node, name: str, timeout: float) -> int | None:
@@ -105,7 +110,7 @@ class CatalogLeader(unittest.TestCase):
         def leads_again() -> bool:
             if not all(node.attempt("status", "--strict").returncode == 0 for node in cluster.nodes):
                 return False
-            leader = cluster.named(view(first)["raft_leader"])
+            leader = cluster.named(catalog_leader(first))
             if leader is not first:
                 leader.kill()
                 # With equal logs, the same node would win each time.

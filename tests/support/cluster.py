@@ -29,6 +29,8 @@ BROKEN_OFF = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorExcept
 WARREN = os.environ.get("WARREN", "warren")
 PATIENCE = 60.0
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
+# On a busy machine, a node would lose the default lease, and then refuse commands and close its MQTT connections.
+LONG_LEASE = "cluster.lease=5s"
 
 
 def basic_login(user: str, password: str) -> str:
@@ -180,6 +182,17 @@ class Node:
         """The API's description of a queue in the vhost `/`."""
         found = self.get(f"/api/queues?vhost=%2F&name={urllib.parse.quote(name)}")
         return found[0] if found else None
+
+    def running_queue(self, name: str) -> dict:
+        """Waits until a queue's leader responds, and returns the description. Without that response, all counts are 0."""
+
+        def look() -> dict:
+            row = self.queue(name)
+            if not row or row["state"] != "running":
+                raise NotYet(row)
+            return row
+
+        return eventually(f"running: queue {name}", look)
 
 
 class Cluster:
