@@ -24,14 +24,11 @@ from tests.amqp10.wire import (
     ushort,
     uuid,
 )
+from tests.support.cases import Cases
 
-CASES = []
+CASES = Cases()
+case = CASES.register
 SETTLED = {"snd_mode": ubyte(1)}
-
-
-def case(function):
-    CASES.append(function)
-    return function
 
 
 def attempt(action):

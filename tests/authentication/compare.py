@@ -10,15 +10,16 @@ import functools
 import json
 import os
 import pathlib
-import subprocess
+import signal
 import sys
 import tempfile
 
 import pika
 from tests.authentication.client import Client
 from tests.authentication.servers import GROUPS, PEOPLE, READER, Directory, Service, password
+from tests.support import recordings
 from tests.support.cluster import WARREN, eventually, free_port
-from tests.support.processes import check_no_panic
+from tests.support.processes import running
 
 RECORDING = pathlib.Path(__file__).with_name("recording.json")
 PLUGINS = "[rabbitmq_management,rabbitmq_auth_backend_ldap,rabbitmq_auth_backend_http,rabbitmq_auth_backend_cache]."
@@ -95,17 +96,14 @@ def broker(rabbitmq: str | None, parent: pathlib.Path, name: str, conf: str, adv
         return Client(port, f"http://127.0.0.1:{http}", user, secret)
 
     with contextlib.ExitStack() as stack:
-        log = stack.enter_context(open(folder / "log", "w"))
         for command in commands:
-            process = stack.enter_context(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
-            stack.callback(process.terminate)
+            process = stack.enter_context(running(command, folder / "log", environment, signal.SIGTERM))
         try:
             eventually("started", lambda: process.poll() is not None or client("guest").opens("/") == "ok", 180)
             yield client
         except Exception:
             print((folder / "log").read_text()[-4000:])
             raise
-    check_no_panic(folder / "log")
 
 
 def paths(service: Service) -> str:
@@ -189,10 +187,7 @@ def main() -> None:
         RECORDING.write_text(json.dumps(facts, indent=1, ensure_ascii=False) + "\n")
         return
     recorded = json.loads(RECORDING.read_text())
-    differences = [f"{setup}: {name}: RabbitMQ {recorded[setup].get(name)}, Warren {facts[setup].get(name)}"
-                   for setup in facts for name in facts[setup] | recorded[setup]
-                   if recorded[setup].get(name) != facts[setup].get(name)]
-    if differences:
+    if differences := [f"{setup}: {it}" for setup in facts for it in recordings.compare(recorded[setup], facts[setup])]:
         sys.exit("\n".join(differences))
     print(f"{sum(map(len, facts.values()))} outcomes are the same as in RabbitMQ")
 

@@ -5,6 +5,7 @@ import pathlib
 import tomllib
 
 from tests.authorization.rules import ROLES
+from tests.support import recordings
 
 RECORDED = pathlib.Path(__file__).with_name("recorded.json")
 DIFFERENCES = pathlib.Path(__file__).with_name("differences.toml")
@@ -32,12 +33,10 @@ def save(version: str, rows: dict[str, Row]) -> None:
     RECORDED.write_text(f'{{"rabbitmq": "{version}", "roles": "{" ".join(ROLES)}", "cases": {{\n{lines}\n}}}}\n')
 
 
-def differing(recorded: Row, found: Row) -> set[tuple[str, str, str, str]]:
-    """The column, role, RabbitMQ's outcome and Warren's outcome of each cell in which they differ."""
-    return {(column, role, theirs, ours) for column in found
-            for role, theirs, ours in zip(("anonymous",) if column == "anonymous" else ROLES,
-                                          recorded[column].split(), found[column].split(), strict=True)
-            if theirs != ours}
+def cells_of(name: str, outcomes: Row) -> dict[str, str]:
+    """The outcome of each cell of a case, by label."""
+    return {f"{name}: {column} {role}": outcome for column, text in outcomes.items()
+            for role, outcome in zip(("anonymous",) if column == "anonymous" else ROLES, text.split(), strict=True)}
 
 
 def compare(rows: dict[str, Row], complete: bool) -> list[str]:
@@ -51,12 +50,10 @@ def compare(rows: dict[str, Row], complete: bool) -> list[str]:
         if recorded.get(name, {}).keys() != found.keys():
             problems.append(f"{name}: not recorded; run `make authorization-recording`")
             continue
-        actual = differing(recorded[name], found)
-        intended = {(column, role, cells["rabbitmq"], cells["warren"])
+        theirs = cells_of(name, recorded[name])
+        intended = [(f"{name}: {column} {role}", cells)
                     for entry in listed if name in entry["cases"] for cells in entry["cells"]
-                    for column in cells["columns"] if column in found for role in cells["roles"]}
-        for text, cells in (("unlisted difference", actual - intended), ("outdated difference", intended - actual)):
-            if cells:
-                details = "; ".join("{} {}: RabbitMQ {}, Warren {}".format(*cell) for cell in sorted(cells))
-                problems.append(f"{name}: {text}\n        {details}")
+                    for column in cells["columns"] if column in found for role in cells["roles"]]
+        problems += [f"{label}: {DIFFERENCES.name} misquotes RabbitMQ" for label, it in intended if it["rabbitmq"] != theirs.get(label)]
+        problems += recordings.compare(theirs, cells_of(name, found), [(label, it["warren"]) for label, it in intended])
     return problems

@@ -125,7 +125,7 @@ def start_warren(stack: contextlib.ExitStack) -> Broker:
     os.environ["WARREN_NODE"] = cluster.nodes[0].http
     cluster.nodes[0].warren("definitions", "import", str(pathlib.Path(__file__).with_name("definitions.json")))
     apis = [(node.host, node.http_port) for node in cluster.nodes]
-    return Broker("warren", [(node.host, node.port) for node in cluster.nodes], WARREN, apis, cluster.data)
+    return Broker("warren", [(node.host, node.port) for node in cluster.nodes], WARREN, apis, cluster)
 
 
 def main(stack: contextlib.ExitStack) -> int:

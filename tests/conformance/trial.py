@@ -3,12 +3,12 @@ the operator's commands. A case is a generator function with `@case`; it yields
 (label, observation) and knows nothing of which broker it talks to."""
 
 import base64
+import dataclasses
 import http.client
 import json
 import os
 import pathlib
 import re
-import signal
 import subprocess
 import time
 import traceback
@@ -18,36 +18,28 @@ from urllib.parse import quote
 
 from tests.conformance import client
 from tests.conformance.client import Channel, Connection, plain
-from tests.support.processes import is_gone
+from tests.support import cases
+from tests.support.cluster import Cluster
 
 
-class Case(NamedTuple):
-    """A case, by its theme (the file) and name."""
+@dataclasses.dataclass(frozen=True)
+class Case(cases.Case):
+    """A case whose name starts with its theme, the name of its file."""
 
-    name: str
-    run: Callable
-    alone: bool
-    expected: dict | None
-    recent: bool
+    # It affects the whole broker, so no other case runs at the same time.
+    alone: bool = False
+    # The required observations, for a feature that neither RabbitMQ has.
+    expected: dict | None = None
+    # The feature is newer than RabbitMQ 3.10, so only RabbitMQ 4.2 is recorded.
+    recent: bool = False
+
+    @classmethod
+    def of(cls, function: Callable, **options):
+        yield cls(f"{pathlib.Path(function.__code__.co_filename).stem}/{function.__name__}", function, **options)
 
 
-CASES: dict[str, Case] = {}
-
-
-def case(function=None, *, alone=False, expected=None, recent=False):
-    """Registers a function as a case.
-
-    `alone`: the case affects the whole broker, so no other case runs at the same time.
-    `expected`: the required observations, for a feature that neither RabbitMQ has.
-    `recent`: the feature is newer than RabbitMQ 3.10, so only RabbitMQ 4.2 is recorded.
-    """
-
-    def register(function):
-        name = f"{pathlib.Path(function.__code__.co_filename).stem}/{function.__name__}"
-        CASES[name] = Case(name, function, alone, expected, recent)
-        return function
-
-    return register(function) if function else register
+CASES = cases.Cases(Case)
+case = CASES.register
 
 
 class Broker(NamedTuple):
@@ -57,7 +49,7 @@ class Broker(NamedTuple):
     addresses: list[tuple[str, int]]
     command: str
     apis: Sequence[tuple[str, int]] = ()
-    data: pathlib.Path | None = None
+    cluster: Cluster | None = None
 
     def alarm(self, raised: bool) -> None:
         """Makes the broker hold back publishers, and let them go on."""
@@ -65,15 +57,10 @@ class Broker(NamedTuple):
             mark = ["absolute", "1"] if raised else ["0.6"]
             subprocess.run([self.command, "set_vm_memory_high_watermark", *mark], check=True, capture_output=True, timeout=120)
             return
-        # The last node says that its disk is full. It has an alarm for as long as it runs so.
-        folder = max(self.data.glob("node-*"))
-        pid = int((folder / "pid").read_text())
-        os.kill(pid, signal.SIGTERM)
-        while not is_gone(pid):
-            time.sleep(0.05)
-        with open(folder / "log", "ab") as log:
-            subprocess.Popen([self.command, "server", "--config", folder / "config.toml"], stdout=log, stderr=log, start_new_session=True,
-                             env=os.environ | ({"WARREN_ALARMS__DISK_FREE_LIMIT": "1000000TiB"} if raised else {}))
+        # The last node restarts with a limit that no disk can satisfy.
+        node = self.cluster.nodes[-1]
+        node.stop()
+        self.cluster.run(node, **({"WARREN_ALARMS__DISK_FREE_LIMIT": "1000000TiB"} if raised else {}))
 
 
 class Answer(NamedTuple):

@@ -11,7 +11,7 @@ import unittest
 import pika
 from tests.ctl.script import Target
 from tests.support.cluster import WARREN
-from tests.support.processes import check_no_panic
+from tests.support.processes import running
 
 PROGRAMS = ("rabbitmq-server", "rabbitmqctl", "rabbitmq-diagnostics", "rabbitmq-plugins", "rabbitmq-queues",
             "rabbitmq-streams", "rabbitmq-upgrade")
@@ -25,12 +25,39 @@ def link_programs(directory: pathlib.Path) -> pathlib.Path:
     return directory
 
 
-class NodeTest(unittest.TestCase):
+class CompatibleNode:
+    """A node that runs as `rabbitmq-server`."""
+
+    target: Target
+
+    def server(self, **environment: str) -> contextlib.AbstractContextManager[subprocess.Popen]:
+        return running([self.target.programs / "rabbitmq-server"], self.target.work / "log", self.target.environment | environment)
+
+    def log(self) -> str:
+        with contextlib.suppress(FileNotFoundError):
+            return (self.target.work / "log").read_text()
+        return ""
+
+    def ctl(self, *words: str, status: int = 0) -> str:
+        """Runs rabbitmqctl and checks its exit status. Returns its output, or its error if it has to fail."""
+        ended = self.target.run(["rabbitmqctl", "--silent", *words])
+        name = self.target.environment.get("RABBITMQ_NODENAME")
+        assert ended.returncode == status, f"{name}: {words} exited with {ended.returncode}: {ended.stderr}\n{self.log()[-3000:]}"
+        return ended.stderr if status else ended.stdout
+
+    def port(self, protocol: str) -> int:
+        listeners = json.loads(self.ctl("listeners", "--formatter", "json"))["listeners"]
+        return next(listener["port"] for listener in listeners if listener["protocol"] == protocol)
+
+    def connect(self, vhost: str = "/") -> pika.BlockingConnection:
+        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", self.port("amqp"), vhost))
+
+
+class NodeTest(CompatibleNode, unittest.TestCase):
     """A test with the files of one node in compatible mode. The node is configured like the recorded RabbitMQ."""
 
     def setUp(self):
         work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-ctl-")))
-        self.addCleanup(check_no_panic, work / "log")
         (work / "plugins").write_text("[rabbitmq_federation,rabbitmq_shovel].\n")
         listeners = ("AMQP__LISTEN", "HTTP__LISTEN", "HTTP__METRICS_LISTEN", "PEER__LISTEN", "MEMBERSHIP__LISTEN")
         self.target = Target(work, link_programs(work / "bin"), {
@@ -47,33 +74,10 @@ class NodeTest(unittest.TestCase):
 
     def spawn(self, **environment: str) -> subprocess.Popen:
         """Starts the node's process, which ends with the test."""
-        with open(self.target.work / "log", "ab") as log:
-            process = subprocess.Popen([self.target.programs / "rabbitmq-server"], stdout=log, stderr=log,
-                                       env=self.target.environment | environment)
-        self.addCleanup(process.wait)
-        self.addCleanup(process.kill)
-        return process
+        return self.enterContext(self.server(**environment))
 
     def start(self, **environment: str) -> subprocess.Popen:
         """Starts the node, and waits until it serves clients."""
         process = self.spawn(**environment)
         self.ctl("wait", "--pid", str(process.pid))
         return process
-
-    def log(self) -> str:
-        with contextlib.suppress(FileNotFoundError):
-            return (self.target.work / "log").read_text()
-        return ""
-
-    def ctl(self, *words: str, status: int = 0) -> str:
-        """Runs rabbitmqctl and checks its exit status. Returns its output, or its error if it has to fail."""
-        ended = self.target.run(["rabbitmqctl", "--silent", *words])
-        self.assertEqual(ended.returncode, status, f"{words}: {ended.stderr}\n{self.log()[-2000:]}")
-        return ended.stderr if status else ended.stdout
-
-    def port(self, protocol: str) -> int:
-        listeners = json.loads(self.ctl("listeners", "--formatter", "json"))["listeners"]
-        return next(listener["port"] for listener in listeners if listener["protocol"] == protocol)
-
-    def connect(self, vhost: str = "/") -> pika.BlockingConnection:
-        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", self.port("amqp"), vhost))

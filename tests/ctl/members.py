@@ -5,16 +5,14 @@ import json
 import pathlib
 import random
 import secrets
-import subprocess
 import tempfile
 import unittest
 from collections.abc import Callable, Collection
 
 import pika
-from tests.ctl.fixtures import link_programs
+from tests.ctl.fixtures import CompatibleNode, link_programs
 from tests.ctl.script import Target
 from tests.support.cluster import confirming, eventually
-from tests.support.processes import check_no_panic
 
 QUORUM = {"x-queue-type": "quorum"}
 
@@ -25,13 +23,12 @@ def together(*jobs: Callable[[], object]) -> None:
             job.result()
 
 
-class Member:
+class Member(CompatibleNode):
     """A node in compatible mode. Its ports for peers are the defaults, on the loopback address `host`."""
 
     def __init__(self, case: unittest.TestCase, name: str, host: str, cookie: str, conf: str = ""):
         self.case, self.name = case, f"{name}@{host}"
         work = pathlib.Path(case.enterContext(tempfile.TemporaryDirectory(prefix="warren-lifecycle-")))
-        case.addCleanup(check_no_panic, work / "log")
         self.data, self.conf = work / "data" / self.name, work / "rabbitmq.conf"
         self.conf.write_text(f"distribution.listener.interface = {host}\n{conf}\n")
         self.target = Target(work, link_programs(work / "bin"), {
@@ -40,25 +37,12 @@ class Member:
             **{f"WARREN_{name}": "127.0.0.1:0" for name in ("AMQP__LISTEN", "HTTP__LISTEN", "HTTP__METRICS_LISTEN")}})
 
     def spawn(self) -> "Member":
-        with open(self.target.work / "log", "ab") as log:
-            self.process = subprocess.Popen([self.target.programs / "rabbitmq-server"], stdout=log, stderr=log,
-                                            env=self.target.environment)
-        self.case.addCleanup(self.process.wait)
-        self.case.addCleanup(self.process.kill)
+        self.process = self.case.enterContext(self.server())
         return self
 
     def wait(self) -> "Member":
         self.ctl("wait", "--timeout", "60", f"{self.data}.pid")
         return self
-
-    def ctl(self, *words: str, status: int = 0) -> str:
-        """Returns the command's output, or its error if it has to fail."""
-        ended = self.target.run(["rabbitmqctl", "--silent", *words])
-        self.case.assertEqual(ended.returncode, status, f"{self.name}: {words}: {ended.stderr}\n{self.log()[-3000:]}")
-        return ended.stderr if status else ended.stdout
-
-    def log(self) -> str:
-        return (self.target.work / "log").read_text()
 
     def run(self, *commands: str) -> None:
         for command in commands:
@@ -73,11 +57,6 @@ class Member:
 
     def await_log(self, text: str) -> None:
         eventually(f"{self.name} logs {text}", lambda: text in self.log())
-
-    def connect(self) -> pika.BlockingConnection:
-        listeners = json.loads(self.ctl("listeners", "--formatter", "json"))["listeners"]
-        port = next(listener["port"] for listener in listeners if listener["protocol"] == "amqp")
-        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port))
 
     def publish(self, queue: str, body: bytes, arguments: dict | None = None) -> None:
         with self.connect() as connection:

@@ -12,6 +12,7 @@ import sys
 import tempfile
 import tomllib
 
+from tests.support import recordings
 from tests.support.artemis import artemis
 from tests.support.cluster import Cluster, eventually, in_sync
 from tests.support.jars import JVM, download
@@ -33,15 +34,12 @@ def record(java):
 
 def cases(java, pattern=".*"):
     recorded, intended = json.loads(RECORDING.read_text()), tomllib.loads((HERE / "intended.toml").read_text())
-    assert all(it["warren"] != recorded[name] for name, it in intended.items()), "intended.toml lists an equal result"
-    expected = recorded | {name: it["warren"] for name, it in intended.items()}
     with Cluster() as cluster:
         results = run_cases(java, [node.port for node in cluster.nodes], pattern)
         if pattern == ".*":
-            assert results.keys() == recorded.keys(), "the recording is outdated"
             eventually("free of temporary queues", lambda: all(it["durable"] for it in cluster.nodes[0].get("/api/queues")))
-    wrong = [f"{name}: {result}, expected {expected[name]}" for name, result in results.items() if result != expected[name]]
-    if wrong:
+    differences = [(name, it["warren"]) for name, it in intended.items()]
+    if wrong := recordings.compare(recorded, results, differences, lambda name: pattern == ".*" or name in results):
         sys.exit("\n".join(wrong))
     print(f"{len(results)} cases: as on Artemis, except for {len(intended.keys() & results.keys())} intended differences")
 

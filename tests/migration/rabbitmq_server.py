@@ -14,7 +14,7 @@ import urllib.request
 import pika
 from tests.support.cluster import PATIENCE, PERSISTENT, WARREN, basic_login, confirming, eventually, skipped
 from tests.support.machines import add_host, enter
-from tests.support.processes import check_no_panic, is_gone
+from tests.support.processes import check_no_panic, is_gone, running
 
 STARTED = "Server startup complete"
 # As in RabbitMQ's image.
@@ -37,7 +37,6 @@ class Host:
     def __init__(self, test: unittest.TestCase, number: int, conf: str):
         self.test, self.number, self.process = test, number, None
         self.root = pathlib.Path(test.enterContext(tempfile.TemporaryDirectory()))
-        test.addCleanup(check_no_panic, self.root / "out")
         self.write("etc/rabbitmq/conf.d/10-defaults.conf", DEFAULTS)
         self.write("etc/rabbitmq/rabbitmq.conf", conf.replace("ROOT", str(self.root)))
         (self.root / "rabbitmq-server").symlink_to(WARREN)
@@ -58,10 +57,8 @@ class Host:
         environment = {"PATH": os.environ["PATH"], "SYS_PREFIX": str(self.root), "RESOLV_MULTI": "on",
                        "WARREN_NODE__THREADS": "2", **variables}
         check_no_panic(self.root / "out")
-        with open(self.root / "out", "wb") as out:
-            self.process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
-        self.test.addCleanup(self.process.wait)
-        self.test.addCleanup(self.process.kill)
+        self.write("out", "")
+        self.process = self.test.enterContext(running(command, self.root / "out", environment))
 
     def output(self) -> str:
         return (self.root / "out").read_text()

@@ -26,7 +26,7 @@ def expand(text):
 def report_coverage():
     for label, version in (("v3", V3), ("v5", V5)):
         known, excused = set(expand(STATEMENTS[label]["all"])), set(expand(" ".join(STATEMENTS[label]["without-case"].values())))
-        covered = {statement for case in cases.CASES if case.version == version for statement in case.statements}
+        covered = {statement for case in cases.CASES.values() if case.version == version for statement in case.statements}
         if wrong := (covered | excused) ^ known | covered & excused:
             sys.exit(f"{label}: these statements are unknown, or need either a case or a reason: {sorted(wrong)}")
         print(f"{label}: cases cover {len(covered)} of {len(known)} statements; statements.toml explains the others")
@@ -34,7 +34,7 @@ def report_coverage():
 
 def failure(case, ports, websocket_ports):
     try:
-        with Scope(f"case{cases.CASES.index(case)}", case.version, ports, websocket_ports) as scope:
+        with Scope(f"case{list(cases.CASES).index(case.name)}", case.version, ports, websocket_ports) as scope:
             case.run(scope)
     except Exception as error:
         lines = [f"{pathlib.Path(it.filename).name}:{it.lineno}" for it in traceback.extract_tb(error.__traceback__)[1:]]
@@ -49,7 +49,7 @@ def main():
     parser.add_argument("--nodes", type=int, default=3)
     options = parser.parse_args()
     report_coverage()
-    chosen = [case for case in cases.CASES if any(name in case.name for name in options.names or [""])]
+    chosen = [case for case in cases.CASES.values() if any(name in case.name for name in options.names or [""])]
     deviations = STATEMENTS["mosquitto"] if options.mosquitto else {}
     with Mosquitto() if options.mosquitto else MqttCluster(LONG_LEASE, nodes=options.nodes) as broker, ThreadPoolExecutor(8) as pool:
         ports = broker.ports(), broker.ports("http/web-mqtt")

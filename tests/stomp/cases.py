@@ -7,13 +7,10 @@ import re
 
 import pika
 from tests.stomp.wire import CLOSE, PING, TEXT, Client, Closed, Frame, encode
+from tests.support.cases import Cases
 
-CASES = []
-
-
-def case(function):
-    CASES.append(function)
-    return function
+CASES = Cases()
+case = CASES.register
 
 
 def shown(frame: Frame):

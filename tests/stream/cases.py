@@ -23,13 +23,10 @@ from tests.stream.wire import (
     u32,
     u64,
 )
+from tests.support.cases import Cases
 
-CASES = []
-
-
-def case(function):
-    CASES.append(function)
-    return function
+CASES = Cases()
+case = CASES.register
 
 
 def numbered(*numbers):

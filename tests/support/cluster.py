@@ -22,7 +22,7 @@ import urllib.request
 
 import pika
 from pika.adapters.utils import connection_workflow
-from tests.support.processes import check_no_panic, is_gone, resident_bytes
+from tests.support.processes import check_no_panic, is_gone, resident_bytes, spawn
 
 # The errors of a connection that is refused, interrupted or not answered.
 BROKEN_OFF = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorException, OSError)
@@ -123,10 +123,8 @@ class Node:
 
     def run(self, **environment: str) -> subprocess.Popen:
         """Runs the stopped node, as an operator does."""
-        with open(self.folder / "log", "ab") as log:
-            config = self.folder / "config.toml"
-            return subprocess.Popen([*self.prefix, self.program, "server", "--config", config], stdout=log, stderr=log,
-                                    start_new_session=True, env=os.environ | environment)
+        command = [*self.prefix, self.program, "server", "--config", self.folder / "config.toml"]
+        return spawn(command, self.folder / "log", os.environ | environment, new_session=True)
 
     def attempt(self, *arguments) -> subprocess.CompletedProcess:
         """Runs a `warren` command against this node, and captures its output."""
@@ -199,7 +197,7 @@ class Cluster:
     """Starts a cluster with `OPTION=VALUE` settings, which `with` stops and deletes.
 
     With `data`, it refers to the running cluster in that directory instead, and leaves it running.
-    `program` is another binary than $WARREN.
+    With `nodes=0`, the test configures each node with `add`. `program` replaces $WARREN.
 
     The `with` block fails if a node has panicked, unless the test has set `expects_panic`.
     """
@@ -210,12 +208,20 @@ class Cluster:
         self.own, self.program = data is None, program or WARREN
         self.processes: list[subprocess.Popen] = []
         self.data = pathlib.Path(data or tempfile.mkdtemp(prefix="warren-test-"))
-        if self.own:
+        if self.own and nodes:
             settings = (*settings, f'cluster.name="{name}"') if name else settings
             more = [option for setting in settings for option in ("--set", setting)]
             self.up("--nodes", str(nodes), "--amqp-port", "0", "--http-port", "0", *more)
         folders = sorted(self.data.glob("node-*"), key=lambda folder: int(folder.name.split("-")[1]))
         self.nodes = [Node(folder, self.program) for folder in folders]
+
+    def add(self, config: str) -> Node:
+        """Creates a stopped node with this configuration. The node must write its pid to the file `pid` in its directory."""
+        folder = self.data / f"node-{len(self.nodes) + 1}"
+        folder.mkdir()
+        (folder / "config.toml").write_text(config)
+        self.nodes.append(Node(folder, self.program))
+        return self.nodes[-1]
 
     def up(self, *options: str) -> None:
         """Starts the nodes that are not running."""

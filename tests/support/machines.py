@@ -10,9 +10,8 @@ import secrets
 import signal
 import subprocess
 import sys
-import tempfile
 
-from tests.support.cluster import WARREN, Cluster, Node, eventually, freeze
+from tests.support.cluster import Cluster, Node, eventually, freeze
 
 NODES = sorted((pathlib.Path(__file__).resolve().parents[2] / "deploy" / "nodes").glob("node-*.toml"))
 # The subnet of the sample; a second cluster has the next.
@@ -63,8 +62,8 @@ class Machines(Cluster):
     user, and, of another than the first cluster, the subnet."""
 
     def __init__(self, policy: str, name: str = "warren", subnet: str = SUBNET):
-        self.own, self.program, self.name, self.processes, self.nodes = True, WARREN, name, [], []
-        self.data = pathlib.Path(tempfile.mkdtemp(prefix="warren-test-"))
+        super().__init__(nodes=0)
+        self.name = name
         self.cut_off: list[tuple[Node, Node]] = []
         policies = self.data / "policy.toml"
         policies.write_text(policy)
@@ -77,12 +76,8 @@ class Machines(Cluster):
             "WARREN_USERS__DEFAULT_USER": "guest", "WARREN_USERS__DEFAULT_PASSWORD": "guest",
         }
         for sample in NODES:
-            folder = self.data / sample.stem
-            folder.mkdir()
-            (folder / "config.toml").write_text(sample.read_text().replace(SUBNET, subnet))
-            node = Node(folder)
+            node = self.add(sample.read_text().replace(SUBNET, subnet))
             node.prefix = ["ip", "netns", "exec", self.space(node)]
-            self.nodes.append(node)
             add_host(self.space(node), node.host)
             self.run(node)
         for node in self.nodes:

@@ -9,6 +9,8 @@ import json
 import pathlib
 import tomllib
 
+from tests.support import recordings
+
 RECORDING = "rabbitmq-4.2.json"
 
 
@@ -16,28 +18,22 @@ def observe(cases, broker):
     observations = {}
     for case in cases:
         try:
-            for label, observation in case(broker):
-                observations[f"{case.__name__}: {label}"] = json.loads(json.dumps(observation, default=repr))
+            for label, observation in case.run(broker):
+                observations[f"{case.name}: {label}"] = json.loads(json.dumps(observation, default=repr))
         except Exception as error:  # The failure is an observation, so that the other cases still run.
-            observations[f"{case.__name__}: failed"] = f"{error!r} {getattr(error, 'description', '')}"
+            observations[f"{case.name}: failed"] = f"{error!r} {getattr(error, 'description', '')}"
         broker.close()
     return observations
 
 
 def compare(observations, directory, names):
     """Prints the differences that are not intended, and returns whether there are any."""
-    expected = json.loads((directory / RECORDING).read_text())
-    for difference in tomllib.loads((directory / "intended.toml").read_text())["difference"]:
-        for label, observation in difference["warren"].items():
-            assert expected.get(label, "missing") != json.loads(observation), f"{label} is no difference"
-            expected[label] = json.loads(observation)
-    labels = [label for label in expected | observations if not names or label.split(":")[0] in names]
-    differences = [label for label in labels if observations.get(label, "missing") != expected.get(label, "missing")]
-    for label in differences:
-        pair = (json.dumps(side.get(label), sort_keys=True) for side in (expected, observations))
-        print("{}\n  expected {}\n  observed {}".format(label, *pair))
-    print(f"{len(labels) - len(differences)} of {len(labels)} observations are as expected")
-    return bool(differences)
+    recorded = json.loads((directory / RECORDING).read_text())
+    listed = tomllib.loads((directory / "intended.toml").read_text())["difference"]
+    intended = [(label, json.loads(text)) for entry in listed for label, text in entry["warren"].items()]
+    problems = recordings.compare(recorded, observations, intended, lambda label: not names or label.split(":")[0] in names)
+    print(*problems, f"{len(observations)} observations, {len(problems)} problems", sep="\n")
+    return bool(problems)
 
 
 def main(script, cases, start_cluster, broker_of, broker_at):
@@ -49,13 +45,13 @@ def main(script, cases, start_cluster, broker_of, broker_at):
     parser.add_argument("--record", nargs="+", type=int, metavar="PORT")
     parser.add_argument("cases", nargs="*")
     arguments, directory = parser.parse_args(), pathlib.Path(script).parent
-    if unknown := set(arguments.cases) - {case.__name__ for case in cases}:
+    if unknown := set(arguments.cases) - set(cases):
         parser.error(f"unknown cases: {', '.join(sorted(unknown))}")
     if arguments.record:
-        observations = observe(cases, broker_at(*arguments.record)).items()
+        observations = observe(cases.values(), broker_at(*arguments.record)).items()
         lines = (f"{json.dumps(label)}: {json.dumps(value, sort_keys=True)}" for label, value in observations)
         (directory / RECORDING).write_text("{\n" + ",\n".join(lines) + "\n}\n")
         return False
-    selected = [case for case in cases if not arguments.cases or case.__name__ in arguments.cases]
+    selected = [case for case in cases.values() if not arguments.cases or case.name in arguments.cases]
     with start_cluster() as cluster:
         return compare(observe(selected, broker_of(cluster)), directory, arguments.cases)

@@ -1,8 +1,31 @@
 """The processes of nodes, as the operating system shows them."""
 
+import contextlib
 import itertools
 import os
 import pathlib
+import signal
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+
+
+def spawn(command: Sequence[str | os.PathLike], log: pathlib.Path, environment: Mapping[str, str],
+          new_session: bool = False) -> subprocess.Popen:
+    """Starts a server, which appends its output to `log`."""
+    with open(log, "ab") as file:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=environment, start_new_session=new_session)
+
+
+@contextlib.contextmanager
+def running(command: Sequence[str | os.PathLike], log: pathlib.Path, environment: Mapping[str, str],
+            stop_with: signal.Signals = signal.SIGKILL) -> Iterator[subprocess.Popen]:
+    """Runs a server that `Cluster` cannot manage, such as `rabbitmq-server`, during a block. Fails if it has panicked."""
+    with spawn(command, log, environment) as process:
+        try:
+            yield process
+        finally:
+            process.send_signal(stop_with)
+    check_no_panic(log)
 
 
 def is_gone(pid: int) -> bool:

@@ -1,32 +1,28 @@
 """The conformance cases. Each names the normative statements of MQTT 3.1.1 and 5.0 that it checks, without the prefix `MQTT-`."""
 
 import contextlib
+import dataclasses
 from collections.abc import Callable
-from typing import NamedTuple
 
 from tests.mqtt.packets import V3, V5, Kind
+from tests.support import cases
 
 
-class Case(NamedTuple):
-    name: str
+@dataclasses.dataclass(frozen=True)
+class Case(cases.Case):
     version: int
     statements: list[str]
-    run: Callable
 
-
-CASES: list[Case] = []
-
-
-def case(v3=None, v5=None):
-    """Registers a case for each version with statements. An empty text stands for a rule that has no number."""
-
-    def register(function):
+    @classmethod
+    def of(cls, function: Callable, v3: str | None = None, v5: str | None = None):
+        """One case for each version with statements. An empty text stands for a rule that has no number."""
         for version, label, statements in ((V3, "v3", v3), (V5, "v5", v5)):
             if statements is not None:
-                CASES.append(Case(f"{function.__name__}.{label}", version, statements.split(), function))
-        return function
+                yield cls(f"{function.__name__}.{label}", function, version, statements.split())
 
-    return register
+
+CASES = cases.Cases(Case)
+case = CASES.register
 
 
 def assert_closes(client, data, *reasons):
