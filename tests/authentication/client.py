@@ -8,7 +8,7 @@ import urllib.request
 
 import pika
 from tests.authentication import servers
-from tests.support.cluster import BROKEN_OFF
+from tests.support.cluster import CONNECTION_ERRORS
 
 
 @dataclasses.dataclass
@@ -37,7 +37,7 @@ class Client:
             return "login refused"
         except pika.exceptions.ProbableAccessDeniedError:
             return "vhost refused"
-        except BROKEN_OFF as error:
+        except CONNECTION_ERRORS as error:
             return repr(error)
         return "ok"
 

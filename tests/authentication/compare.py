@@ -67,24 +67,24 @@ OPERATIONS = {
 @contextlib.contextmanager
 def broker(rabbitmq: str | None, parent: pathlib.Path, name: str, conf: str, advanced: str = "[]."):
     """Runs a node, and yields a function that makes its clients."""
-    folder = parent / name
-    folder.mkdir()
+    work = parent / name
+    work.mkdir()
     port, http = free_port(), free_port()
-    (folder / "rabbitmq.conf").write_text(
+    (work / "rabbitmq.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{port}\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {http}\n{conf}")
-    (folder / "advanced.config").write_text(advanced)
-    (folder / "plugins").write_text(PLUGINS)
+    (work / "advanced.config").write_text(advanced)
+    (work / "plugins").write_text(PLUGINS)
     epmd = str(free_port())
     environment = {
-        "PATH": os.environ["PATH"], "HOME": str(folder), "LANG": "C.UTF-8", "RABBITMQ_NODENAME": "auth@localhost",
-        "RABBITMQ_CONFIG_FILE": str(folder / "rabbitmq.conf"), "RABBITMQ_CONF_ENV_FILE": "/dev/null",
-        "RABBITMQ_ADVANCED_CONFIG_FILE": str(folder / "advanced.config"), "RABBITMQ_LOGS": "-",
-        "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "plugins"), "RABBITMQ_MNESIA_BASE": str(folder / "data"),
+        "PATH": os.environ["PATH"], "HOME": str(work), "LANG": "C.UTF-8", "RABBITMQ_NODENAME": "auth@localhost",
+        "RABBITMQ_CONFIG_FILE": str(work / "rabbitmq.conf"), "RABBITMQ_CONF_ENV_FILE": "/dev/null",
+        "RABBITMQ_ADVANCED_CONFIG_FILE": str(work / "advanced.config"), "RABBITMQ_LOGS": "-",
+        "RABBITMQ_ENABLED_PLUGINS_FILE": str(work / "plugins"), "RABBITMQ_MNESIA_BASE": str(work / "data"),
     }
     if rabbitmq:
         environment |= {
             "ERL_EPMD_PORT": epmd, "ERL_EPMD_ADDRESS": "127.0.0.1", "RABBITMQ_DIST_PORT": str(free_port()),
-            "RABBITMQ_LOG_BASE": str(folder),
+            "RABBITMQ_LOG_BASE": str(work),
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "-kernel inet_dist_use_interface {127,0,0,1}",
         }
         commands = [["epmd", "-port", epmd, "-address", "127.0.0.1"], [rabbitmq]]
@@ -97,12 +97,12 @@ def broker(rabbitmq: str | None, parent: pathlib.Path, name: str, conf: str, adv
 
     with contextlib.ExitStack() as stack:
         for command in commands:
-            process = stack.enter_context(running(command, folder / "log", environment, signal.SIGTERM))
+            process = stack.enter_context(running(command, work / "log", environment, signal.SIGTERM))
         try:
             eventually("started", lambda: process.poll() is not None or client("guest").opens("/") == "ok", 180)
             yield client
         except Exception:
-            print((folder / "log").read_text()[-4000:])
+            print((work / "log").read_text()[-4000:])
             raise
 
 
@@ -179,9 +179,9 @@ def requests(service: Service) -> list[str]:
 def main() -> None:
     rabbitmq = sys.argv[1] if len(sys.argv) > 1 else None
     with tempfile.TemporaryDirectory(prefix="warren-auth-") as temporary:
-        folder = pathlib.Path(temporary)
-        start = functools.partial(broker, rabbitmq, folder)
-        with Directory(folder) as directory, Service() as service:
+        work = pathlib.Path(temporary)
+        start = functools.partial(broker, rabbitmq, work)
+        with Directory(work) as directory, Service() as service:
             facts = {setup.__name__: setup(start, directory, service) for setup in (queries, pairs)}
     if rabbitmq:
         RECORDING.write_text(json.dumps(facts, indent=1, ensure_ascii=False) + "\n")

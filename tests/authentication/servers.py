@@ -55,9 +55,9 @@ def ldif(members: dict[str, list[str]]) -> str:
 class Directory(contextlib.AbstractContextManager):
     """slapd. Only bound users may read, and a bind with an empty password succeeds, as in Active Directory."""
 
-    def __init__(self, folder: pathlib.Path, tls: tuple[str, str] | None = None, clients: pathlib.Path | None = None):
+    def __init__(self, work: pathlib.Path, tls: tuple[str, str] | None = None, clients: pathlib.Path | None = None):
         """`tls` is the certificate and its key. With `clients`, a certificate from that authority is required."""
-        self.folder, self.port, self.tls_port = folder, free_port(), free_port()
+        self.work, self.port, self.tls_port = work, free_port(), free_port()
         self.url = f"ldap://127.0.0.1:{self.port}"
         self.urls = f"{self.url} ldaps://127.0.0.1:{self.tls_port}" if tls else self.url
         self.tls, self.clients, self.generation = tls, clients, 0
@@ -65,7 +65,7 @@ class Directory(contextlib.AbstractContextManager):
 
     def start(self, members: dict[str, list[str]]) -> None:
         self.generation += 1
-        data, config = self.folder / f"ldap-{self.port}-{self.generation}", self.folder / f"slapd-{self.port}.conf"
+        data, config = self.work / f"ldap-{self.port}-{self.generation}", self.work / f"slapd-{self.port}.conf"
         data.mkdir()
         lines = [f"include /etc/ldap/schema/{name}.schema" for name in ("core", "cosine", "inetorgperson")]
         if self.tls:

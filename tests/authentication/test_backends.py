@@ -40,7 +40,7 @@ def metric(node: Node, name: str, backend: str) -> int:
 
 
 def log(node: Node) -> str:
-    return (node.folder / "log").read_text(errors="replace")
+    return (node.directory / "log").read_text(errors="replace")
 
 
 def shovel(name: str) -> dict:
@@ -53,13 +53,13 @@ class Rechecked(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.directory = cls.enterClassContext(Directory(folder))
+        work = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.directory = cls.enterClassContext(Directory(work))
         cls.cluster = cls.enterClassContext(Cluster(
             "auth.backends=['ldap', 'internal']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'",
             f"auth-ldap.servers=['ldap://127.0.0.1:{free_port()}', '{cls.directory.url}']",
             USER_DN, *QUERIES, *AS_READER,
-            "users.loopback-only=['guest', 'carol']", "http.trusted-proxies=['127.0.0.1']", trust_tokens(folder), nodes=2))
+            "users.loopback-only=['guest', 'carol']", "http.trusted-proxies=['127.0.0.1']", trust_tokens(work), nodes=2))
         cls.first, cls.second = cls.cluster.nodes
         cls.guest = client(cls.first, "guest")
         for vhost in ("shop", "other"):
@@ -212,7 +212,7 @@ class Negated(unittest.TestCase):
             "entry": f"equals = [{{ dn = 'cn=missing,{GROUPS}', attribute = 'cn' }}, '${{username}}']",
         }
         cases = ", ".join(f"{{ vhost = '{name}', then = {{ not = {{ {query} }} }} }}" for name, query in queries.items())
-        with tempfile.TemporaryDirectory() as folder, Directory(pathlib.Path(folder)) as directory, Cluster(
+        with tempfile.TemporaryDirectory() as work, Directory(pathlib.Path(work)) as directory, Cluster(
                 "auth.backends=['internal', 'ldap']", f"auth-ldap.servers=['{directory.url}']", USER_DN,
                 f"auth-ldap.group-lookup-base='{GROUPS}'", f"auth-ldap.vhost-access={{ for = [{cases}] }}", nodes=1) as cluster:
             for vhost in queries:
@@ -227,11 +227,11 @@ class Cached(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.authority = Authority(cls.folder)
+        cls.work = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.authority = Authority(cls.work)
         cls.server = cls.authority.sign("server", "/CN=localhost")
         cls.identity = cls.authority.sign("web", "/CN=web-cert")
-        cls.directory = cls.enterClassContext(Directory(cls.folder, cls.server, cls.authority.certificate))
+        cls.directory = cls.enterClassContext(Directory(cls.work, cls.server, cls.authority.certificate))
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=cls.authority.certificate)
         tls.load_cert_chain(*cls.server)
         tls.verify_mode = ssl.CERT_REQUIRED
@@ -239,7 +239,7 @@ class Cached(unittest.TestCase):
         cls.tls_port, trusted = free_port(), cls.authority.certificate
         cls.node = cls.enterClassContext(Cluster(
             "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
-            trust_tokens(cls.folder), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
+            trust_tokens(cls.work), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
             f"auth-ldap.servers=['{cls.directory.url}']", "auth-ldap.starttls=true", f"auth-ldap.authorities={trusted}",
             "auth-ldap.timeout='1m'",
             f"auth-ldap.certificate={cls.identity[0]}", f"auth-ldap.key={cls.identity[1]}",
@@ -308,15 +308,15 @@ class Cached(unittest.TestCase):
         self.assertNotIn("s3cret", log(self.node))
         options = [part for option in AS_READER for part in ("--set", option.replace("'", ""))]
         shown = subprocess.check_output(
-            [WARREN, "config", "show", "--config", self.node.folder / "config.toml", *options])
+            [WARREN, "config", "show", "--config", self.node.directory / "config.toml", *options])
         self.assertIn(READER.encode(), shown)
         self.assertNotIn(b"s3cret", shown)
 
     def test_servers_are_verified(self):
         """The certificate is for 127.0.0.1, but its authority is not trusted. The second node does not verify."""
-        directory = self.enterContext(Directory(self.folder, self.server))
-        (self.folder / "other").mkdir()
-        untrusted = Authority(self.folder / "other").certificate
+        directory = self.enterContext(Directory(self.work, self.server))
+        (self.work / "other").mkdir()
+        untrusted = Authority(self.work / "other").certificate
         settings = (f"auth-ldap.servers=['ldaps://127.0.0.1:{directory.tls_port}']",
                     "auth-ldap.dn-lookup-attribute=mail",
                     f"auth-ldap.dn-lookup-base='{PEOPLE}'", "auth-ldap.user-dn-pattern='user0@example.com'",

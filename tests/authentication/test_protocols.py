@@ -42,8 +42,8 @@ def openssl(*arguments, data: bytes | None = None) -> bytes:
 class Protocols(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.key, public = folder / "key.pem", folder / "public.pem"
+        directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.key, public = directory / "key.pem", directory / "public.pem"
         openssl("genrsa", "-out", cls.key, "2048")
         openssl("rsa", "-in", cls.key, "-pubout", "-out", public)
         cls.backend = cls.enterClassContext(Backend())

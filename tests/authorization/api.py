@@ -9,7 +9,7 @@ from typing import NamedTuple
 OK = "ok"
 GUEST = ("guest", "guest")
 # For how many seconds a request is repeated while a node reports that another one is too slow.
-PATIENCE = 60
+TIMEOUT = 60
 
 
 class Reply(NamedTuple):
@@ -41,7 +41,7 @@ class Endpoint:
 
     def exchange(self, request: Request, login: tuple[str, str] | None, accept: str) -> tuple[int, str, str]:
         """Returns the status, headers and body of the first response that does not ask for a retry."""
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while True:
             status, headers, body = self.exchange_once(request, login, accept)
             if status != 503 or "try again" not in body or time.monotonic() > deadline:

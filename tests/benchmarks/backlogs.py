@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from tests.benchmarks.bulk import Bulk
 from tests.benchmarks.many_queues import LED_HERE
 from tests.benchmarks.meters import GB, Bystander, Watch
-from tests.support.cluster import BROKEN_OFF, Cluster, Node, eventually, in_sync
+from tests.support.cluster import CONNECTION_ERRORS, Cluster, Node, eventually, in_sync
 
 COLUMNS = ["fill CPU", "drain CPU", "memory", "after restart", "after failover", "others wait"]
 HOUR = 3_600_000
@@ -139,7 +139,7 @@ class Prepared(Backlog):
     """Prepared messages, which are committed to `backlog` in the drain."""
 
     def fill(self, node, size):
-        (file := node.folder / "prepared.toml").write_text(POLICY)
+        (file := node.directory / "prepared.toml").write_text(POLICY)
         node.warren("policy", "apply", str(file))
         super().fill(node, size)
 
@@ -247,6 +247,6 @@ def measure(name: str, size: int, limit: int) -> list[str]:
     with Cluster("node.shards=1") as cluster, contextlib.closing(Watch(cluster, limit)) as watch:
         try:
             return run(FEATURES[name], cluster, size, watch)
-        except (RuntimeError, OSError, *BROKEN_OFF) as error:
+        except (RuntimeError, OSError, *CONNECTION_ERRORS) as error:
             failure = f"more than {limit / GB:.0f} GB" if watch.exceeded.is_set() else f"failed: {error}"[:90]
             return [failure, *["-"] * (len(COLUMNS) - 1)]

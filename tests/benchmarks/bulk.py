@@ -82,7 +82,7 @@ class Bulk:
         self.call("basic.consume", {"queue": queue, "consumer_tag": "c"})
 
     def take(self, count: int, acknowledge: bool = True) -> array.array:
-        """The numbers of at least so many deliveries."""
+        """The numbers of at least the requested count of deliveries."""
         numbers = array.array("Q")
         while True:
             data, at, before = self.buffer, 0, len(numbers)

@@ -1,5 +1,4 @@
-"""What idle connections and queues cost a node in memory, and how long very many queues take to fail over
-and to come back.
+"""Measures the memory of idle connections and queues, and the failover and restart times with very many queues.
 
     footprint.py --queues 100000 --connections 2000
 """
@@ -21,7 +20,7 @@ REST = 32
 
 
 def kib_each(nodes: list[Node], before: list[int], count: int) -> str:
-    """By how much each node has grown for each of so many things, once it has come to rest."""
+    """Each node's memory growth per object, once it has settled."""
     time.sleep(REST)
     return ", ".join(f"{(node.rss() - was) / count / 1024:.1f}" for node, was in zip(nodes, before, strict=True))
 
@@ -30,7 +29,7 @@ def processors(nodes: list[Node]) -> str:
     """How many processors each node uses, over ten seconds."""
 
     def seconds(node: Node) -> float:
-        stat = pathlib.Path(f"/proc/{int((node.folder / 'pid').read_text())}/stat").read_text()
+        stat = pathlib.Path(f"/proc/{int((node.directory / 'pid').read_text())}/stat").read_text()
         return sum(map(int, stat.rpartition(")")[2].split()[11:13])) / os.sysconf("SC_CLK_TCK")
 
     before = [seconds(node) for node in nodes]

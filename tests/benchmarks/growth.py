@@ -3,7 +3,7 @@
     growth.py                     all cases
     growth.py held priority       only these
     growth.py --beside PROGRAM    add rows for another build of Warren
-    growth.py --limit 4           a case fails when a node exceeds so many GB
+    growth.py --limit 4           a case fails when a node exceeds this many GB
     growth.py --messages N        run the backlogs at this size only
 
 A case's cost should grow no faster than its size, and `others wait` should not grow at all.
@@ -24,11 +24,11 @@ from tests.benchmarks import backlogs
 from tests.benchmarks.many_queues import LED_HERE, PERSISTENT, Work
 from tests.benchmarks.meters import GB, Bystander, Watch
 from tests.support import cluster as processes
-from tests.support.cluster import BROKEN_OFF, Cluster, eventually, in_sync
+from tests.support.cluster import CONNECTION_ERRORS, Cluster, eventually, in_sync
 
 
 class Measured:
-    """The part of a case that counts."""
+    """The measured part of a case."""
 
     def __init__(self, watch: Watch):
         self.watch = watch
@@ -37,7 +37,7 @@ class Measured:
 
     @contextlib.contextmanager
     def part(self) -> Iterator[None]:
-        """Measures what is done within."""
+        """Measures a block."""
         begun, processor = time.monotonic(), self.watch.processor()
         yield
         self.seconds = time.monotonic() - begun
@@ -45,7 +45,7 @@ class Measured:
 
 
 def queues(cluster: Cluster, names: list[str]) -> None:
-    """Declares queues, each node as many."""
+    """Declares the same number of queues through each node."""
     third = len(cluster.nodes)
     working = [threading.Thread(target=Work(node, names[nth::third]).run, args=(Work.declare,))
                for nth, node in enumerate(cluster.nodes)]
@@ -56,7 +56,7 @@ def queues(cluster: Cluster, names: list[str]) -> None:
 
 
 def held(cluster: Cluster, size: int, measured: Measured) -> None:
-    """20,000 messages to a consumer that holds so many."""
+    """20,000 messages to a consumer that holds N unacknowledged ones."""
     further = 20_000
     connection = pika.BlockingConnection(cluster.nodes[0].parameters(heartbeat=0))
     channel = connection.channel()
@@ -83,7 +83,7 @@ def held(cluster: Cluster, size: int, measured: Measured) -> None:
 
 
 def leaving(cluster: Cluster, size: int, measured: Measured) -> None:
-    """So many consumers of one queue leave together."""
+    """N consumers of one queue disconnect together."""
     node, on_each = cluster.nodes[0], 25
     with pika.BlockingConnection(node.parameters()) as declaring:
         declaring.channel().queue_declare("left", durable=True, arguments=LED_HERE)
@@ -97,7 +97,7 @@ def leaving(cluster: Cluster, size: int, measured: Measured) -> None:
         for _ in range(size // on_each - 1):
             work.connection.channel(on_open_callback=fill)
 
-    # The connection ends with the last answer, and all consumers with it.
+    # The connection closes after the last reply, which cancels all consumers.
     left = max(Work(node, ["left"] * size).run(consume))
     with measured.part():
         with pika.BlockingConnection(cluster.nodes[1].parameters()) as other:
@@ -110,7 +110,7 @@ def leaving(cluster: Cluster, size: int, measured: Measured) -> None:
 
 
 def policies(cluster: Cluster, size: int, measured: Measured) -> None:
-    """So many policies for four times as many queues."""
+    """N policies for 4N queues."""
     queues(cluster, [f"tenant-{number // 4}-{number % 4}" for number in range(4 * size)])
     file = cluster.data / "policies.toml"
     file.write_text("".join(f'[[policy]]\nname = "tenant-{number}"\npattern = "^tenant-{number}-"\n'
@@ -122,7 +122,7 @@ def policies(cluster: Cluster, size: int, measured: Measured) -> None:
 
 
 def idle(cluster: Cluster, size: int, measured: Measured) -> None:
-    """Of so many idle mirrored queues, the node that leads a third dies and comes back."""
+    """The leader of a third of N idle mirrored queues is killed and restarted."""
     queues(cluster, [f"idle-{number}" for number in range(size)])
     dead, other = cluster.nodes[0], cluster.nodes[1]
     dead.kill()
@@ -146,7 +146,7 @@ def idle(cluster: Cluster, size: int, measured: Measured) -> None:
 
 
 def log(cluster: Cluster, size: int, measured: Measured) -> None:
-    """All nodes are killed and restart with a stream of so many MB, until it confirms a message."""
+    """All nodes are killed and restart with a stream of N MB, until it confirms a message."""
     node = cluster.nodes[0]
     load = f"--queue-type stream --keep --consumers 0 --size 1000 --messages {size * 1000}".split()
     subprocess.run([processes.WARREN, "bench", "--uri", node.uri, *load],
@@ -165,7 +165,7 @@ def log(cluster: Cluster, size: int, measured: Measured) -> None:
 
 
 def listing(cluster: Cluster, size: int, measured: Measured) -> None:
-    """Twenty at once want to see so many queues."""
+    """Twenty concurrent requests list N queues."""
     queues(cluster, [f"listed-{number}" for number in range(size)])
     bystander = Bystander(cluster.nodes[1])
     with measured.part():
@@ -178,7 +178,7 @@ def listing(cluster: Cluster, size: int, measured: Measured) -> None:
 
 
 def commit(cluster: Cluster, size: int, measured: Measured) -> None:
-    """A transaction of so many MB."""
+    """A transaction of N MB."""
     with pika.BlockingConnection(cluster.nodes[0].parameters(heartbeat=0)) as connection:
         channel = connection.channel()
         channel.queue_declare("committed", durable=True, arguments=LED_HERE)
@@ -192,7 +192,7 @@ def commit(cluster: Cluster, size: int, measured: Measured) -> None:
 
 
 def large(cluster: Cluster, size: int, measured: Measured) -> None:
-    """Eight messages of so many MB."""
+    """Eight messages of N MB."""
     with pika.BlockingConnection(cluster.nodes[0].parameters(heartbeat=0)) as connection:
         channel = connection.channel()
         channel.queue_declare("large", durable=True, arguments=LED_HERE)
@@ -225,7 +225,7 @@ def measure(case: Case, size: int, limit: int) -> list[str]:
         try:
             case(cluster, size, measured)
             failed = None
-        except (RuntimeError, TimeoutError, subprocess.CalledProcessError, *BROKEN_OFF) as error:
+        except (RuntimeError, TimeoutError, subprocess.CalledProcessError, *CONNECTION_ERRORS) as error:
             failed = f"more than {limit / GB:.0f} GB" if watch.exceeded.is_set() else f"failed: {error}"[:60]
         finally:
             watch.close()

@@ -23,7 +23,7 @@ LED_HERE = {"x-queue-leader-locator": "client-local"}
 
 
 class Work:
-    """One connection that does one thing with each queue, all under way at once."""
+    """A connection that pipelines one operation per queue."""
 
     def __init__(self, node, names: list[str]):
         self.node, self.names = node, names
@@ -34,7 +34,7 @@ class Work:
         self.connection = None
 
     def run(self, begin) -> list[float]:
-        """Does it; the moments at which each was answered."""
+        """Runs the operations, and returns the time of each reply."""
         self.begin = begin
         self.connection = pika.SelectConnection(
             self.node.parameters(heartbeat=0),
@@ -57,18 +57,18 @@ class Work:
         self.begin(self, channel)
 
     def answer(self, count: int = 1):
-        """So many queues have answered."""
+        """Records replies."""
         self.answered += [time.monotonic()] * count
         if len(self.answered) >= len(self.names):
             self.connection.close()
 
     def declare(self, channel):
-        """Declares all."""
+        """Declares all queues."""
         for name in self.names:
             channel.queue_declare(name, durable=True, arguments=LED_HERE, callback=lambda _: self.answer())
 
     def publish(self, channel):
-        """Publishes one message to each."""
+        """Publishes one message to each queue."""
         def confirmed(frame):
             self.refused += isinstance(frame.method, pika.spec.Basic.Nack)
             self.count(frame.method.delivery_tag, frame.method.multiple)
@@ -88,7 +88,7 @@ class Work:
 
 
 def main() -> int:
-    """Runs it; the exit code says whether it was quick enough."""
+    """The exit status reports whether the failover met the time limit."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--queues", type=int, default=2000)
     parser.add_argument("--most", type=float, default=None, help="fails if the last queue takes longer (s)")

@@ -9,14 +9,14 @@ import time
 
 import pika
 from tests.benchmarks.many_queues import LED_HERE, PERSISTENT
-from tests.support.cluster import BROKEN_OFF, Cluster, Node
+from tests.support.cluster import CONNECTION_ERRORS, Cluster, Node
 
 GB = 1 << 30
 TICK = os.sysconf("SC_CLK_TCK")
 
 
 class Watch:
-    """What the nodes of a cluster take, while a case runs."""
+    """Measures the resource usage of a cluster's nodes during a case."""
 
     def __init__(self, cluster: Cluster, limit: int):
         self.cluster, self.limit = cluster, limit
@@ -44,7 +44,7 @@ class Watch:
         """Seconds of processor time of all nodes."""
         for node in self.cluster.nodes:
             with contextlib.suppress(OSError, ValueError):
-                pid = (node.folder / "pid").read_text().strip()
+                pid = (node.directory / "pid").read_text().strip()
                 fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
                 self.ticks[pid] = int(fields[11]) + int(fields[12])
         # Those of processes that have ended since count on.
@@ -70,7 +70,7 @@ class Bystander:
 
     def publish(self) -> None:
         """One message after the other."""
-        with contextlib.suppress(*BROKEN_OFF):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             connection = pika.BlockingConnection(self.node.parameters(heartbeat=0))
             channel = connection.channel()
             channel.queue_declare("bystander", durable=True, arguments={"x-max-length": 10} | LED_HERE)

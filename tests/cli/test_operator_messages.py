@@ -1,4 +1,4 @@
-"""What commands and logs tell an operator is true, and previews change nothing."""
+"""The messages of commands and logs are accurate, and previews change nothing."""
 
 import hashlib
 import os
@@ -13,9 +13,9 @@ PAIR = '[[policy]]\nname = "pair"\npattern = ".*"\nmode = "primary-backup"\nprim
 SERVICE = 65534
 
 
-def said(node, text, *arguments):
+def policy_output(node, text, *arguments):
     """Everything that a `warren policy` command prints for a file with this text."""
-    file = node.folder / "trial.toml"
+    file = node.directory / "trial.toml"
     file.write_text(text)
     done = node.attempt("policy", *arguments, str(file))
     return " ".join((done.stdout + done.stderr).split())
@@ -30,19 +30,19 @@ class ThreeNodes(unittest.TestCase):
         with Cluster() as cluster:
             first = cluster.nodes[0]
             first.declare("orders")
-            self.assertNotIn("third node", said(first, PAIR, "check"))
-            self.assertIn("clients of all other nodes are disconnected", said(first, PAIR, "diff", "--merge"))
+            self.assertNotIn("third node", policy_output(first, PAIR, "check"))
+            self.assertIn("clients of all other nodes are disconnected", policy_output(first, PAIR, "diff", "--merge"))
 
             first.apply(PAIR)
-            self.assertIn("another node becomes its primary", said(first, PAIR.replace("node-1", "node-3"), "diff"))
+            self.assertIn("another node becomes its primary", policy_output(first, PAIR.replace("node-1", "node-3"), "diff"))
             plain = '[[policy]]\nname = "pair"\npattern = ".*"\ndefinition = { expires = 60000, partitions = 2 }'
             for effect in ("loses its mode", "deletes unused queues", "cannot be undone"):
-                self.assertIn(effect, said(first, plain, "diff"))
+                self.assertIn(effect, policy_output(first, plain, "diff"))
 
             # The pair wins for no queue, so it neither promises nor has an effect.
             first.apply(DEFAULT)
-            self.assertNotIn("disconnected", said(first, PAIR, "diff", "--merge"))
-            said(first, PAIR, "apply", "--merge")
+            self.assertNotIn("disconnected", policy_output(first, PAIR, "diff", "--merge"))
+            policy_output(first, PAIR, "apply", "--merge")
             for node in cluster.nodes:
                 eventually("the policy", lambda node=node: node.status("GET", "/api/policies/%2F/pair") == 200)
                 node.publish("", "orders", [b"x"], confirm=True)
@@ -62,7 +62,7 @@ class OneNode(unittest.TestCase):
         with Cluster(nodes=1) as cluster:
             [node] = cluster.nodes
             for command in ("check", "apply"):
-                self.assertIn("min-in-sync is 2, but the cluster has only 1 node", said(node, DEFAULT, command))
+                self.assertIn("min-in-sync is 2, but the cluster has only 1 node", policy_output(node, DEFAULT, command))
             self.assertIn("min-in-sync is 2", node.attempt("status").stdout)
 
     def test_a_recovery_writes_only_when_confirmed_and_as_the_owner(self):
@@ -70,18 +70,18 @@ class OneNode(unittest.TestCase):
             [node] = cluster.nodes
             node.declare("orders")
             node.publish("", "orders", [b"x" * 100_000] * 3, confirm=True)
-            recover = [WARREN, "recover", "--config", node.folder / "config.toml"]
+            recover = [WARREN, "recover", "--config", node.directory / "config.toml"]
             self.assertIn("in use by another process", subprocess.run(recover, capture_output=True, text=True, check=False).stderr)
             node.kill()
 
-            data = node.folder / "data"
+            data = node.directory / "data"
             before = contents(data)
             self.assertIn("orders in /", subprocess.check_output(recover, text=True))
             self.assertEqual(contents(data), before)
 
             if os.geteuid() == 0:
                 cluster.data.chmod(0o755)
-                node.folder.chmod(0o755)
+                node.directory.chmod(0o755)
                 for path in [data, *data.rglob("*")]:
                     os.chown(path, SERVICE, SERVICE)
             subprocess.run([*recover, "--yes"], check=True, stdout=subprocess.DEVNULL)

@@ -120,7 +120,7 @@ class PolicyEdits(unittest.TestCase):
 
     def test_rabbitmqctl_writes_back_what_it_lists(self):
         program = link_programs(self.cluster.data / "bin") / "rabbitmqctl"
-        environment = os.environ | {"WARREN_CONFIG": str(self.node.folder / "config.toml"), "SYS_PREFIX": str(self.node.folder)}
+        environment = os.environ | {"WARREN_CONFIG": str(self.node.directory / "config.toml"), "SYS_PREFIX": str(self.node.directory)}
 
         def ctl(*words):
             return subprocess.run([program, "--silent", *words], env=environment, check=True, capture_output=True, text=True).stdout

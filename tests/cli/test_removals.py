@@ -10,7 +10,7 @@ import unittest
 
 from tests.mqtt.brokers import Scope
 from tests.mqtt.packets import V5
-from tests.support.cluster import PATIENCE, WARREN, Cluster, eventually
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, eventually
 
 QUESTION = "Continue? [y/N] "
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
@@ -30,7 +30,7 @@ class Terminal:
         # Linux reports the end as an error.
         with contextlib.suppress(OSError):
             while not text.endswith(QUESTION.encode()):
-                assert select.select([self.master], [], [], PATIENCE)[0], f"no more output after {text}"
+                assert select.select([self.master], [], [], TIMEOUT)[0], f"no more output after {text}"
                 text += os.read(self.master, 4096)
         return text.decode()
 
@@ -65,7 +65,7 @@ class Removals(unittest.TestCase):
     def finish(self, terminal, answer="y\n", status=0):
         output = terminal.answer(answer)
         self.assertNotIn(QUESTION, output)
-        self.assertEqual(terminal.process.wait(PATIENCE), status, output)
+        self.assertEqual(terminal.process.wait(TIMEOUT), status, output)
         return output
 
     def exists(self, path):
@@ -186,8 +186,8 @@ class Removals(unittest.TestCase):
     def test_a_node_logs_the_policies_that_its_file_removes(self):
         self.put_policy("unlisted")
         # A node does not apply the first version that it reads over existing policies.
-        (file := self.node.folder / "policies.toml").write_text("policy = []")
-        eventually("read", (self.node.folder / "data/policy-file.seen").exists)
+        (file := self.node.directory / "policies.toml").write_text("policy = []")
+        eventually("read", (self.node.directory / "data/policy-file.seen").exists)
         self.policy_file("listed").rename(file)
         eventually("logged", lambda: any("removed a policy" in line and "unlisted" in line for line in self.node.log().splitlines()))
 

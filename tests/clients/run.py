@@ -1,5 +1,5 @@
 """Real clients at work on a cluster of three nodes: see README.md. Usage: run.py BUILT
-[NAME...], with the folder where build.sh built what has to be built; names choose clients."""
+[NAME...], with the directory where build.sh built what has to be built; names choose clients."""
 
 import os
 import pathlib
@@ -12,7 +12,7 @@ import time
 HERE = pathlib.Path(__file__).parent
 
 import pika
-from tests.support.cluster import PATIENCE, Cluster, eventually, in_sync
+from tests.support.cluster import TIMEOUT, Cluster, eventually, in_sync
 
 BUILT = pathlib.Path(sys.argv[1])
 COUNT = 1000
@@ -42,8 +42,8 @@ class Program:
     def read(self) -> str:
         return self.process.stdout.readline()
 
-    def said(self, what: str) -> bool:
-        """For `eventually`: it said so. An end without is an error."""
+    def has_printed(self, what: str) -> bool:
+        """For `eventually`: the client has printed this text. Exiting without it is an error."""
         if any(line.startswith(what) for line in self.lines):
             return True
         if self.process.poll() not in (None, 0):
@@ -57,7 +57,7 @@ class Program:
         except subprocess.TimeoutExpired:
             self.process.kill()
             raise TimeoutError(f"{what} does not end: {''.join(self.lines)}") from None
-        self.reader.join(PATIENCE)
+        self.reader.join(TIMEOUT)
         if status:
             raise RuntimeError(f"{what}: {''.join(self.lines)}")
 
@@ -71,11 +71,11 @@ def pair(cluster: Cluster, publisher: str, consumer: str) -> None:
     one, other = (node for node in cluster.nodes if node is not leader)
     consume = Program(*CLIENTS[consumer], "consume", other.uri, queue, COUNT)
     publish = Program(*CLIENTS[publisher], "publish", one.uri, queue, COUNT)
-    eventually(f"half of it published by {publisher}", lambda: publish.said("half"))
+    eventually(f"half of it published by {publisher}", lambda: publish.has_printed("half"))
     leader.kill()
     publish.ended(f"{publisher} publishing")
     consume.ended(f"{consumer} consuming")
-    # What the consumer did not need may be there again, but nothing that nobody had.
+    # Surplus deliveries may have been requeued, but no undelivered message may remain.
     with pika.BlockingConnection(one.parameters()) as connection:
         channel = connection.channel()
         while (found := channel.basic_get(queue, auto_ack=True))[0]:

@@ -1,4 +1,4 @@
-"""A client that does exactly what a case says, and tells exactly what came back."""
+"""A client that sends exactly the frames that a case specifies, and reports the responses unchanged."""
 
 import hashlib
 import socket
@@ -8,10 +8,10 @@ import time
 from tests.conformance import wire
 from tests.conformance.wire import Typed
 
-PATIENCE = 20.0
-# How long a connection of a case may last: whatever is wrong, the case ends.
+TIMEOUT = 20.0
+# The maximum lifetime of a connection, so that no case can hang.
 LONGEST = 180.0
-# How long is waited for something that should not come.
+# The time to wait for an event that must not occur.
 QUIET = 0.4
 # A slower pace lengthens no timeout beyond this.
 MAX_TIMEOUT = 60.0
@@ -23,7 +23,7 @@ def paced(timeout: float, pace: int) -> float:
 
 
 class Event:
-    """A method with its content that came; or that the connection ended (`eof`)."""
+    """A received method with its content, or the end of the connection (`eof`)."""
 
     def __init__(self, name: str, arguments: dict, properties: dict | None = None, body: bytes | None = None):
         self.name, self.arguments, self.properties, self.body = name, arguments, properties, body
@@ -35,10 +35,10 @@ class Event:
             raise AttributeError(f"{self.name} has no {name}") from None
 
     def plain(self):
-        """What a case's observation shows of it."""
+        """The event as an observation."""
         shown = {"method": self.name} | {name: plain(value) for name, value in self.arguments.items()}
         if self.name in ("basic.ack", "basic.nack"):
-            # Which confirms come together is a matter of time.
+            # The batching of confirms depends on timing.
             shown = {"method": self.name, "delivery_tag": self.delivery_tag}
         if self.properties is not None:
             shown |= {"properties": plain(self.properties), "body": body(self.body)}
@@ -46,7 +46,7 @@ class Event:
 
 
 def plain(value):
-    """An observation as JSON has it: table values as "type value"."""
+    """An observation as a JSON value. Table values become "type value"."""
     match value:
         case _ if hasattr(value, "plain"):
             return plain(value.plain())
@@ -64,16 +64,16 @@ def plain(value):
 
 
 def body(data: bytes) -> str:
-    """A body, or how to know a long one."""
+    """A body, or the summary of a long one."""
     return wire.text(data) if len(data) <= 200 else f"{len(data)} bytes, sha256 {hashlib.sha256(data).hexdigest()[:16]}"
 
 
 class Connection:
-    """One connection. Made by hand with `raw`, or opened."""
+    """One connection. A case either sends the handshake itself, or calls `open`."""
 
     def __init__(self, address: tuple[str, int], pace: int = 1):
         self.pace = pace
-        self.socket = socket.create_connection(address, timeout=PATIENCE)
+        self.socket = socket.create_connection(address, timeout=TIMEOUT)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.buffer = bytearray()
         self.inboxes: dict[int, list[Event]] = {}
@@ -90,9 +90,9 @@ class Connection:
     # Sending
 
     def write(self, data: bytes) -> None:
-        """Bytes as they are. That the peer is gone shows when reading."""
+        """Sends bytes unchanged. A closed connection is detected by the next read."""
         try:
-            self.socket.settimeout(PATIENCE)
+            self.socket.settimeout(TIMEOUT)
             self.socket.sendall(data)
         except (BrokenPipeError, ConnectionResetError):
             pass
@@ -101,13 +101,13 @@ class Connection:
         self.write(wire.frame(kind, channel, payload, end))
 
     def send(self, name: str, channel: int = 0, **arguments) -> None:
-        """A method."""
+        """Sends a method."""
         self.frame(wire.METHOD, channel, wire.method_out(name, arguments))
 
     # Receiving
 
     def read(self, size: int, deadline: float) -> bytes | None:
-        """So many bytes; none when the time is over; what there was when the connection ended."""
+        """Reads a number of bytes. Returns none after a timeout, and fewer if the connection has closed."""
         while len(self.buffer) < size and not self.ended:
             left = deadline - time.monotonic()
             if left <= 0:
@@ -126,7 +126,7 @@ class Connection:
         return data
 
     def pump(self, deadline: float) -> bool:
-        """Reads one frame into the inboxes; false when the time is over or there is nothing more."""
+        """Reads one frame into the inboxes. Returns false after a timeout or at the end of the stream."""
         if time.monotonic() > self.over:
             raise TimeoutError("the case takes too long")
         if len(self.buffer) < 7:
@@ -143,14 +143,14 @@ class Connection:
         if self.buffer[:4] == b"AMQP":
             self.put(0, Event("protocol-header", {"header": self.read(8, deadline).hex()}))
             return True
-        whole = self.read(7 + size + 1, max(deadline, self.deadline(PATIENCE)))
+        whole = self.read(7 + size + 1, max(deadline, self.deadline(TIMEOUT)))
         if whole is None or len(whole) < size + 8 or whole[-1] != wire.END:
             raise ValueError(f"a broken frame of type {kind}, size {size}")
         self.took(kind, channel, whole[7:-1])
         return True
 
     def took(self, kind: int, channel: int, payload: bytes) -> None:
-        """A frame that came."""
+        """Handles a received frame."""
         if kind == wire.HEARTBEAT:
             self.heartbeats += 1
         elif kind == wire.METHOD:
@@ -173,15 +173,15 @@ class Connection:
                 self.put(channel, event)
 
     def put(self, channel: int, event: Event) -> None:
-        """Into the channel's inbox. Closes are answered."""
+        """Adds an event to its channel's inbox, and replies to a close."""
         if event.name == "channel.close":
             self.send("channel.close-ok", channel)
         elif event.name == "connection.close":
             self.send("connection.close-ok")
         self.inboxes.setdefault(channel, []).append(event)
 
-    def next(self, channel: int = 0, timeout: float = PATIENCE) -> Event | None:
-        """The next that came on the channel, or that the connection was closed."""
+    def next(self, channel: int = 0, timeout: float = TIMEOUT) -> Event | None:
+        """The channel's next event, or the close of the connection."""
         return self.next_until(channel, self.deadline(timeout))
 
     def next_until(self, channel: int, deadline: float) -> Event | None:
@@ -194,8 +194,8 @@ class Connection:
             if not self.pump(deadline):
                 return None
 
-    def wait(self, *names: str, channel: int = 0, timeout: float = PATIENCE) -> Event | None:
-        """The next event of these names, or a close; what else comes stays in the inbox."""
+    def wait(self, *names: str, channel: int = 0, timeout: float = TIMEOUT) -> Event | None:
+        """The next event with one of these names, or a close. Other events stay in the inbox."""
         deadline, seen = self.deadline(timeout), []
         try:
             while event := self.next_until(channel, deadline):
@@ -206,11 +206,11 @@ class Connection:
         finally:
             self.inboxes[channel] = seen + self.inboxes.get(channel, [])
 
-    # Whole steps
+    # Complete exchanges
 
     def open(self, user="guest", password="guest", vhost="/", tune=None, properties=None, mechanism="PLAIN",
              response=None) -> Event:
-        """The handshake: connection.open-ok, or what came instead."""
+        """Performs the handshake. Returns connection.open-ok, or the event that replaced it."""
         self.write(wire.PROTOCOL)
         event = self.next()
         if event is None or event.name != "connection.start":
@@ -233,21 +233,21 @@ class Connection:
         return self.next()
 
     def channel(self) -> "Channel":
-        """A new channel, open."""
+        """Opens a channel."""
         self.channels += 1
         channel = Channel(self, self.channels)
         channel.open()
         return channel
 
     def close(self) -> None:
-        """As a good client does, not waiting long."""
+        """Closes the connection with a handshake and a short timeout."""
         if not self.ended:
             self.send("connection.close", reply_code=200)
             self.wait("connection.close-ok", timeout=2)
         self.socket.close()
 
     def drop(self) -> None:
-        """As a bad client does."""
+        """Closes the socket without a handshake."""
         self.socket.close()
         self.ended = True
 
@@ -262,18 +262,18 @@ class Channel:
         return self.call("channel.open")
 
     def send(self, name: str, **arguments) -> None:
-        """A method, without waiting."""
+        """Sends a method without waiting."""
         self.connection.send(name, self.number, **arguments)
 
-    def call(self, name: str, timeout: float = PATIENCE, **arguments) -> Event | None:
-        """A method, and its answer or a close."""
+    def call(self, name: str, timeout: float = TIMEOUT, **arguments) -> Event | None:
+        """Sends a method, and returns its reply or a close."""
         self.send(name, **arguments)
         answers = [f"{name}-ok"] + ["basic.get-empty"] * (name == "basic.get")
         return self.connection.wait(*answers, channel=self.number, timeout=timeout)
 
     def publish(self, exchange: str, routing_key: str, body=b"", mandatory=False, immediate=False, **properties):
-        """A message; properties by name."""
-        body = wire.octets(body)
+        """Publishes a message. Further keyword arguments are its properties."""
+        body = wire.as_bytes(body)
         room = self.connection.frame_max - 8
         out = [wire.frame(wire.METHOD, self.number, wire.method_out("basic.publish", {
             "exchange": exchange, "routing_key": routing_key, "mandatory": mandatory, "immediate": immediate}))]
@@ -287,15 +287,15 @@ class Channel:
         for _ in range(count):
             self.call("basic.get", queue=queue)
 
-    def next(self, timeout: float = PATIENCE) -> Event | None:
-        """Whatever comes next."""
+    def next(self, timeout: float = TIMEOUT) -> Event | None:
+        """The next event."""
         return self.connection.next(self.number, timeout)
 
-    def wait(self, *names: str, timeout: float = PATIENCE) -> Event | None:
+    def wait(self, *names: str, timeout: float = TIMEOUT) -> Event | None:
         return self.connection.wait(*names, channel=self.number, timeout=timeout)
 
-    def take(self, count: int, timeout: float = PATIENCE) -> list[Event]:
-        """The next so many events, fewer if they don't come."""
+    def take(self, count: int, timeout: float = TIMEOUT) -> list[Event]:
+        """The next events, or fewer after a timeout."""
         deadline, events = self.connection.deadline(timeout), []
         while len(events) < count and (event := self.connection.next_until(self.number, deadline)):
             events.append(event)
@@ -304,5 +304,5 @@ class Channel:
         return events
 
     def quiet(self, timeout: float = QUIET) -> list[Event]:
-        """What comes within a time in which nothing should."""
+        """The events of a period in which none is expected."""
         return self.take(1000, timeout)

@@ -1,6 +1,5 @@
-"""What a case has at hand: connections to the broker's nodes, names of its own, and
-the operator's commands. A case is a generator function with `@case`; it yields
-(label, observation) and knows nothing of which broker it talks to."""
+"""The context of a case: connections, unique names and management commands. A case is a generator function with
+`@case`. It yields (label, observation) pairs, and is independent of the broker."""
 
 import base64
 import dataclasses
@@ -43,7 +42,7 @@ case = CASES.register
 
 
 class Broker(NamedTuple):
-    """A running broker: where its nodes listen, and the program for its operator."""
+    """A running broker: the addresses of its nodes, and its command-line tool."""
 
     kind: str
     addresses: list[tuple[str, int]]
@@ -52,7 +51,7 @@ class Broker(NamedTuple):
     cluster: Cluster | None = None
 
     def alarm(self, raised: bool) -> None:
-        """Makes the broker hold back publishers, and let them go on."""
+        """Raises or clears an alarm that blocks publishers."""
         if self.kind == "rabbitmq":
             mark = ["absolute", "1"] if raised else ["0.6"]
             subprocess.run([self.command, "set_vm_memory_high_watermark", *mark], check=True, capture_output=True, timeout=120)
@@ -64,14 +63,14 @@ class Broker(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """What the management API answers."""
+    """A response of the management API."""
 
     status: int
     headers: dict[str, str]
     value: object
 
     def plain(self):
-        """As it is observed: reasons are sentences, and every broker has its own."""
+        """The response as an observation. The wording of a reason differs between brokers."""
         value = self.value
         if isinstance(value, dict) and "error" in value:
             value = value["error"]
@@ -85,7 +84,7 @@ class Trial:
         self.broker, self.pace = broker, pace
         self.mark = os.urandom(4).hex()
         self.connections: list[Connection] = []
-        # What is done when the case has ended, the last first.
+        # Cleanups, which run in reverse order after the case.
         self.later: list[Callable] = []
 
     def name(self, base: str) -> str:
@@ -96,7 +95,7 @@ class Trial:
         time.sleep(seconds * self.pace)
 
     def raw(self, node: int | None = None) -> Connection:
-        """A connection of which nothing was sent. One after the other they go to all nodes."""
+        """A connection without a handshake. Successive connections go to successive nodes."""
         at = len(self.connections) if node is None else node
         connection = Connection(self.broker.addresses[at % len(self.broker.addresses)], self.pace)
         self.connections.append(connection)
@@ -111,7 +110,7 @@ class Trial:
         return connection
 
     def channel(self, node: int | None = None, confirm=False, **how) -> Channel:
-        """A channel of a connection of its own."""
+        """A channel on a new connection."""
         channel = self.connect(node, **how).channel()
         if confirm:
             channel.call("confirm.select")
@@ -134,7 +133,7 @@ class Trial:
         return name
 
     def put(self, channel: Channel, queue: str, *bodies, exchange="", **how) -> list:
-        """Messages, one confirmed after the other; the channel is in confirm mode. What came that was no ack."""
+        """Publishes on a channel in confirm mode, and waits for each confirm. Returns the events other than acks."""
         odd = []
         for body in bodies:
             channel.publish(exchange, queue, body, **({"delivery_mode": 2} | how))
@@ -150,9 +149,9 @@ class Trial:
         self.put(channel, queue, *bodies)
         return channel, queue
 
-    def drain(self, channel: Channel, queue: str, patience: float = 0.0) -> list:
-        """All messages that are ready, taken; waiting so long for the first."""
-        events, deadline = [], time.monotonic() + client.paced(patience, self.pace)
+    def drain(self, channel: Channel, queue: str, timeout: float = 0.0) -> list:
+        """Gets and removes all ready messages. It waits up to `timeout` for the first."""
+        events, deadline = [], time.monotonic() + client.paced(timeout, self.pace)
         while True:
             event = channel.call("basic.get", queue=queue, no_ack=True)
             if event is None or event.name != "basic.get-ok":
@@ -162,26 +161,26 @@ class Trial:
                 return events if event is not None and event.name == "basic.get-empty" else [*events, event]
             events.append(event)
 
-    def bodies(self, channel: Channel, queue: str, patience: float = 0.0) -> list:
-        """The same, of messages their bodies."""
+    def bodies(self, channel: Channel, queue: str, timeout: float = 0.0) -> list:
+        """Like `drain`, but reduces messages to their bodies."""
         return [client.body(e.body) if e is not None and e.body is not None else e
-                for e in self.drain(channel, queue, patience)]
+                for e in self.drain(channel, queue, timeout)]
 
     def count(self, channel: Channel, queue: str):
-        """Ready messages and consumers of a queue, or why not."""
+        """A queue's numbers of ready messages and consumers, or the error."""
         event = channel.call("queue.declare", queue=queue, passive=True)
         return [event.message_count, event.consumer_count] if event.name == "queue.declare-ok" else event
 
-    def eventually(self, look, patience: float = client.PATIENCE):
-        """Looks until there is something."""
-        deadline = time.monotonic() + client.paced(patience, self.pace)
+    def eventually(self, look, timeout: float = client.TIMEOUT):
+        """Polls `look` until it returns a true value or the timeout expires. Returns the last value."""
+        deadline = time.monotonic() + client.paced(timeout, self.pace)
         while not (found := look()) and time.monotonic() < deadline:
             time.sleep(0.05)
         return found
 
-    def until_count(self, channel: Channel, queue: str, ready: int, patience: float = client.PATIENCE):
-        """Waits until a queue has so many ready messages; tells how many it has."""
-        self.eventually(lambda: self.count(channel, queue)[0] == ready, patience)
+    def until_count(self, channel: Channel, queue: str, ready: int, timeout: float = client.TIMEOUT):
+        """Waits until a queue has `ready` messages. Returns the actual number."""
+        self.eventually(lambda: self.count(channel, queue)[0] == ready, timeout)
         return self.count(channel, queue)[0]
 
     def ask(self, method: str, path: str, body=None, user="guest:guest", node=0, **headers) -> Answer:
@@ -229,7 +228,7 @@ class Trial:
 
 
 def observe(broker: Broker, case: Case, pace: int = 1) -> list:
-    """Runs a case: its observations, as JSON has them."""
+    """Runs a case, and returns its observations as JSON values."""
     trial, seen = Trial(broker, pace), []
     try:
         for label, value in case.run(trial):
@@ -243,7 +242,7 @@ def observe(broker: Broker, case: Case, pace: int = 1) -> list:
     return json.loads(json.dumps(seen))
 
 
-# What no two runs have in common, and what stands for it.
+# Values that differ between runs, and their placeholders.
 RULES = [
     (re.compile(r"amq\.gen-[A-Za-z0-9_-]{22}"), "amq.gen-~"),
     (re.compile(r"amq\.ctag-[A-Za-z0-9_-]{22}"), "amq.ctag-~"),
@@ -254,7 +253,7 @@ RULES = [
 
 
 def normal(value, mark: str):
-    """An observation without what is different in every run."""
+    """Replaces the parts of an observation that differ between runs."""
     if isinstance(value, str):
         value = value.replace(mark, "~")
         for rule, instead in RULES:
@@ -263,7 +262,7 @@ def normal(value, mark: str):
     if isinstance(value, list):
         return [normal(one, mark) for one in value]
     if isinstance(value, dict):
-        # The time of an `x-death` is when it happened.
+        # The time of an `x-death` is a wall-clock time.
         return {normal(name, mark): "T ~" if name == "time" and str(one).startswith("T ") else normal(one, mark)
                 for name, one in value.items()}
     return value

@@ -1,6 +1,5 @@
-"""AMQP 0-9-1 on the wire: frames, methods, tables and properties, from the protocol's
-definition. Nothing is checked that a test may want to send wrong, and what comes is
-told as it came: table values keep their types."""
+"""The AMQP 0-9-1 wire format, derived from the protocol's definition. Encoding does not validate, so that tests can
+send invalid frames. Decoding preserves the types of table values."""
 
 import json
 import pathlib
@@ -60,20 +59,20 @@ class Typed(NamedTuple):
 NUMBERS = {"b": "b", "B": "B", "s": "h", "u": "H", "I": "i", "i": "I", "l": "q", "f": "f", "d": "d", "T": "Q"}
 
 
-def octets(value) -> bytes:
+def as_bytes(value) -> bytes:
     """Text as UTF-8; bytes as they are."""
     return value if isinstance(value, bytes) else str(value).encode()
 
 
 def short(value) -> bytes:
     """A short string. One that is too long is the caller's wish: its length is cut."""
-    value = octets(value)
+    value = as_bytes(value)
     return struct.pack("B", len(value) & 0xFF) + value
 
 
 def long(value) -> bytes:
     """A long string."""
-    value = octets(value)
+    value = as_bytes(value)
     return struct.pack(">I", len(value)) + value
 
 
@@ -118,7 +117,7 @@ def value_out(value) -> bytes:
             return out
     if kind in NUMBERS:
         return out + struct.pack(">" + NUMBERS[kind], value)
-    return out + octets(value)
+    return out + as_bytes(value)
 
 
 def table_out(table) -> bytes:
@@ -254,7 +253,7 @@ def method_out(name: str, arguments: dict) -> bytes:
 
 
 def method_in(payload: bytes) -> tuple[Kind, dict]:
-    """What a method frame says."""
+    """Decodes a method frame."""
     reader = Reader(payload)
     kind, arguments, bits = METHODS[reader.number("H"), reader.number("H")], {}, 8
     for field in kind.fields:

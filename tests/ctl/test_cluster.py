@@ -18,8 +18,8 @@ class InCluster(unittest.TestCase):
         self.first, self.second, self.third = self.cluster.nodes
 
     def run_at(self, node: Node, *words: str) -> subprocess.CompletedProcess:
-        environment = {"WARREN_CONFIG": str(node.folder / "config.toml"), "SYS_PREFIX": str(node.folder)}
-        return Target(node.folder, self.programs, environment).run(["rabbitmqctl", "--silent", *words])
+        environment = {"WARREN_CONFIG": str(node.directory / "config.toml"), "SYS_PREFIX": str(node.directory)}
+        return Target(node.directory, self.programs, environment).run(["rabbitmqctl", "--silent", *words])
 
     def ctl(self, node: Node, *words: str, status: int = 0) -> list[str]:
         ended = self.run_at(node, *words)

@@ -9,7 +9,7 @@ import pika
 from tests.amqp10.cases import take
 from tests.amqp10.wire import Client, message
 from tests.ctl.fixtures import NodeTest
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 NODE = "versus1@localhost"
 RECEIVED, SENT = "x-opt-rabbitmq-received-time", "x-opt-rabbitmq-sent-time"
@@ -52,7 +52,7 @@ class Interceptors(NodeTest):
         stomp = self.enterContext(socket.create_connection(("127.0.0.1", self.port("stomp"))))
         stomp.sendall(b"CONNECT\naccept-version:1.2\nlogin:guest\npasscode:guest\n\n\0SEND\ndestination:/topic/k\n\nstomp\0")
 
-        deliveries = channel.consume("old", inactivity_timeout=PATIENCE)
+        deliveries = channel.consume("old", inactivity_timeout=TIMEOUT)
         old = {body: properties for _, properties, body in (next(deliveries) for _ in range(5))}
         new = {it.data: it for it in take(self.client.receiver("/queues/new"), 5)}
         for body in (b"0-9-1", b"1.0", b"mqtt", b"will", b"stomp"):

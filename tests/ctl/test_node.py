@@ -11,7 +11,7 @@ import urllib.error
 import urllib.request
 
 from tests.ctl.fixtures import NodeTest
-from tests.support.cluster import WARREN, at_a_feasible_pace, eventually
+from tests.support.cluster import WARREN, eventually, retry_with_longer_timers
 
 NOBODY = 65534
 
@@ -87,7 +87,7 @@ class Checks(NodeTest):
             self.ctl(command)
         for command in ("check_virtual_hosts", "list_users"):
             # The timeout also limits each request, and a late response results in status 75.
-            at_a_feasible_pace(lambda pace, command=command: self.ctl(command, "--timeout", str(pace), status=64))
+            retry_with_longer_timers(lambda pace, command=command: self.ctl(command, "--timeout", str(pace), status=64))
         self.ctl("await_startup", "--timeout", "1", status=75)
         self.ctl("shutdown")
         self.assertEqual(node.poll(), 0)

@@ -74,8 +74,8 @@ class InCluster(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(Cluster('control.socket="control.sock"'))
         cls.node = cls.cluster.nodes[0]
-        environment = {"WARREN_CONFIG": str(cls.node.folder / "config.toml"), "SYS_PREFIX": str(cls.node.folder)}
-        cls.target = Target(cls.node.folder, link_programs(cls.cluster.data / "bin"), environment)
+        environment = {"WARREN_CONFIG": str(cls.node.directory / "config.toml"), "SYS_PREFIX": str(cls.node.directory)}
+        cls.target = Target(cls.node.directory, link_programs(cls.cluster.data / "bin"), environment)
 
     def test_queues_are_listed_by_the_user_who_created_them(self):
         """rabbitmq_management/src/rabbit_mgmt_wm_user_queues.erl"""

@@ -8,7 +8,7 @@ import tempfile
 
 from tests.ctl.members import Member, Members
 from tests.ctl.script import Target
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 
 class Remote(Members):
@@ -39,7 +39,7 @@ class Remote(Members):
         self.assertIn("must run on that node's machine", self.remote(first, "log_tail", status=70))
         self.assertIn("enabled_plugins", self.remote(first, "enable", "rabbitmq_mqtt", program="rabbitmq-plugins", status=70))
         self.remote(second, "shutdown")
-        self.assertEqual(second.process.wait(PATIENCE), 0)
+        self.assertEqual(second.process.wait(TIMEOUT), 0)
         self.assertIn(f"belongs to node {first.name}", self.remote(second, "ping", status=69))
         # The two nodes have no majority now. The command can also time out on its status request, before it proposes the removal.
         forget = ("-t", "1", "forget_cluster_node", second.name)
@@ -55,7 +55,7 @@ class Remote(Members):
         anonymous = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         anonymous.check_hostname, anonymous.verify_mode = False, ssl.CERT_NONE
         for wrap in (lambda plain: plain, anonymous.wrap_socket):
-            with socket.create_connection((self.host, 25700), PATIENCE) as plain, wrap(plain) as connection:
+            with socket.create_connection((self.host, 25700), TIMEOUT) as plain, wrap(plain) as connection:
                 try:
                     connection.sendall(b"POST /control/stop HTTP/1.1\r\nhost: node\r\n\r\n")
                     self.assertEqual(connection.recv(100), b"")

@@ -11,7 +11,7 @@ import unittest
 from tests.cli.test_removals import QUESTION, Terminal
 from tests.drills.sites import AUTHORITIES, OPERATOR, Site, two_sites
 from tests.packages.machines import run
-from tests.support.cluster import PATIENCE, WARREN, Cluster, eventually
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, eventually
 
 SYSTEMD = ("--commands", str(pathlib.Path(__file__).resolve().parents[2] / "deploy" / "drill-commands" / "systemd.toml"))
 LOAD = ("--rate", "50", "--before", "1s", "--after", "1s")
@@ -39,7 +39,7 @@ class OnSites(unittest.TestCase):
     other: Site
 
     def setUp(self):
-        self.commands = self.here.folder / "commands.log"
+        self.commands = self.here.directory / "commands.log"
         self.commands.write_text("")
         self.other.apply("policy = []")
         self.apply(policy(MIRROR))
@@ -70,7 +70,7 @@ class OnSites(unittest.TestCase):
         return drill
 
     def finish(self, drill: subprocess.Popen, status: int) -> tuple[str, str]:
-        output, progress = drill.communicate(timeout=5 * PATIENCE)
+        output, progress = drill.communicate(timeout=5 * TIMEOUT)
         self.assertEqual(drill.returncode, status, progress + output)
         return output, progress
 
@@ -85,7 +85,7 @@ class OnSites(unittest.TestCase):
 
     def start_endless(self, step: str, *arguments) -> subprocess.Popen:
         """Starts a drill that has no repair, and waits until its fault is in effect."""
-        (file := self.here.folder / "endless.toml").write_text(ENDLESS.format(step))
+        (file := self.here.directory / "endless.toml").write_text(ENDLESS.format(step))
         drill = self.start(file, *arguments, "--yes")
         self.read_until(drill, "wait ")
         return drill
@@ -145,7 +145,7 @@ class Modes(OnSites):
             self.assertGreater(report["epoch_after"], report["epoch_before"], report)
 
     def test_mirror_with_a_supervisor_that_restarts_nodes(self):
-        (file := self.here.folder / "commands.toml").write_text('kill = ["ssh", "-o", "BatchMode=yes", "{host}", "systemctl kill -s KILL warren"]')
+        (file := self.here.directory / "commands.toml").write_text('kill = ["ssh", "-o", "BatchMode=yes", "{host}", "systemctl kill -s KILL warren"]')
         self.passes("kill-leader", "--commands", file)
         self.assertEqual(len(self.commands.read_text().splitlines()), 1)
 
@@ -154,7 +154,7 @@ class Modes(OnSites):
         for port in (5671, 15672):
             config += f"listen port-{port}\n bind {OPERATOR}:{port}\n"
             config += "".join(f" server {name} {machine.address}:{port}\n" for name, machine in self.here.machines.items())
-        (file := self.here.folder / "haproxy.cfg").write_text(config)
+        (file := self.here.directory / "haproxy.cfg").write_text(config)
         self.addCleanup(self.enterContext(subprocess.Popen(["/usr/sbin/haproxy", "-db", "-f", file])).terminate)
         eventually("listening", lambda: socket.create_connection((OPERATOR, 15672))).close()
         self.passes("kill-leader", "partition-leader", *SYSTEMD, "--uri", f"amqps://{OPERATOR}", node=f"https://{OPERATOR}:15672")
@@ -216,7 +216,7 @@ class Standby(OnSites):
 
     def finish_quietly(self, *arguments) -> int:
         drill = self.start(*arguments)
-        drill.communicate(timeout=PATIENCE)
+        drill.communicate(timeout=TIMEOUT)
         return drill.returncode
 
 
@@ -284,7 +284,7 @@ class Safety(OnSites):
         self.assertIn("systemctl kill", plan)
         self.assertIsNone(self.drill_queue())
         terminal.answer("\n")
-        self.assertNotEqual(terminal.process.wait(PATIENCE), 0)
+        self.assertNotEqual(terminal.process.wait(TIMEOUT), 0)
         self.assertEqual(self.commands.read_text(), "")
 
     def test_a_confirmed_drill_runs(self):
@@ -292,27 +292,27 @@ class Safety(OnSites):
         self.addCleanup(terminal.close)
         terminal.read()
         self.assertIn("passed", terminal.answer("y\n"))
-        self.assertEqual(terminal.process.wait(PATIENCE), 0)
+        self.assertEqual(terminal.process.wait(TIMEOUT), 0)
 
     def test_max_gap_sets_the_exit_status(self):
         self.passes("handover", "--max-gap", "60s")
         self.assertIn("the limit is 1 ms", self.finish(self.start("handover", "--max-gap", "1ms", "--yes"), 1)[0])
 
     def test_no_shell_reads_a_command(self):
-        file, received = self.here.folder / "commands.toml", self.here.folder / "received"
+        file, received = self.here.directory / "commands.toml", self.here.directory / "received"
         argument = "$(echo {node}); {node} *"
         file.write_text("kill = " + json.dumps(["sh", "-c", 'printf %s "$1" >"$0"; echo no route >&2; exit 3', str(received), argument]))
         self.assertIn("no route", self.finish(self.start("kill-leader", "--commands", file, "--yes"), 1)[1])
         self.assertIn(received.read_text(), [argument.replace("{node}", node) for node in self.here.machines])
 
     def test_a_host_with_shell_syntax_is_refused(self):
-        (file := self.here.folder / "commands.toml").write_text(pathlib.Path(SYSTEMD[1]).read_text() + 'node-2 = "broker; true"\n')
+        (file := self.here.directory / "commands.toml").write_text(pathlib.Path(SYSTEMD[1]).read_text() + 'node-2 = "broker; true"\n')
         self.refuses("cannot stand for {host}", "kill-leader", "--commands", file)
 
     def test_a_node_name_that_looks_like_an_option_is_refused(self):
-        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        (folder / "commands.toml").write_text('kill = ["echo", "{node}"]')
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (directory / "commands.toml").write_text('kill = ["echo", "{node}"]')
         with Cluster('node.name="--all"', nodes=1) as cluster:
-            done = cluster.nodes[0].attempt("drill", "kill-leader", "--commands", folder / "commands.toml", "--yes")
+            done = cluster.nodes[0].attempt("drill", "kill-leader", "--commands", directory / "commands.toml", "--yes")
         self.assertEqual(done.returncode, 1)
         self.assertIn('"--all" cannot stand for {node}', done.stderr)

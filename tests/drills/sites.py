@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.packages.machines import Machine, Machines, run
 from tests.support.certificates import Authority
-from tests.support.cluster import PATIENCE, WARREN, eventually
+from tests.support.cluster import TIMEOUT, WARREN, eventually
 
 ADDRESSES = [f"192.168.1.{number}" for number in range(11, 17)]
 # The address of the test itself on the machines' bridge.
@@ -32,19 +32,19 @@ exec nsenter --target "$(cat "${0%/*}/$3")" $spaces sh -c "${4#sudo }"
 class Site:
     """A cluster whose nodes are named node-1 to node-3."""
 
-    def __init__(self, name: str, machines: list[Machine], folder: pathlib.Path):
-        self.name, self.folder, self.secret = name, folder, secrets.token_urlsafe(33)
+    def __init__(self, name: str, machines: list[Machine], directory: pathlib.Path):
+        self.name, self.directory, self.secret = name, directory, secrets.token_urlsafe(33)
         self.machines = {f"node-{number}": machine for number, machine in enumerate(machines, 1)}
         self.urls = [f"https://{machine.address}:15672" for machine in machines]
         self.uris = [f"amqp://{USER}:{PASSWORD}@{machine.address}" for machine in machines]
         self.environment = os.environ | {
-            "PATH": f"{folder}:{os.environ['PATH']}", "WARREN_AUTHORITIES": str(folder / "authority.pem"),
-            "WARREN_USERNAME": USER, "WARREN_PASSWORD_FILE": str(folder / "password"),
+            "PATH": f"{directory}:{os.environ['PATH']}", "WARREN_AUTHORITIES": str(directory / "authority.pem"),
+            "WARREN_USERNAME": USER, "WARREN_PASSWORD_FILE": str(directory / "password"),
         }
 
     def install(self, node: str) -> None:
         machine, files = self.machines[node], ("authority.pem", "server.pem", "server-key.pem")
-        for file in (os.environ["PACKAGE"], *(self.folder / name for name in files)):
+        for file in (os.environ["PACKAGE"], *(self.directory / name for name in files)):
             shutil.copy(file, machine.root / "root")
         (machine.root / "root/secret").write_text(self.secret)
         settings = {
@@ -65,7 +65,7 @@ class Site:
     def attempt(self, *arguments) -> subprocess.CompletedProcess:
         """Runs a `warren` command against the first node."""
         return subprocess.run([WARREN, *arguments, "--node", self.urls[0]], env=self.environment, check=False, text=True,
-                              stdin=subprocess.DEVNULL, capture_output=True, timeout=5 * PATIENCE)
+                              stdin=subprocess.DEVNULL, capture_output=True, timeout=5 * TIMEOUT)
 
     def warren(self, *arguments) -> str:
         """Runs a `warren` command that must succeed, and returns its output."""
@@ -78,7 +78,7 @@ class Site:
 
     def apply(self, policies: str) -> None:
         """Replaces the policies with those in the text of a policy file."""
-        (file := self.folder / "policies.toml").write_text(policies)
+        (file := self.directory / "policies.toml").write_text(policies)
         self.warren("policy", "apply", file)
 
     def is_healthy(self) -> bool:
@@ -94,14 +94,14 @@ class Site:
 def two_sites():
     with tempfile.TemporaryDirectory() as name, Machines(pathlib.Path(os.environ["DEBIAN"]), ADDRESSES) as machines:
         run("ip", "link", "set", "lo", "up")
-        folder = pathlib.Path(name)
-        Authority(folder).sign("server", "/CN=warren", ",".join(f"IP:{address}" for address in (*ADDRESSES, OPERATOR)))
-        (folder / "password").write_text(PASSWORD)
-        (folder / "ssh").write_text(SSH)
-        (folder / "ssh").chmod(0o755)
+        directory = pathlib.Path(name)
+        Authority(directory).sign("server", "/CN=warren", ",".join(f"IP:{address}" for address in (*ADDRESSES, OPERATOR)))
+        (directory / "password").write_text(PASSWORD)
+        (directory / "ssh").write_text(SSH)
+        (directory / "ssh").chmod(0o755)
         for machine in machines:
-            (folder / machine.address).write_text(machine.init)
-        sites = Site("berlin", machines[:3], folder), Site("paris", machines[3:], folder)
+            (directory / machine.address).write_text(machine.init)
+        sites = Site("berlin", machines[:3], directory), Site("paris", machines[3:], directory)
         with ThreadPoolExecutor() as pool:
             for installation in [pool.submit(site.install, node) for site in sites for node in site.machines]:
                 installation.result()

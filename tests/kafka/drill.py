@@ -18,7 +18,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from tests.kafka.groups import coordinator, retried
 from tests.kafka.history import History, Outcome, Record, Transaction, check
 from tests.support import machines
-from tests.support.cluster import PATIENCE, Node, eventually
+from tests.support.cluster import TIMEOUT, Node, eventually
 
 PORT, PARTITIONS = 9092, 3
 # Each group copies the topic `plain` to the topic that has the name of its protocol.
@@ -88,7 +88,7 @@ class Workload:
         for number in itertools.takewhile(lambda _: not self.writers_stop.wait(PAUSE), itertools.count()):
             producer.produce("plain", f"{name}.{number}", partition=number % PARTITIONS, on_delivery=report)
             producer.poll(0)
-        if producer.flush(2 * PATIENCE):
+        if producer.flush(2 * TIMEOUT):
             raise TimeoutError("records are still unacknowledged")
 
     def transactional(self, name: str) -> Producer:
@@ -108,7 +108,7 @@ class Workload:
                 producer.begin_transaction()
                 for partition, value in enumerate(transaction.values):
                     producer.produce("ledger", value, partition=partition)
-                    producer.flush(PATIENCE)
+                    producer.flush(TIMEOUT)
                 if end == "commit":
                     transaction.outcome = Outcome.UNKNOWN
                     retried(producer.commit_transaction)
@@ -198,7 +198,7 @@ class Workload:
                 channel = connection.channel()
                 channel.basic_qos(prefetch_count=500)
                 deliveries = channel.consume(f"ledger-{partition}", arguments={"x-stream-offset": "first"},
-                                             inactivity_timeout=PATIENCE)
+                                             inactivity_timeout=TIMEOUT)
                 for method, properties, body in itertools.islice(deliveries, count):
                     seen.append(Record("ledger", partition, properties.headers["x-stream-offset"], body.decode()))
                     channel.basic_ack(method.delivery_tag)
@@ -217,7 +217,7 @@ def disturb(nodes: Nodes, workload: Workload, clients: list, faults: int) -> Non
                 client.result()
             return all(counts()[topic] > before[topic] + 10 for topic in TOPICS)
 
-        eventually("progressing", has_progressed, 3 * PATIENCE)
+        eventually("progressing", has_progressed, 3 * TIMEOUT)
 
     for number, kind in zip(range(faults), itertools.cycle(machines.FAULTS)):
         wait_for_progress()
@@ -232,7 +232,7 @@ def disturb(nodes: Nodes, workload: Workload, clients: list, faults: int) -> Non
 
 def run(nodes: Nodes, seed: int, faults: int) -> Workload:
     admin, workload = AdminClient(nodes.config({"socket.timeout.ms": 60_000})), Workload(nodes, seed)
-    eventually("advertised", lambda: len(admin.list_topics(timeout=PATIENCE).brokers) == len(nodes.nodes))
+    eventually("advertised", lambda: len(admin.list_topics(timeout=TIMEOUT).brokers) == len(nodes.nodes))
     for created in admin.create_topics([NewTopic(topic, PARTITIONS, len(nodes.nodes)) for topic in TOPICS]).values():
         created.result()
     with ThreadPoolExecutor(16) as pool:
@@ -247,7 +247,7 @@ def run(nodes: Nodes, seed: int, faults: int) -> Workload:
                 writer.result()
             # The check reports what is still missing then.
             with contextlib.suppress(TimeoutError):
-                eventually("copied", workload.is_copied, 3 * PATIENCE)
+                eventually("copied", workload.is_copied, 3 * TIMEOUT)
         finally:
             workload.writers_stop.set()
             workload.readers_stop.set()

@@ -10,7 +10,7 @@ import unittest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.kafka.groups import commit, coordinator, retried
 from tests.kafka.harness import HERE, KafkaCluster, java, poll
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 PARTITIONS = 3
 PROTOCOLS = ("classic", "consumer")
@@ -41,12 +41,12 @@ class ExactlyOnce(unittest.TestCase):
             seen.extend((it.key(), int(it.value())) for it in consumer.consume(1000, 0.2) if not it.error())
             return seen if len(seen) >= count else None
 
-        return lambda count: eventually(f"{count} records in {topic}", lambda: has(count), 10 * PATIENCE)
+        return lambda count: eventually(f"{count} records in {topic}", lambda: has(count), 10 * TIMEOUT)
 
     def tool(self, name: str, *arguments: str) -> list[list[str]]:
         """The words of each line that one of Kafka's tools prints."""
         command = java(f"org.apache.kafka.tools.{name}", "--bootstrap-server", self.cluster.bootstrap, *arguments)
-        output = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=10 * PATIENCE).stdout
+        output = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=10 * TIMEOUT).stdout
         return [line.split() for line in output.splitlines() if line.strip()]
 
     def test_kafka_streams_counts_each_word_once(self):
@@ -115,7 +115,7 @@ class ExactlyOnce(unittest.TestCase):
         retried(producer.init_transactions)
         producer.begin_transaction()
         producer.produce("source", "open", partition=1)
-        producer.flush(PATIENCE)
+        producer.flush(TIMEOUT)
 
         groups = lambda *arguments: self.tool("consumer.group.ConsumerGroupCommand", "--timeout", "120000", *arguments)
         self.assertCountEqual(groups("--list", "--state", "--type")[1:], [[it, it.title(), "Stable"] for it in PROTOCOLS])

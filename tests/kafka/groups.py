@@ -2,7 +2,7 @@
 
 from confluent_kafka import Consumer, KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient
-from tests.support.cluster import PATIENCE, Cluster, Node, NotYet, eventually
+from tests.support.cluster import TIMEOUT, Cluster, Node, NotYet, eventually
 
 COORDINATOR_STREAM = "x-recent-history:amq.kafka.coordinator"
 TRANSIENT = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
@@ -22,7 +22,7 @@ def retried(call, *arguments, attempts: int = 6):
     """Repeats a transactional call of confluent-kafka while its outcome is unknown."""
     for remaining in reversed(range(attempts)):
         try:
-            return call(*arguments, PATIENCE / 2)
+            return call(*arguments, TIMEOUT / 2)
         except KafkaException as error:
             if not (remaining and error.args[0].retriable()):
                 raise

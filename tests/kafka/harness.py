@@ -7,7 +7,7 @@ import urllib.parse
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from tests.support.cluster import PATIENCE, Cluster, Node, eventually
+from tests.support.cluster import TIMEOUT, Cluster, Node, eventually
 from tests.support.jars import JVM, download
 
 HERE = pathlib.Path(__file__).parent
@@ -27,7 +27,7 @@ class KafkaCluster(Cluster):
         self.bootstrap = ",".join(addresses)
         for address in addresses:
             admin = AdminClient({"bootstrap.servers": address, "log_level": 0})
-            known = lambda: {f"{it.host}:{it.port}" for it in admin.list_topics(timeout=PATIENCE).brokers.values()}
+            known = lambda: {f"{it.host}:{it.port}" for it in admin.list_topics(timeout=TIMEOUT).brokers.values()}
             eventually("advertised", lambda: known() == set(addresses))
         self.admin = AdminClient(self.config())
 
@@ -46,14 +46,14 @@ class KafkaCluster(Cluster):
         self.wait_in_sync(topic)
 
     def wait_in_sync(self, topic: str) -> None:
-        partitions = lambda: self.admin.list_topics(topic, PATIENCE).topics[topic].partitions.values()
+        partitions = lambda: self.admin.list_topics(topic, TIMEOUT).topics[topic].partitions.values()
         eventually("in sync", lambda: {len(it.isrs) for it in partitions()} == {len(self.nodes)})
 
     def leader(self, topic: str, partition: int = 0) -> Node:
         """The node that metadata names as a partition's leader."""
 
         def look() -> Node | None:
-            metadata = self.admin.list_topics(topic, PATIENCE)
+            metadata = self.admin.list_topics(topic, TIMEOUT)
             broker = metadata.brokers.get(metadata.topics[topic].partitions[partition].leader)
             address = broker and f"{broker.host}:{broker.port}"
             return address and next((node for node in self.nodes if self.address(node) == address), None)
@@ -79,7 +79,7 @@ class KafkaCluster(Cluster):
         producer, reports = Producer(self.config(config)), []
         for record in records:
             producer.produce(topic, on_delivery=lambda _, message: reports.append(message), **record)
-        if producer.flush(PATIENCE):
+        if producer.flush(TIMEOUT):
             raise TimeoutError(f"only {len(reports)} of {len(records)} records were acknowledged")
         for report in reports:
             if report.error():
@@ -104,7 +104,7 @@ def read_to_end(config: dict, topic: str, offset: int = -2) -> list:
     with contextlib.closing(Consumer(defaults | config)) as consumer:
         consumer.assign([TopicPartition(topic, 0, offset)])
         records = []
-        while not (record := consumer.poll(PATIENCE)).error():
+        while not (record := consumer.poll(TIMEOUT)).error():
             records.append(record)
         assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
         return records
@@ -112,7 +112,7 @@ def read_to_end(config: dict, topic: str, offset: int = -2) -> list:
 
 def poll(consumer: Consumer, count: int) -> list:
     """Waits for this many records, and raises the first error."""
-    records, deadline = [], time.monotonic() + PATIENCE
+    records, deadline = [], time.monotonic() + TIMEOUT
     while len(records) < count:
         if time.monotonic() > deadline:
             raise TimeoutError(f"only {len(records)} of {count} records arrived")

@@ -23,7 +23,7 @@ from tests.kafka.source import Load, configs, contents, create, drain, produce, 
 from tests.kafka.test_tools import call
 from tests.kafka.wire import Client
 from tests.support.certificates import Authority
-from tests.support.cluster import LONG_LEASE, PATIENCE, WARREN, eventually, free_port
+from tests.support.cluster import LONG_LEASE, TIMEOUT, WARREN, eventually, free_port
 
 KAFKA_NODES = 3 if os.environ.get("SOAK") else 1
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required;"
@@ -33,7 +33,7 @@ def offsets(cluster, group: str, topic: str, partitions: int = 1) -> list:
     """Each partition's committed offset and metadata."""
     with reader(cluster, {"group.id": group}) as consumer:
         wanted = [TopicPartition(topic, index) for index in range(partitions)]
-        return [(it.offset, it.metadata) for it in retried("fetched", lambda: consumer.committed(wanted, PATIENCE))]
+        return [(it.offset, it.metadata) for it in retried("fetched", lambda: consumer.committed(wanted, TIMEOUT))]
 
 
 def commit(cluster, group: str, topic: str, offset: int, metadata: str = "") -> None:
@@ -101,7 +101,7 @@ class Migration(unittest.TestCase):
 
     def finish(self, process: subprocess.Popen, status: int) -> str:
         try:
-            process.wait(2 * PATIENCE)
+            process.wait(2 * TIMEOUT)
         finally:
             self.assertEqual(process.poll(), status, process.log.read_text())
         return process.log.read_text()
@@ -146,7 +146,7 @@ class Migration(unittest.TestCase):
             leader = warren.leader("orders")
             leader.kill()
             if KAFKA_NODES > 1:
-                kafka.processes[kafka.admin.list_topics("orders", PATIENCE).topics["orders"].partitions[0].leader].kill()
+                kafka.processes[kafka.admin.list_topics("orders", TIMEOUT).topics["orders"].partitions[0].leader].kill()
             self.wait_for_growth(follower, "orders")
             warren.restart(leader)
             self.assertIsNone(rival.poll(), rival.log.read_text())
@@ -155,7 +155,7 @@ class Migration(unittest.TestCase):
             # The new topic is named like a partition of another.
             create(kafka, "orders-1")
             produce(kafka, "orders-1", [{"value": "new"}])
-            partitions = lambda: len(warren.admin.list_topics("orders-1", PATIENCE).topics["orders-1"].partitions)
+            partitions = lambda: len(warren.admin.list_topics("orders-1", TIMEOUT).topics["orders-1"].partitions)
             self.wait(follower, "created", lambda: partitions() == 1)
             kafka.admin.create_partitions([NewPartitions("orders-1", 2)])["orders-1"].result()
             self.wait(follower, "grown", lambda: partitions() == 2)
@@ -182,7 +182,7 @@ class Migration(unittest.TestCase):
             # Aborted records must be invisible at any isolation level.
             self.assertEqual(contents(warren, topic, "read_uncommitted"), contents(kafka, topic), topic)
         self.assertEqual(contents(warren, "trimmed")[0], [(6, 10), (10, 10)])
-        self.assertNotIn("ignored", warren.admin.list_topics(timeout=PATIENCE).topics)
+        self.assertNotIn("ignored", warren.admin.list_topics(timeout=TIMEOUT).topics)
         for topic, name, value in [("orders", "retention.ms", "360000000"), ("orders", "retention.bytes", "1000000000"),
                                    ("compacted", "cleanup.policy", "compact"), ("compacted", "segment.ms", "100"),
                                    ("stamped", "message.timestamp.type", "LogAppendTime")]:
@@ -190,10 +190,10 @@ class Migration(unittest.TestCase):
         self.assertEqual(offsets(warren, "billing", "orders", 3), offsets(kafka, "billing", "orders", 3))
 
         producer = Producer(warren.config({"transactional.id": "orders"}))
-        producer.init_transactions(PATIENCE)
+        producer.init_transactions(TIMEOUT)
         producer.begin_transaction()
         producer.produce("orders", b"first on Warren")
-        producer.commit_transaction(PATIENCE)
+        producer.commit_transaction(TIMEOUT)
         with reader(warren, {"group.id": "billing", "enable.partition.eof": True}) as consumer:
             consumer.subscribe(["orders"])
             after = drain(consumer, 3)
@@ -299,7 +299,7 @@ class Following(unittest.TestCase):
         for topic in "orders", "__amazon_msk_canary", "__own":
             source.create(topic)
         migrate = ("migrate", f"kafka://{source.bootstrap}", "--to", f"kafka://{target.bootstrap}", "--cut-over", "--topics")
-        copied = lambda: set(target.admin.list_topics(timeout=PATIENCE).topics)
+        copied = lambda: set(target.admin.list_topics(timeout=TIMEOUT).topics)
         self.assertEqual(target.nodes[0].warren(*migrate, ".*").count("topic '__own' is left out"), 1)
         self.assertEqual(copied(), {"orders"})
         target.nodes[0].warren(*migrate, "__own")

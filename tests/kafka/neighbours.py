@@ -23,7 +23,7 @@ import pika
 from tests.benchmarks.many_queues import LED_HERE, PERSISTENT
 from tests.kafka import noise
 from tests.kafka.harness import KafkaCluster
-from tests.support.cluster import PATIENCE, Node, eventually
+from tests.support.cluster import TIMEOUT, Node, eventually
 
 SETTINGS = ("stream.listen=127.0.0.1:0", "mqtt.listen=127.0.0.1:0", "node.shards=1")
 INTERVAL = 0.01
@@ -40,7 +40,7 @@ def become_noisy(barrier) -> None:
 
 
 def make_noise(case: noise.Case, target: noise.Target) -> tuple[int, int, float]:
-    start.wait(PATIENCE)
+    start.wait(TIMEOUT)
     return case.pattern(target)
 
 
@@ -52,7 +52,7 @@ def quiet_tenant(cluster: KafkaCluster):
     cluster.put("/api/permissions/quiet/quiet", {"configure": ".*", "write": ".*", "read": ".*"})
     node = cluster.nodes[0]
     parameters = node.parameters(virtual_host="quiet", credentials=pika.PlainCredentials("quiet", "secret"),
-                                 heartbeat=0, blocked_connection_timeout=PATIENCE)
+                                 heartbeat=0, blocked_connection_timeout=TIMEOUT)
     with pika.BlockingConnection(parameters) as connection:
         channel = connection.channel()
         channel.queue_declare("orders", durable=True, arguments=LED_HERE)
@@ -78,7 +78,7 @@ def corrected(latencies: list[float]) -> list[float]:
 
 def peak_memory(node: Node) -> int:
     """The highest resident memory since the node's start, in KiB."""
-    status = pathlib.Path("/proc", (node.folder / "pid").read_text().strip(), "status").read_text()
+    status = pathlib.Path("/proc", (node.directory / "pid").read_text().strip(), "status").read_text()
     return int(re.search(r"VmHWM:\s*(\d+)", status)[1])
 
 
@@ -107,7 +107,7 @@ def measure(case: noise.Case, options: argparse.Namespace) -> list[str]:
         if case.has_quota:
             cluster.put("/api/vhost-limits/%2F/max-publish-rate", {"value": options.quota})
         running = [pool.submit(make_noise, case, target) for _ in range(case.processes)]
-        barrier.wait(PATIENCE)
+        barrier.wait(TIMEOUT)
         latencies, end = [], time.monotonic() + options.seconds
         while time.monotonic() < end or not all(it.done() for it in running):
             latencies.append(publish())

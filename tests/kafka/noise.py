@@ -22,7 +22,7 @@ from tests.mqtt import client as mqtt
 from tests.mqtt import packets
 from tests.stomp import wire as tcp
 from tests.stream import wire as stream
-from tests.support.cluster import PATIENCE, WARREN, Node, eventually
+from tests.support.cluster import TIMEOUT, WARREN, Node, eventually
 
 TOPIC = "noise"
 RETAINED_TOPICS, FILTERS = 30_000, 300
@@ -212,7 +212,7 @@ def read_repeatedly(target: Target, arguments: dict):
             channel = connection.channel()
             channel.basic_qos(prefetch_count=100)
             arguments = {"x-stream-offset": "first"} | arguments
-            for method, _, body in channel.consume(TOPIC, arguments=arguments, inactivity_timeout=PATIENCE):
+            for method, _, body in channel.consume(TOPIC, arguments=arguments, inactivity_timeout=TIMEOUT):
                 assert method, "the consumer received nothing"
                 channel.basic_ack(method.delivery_tag)
                 yield body

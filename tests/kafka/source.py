@@ -7,7 +7,7 @@ import threading
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from tests.kafka.apache import ApacheKafka
-from tests.support.cluster import PATIENCE, NotYet, eventually
+from tests.support.cluster import TIMEOUT, NotYet, eventually
 from tests.support.jars import JVM
 
 
@@ -22,7 +22,7 @@ def client(cluster, more: dict | None = None) -> dict:
     return {"bootstrap.servers": cluster.bootstrap, "log_level": 0, "error_cb": lambda _: None} | (more or {})
 
 
-def retried(what: str, request, patience: float = PATIENCE):
+def retried(what: str, request, timeout: float = TIMEOUT):
     """Repeats a request until the cluster has learned of a change or has a leader again."""
 
     def attempt():
@@ -31,7 +31,7 @@ def retried(what: str, request, patience: float = PATIENCE):
         except KafkaException as error:
             raise NotYet(error) from None
 
-    return eventually(what, attempt, patience)
+    return eventually(what, attempt, timeout)
 
 
 def create(kafka: ApacheKafka, topic: str, partitions: int = 1, config: dict | None = None) -> None:
@@ -49,10 +49,10 @@ def configs(admin: AdminClient, topic: str) -> dict:
 def produce(cluster, topic: str, records: list[dict], config: dict | None = None) -> None:
     """Sends records, given as arguments of `Producer.produce`, as one batch per partition."""
     producer, errors = Producer(client(cluster, {"linger.ms": 10_000, "enable.idempotence": True} | (config or {}))), []
-    producer.list_topics(topic, PATIENCE)
+    producer.list_topics(topic, TIMEOUT)
     for record in records:
         producer.produce(topic, on_delivery=lambda error, _: errors.append(error), **record)
-    producer.flush(PATIENCE)
+    producer.flush(TIMEOUT)
     assert errors == [None] * len(records), errors
 
 
@@ -66,7 +66,7 @@ def drain(consumer: Consumer, partitions: int) -> list:
     """Reads until this many partitions have ended. The consumer needs `enable.partition.eof`."""
     records, ended = [], set()
     while len(ended) < partitions:
-        record = consumer.poll(PATIENCE)
+        record = consumer.poll(TIMEOUT)
         assert record is not None, f"only the partitions {ended} have ended"
         if not record.error():
             records.append(record)
@@ -80,7 +80,7 @@ def drain(consumer: Consumer, partitions: int) -> list:
 def contents(cluster, topic: str, isolation: str = "read_committed") -> tuple[list, list]:
     """The bounds of each partition, and all fields of all records."""
     with reader(cluster, {"enable.partition.eof": True, "isolation.level": isolation}) as consumer:
-        indexes = sorted(consumer.list_topics(topic, PATIENCE).topics[topic].partitions)
+        indexes = sorted(consumer.list_topics(topic, TIMEOUT).topics[topic].partitions)
         bounds = [retried("bounded", lambda: consumer.get_watermark_offsets(TopicPartition(topic, index), 10))
                   for index in indexes]
         consumer.assign([TopicPartition(topic, index, -2) for index in indexes])
@@ -103,7 +103,7 @@ class Load(threading.Thread):
     def run(self) -> None:
         try:
             if self.transactions:
-                self.producer.init_transactions(PATIENCE)
+                self.producer.init_transactions(TIMEOUT)
             for number in itertools.takewhile(lambda _: not self.stopping.wait(0.02), itertools.count()):
                 self.send(number)
         except (KafkaException, AssertionError) as error:
@@ -116,13 +116,13 @@ class Load(threading.Thread):
         for index, value in enumerate(values):
             self.producer.produce(self.topic, value, str(index), index % 3, lambda error, _: errors.append(error),
                                   headers={"number": str(number)})
-        self.producer.flush(PATIENCE)
+        self.producer.flush(TIMEOUT)
         assert errors == [None] * len(values), errors
         if self.transactions and number % 3 == 2:
-            self.producer.abort_transaction(PATIENCE)
+            self.producer.abort_transaction(TIMEOUT)
             return
         if self.transactions:
-            self.producer.commit_transaction(PATIENCE)
+            self.producer.commit_transaction(TIMEOUT)
         self.values += values
 
     def __enter__(self):

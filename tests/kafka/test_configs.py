@@ -10,7 +10,7 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from tests.kafka.harness import KafkaCluster, read_to_end
 from tests.kafka.wire import Client, array, batch, record, string
 from tests.support import amqp
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 HOUR = 3_600_000
 TOPIC, POLICY, DEFAULT = 1, 3, 5
@@ -75,15 +75,15 @@ class Configs(unittest.TestCase):
         self.assertEqual([b"has no effect" in describe(key) for key in ("segment.ms", "retention.ms")], [True, False])
 
     def test_the_brokers_defaults_are_those_of_a_new_topic(self):
-        broker = self.describe(str(next(iter(self.cluster.admin.list_topics(timeout=PATIENCE).brokers))), "broker")
+        broker = self.describe(str(next(iter(self.cluster.admin.list_topics(timeout=TIMEOUT).brokers))), "broker")
         self.assertEqual(self.client().create("usual", replicas=-1), 0)
-        topic, [partition] = self.describe("usual"), self.cluster.admin.list_topics("usual", PATIENCE).topics["usual"].partitions.values()
+        topic, [partition] = self.describe("usual"), self.cluster.admin.list_topics("usual", TIMEOUT).topics["usual"].partitions.values()
         self.assertEqual(broker["default.replication.factor"][0], str(len(partition.replicas)))
         for default, key in [("min.insync.replicas",) * 2, ("log.retention.ms", "retention.ms"), ("message.max.bytes", "max.message.bytes")]:
             self.assertEqual(broker[default], topic[key])
 
     def test_each_broker_reports_the_address_that_metadata_has(self):
-        for broker in self.cluster.admin.list_topics(timeout=PATIENCE).brokers.values():
+        for broker in self.cluster.admin.list_topics(timeout=TIMEOUT).brokers.values():
             self.assertEqual(self.describe(str(broker.id), "broker")["advertised.listeners"][0], f"PLAINTEXT://{broker.host}:{broker.port}")
 
     def test_the_log_append_time_is_the_same_for_producers_consumers_and_searches(self):

@@ -303,7 +303,7 @@ class Copies(unittest.TestCase):
         second.take_over()
         write(second, apple="3", pear=None)
         first.run(first.node)
-        eventually("handed over", lambda: (first.node.folder / "log").read_text().count("handed over") == 2)
+        eventually("handed over", lambda: (first.node.directory / "log").read_text().count("handed over") == 2)
         self.assertEqual({key: value for *_, key, value in second.records("prices")}, {b"apple": b"3", b"pear": None, b"plum": b"2"})
         self.assertEqual(counts(second, "counts"), CASES["counts"].expected)
 

@@ -4,7 +4,7 @@ import unittest
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.kafka.harness import KafkaCluster, poll
-from tests.support.cluster import PATIENCE
+from tests.support.cluster import TIMEOUT
 
 RECORDS, PARTITIONS = 3_000, 3
 
@@ -27,11 +27,11 @@ class Failover(unittest.TestCase):
                     read = poll(consumer, number)
                 if number == RECORDS * 2 // 3:
                     leader.kill()
-            self.assertEqual(producer.flush(PATIENCE), 0)
+            self.assertEqual(producer.flush(TIMEOUT), 0)
             self.assertEqual([report.error() for report in acknowledged if report.error()], [])
             read += poll(consumer, RECORDS - len(read))
             for records in (acknowledged, read):
                 places = sorted((int(it.value()), it.partition(), it.offset()) for it in records)
                 self.assertEqual(places, [(n, n % PARTITIONS, n // PARTITIONS) for n in range(RECORDS)])
-            ends = [consumer.get_watermark_offsets(TopicPartition("orders", it), PATIENCE) for it in range(PARTITIONS)]
+            ends = [consumer.get_watermark_offsets(TopicPartition("orders", it), TIMEOUT) for it in range(PARTITIONS)]
             self.assertEqual(ends, [(0, RECORDS // PARTITIONS)] * PARTITIONS)

@@ -7,7 +7,7 @@ from confluent_kafka import Producer
 from tests.kafka import wire
 from tests.kafka.differential.codec import Codec
 from tests.kafka.harness import KafkaCluster
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 LONG_WAIT = 30_000
 
@@ -124,12 +124,12 @@ class Sessions(unittest.TestCase):
     def test_read_committed_reports_an_open_transaction_and_returns_its_records_after_the_commit(self):
         fetcher = self.open("isolated", isolation_level=1)
         producer = Producer(self.cluster.config({"transactional.id": "isolated"}))
-        producer.init_transactions(PATIENCE)
+        producer.init_transactions(TIMEOUT)
         producer.begin_transaction()
         producer.produce("isolated", b"v", partition=2)
-        producer.flush(PATIENCE)
+        producer.flush(TIMEOUT)
         self.assertEqual(fetcher.news(), {2: (0, 0, 1, [])})
-        producer.commit_transaction(PATIENCE)
+        producer.commit_transaction(TIMEOUT)
         self.assertEqual(fetcher.next(max_wait_ms=LONG_WAIT), {2: (0, 2, 2, [0, 1])})
 
     def test_a_session_is_private_and_bounded(self):

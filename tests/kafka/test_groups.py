@@ -15,7 +15,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, NewPartitions
 from tests.kafka.groups import answered, checked, commit, coordinator, listed, retried
 from tests.kafka.harness import KafkaCluster
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 PROTOCOLS = ("classic", "consumer")
 
@@ -103,7 +103,7 @@ class Groups(unittest.TestCase):
         producer.begin_transaction()
         for record in records(range(40, 80), 4):
             producer.produce("orders", **record)
-        self.assertEqual(producer.flush(PATIENCE), 0)
+        self.assertEqual(producer.flush(TIMEOUT), 0)
 
         victim, revocations = coordinator(cluster), [member.revocations for member in self.members]
         victim.kill()
@@ -129,7 +129,7 @@ class Groups(unittest.TestCase):
         self.wait("read", lambda: all(len(member.values) == 6 for member in members))
         for name, protocol, member in zip(names, PROTOCOLS, members, strict=True):
             commit(member.consumer, offsets=[TopicPartition("audit", 1, 3, "note")])
-            [committed] = member.consumer.committed([TopicPartition("audit", 1)], PATIENCE)
+            [committed] = member.consumer.committed([TopicPartition("audit", 1)], TIMEOUT)
             self.assertEqual((committed.offset, committed.metadata), (3, "note"))
             group = listed(admin)[name]
             self.assertEqual((group.type.name.lower(), group.state), (protocol, ConsumerGroupState.STABLE))
@@ -186,7 +186,7 @@ class Groups(unittest.TestCase):
         def write(producer: Producer, value: int) -> Producer:
             producer.begin_transaction()
             producer.produce("ledger", str(value))
-            self.assertEqual(producer.flush(PATIENCE), 0)
+            self.assertEqual(producer.flush(TIMEOUT), 0)
             offsets = [TopicPartition("ledger", 0, value)]
             retried(producer.send_offsets_to_transaction, offsets, member.consumer.consumer_group_metadata())
             return producer
@@ -203,7 +203,7 @@ class Groups(unittest.TestCase):
         abandoned = self.producer("abandoned", {"transaction.timeout.ms": 1000})
         abandoned.begin_transaction()
         abandoned.produce("ledger", "5")
-        abandoned.flush(PATIENCE)
+        abandoned.flush(TIMEOUT)
         self.cluster.produce("ledger", [{"value": "6"}])
         self.wait("read", lambda: 6 in member.values)
         self.assertEqual((member.values, self.offsets("bookkeeper")), ([1, 4, 6], {("ledger", 0): 4}))

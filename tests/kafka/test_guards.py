@@ -15,7 +15,7 @@ from tests.authentication.servers import Service, password
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.test_server import sasl
 from tests.kafka.wire import Client, array, string
-from tests.support.cluster import LONG_LEASE, PATIENCE, WARREN, basic_login, eventually
+from tests.support.cluster import LONG_LEASE, TIMEOUT, WARREN, basic_login, eventually
 
 STREAM = {"x-queue-type": "stream"}
 FIRST = {"x-stream-partition-order": 0}
@@ -53,7 +53,7 @@ class Guards(unittest.TestCase):
         channel = self.channel("reader", "secret")
         channel.queue_bind("own.copy", "orders", "0")
         channel.queue_bind("own.copy", "own.topic", "0", FIRST)
-        topics = self.admin.list_topics(timeout=PATIENCE).topics
+        topics = self.admin.list_topics(timeout=TIMEOUT).topics
         self.assertEqual([len(topics[name].partitions) for name in ("orders", "single", "own.topic")], [2, 1, 1])
 
     def test_a_batch_is_routed_as_a_whole_or_not_at_all(self):
@@ -63,11 +63,11 @@ class Guards(unittest.TestCase):
 
         def produce(keys):
             producer, errors = Producer(self.cluster.config(sasl("web", password("web")) | {"linger.ms": 30_000})), set()
-            producer.list_topics("amq.exchange.amq.topic", PATIENCE)
+            producer.list_topics("amq.exchange.amq.topic", TIMEOUT)
             for key in keys:
                 producer.produce("amq.exchange.amq.topic", b"v", f"device.{key}",
                                  on_delivery=lambda error, _: errors.add(error and error.code()))
-            self.assertEqual(producer.flush(PATIENCE), 0)
+            self.assertEqual(producer.flush(TIMEOUT), 0)
             return errors, channel.queue_declare("devices", passive=True).method.message_count
 
         self.assertEqual(produce([1, 2, "forbidden"]), ({KafkaError.TOPIC_AUTHORIZATION_FAILED}, 0))
@@ -82,7 +82,7 @@ class Guards(unittest.TestCase):
         self.cluster.put("/api/parameters/shovel/%2F/copy", {"value": {
             "src-uri": "amqp://", "src-queue": "events", "src-consumer-args": {"x-stream-offset": "first"},
             "dest-uri": "amqp://", "dest-queue": "copied"}})
-        deliveries = channel.consume("copied", auto_ack=True, inactivity_timeout=PATIENCE)
+        deliveries = channel.consume("copied", auto_ack=True, inactivity_timeout=TIMEOUT)
         headers = [next(deliveries)[1].headers for _ in range(2)]
         self.assertEqual([("x-notify" in each, "kept" in each) for each in headers], [(False, True), (True, False)])
 
@@ -149,7 +149,7 @@ class Maintenance(unittest.TestCase):
     def test_a_node_in_maintenance_is_not_advertised(self):
         with KafkaCluster("control.socket=ctl.sock", nodes=2) as cluster, tempfile.TemporaryDirectory() as links:
             (ctl := pathlib.Path(links, "rabbitmq-upgrade")).symlink_to(WARREN)
-            environment = {"WARREN_CONTROL__SOCKET": str(cluster.nodes[1].folder / "ctl.sock")}
+            environment = {"WARREN_CONTROL__SOCKET": str(cluster.nodes[1].directory / "ctl.sock")}
 
             def advertised():
                 # A real client may ask any node, including the one that refuses connections.

@@ -12,7 +12,7 @@ from tests.kafka.groups import COORDINATOR_STREAM, answered, checked, commit, co
 from tests.kafka.harness import KafkaCluster, poll
 from tests.kafka.wire import array, string
 from tests.stream import wire as stream
-from tests.support.cluster import LONG_LEASE, PATIENCE, eventually
+from tests.support.cluster import LONG_LEASE, TIMEOUT, eventually
 
 STREAM_LISTENER = "stream.listen=127.0.0.1:0"
 SINGLE_COORDINATOR = """
@@ -71,7 +71,7 @@ class Outage(unittest.TestCase):
         cluster.bootstrap = ",".join(cluster.address(node) for node in cluster.others(victim))
         for node in cluster.others(victim):
             probe = AdminClient(cluster.config({"bootstrap.servers": cluster.address(node)}))
-            eventually("forgotten", lambda: len(probe.list_topics(timeout=PATIENCE).brokers) == 2)
+            eventually("forgotten", lambda: len(probe.list_topics(timeout=TIMEOUT).brokers) == 2)
         cluster.admin = AdminClient(cluster.config())
         expected = {"before-the-coordinator": 1, "after-the-coordinator": 2, "billing": 3, "reset": 0, "deleted": 3}
         for group, offset in expected.items():
@@ -178,7 +178,7 @@ class OneNode(unittest.TestCase):
         cluster, node, backup = self.cluster, self.cluster.nodes[0], self.enterContext(tempfile.TemporaryDirectory())
 
         def check(*present: int) -> None:
-            listed = cluster.admin.list_topics("holes", PATIENCE).topics["holes"].partitions
+            listed = cluster.admin.list_topics("holes", TIMEOUT).topics["holes"].partitions
             self.assertEqual([n in present for n in range(3)], [listed[n].leader >= 0 for n in sorted(listed)])
             self.assertEqual(offsets(cluster, "filler"), {n: n for n in present})
             view = node.get("/api/streams/%2F/holes")
@@ -206,5 +206,5 @@ class OneNode(unittest.TestCase):
     def test_the_topic_of_offsets_is_refused(self):
         name = "__consumer_offsets"
         self.assertEqual(self.client.create(name), KafkaError.TOPIC_EXCEPTION)
-        found = Producer(self.cluster.config()).list_topics(name, PATIENCE).topics[name]
+        found = Producer(self.cluster.config()).list_topics(name, TIMEOUT).topics[name]
         self.assertEqual(found.error.code(), KafkaError.TOPIC_EXCEPTION)

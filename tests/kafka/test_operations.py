@@ -1,4 +1,4 @@
-"""What operators do with streams: consumer groups, super streams, backups and standby sites."""
+"""Operations on streams: consumer groups, super streams, backups and standby sites."""
 
 import datetime
 import tempfile
@@ -7,7 +7,7 @@ import unittest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from tests.kafka import wire
 from tests.kafka.harness import KafkaCluster, poll, read_to_end
-from tests.support.cluster import LONG_LEASE, PATIENCE, Node, eventually
+from tests.support.cluster import LONG_LEASE, TIMEOUT, Node, eventually
 
 
 def partitions(node: Node, group: str, field: str) -> list:
@@ -80,10 +80,10 @@ class Copies(unittest.TestCase):
                 self.assertEqual(client.produce(topic, self.retry), [0, 0])
             self.assertEqual([client.delete_records("mixed", 2), client.delete_records("emptied", 5)], [[2, 0], [5, 0]])
         self.producer = Producer(cluster.config({"transactional.id": "shop"}))
-        self.producer.init_transactions(PATIENCE)
+        self.producer.init_transactions(TIMEOUT)
         for value in ("aborted", "committed", "aborted", "committed"):
             self.begin(value)
-            (self.producer.commit_transaction if value == "committed" else self.producer.abort_transaction)(PATIENCE)
+            (self.producer.commit_transaction if value == "committed" else self.producer.abort_transaction)(TIMEOUT)
         for keys in ("abc", "x", "x", "x", "b"):
             cluster.produce("compacted", [{"key": key, "value": key} for key in keys])
         eventually("compacted", lambda: len(self.read(cluster, "compacted", "read_committed")) == 4)
@@ -95,7 +95,7 @@ class Copies(unittest.TestCase):
         self.producer.begin_transaction()
         for _ in range(3):
             self.producer.produce("mixed", value)
-        self.assertEqual(self.producer.flush(PATIENCE), 0)
+        self.assertEqual(self.producer.flush(TIMEOUT), 0)
 
     def read(self, cluster: KafkaCluster, topic: str, isolation: str) -> list:
         """All visible records, with their offsets."""

@@ -11,7 +11,7 @@ import pika
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.test_stream_clients import stream
 from tests.kafka.wire import Client, batch, record
-from tests.support.cluster import PATIENCE, WARREN, eventually
+from tests.support.cluster import TIMEOUT, WARREN, eventually
 
 LISTENERS = [f"{protocol}.listen=127.0.0.1:0" for protocol in ("stream", "mqtt", "stomp")]
 PUBLISH = {"routing_key": "q", "payload": "x", "payload_encoding": "string", "properties": {}}
@@ -96,7 +96,7 @@ class Quotas(unittest.TestCase):
         other = self.channel(1, "other")
         other.basic_publish("", "capped", b"first")
         self.cluster.put("/api/user-limits/capped", {"max-publish-rate": 100})
-        deliveries = other.consume("capped", auto_ack=True, inactivity_timeout=PATIENCE)
+        deliveries = other.consume("capped", auto_ack=True, inactivity_timeout=TIMEOUT)
         self.assertEqual([next(deliveries)[2] for _ in range(2)], [b"first", b"held"])
 
 
@@ -131,6 +131,6 @@ class StoredBytes(unittest.TestCase):
         neighbour.queue_declare("q", durable=True, exclusive=True)
         neighbour.confirm_delivery()
         neighbour.basic_publish("", "q", b"unaffected")
-        deliveries = consumer.consume("q", auto_ack=True, inactivity_timeout=PATIENCE)
+        deliveries = consumer.consume("q", auto_ack=True, inactivity_timeout=TIMEOUT)
         self.assertEqual([next(deliveries)[2] for _ in range(2)], [b"", b"held"])
         eventually("unblocked", lambda: publisher.connection.process_data_events() or notices[-1] == "unblocked")

@@ -19,7 +19,7 @@ from tests.kafka.harness import KafkaCluster
 from tests.kafka.wire import Client, array, batch, record, string
 from tests.remote.test_standby import follow
 from tests.support.certificates import Authority
-from tests.support.cluster import PATIENCE, Cluster, eventually
+from tests.support.cluster import TIMEOUT, Cluster, eventually
 
 
 def sasl(user: str, password: str = "secret", mechanism: str = "PLAIN") -> dict:
@@ -66,7 +66,7 @@ class Server(unittest.TestCase):
         self.assertEqual(read, sent * len(codecs))
         channel = self.channel()
         channel.basic_qos(prefetch_count=100)
-        deliveries = channel.consume("codecs", arguments={"x-stream-offset": 1}, inactivity_timeout=PATIENCE)
+        deliveries = channel.consume("codecs", arguments={"x-stream-offset": 1}, inactivity_timeout=TIMEOUT)
         for offset, (_, properties, body) in zip(range(1, 10), deliveries, strict=False):
             self.assertEqual(properties.headers["x-stream-offset"], offset)
             expected = ("", b"", True, 5) if offset % 2 else ("k", b"a" * 5_000, None, 7)
@@ -111,7 +111,7 @@ class Server(unittest.TestCase):
             for user, password in (("shop:clerk", "wrong"), ("shop:nobody", "secret")):
                 self.assertIn("Invalid username or password", self.login_error(sasl(user, password, mechanism)))
         self.assertEqual(len(self.cluster.consume("receipts", 3, 2, config=sasl("shop:clerk"))), 3)
-        self.assertNotIn("receipts", self.admin.list_topics(timeout=PATIENCE).topics)
+        self.assertNotIn("receipts", self.admin.list_topics(timeout=TIMEOUT).topics)
         self.assertIn("access to vhost '/' refused", self.login_error(sasl("clerk")))
 
     def test_a_tls_client_logs_in_with_its_certificate_and_is_listed(self):
@@ -121,7 +121,7 @@ class Server(unittest.TestCase):
             "bootstrap.servers": self.cluster.address(self.node, "kafka/ssl"), "security.protocol": "SSL",
             "ssl.ca.location": str(self.authority.certificate), "ssl.certificate.location": certificate,
             "ssl.key.location": key, "client.id": "thermometer"}))
-        advertised = {f"{it.host}:{it.port}" for it in admin.list_topics(timeout=PATIENCE).brokers.values()}
+        advertised = {f"{it.host}:{it.port}" for it in admin.list_topics(timeout=TIMEOUT).brokers.values()}
         self.assertEqual(advertised, {self.cluster.address(node, "kafka/ssl") for node in self.cluster.nodes})
         admin.create_topics([NewTopic("readings")])["readings"].result()
         listed = lambda: [it for it in self.node.get("/api/connections") if it["user"] == "sensor"]
@@ -135,7 +135,7 @@ class Server(unittest.TestCase):
             self.cluster.create(topic)
         self.cluster.add_user("worker", configure="^$", write="^out$", read="^in$")
         admin, denied = AdminClient(self.cluster.config(sasl("worker"))), KafkaError.TOPIC_AUTHORIZATION_FAILED
-        self.assertEqual(set(admin.list_topics(timeout=PATIENCE).topics), {"in", "out"})
+        self.assertEqual(set(admin.list_topics(timeout=TIMEOUT).topics), {"in", "out"})
         self.cluster.produce("out", [{"value": "x"}], sasl("worker"))
         resource = lambda name: ConfigResource("topic", name, incremental_configs=[
             ConfigEntry("retention.ms", "1", incremental_operation=AlterConfigOpType.SET)])

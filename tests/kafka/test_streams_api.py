@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from tests.kafka import wire
 from tests.kafka.harness import KafkaCluster, poll
-from tests.support.cluster import LONG_LEASE, PATIENCE, Node, eventually, request, response_to
+from tests.support.cluster import LONG_LEASE, TIMEOUT, Node, eventually, request, response_to
 
 
 def records_path(topic: str, **query) -> str:
@@ -185,18 +185,18 @@ class StreamsApi(unittest.TestCase):
             client.produce("hidden", wire.batch(*(wire.record(n, b"deleted" if n < 2 else b"kept") for n in range(3))))
             self.assertEqual(client.delete_records("hidden", 2), [2, 0])
         producer = Producer(self.cluster.config({"transactional.id": "browsed"}))
-        producer.init_transactions(PATIENCE)
+        producer.init_transactions(TIMEOUT)
         for value, end in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction), ("open", None)):
             producer.begin_transaction()
             producer.produce("hidden", value, "key")
-            self.assertEqual(producer.flush(PATIENCE), 0)
+            self.assertEqual(producer.flush(TIMEOUT), 0)
             if end:
-                end(PATIENCE)
+                end(TIMEOUT)
         for query in ({}, {"offset": 1}, {"offset": -99}, {"time": 0}):
             found = self.search("hidden", **query)
             self.assertEqual((values(found), found["open_transactions"]), (["kept", "committed"], [0]), query)
         self.assertEqual(values(self.search("hidden", key="key")), ["committed"])
-        producer.abort_transaction(PATIENCE)
+        producer.abort_transaction(TIMEOUT)
 
     def test_a_search_stops_at_its_limits_and_can_be_continued(self):
         self.cluster.create("long")

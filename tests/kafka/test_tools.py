@@ -13,7 +13,7 @@ from tests.kafka.differential.codec import Codec
 from tests.kafka.differential.program import errors
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.wire import Client, batch, record
-from tests.support.cluster import LONG_LEASE, PATIENCE, at_a_feasible_pace, eventually
+from tests.support.cluster import LONG_LEASE, TIMEOUT, eventually, retry_with_longer_timers
 from tests.support.tokens import token, trust_tokens
 
 MECHANISMS = 'kafka.mechanisms=["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER", "ANONYMOUS"]'
@@ -71,8 +71,8 @@ class Tools(unittest.TestCase):
         for node, client in zip(self.cluster.nodes, clients, strict=True):
             eventually("measured", lambda: 500_000 < directory(client)["sizes"]["sized", 1] < 550_000)
             found, holds_single = directory(client), node is self.cluster.leader("single")
-            self.assertTrue(pathlib.Path(found["log_dir"]).is_relative_to(node.folder), found)
-            self.assertEqual(found["total_bytes"], shutil.disk_usage(node.folder).total)
+            self.assertTrue(pathlib.Path(found["log_dir"]).is_relative_to(node.directory), found)
+            self.assertEqual(found["total_bytes"], shutil.disk_usage(node.directory).total)
             self.assertEqual((found["sizes"]["sized", 0], ("single", 0) in found["sizes"]), (0, holds_single))
             self.assertEqual(move(client, found["log_dir"]), set() if holds_single else {"REPLICA_NOT_AVAILABLE"})
             self.assertEqual(move(client, "/other"), {"LOG_DIR_NOT_FOUND"})
@@ -84,11 +84,11 @@ class Tools(unittest.TestCase):
         self.cluster.create("sink")
         self.cluster.produce("sink", [{"value": "before"}])
         producer = Producer(self.cluster.config({"transactional.id": "sink-0"}))
-        producer.init_transactions(PATIENCE)
+        producer.init_transactions(TIMEOUT)
         producer.begin_transaction()
         for value in "abc":
             producer.produce("sink", value)
-        self.assertEqual(producer.flush(PATIENCE), 0)
+        self.assertEqual(producer.flush(TIMEOUT), 0)
         clients = [self.client(node) for node in range(3)]
 
         def described(client: Client) -> dict:
@@ -101,7 +101,7 @@ class Tools(unittest.TestCase):
         listed = [call(client, "ListTransactions", 1, state_filters=["Ongoing"], producer_id_filters=[found["producer_id"]])
                   for client in clients]
         self.assertEqual([it["transactional_id"] for response in listed for it in response["transaction_states"]], ["sink-0"])
-        producer.abort_transaction(PATIENCE)
+        producer.abort_transaction(TIMEOUT)
         eventually("aborted", lambda: described(clients[0])["current_txn_start_offset"] == -1)
 
     def test_a_producer_byte_rate_is_the_users_quota(self):
@@ -146,7 +146,7 @@ class Tools(unittest.TestCase):
 
     def test_scram_credentials_are_those_of_internal_users(self):
         self.cluster.put("/api/users/imported", {"password_hash": "", "tags": ""})
-        described = self.cluster.admin.describe_user_scram_credentials().result(PATIENCE)
+        described = self.cluster.admin.describe_user_scram_credentials().result(TIMEOUT)
         self.assertEqual([(it.mechanism.name, it.iterations) for it in described["app"].scram_credential_infos],
                          [("SCRAM_SHA_256", 4096), ("SCRAM_SHA_512", 4096)])
         self.assertNotIn("imported", described)
@@ -155,7 +155,7 @@ class Tools(unittest.TestCase):
         self.cluster.create("renewed")
         client, expires = self.client(), int(time.time()) + 1000
         first = authenticate(client, token("shop", "rabbitmq.write:*/*", expires))
-        self.assertAlmostEqual(first["session_lifetime_ms"], 1_000_000, delta=PATIENCE * 1000)
+        self.assertAlmostEqual(first["session_lifetime_ms"], 1_000_000, delta=TIMEOUT * 1000)
         self.assertEqual(client.create("forbidden"), 29)
         # The requests around the exchange are pipelined.
         produce = {"acks": -1, "timeout_ms": 30_000, "topic_data": [
@@ -165,7 +165,7 @@ class Tools(unittest.TestCase):
                 send(client, "Produce", 9, **produce)]
         responses = [receive(client, codec) for codec in sent]
         self.assertEqual(list(map(errors, responses)), [set(), set(), set(), {"TOPIC_AUTHORIZATION_FAILED"}])
-        self.assertAlmostEqual(responses[2]["session_lifetime_ms"], 2_000_000, delta=PATIENCE * 1000)
+        self.assertAlmostEqual(responses[2]["session_lifetime_ms"], 2_000_000, delta=TIMEOUT * 1000)
         self.assertEqual(client.create("permitted"), 0)
 
     def test_a_failed_reauthentication_closes_the_connection(self):
@@ -185,7 +185,7 @@ class Tools(unittest.TestCase):
     def test_librdkafka_keeps_its_connection_beyond_its_first_token(self):
         scope = "rabbitmq.configure:other/* rabbitmq.write:other/*"
         self.assertEqual(self.client(0, token("admin", scope), "other:").create("events"), 0)
-        at_a_feasible_pace(lambda pace: self.outlive_a_token(scope, 6 * pace))
+        retry_with_longer_timers(lambda pace: self.outlive_a_token(scope, 6 * pace))
 
     def outlive_a_token(self, scope: str, seconds: int):
         issued, user = [], f"renewing-{seconds}"
@@ -199,12 +199,12 @@ class Tools(unittest.TestCase):
 
         def produce() -> bool:
             producer.produce("events", "x", on_delivery=lambda error, _: reports.append(error))
-            return producer.flush(PATIENCE) == 0
+            return producer.flush(TIMEOUT) == 0
 
         reports, problems = [], []
         producer = Producer(self.cluster.config({"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER",
                                                  "oauth_cb": issue, "error_cb": problems.append}))
         before = eventually("connected", lambda: produce() and connections())
-        eventually("expired", lambda: produce() and time.time() > issued[0] + 0.5, seconds + PATIENCE)
+        eventually("expired", lambda: produce() and time.time() > issued[0] + 0.5, seconds + TIMEOUT)
         self.assertEqual((set(reports), problems), ({None}, []))
         self.assertTrue(connections() & before)

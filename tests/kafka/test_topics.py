@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from tests.kafka import flexible, wire
 from tests.kafka.harness import KafkaCluster
 from tests.kafka.test_tools import call
-from tests.support.cluster import LONG_LEASE, PATIENCE, eventually, freeze
+from tests.support.cluster import LONG_LEASE, TIMEOUT, eventually, freeze
 
 POLICY = """
 [[policy]]
@@ -26,7 +26,7 @@ def error_of(futures: dict) -> int:
     """The error code of the only result of a request."""
     [future] = futures.values()
     try:
-        future.result(PATIENCE)
+        future.result(TIMEOUT)
     except KafkaException as error:
         return error.args[0].code()
     return 0
@@ -37,7 +37,7 @@ class Topics(unittest.TestCase):
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(KafkaCluster(LONG_LEASE))
         cls.cluster.nodes[0].apply(POLICY)
-        by_address = {f"{it.host}:{it.port}": it.id for it in cls.cluster.admin.list_topics(timeout=PATIENCE).brokers.values()}
+        by_address = {f"{it.host}:{it.port}": it.id for it in cls.cluster.admin.list_topics(timeout=TIMEOUT).brokers.values()}
         cls.brokers = [by_address[cls.cluster.address(node)] for node in cls.cluster.nodes]
 
     def setUp(self):
@@ -50,7 +50,7 @@ class Topics(unittest.TestCase):
         return self.create(topic, len(replicas), replica_assignment=list(replicas), **options)
 
     def partitions(self, topic: str) -> list:
-        found = self.cluster.admin.list_topics(topic, PATIENCE).topics[topic].partitions
+        found = self.cluster.admin.list_topics(topic, TIMEOUT).topics[topic].partitions
         return [found[index] for index in sorted(found)]
 
     def placement(self, topic: str) -> list[tuple]:
@@ -199,7 +199,7 @@ class Topics(unittest.TestCase):
         def writes(request, topics: list) -> int:
             before = self.quorum()["high_watermark"]
             for future in request(topics).values():
-                future.result(PATIENCE)
+                future.result(TIMEOUT)
             return self.quorum()["high_watermark"] - before
 
         admin, names = self.cluster.admin, [f"many.{n}" for n in range(30)]
@@ -213,13 +213,13 @@ class Topics(unittest.TestCase):
             self.addCleanup(os.kill, node.pid, signal.SIGCONT)
         eventually("cut off", lambda: sum(it["alive"] for it in alone.get("/api/nodes")["nodes"]) == 1)
         admin = AdminClient(self.cluster.config({"bootstrap.servers": self.cluster.address(alone)}))
-        self.assertEqual(set(admin.list_topics(timeout=PATIENCE).brokers), set(self.brokers))
+        self.assertEqual(set(admin.list_topics(timeout=TIMEOUT).brokers), set(self.brokers))
 
 
 class Copies(unittest.TestCase):
     def test_a_standby_and_a_backup_keep_the_names_and_the_number_of_replicas(self):
         def topics(cluster: KafkaCluster) -> dict:
-            listed = cluster.admin.list_topics(timeout=PATIENCE).topics.items()
+            listed = cluster.admin.list_topics(timeout=TIMEOUT).topics.items()
             return {name: [len(topic.partitions[n].replicas) for n in sorted(topic.partitions)] for name, topic in listed}
 
         def check(cluster: KafkaCluster) -> None:
@@ -239,7 +239,7 @@ class Copies(unittest.TestCase):
             for stream in ("gaps-0", "gaps-2"):
                 self.assertEqual(active.nodes[0].status("DELETE", f"/api/queues/%2F/{stream}"), 204)
             with wire.Client(active.address(active.nodes[0])) as client:
-                self.assertEqual(flexible.reassign(client, "a", list(active.admin.list_topics(timeout=PATIENCE).brokers)), 0)
+                self.assertEqual(flexible.reassign(client, "a", list(active.admin.list_topics(timeout=TIMEOUT).brokers)), 0)
             active.nodes[0].report("backup", backup)
             standby.nodes[0].report("standby", "take-over")
             check(standby)

@@ -15,7 +15,7 @@ import unittest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import OffsetSpec
 from tests.kafka.harness import HERE, KafkaCluster, java
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 RECORDS, PARTITIONS = 300, 3
 TOOLS = "org.apache.kafka.tools."
@@ -54,7 +54,7 @@ class Clients(unittest.TestCase):
             send(range(RECORDS // 3))
             if finishes_input:
                 processes[0].stdin.close()
-            eventually("received", lambda: received(RECORDS // 3), 2 * PATIENCE)
+            eventually("received", lambda: received(RECORDS // 3), 2 * TIMEOUT)
             if finishes_input:
                 processes[0] = start(commands[0])
             send(range(RECORDS // 3, RECORDS * 2 // 3))
@@ -63,19 +63,19 @@ class Clients(unittest.TestCase):
             send(range(RECORDS * 2 // 3, RECORDS))
             if finishes_input:
                 processes[0].stdin.close()
-            eventually("received after the kill", lambda: received(RECORDS), 2 * PATIENCE)
+            eventually("received after the kill", lambda: received(RECORDS), 2 * TIMEOUT)
         ends = cluster.admin.list_offsets({TopicPartition(topic, it): OffsetSpec.latest() for it in range(PARTITIONS)})
         self.assertEqual(sum(end.result().offset for end in ends.values()), RECORDS, "records were stored twice")
 
     def kafkajs(self, script: str, topic: str) -> list:
-        if not (folder := self.work / "node").exists():
-            shutil.copytree(HERE / "clients/node", folder)
-            subprocess.run(["npm", "install", "--silent", "--no-audit"], cwd=folder, check=True)
-        return ["node", folder / script, self.cluster.bootstrap, topic]
+        if not (directory := self.work / "node").exists():
+            shutil.copytree(HERE / "clients/node", directory)
+            subprocess.run(["npm", "install", "--silent", "--no-audit"], cwd=directory, check=True)
+        return ["node", directory / script, self.cluster.bootstrap, topic]
 
     def tool(self, name: str, *arguments: str) -> str:
         command = java(TOOLS + name, "--bootstrap-server", self.cluster.bootstrap, *arguments)
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=2 * PATIENCE).stdout
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=2 * TIMEOUT).stdout
 
     def test_kcat(self):
         kcat = ["kcat", "-q", "-E", "-b", self.cluster.bootstrap, "-X", "log_level=0"]
@@ -142,7 +142,7 @@ class Clients(unittest.TestCase):
             self.assertIn(expected, description)
 
     def test_reassignment_and_election_tools(self):
-        a, b, c = self.cluster.admin.list_topics(timeout=PATIENCE).brokers
+        a, b, c = self.cluster.admin.list_topics(timeout=TIMEOUT).brokers
         self.tool("TopicCommand", "--create", "--topic", "moved", "--replica-assignment", f"{a}:{b},{b}:{a}")
         plan = self.work / "plan.json"
         plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [c, b, a]}]}))

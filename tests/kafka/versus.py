@@ -12,7 +12,7 @@ import sys
 from confluent_kafka.admin import NewTopic
 from tests.kafka.apache import ApacheKafka
 from tests.kafka.harness import KafkaCluster, java
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 from tests.support.processes import cpu_seconds, resident_bytes
 
 CLIENT_JVM = ("-Xmx512M", "-XX:+UseSerialGC")
@@ -49,7 +49,7 @@ class Bench:
         topic, admin = f"bench-{self.topics}", self.cluster.admin
         wanted = NewTopic(topic, partition_count, 3, config={"min.insync.replicas": "2"} | config)
         admin.create_topics([wanted])[topic].result()
-        partitions = lambda: admin.list_topics(topic, PATIENCE).topics[topic].partitions.values()
+        partitions = lambda: admin.list_topics(topic, TIMEOUT).topics[topic].partitions.values()
         eventually("in sync", lambda: {len(it.isrs) for it in partitions()} == {3})
         return topic
 

@@ -1,5 +1,5 @@
-"""The definitions of a running RabbitMQ with mirrored queues are imported: the application runs on them, and they
-come out as they went in. from_rabbitmq.sh starts it.
+"""Imports the definitions of a running RabbitMQ with mirrored queues. An application must work with them, and the
+export must equal the import. from_rabbitmq.sh runs this script.
 
     definitions.py PORT_OF_RABBITMQS_API
 """

@@ -1,5 +1,4 @@
-"""A RabbitMQ broker is migrated to a cluster; the migration is killed in the
-middle, more than once, and run again until it says that all of it is there.
+"""Migrates a RabbitMQ broker to a cluster. The migration is killed several times, and repeated until it reports success.
 
     migrate.py --http http://guest:guest@127.0.0.1:15672 --amqp amqp://guest:guest@127.0.0.1:5672
 
@@ -18,14 +17,14 @@ import urllib.parse
 import urllib.request
 
 import pika
-from tests.support.cluster import PATIENCE, WARREN, Cluster, eventually
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, eventually
 
 STREAMS = 9
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": 1})
 
 
 def ask(http: str, method: str, path: str, body=None):
-    """Asks RabbitMQ's management API."""
+    """Sends a request to RabbitMQ's management API."""
     uri = urllib.parse.urlparse(http)
     passwords = urllib.request.HTTPPasswordMgrWithDefaultRealm()
     base = f"http://{uri.hostname}:{uri.port}"
@@ -57,7 +56,7 @@ def fill(http: str, amqp: str, queues: int, messages: int) -> None:
             channel.queue_bind(f"q{queue}", "sales", f"k.{queue}.#")
             for number in range(each):
                 channel.basic_publish("", f"q{queue}", b"%d %d" % (queue, number), PERSISTENT)
-        # More than are moved at a time.
+        # More than one batch of the migration.
         for stream in range(STREAMS):
             channel.queue_declare(f"s{stream}", durable=True, arguments={"x-queue-type": "stream"})
             for number in range(each):
@@ -68,10 +67,10 @@ def fill(http: str, amqp: str, queues: int, messages: int) -> None:
     print(f"{queues} queues and {STREAMS} streams with {each} messages each are in RabbitMQ")
 
 
-def migrate(cluster: Cluster, options, folder: pathlib.Path, kill_after: float | None) -> int | None:
+def migrate(cluster: Cluster, options, directory: pathlib.Path, kill_after: float | None) -> int | None:
     """Runs the migration; None if it was killed."""
     command = [WARREN, "migrate", options.http, "--from-amqp", options.amqp, "--node", cluster.nodes[0].http,
-               "--journal", folder / "journal.json", "--policy-file", folder / "policy.toml"]
+               "--journal", directory / "journal.json", "--policy-file", directory / "policy.toml"]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
         output, _ = process.communicate(timeout=kill_after)
@@ -84,7 +83,7 @@ def migrate(cluster: Cluster, options, folder: pathlib.Path, kill_after: float |
 
 
 def limited(node, queues: int) -> None:
-    """What virtual hosts and users are limited to there, they are here."""
+    """The limits of virtual hosts and users have been migrated."""
     shop = next(vhost for vhost in node.get("/api/vhosts") if vhost["name"] == "shop")
     assert shop["limits"] == {"max-queues": queues + STREAMS}, shop
     teller = next(user for user in node.get("/api/users") if user["name"] == "teller")
@@ -93,12 +92,12 @@ def limited(node, queues: int) -> None:
 
 
 def copied(channel, stream: str, each: int) -> int:
-    """All of a stream is there, in order; how many came twice."""
+    """Checks that a stream is complete and in order. Returns the number of duplicates."""
     channel.basic_qos(prefetch_count=1000)
     first: dict[bytes, None] = {}
     length = came = channel.queue_declare(stream, passive=True).method.message_count
-    for method, _, body in channel.consume(stream, inactivity_timeout=PATIENCE, arguments={"x-stream-offset": "first"}):
-        assert method, f"{stream}: {came} of {length} did not come"
+    for method, _, body in channel.consume(stream, inactivity_timeout=TIMEOUT, arguments={"x-stream-offset": "first"}):
+        assert method, f"{stream}: {came} of {length} did not arrive"
         first[body] = None
         channel.basic_ack(method.delivery_tag)
         came -= 1
@@ -123,17 +122,17 @@ def main() -> None:
     if not options.filled:
         fill(options.http, options.amqp, options.queues, options.messages)
     each = options.messages // options.queues
-    with Cluster() as cluster, tempfile.TemporaryDirectory() as folder:
-        folder = pathlib.Path(folder)
+    with Cluster() as cluster, tempfile.TemporaryDirectory() as directory:
+        directory = pathlib.Path(directory)
         began, kills, result = time.monotonic(), 0, None
         while result is None:
-            # Once definitions are through, each run is killed in the middle of messages.
-            result = migrate(cluster, options, folder, options.after if kills < options.kills else None)
+            # Once the definitions are imported, each run is killed while it moves messages.
+            result = migrate(cluster, options, directory, options.after if kills < options.kills else None)
             kills += result is None
             if result is None:
                 print(f"killed after {options.after} s, run again")
         print(f"done in {time.monotonic() - began:.1f} s, killed {kills} times")
-        assert result == 0, "the migration says that something is missing"
+        assert result == 0, "the migration reports missing data"
         node = cluster.nodes[1]
         parameters = node.parameters(virtual_host="shop", credentials=pika.PlainCredentials("teller", "s3cret"))
         twice = 0
@@ -141,9 +140,9 @@ def main() -> None:
             channel = connection.channel()
             for queue in range(options.queues):
                 seen: dict[bytes, int] = {}
-                # As many as there are, and whatever there is beyond.
+                # The expected messages, and any surplus.
                 length = channel.queue_declare(f"q{queue}", passive=True).method.message_count
-                for method, properties, body in channel.consume(f"q{queue}", auto_ack=True, inactivity_timeout=PATIENCE):
+                for method, properties, body in channel.consume(f"q{queue}", auto_ack=True, inactivity_timeout=TIMEOUT):
                     if method is None:
                         break
                     assert properties.headers == {"kept": 1}, properties
@@ -156,7 +155,7 @@ def main() -> None:
                 assert seen.keys() == expected, f"q{queue}: {len(expected - seen.keys())} lost"
                 twice += sum(count - 1 for count in seen.values())
             again = sum(copied(channel, f"s{stream}", each) for stream in range(STREAMS))
-            # The bindings are there too.
+            # The bindings have been migrated too.
             channel.basic_publish("sales", "k.0.x", b"new")
             eventually("routed", lambda: channel.basic_get("q0", auto_ack=True)[0] is not None)
         print(f"{options.messages} messages of {options.queues} queues: 0 lost, {twice} twice; "

@@ -12,7 +12,7 @@ import unittest
 import urllib.request
 
 import pika
-from tests.support.cluster import PATIENCE, PERSISTENT, WARREN, basic_login, confirming, eventually, skipped
+from tests.support.cluster import PERSISTENT, TIMEOUT, WARREN, basic_login, confirming, eventually, skipped
 from tests.support.machines import add_host, enter
 from tests.support.processes import check_no_panic, is_gone, running
 
@@ -70,7 +70,7 @@ class Host:
     def restart(self, **options: str) -> None:
         if self.process:
             self.process.terminate()
-            self.test.assertEqual(self.process.wait(PATIENCE), 0)
+            self.test.assertEqual(self.process.wait(TIMEOUT), 0)
         self.start(**options)
         self.wait_for(STARTED)
 
@@ -78,7 +78,7 @@ class Host:
         request = urllib.request.Request(f"http://{address(self.number)}:15672/api/{path}", method=method)
         request.add_header("Accept", "application/json")
         request.add_header("Authorization", basic_login(user, user))
-        with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+        with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
             return json.loads(response.read() or "null")
 
     def connect(self, user: str = "guest", vhost: str = "/", port: int = 5672) -> pika.BlockingConnection:
@@ -101,13 +101,13 @@ class SingleNode(unittest.TestCase):
         self.assertEqual([vhost["name"] for vhost in host.api("vhosts", user="app")], ["shop"])
         self.assertEqual(host.api("queues/shop/a", user="app")["type"], "quorum")
         self.assertEqual(host.api("cluster-name", user="app"), {"name": "named"})
-        with urllib.request.urlopen(f"http://{address(1)}:15692/metrics", timeout=PATIENCE) as response:
+        with urllib.request.urlopen(f"http://{address(1)}:15692/metrics", timeout=TIMEOUT) as response:
             self.assertRegex(response.read().decode(), r'rabbitmq_queue_messages\{[^}]*queue="a"(.|\n)*\nwarren_')
         host.restart(name="second", **variables)
         with host.connect("app", "shop", 5673) as connection:
             self.assertEqual(connection.channel().basic_get("a")[2], b"kept")
 
-    def test_its_ports_for_peers_reject_local_strangers(self):
+    def test_its_ports_for_peers_reject_unauthenticated_local_connections(self):
         host = Host(self, 1, "")
         host.restart()
         sockets = subprocess.check_output(["ip", "netns", "exec", "h1", "ss", "-Hltn", "src", "127.0.0.1"], text=True)
@@ -118,7 +118,7 @@ class SingleNode(unittest.TestCase):
                  r"s.sendall(b'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'); sys.exit(0 if s.recv(9)[3:4] == b'\x04' else 1)")
         for port in ports:
             command = ["ip", "netns", "exec", "h1", sys.executable, "-c", probe, port]
-            self.assertNotEqual(subprocess.run(command, capture_output=True, timeout=PATIENCE, check=False).returncode, 0)
+            self.assertNotEqual(subprocess.run(command, capture_output=True, timeout=TIMEOUT, check=False).returncode, 0)
 
     def test_definitions_are_imported_at_every_start_unless_unchanged(self):
         conf = "load_definitions = ROOT/definitions\n"
@@ -146,10 +146,10 @@ class SingleNode(unittest.TestCase):
         host.write("etc/rabbitmq/conf.d/10-defaults.conf", "")
         systemd = self.enterContext(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
         systemd.bind(str(host.root / "notify"))
-        systemd.settimeout(PATIENCE)
+        systemd.settimeout(TIMEOUT)
         pid_file = host.root / "pid"
         host.start("-detached", RABBITMQ_PID_FILE=str(pid_file), NOTIFY_SOCKET=str(host.root / "notify"))
-        self.assertEqual(host.process.wait(PATIENCE), 0)
+        self.assertEqual(host.process.wait(TIMEOUT), 0)
         pid = int(eventually("writing the pid file", pid_file.read_text))
         try:
             self.assertEqual(systemd.recv(64), b"READY=1")

@@ -11,7 +11,7 @@ import pika
 from tests.conversions import client, matrix
 from tests.modes.two_sites import Inboxes, connect, cut, heal, policy, receive, settings_of
 from tests.support import amqp
-from tests.support.cluster import PATIENCE, eventually
+from tests.support.cluster import TIMEOUT, eventually
 
 
 def numbered(prefix, count=20):
@@ -140,7 +140,7 @@ class Faults(unittest.TestCase):
             self.berlin.publish("", name, [body], headers={"x-deduplication-header": body})
         with self.paris.channel() as channel:
             channel.basic_qos(prefetch_count=1)
-            self.assertIsNotNone(next(channel.consume(name, inactivity_timeout=PATIENCE))[0])
+            self.assertIsNotNone(next(channel.consume(name, inactivity_timeout=TIMEOUT))[0])
         self.expect(name, numbered("job"), self.berlin)
 
     def test_a_job_that_moves_is_not_filtered(self):
@@ -168,10 +168,10 @@ class Faults(unittest.TestCase):
                 self.expect(queue, bodies)
 
         def roll_back():
-            shutil.rmtree(node.folder)
-            shutil.move(self.berlin.data / "copy", node.folder)
+            shutil.rmtree(node.directory)
+            shutil.move(self.berlin.data / "copy", node.directory)
 
-        restart(lambda: shutil.copytree(node.folder, self.berlin.data / "copy"), numbered("lost timeline"))
+        restart(lambda: shutil.copytree(node.directory, self.berlin.data / "copy"), numbered("lost timeline"))
         restart(lambda: None, numbered("later epoch"))
         restart(roll_back, numbered("new"))
 
@@ -192,7 +192,7 @@ class Faults(unittest.TestCase):
         subscriber = client.Mqtt(self.paris.node.listener("mqtt")).subscribe("direct", 0)
         eventually("tapped", lambda: any(it["name"] == f"federation: {name} -> paris Af" for it in self.berlin.node.get("/api/exchanges")))
         self.berlin.publish(name, "direct", ["for a subscriber"])
-        self.assertEqual(subscriber.messages.get(timeout=PATIENCE).payload, b"for a subscriber")
+        self.assertEqual(subscriber.messages.get(timeout=TIMEOUT).payload, b"for a subscriber")
         subscriber.close()
 
         def run(site, action, request):

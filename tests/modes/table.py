@@ -200,5 +200,5 @@ class Table(unittest.TestCase):
                 done = berlin.try_apply([cell.policies(berlin, paris)[0]])
                 has_groups = "x-message-groups" in cell.feature.arguments
                 self.assertEqual(done.returncode == 0, has_groups, done.stderr)
-                said = berlin.command("status").stdout if has_groups else done.stderr
-                self.assertIn(f"does not support {cell.scope} '{cell.name}'", said)
+                output = berlin.command("status").stdout if has_groups else done.stderr
+                self.assertIn(f"does not support {cell.scope} '{cell.name}'", output)

@@ -4,7 +4,7 @@ import collections
 import json
 
 import pika
-from tests.remote.sites import Road
+from tests.remote.sites import Relay
 from tests.stomp.harness import StompCluster
 from tests.support import amqp
 from tests.support.cluster import Cluster, confirming, eventually
@@ -19,12 +19,12 @@ class Site(StompCluster):
     def __init__(self, name, nodes=1):
         super().__init__(f'cluster.name="{name}"', *LISTENERS, nodes=nodes)
         self.name, self.node = name, self.nodes[-1]
-        self.road = Road(self.node)
-        self.uri = f"amqp://guest:guest@127.0.0.1:{self.road.port}"
+        self.relay = Relay(self.node)
+        self.uri = f"amqp://guest:guest@127.0.0.1:{self.relay.port}"
         self.connection = None
 
     def __exit__(self, *failure):
-        self.road.close()
+        self.relay.close()
         super().__exit__(*failure)
 
     def channel(self):
@@ -138,11 +138,11 @@ def cut(*sites: Cluster):
 
     def attempt() -> int:
         heal(*sites)
-        return sum(site.road.cut() for site in sites)
+        return sum(site.relay.cut() for site in sites)
 
     eventually("cutting a link", attempt)
 
 
 def heal(*sites: Cluster):
     for site in sites:
-        site.road.heal()
+        site.relay.heal()

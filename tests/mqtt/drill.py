@@ -14,7 +14,7 @@ from tests.mqtt.packets import V3, V5
 from tests.mqtt.workload import BROKEN, PORT, RETAINED, Publisher, RetainedReader, Subscriber, connect, decode, encode
 from tests.stomp.wire import Closed
 from tests.support import machines
-from tests.support.cluster import PATIENCE, NotYet, eventually
+from tests.support.cluster import TIMEOUT, NotYet, eventually
 
 
 class Nodes(machines.Machines):
@@ -29,7 +29,7 @@ class Nodes(machines.Machines):
 def connected(node, client_id, **options):
     def attempt():
         with contextlib.suppress(Closed):
-            return connect(node, client_id, timeout=PATIENCE, **options)
+            return connect(node, client_id, timeout=TIMEOUT, **options)
 
     return eventually(f"connected to {node.name}", attempt)
 
@@ -57,7 +57,7 @@ class Drill:
                 raise NotYet(stalled, self.history.defects[-3:])
             return True
 
-        eventually("progressing", has_progressed, 2 * PATIENCE)
+        eventually("progressing", has_progressed, 2 * TIMEOUT)
 
     def device(self, node):
         """An idle connection with a will."""
@@ -82,7 +82,7 @@ class Drill:
             if kind == "kill":
                 wills = {will for node, will, _ in devices if node is victim}
                 eventually("published by the survivors", lambda: wills <= set(self.subscribers[0].received))
-        eventually("healthy", self.cluster.is_healthy, 2 * PATIENCE)
+        eventually("healthy", self.cluster.is_healthy, 2 * TIMEOUT)
         self.wait_for_progress(self.readers)
         self.writer.is_paused = False
         self.wait_for_progress()

@@ -1,4 +1,4 @@
-"""What the drill's clients observed, and the guarantees that it must satisfy."""
+"""The observations of the drill's clients, and the guarantees that they must satisfy."""
 
 import collections
 import dataclasses

@@ -1,4 +1,4 @@
-"""What real installations rely on beyond the specifications: bridges, old firmware, large hubs, `$SYS` and the order of packets."""
+"""Behaviour that installations need beyond the specifications: bridges, old firmware, large hubs, `$SYS` and packet order."""
 
 import urllib.parse
 

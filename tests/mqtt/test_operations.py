@@ -1,4 +1,4 @@
-"""What operators do with MQTT's state: listings, deletions, metrics, backups and standby sites."""
+"""Operations on MQTT's state: listings, deletions, metrics, backups and standby sites."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""What the specifications leave to a server: logins, permissions, limits, alarms, other protocols and restarts."""
+"""Behaviour that the specifications leave open: logins, permissions, limits, alarms, other protocols and restarts."""
 
 import contextlib
 import pathlib
@@ -366,7 +366,7 @@ class Alarmed(OnOneNode):
         channel = self.api.channel()
         channel.queue_declare("sensors", durable=True)
         channel.queue_bind("sensors", "amq.topic", "sensor")
-        eventually("alarmed", lambda: "resource alarm" in (self.node.folder / "log").read_text())
+        eventually("alarmed", lambda: "resource alarm" in (self.node.directory / "log").read_text())
         (sensor := self.t.open()).write(b"PROXY TCP4 127.0.0.1 127.0.0.1 3 1883\r\n")
         self.t.connect(over=sensor).send("sensor")
         sensor.close()

@@ -6,7 +6,7 @@ import os
 import pathlib
 import subprocess
 
-from tests.support.cluster import PATIENCE, free_port, response_to
+from tests.support.cluster import TIMEOUT, free_port, response_to
 
 PROGRAM = pathlib.Path(os.environ["CARGO_TARGET_DIR"]) / "debug/warren-relay"
 
@@ -34,4 +34,4 @@ class Relay:
 
     def __exit__(self, *_):
         self.process.terminate()
-        assert self.process.wait(PATIENCE) == 0
+        assert self.process.wait(TIMEOUT) == 0

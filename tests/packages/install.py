@@ -21,7 +21,7 @@ FILES = 15_000
 
 
 def manual() -> list[str]:
-    """What is typed on one machine, then on each, then on one of them."""
+    """The manual's commands: for one machine, then for each, then for any one."""
     section = re.search(r"\n## Install on three machines\n(.*?)\n##", MANUAL.read_text(), re.DOTALL)[1]
     first, each, last = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
     assert len((first + each + last).splitlines()) <= 10, "more than ten lines"
@@ -29,7 +29,7 @@ def manual() -> list[str]:
 
 
 def queue(machine: Machine) -> dict:
-    """What `warren queues` says of the queue there; nothing while the node does not answer."""
+    """The queue's row in `warren queues`, or nothing while the node does not respond."""
     asked = machine.ask("warren queues --json --name orders")
     return json.loads(asked.stdout)[0] if asked.returncode == 0 else {"in_sync": []}
 
@@ -40,11 +40,11 @@ def in_sync(machine: Machine, nodes: int = 3) -> None:
 
 def unit(machine: Machine, what: str) -> str:
     """A property of the unit."""
-    return machine.says(f"systemctl show --value --property {what} warren")
+    return machine.last_line(f"systemctl show --value --property {what} warren")
 
 
 def form(machines: list[Machine], package: pathlib.Path) -> None:
-    """Does as the manual says."""
+    """Follows the manual's instructions."""
     first, each, last = manual()
     machines[0].type(first)
     secret = (machines[0].root / "root/secret").read_text()
@@ -66,12 +66,12 @@ def form(machines: list[Machine], package: pathlib.Path) -> None:
 
 
 def as_a_service(machine: Machine) -> None:
-    """The node runs as its unit says, and the unit is a careful one."""
+    """The node runs with the settings of its unit, and the unit is hardened."""
     assert not machine.type("systemd-analyze verify --man=no warren.service")
     machine.type("systemd-analyze security --threshold 20 --no-pager warren.service")
     pid = unit(machine, "MainPID")
     status = dict(line.split(":\t", 1) for line in machine.type(f"cat /proc/{pid}/status").splitlines())
-    assert status["Uid"].split()[0] == machine.says("id -u warren") != "0", status
+    assert status["Uid"].split()[0] == machine.last_line("id -u warren") != "0", status
     assert int(status["CapEff"], 16) == int(status["CapBnd"], 16) == 0, status
     assert int(re.search(r"Max open files +(\d+)", machine.type(f"cat /proc/{pid}/limits"))[1]) >= FILES
     owners = machine.type("stat --format '%A %U %G %n' /etc/warren/* /var/lib/warren").splitlines()
@@ -88,13 +88,13 @@ def as_a_service(machine: Machine) -> None:
 
 
 def upgrade(machine: Machine, later: pathlib.Path) -> None:
-    """A later package keeps what the administrator wrote, and the node goes on with its data."""
+    """An upgrade keeps the administrator's configuration and the node's data."""
     before, config = unit(machine, "MainPID"), machine.type("cat /etc/warren/warren.toml")
     machine.type("rm warren_*.deb")
     shutil.copy(later, machine.root / "root")
     # Debian asks since both have changed the configuration; "n" keeps the administrator's.
-    said = machine.type("apt install ./warren_*.deb", answers="n\n")
-    assert "keep your currently-installed version" in said, said
+    output = machine.type("apt install ./warren_*.deb", answers="n\n")
+    assert "keep your currently-installed version" in output, output
     after = unit(machine, "MainPID")
     assert after not in ("0", before)
     assert machine.type(f"readlink /proc/{after}/exe") == "/usr/bin/warren\n"
@@ -105,30 +105,30 @@ def upgrade(machine: Machine, later: pathlib.Path) -> None:
 
 
 def remove(machine: Machine) -> None:
-    """What is removed leaves its data, and goes on with them when it is installed again."""
-    said = machine.type("apt remove warren", answers="y\n")
-    assert "stay in /var/lib/warren" in said, said
+    """Removing the package keeps the data, and a reinstallation uses it."""
+    output = machine.type("apt remove warren", answers="y\n")
+    assert "stay in /var/lib/warren" in output, output
     assert unit(machine, "MainPID") == "0"
     machine.type("apt install ./warren_*.deb && systemctl enable --now warren", answers="y\n")
     in_sync(machine)
 
 
 def purge(machine: Machine) -> None:
-    """What is purged leaves nothing but the user."""
-    said = machine.type("apt purge warren", answers="y\n")
-    assert "removing Warren's messages" in said, said
+    """Purging the package leaves only the user."""
+    output = machine.type("apt purge warren", answers="y\n")
+    assert "removing Warren's messages" in output, output
     left = machine.type("find / -xdev -name '*warren*' ! -path '/root/*' ! -path '/var/log/*'")
     assert not left, left
 
 
 def alone(machine: Machine) -> None:
-    """A node with the configuration that comes with the package, for the clients of its machine."""
+    """The packaged configuration runs a single node for local clients."""
 
     def serves() -> bool:
         return machine.ask("amqp-declare-queue --queue own").returncode == 0
 
-    said = machine.type("apt install ./warren_*.deb", answers="y\n")
-    assert "waits for its configuration" in said, said
+    output = machine.type("apt install ./warren_*.deb", answers="y\n")
+    assert "waits for its configuration" in output, output
     assert unit(machine, "ActiveState") == "inactive"
     machine.type("systemctl enable --now warren")
     eventually("serving alone", serves)

@@ -42,7 +42,7 @@ def manual() -> list[str]:
 
 
 def unit(machine: Machine, name: str) -> str:
-    return machine.says(f"systemctl show --value --property {name} rabbitmq-server")
+    return machine.last_line(f"systemctl show --value --property {name} rabbitmq-server")
 
 
 def provision(machine: Machine) -> None:
@@ -65,7 +65,7 @@ def install_fresh(machine: Machine, install: str) -> None:
     output = machine.type(install, answers="y\n")
     assert "Warning" not in output and "Warren waits" not in output, output
     assert (unit(machine, "ActiveState"), unit(machine, "UnitFileState")) == ("active", "enabled")
-    assert machine.says(f"stat --format %U /proc/{unit(machine, 'MainPID')}") == "rabbitmq"
+    assert machine.last_line(f"stat --format %U /proc/{unit(machine, 'MainPID')}") == "rabbitmq"
     assert not machine.type("systemd-analyze verify --man=no rabbitmq-server.service")
     provision(machine)
     machine.type("amqp-declare-queue --url amqp://127.0.0.1 --queue local")
@@ -94,7 +94,7 @@ def replace(machine: Machine, install: str, new_directory: str) -> None:
     before = machine.type(checksums)
 
     assert "do not purge rabbitmq-server" in machine.type(install, answers="y\n")
-    assert machine.says("dpkg-query --show --showformat '${db:Status-Status}' application") == "installed"
+    assert machine.last_line("dpkg-query --show --showformat '${db:Status-Status}' application") == "installed"
     assert unit(machine, "ActiveState") != "active"
     eventually("refused", lambda: "warren migrate" in machine.type("journalctl --unit rabbitmq-server"))
     machine.type(new_directory)

@@ -1,6 +1,5 @@
-"""What was told to wait, and its leader killed meanwhile: what was cancelled stays cancelled,
-what was moved has its new time, and a returned message that rests is delivered, not lost.
-Then the way back from a parking queue with `warren queues redrive`.
+"""Cancellations, changed due times and retry delays survive a failover. `warren queues redrive` returns messages from a
+parking queue.
 
     scheduled.py
 """
@@ -10,7 +9,7 @@ import time
 
 import pika
 from tests.support import amqp
-from tests.support.cluster import BROKEN_OFF, PERSISTENT, Cluster, confirming, eventually
+from tests.support.cluster import CONNECTION_ERRORS, PERSISTENT, Cluster, confirming, eventually
 
 EXCHANGE = "later"
 ROOM = "x-delayed-message:" + EXCHANGE
@@ -24,18 +23,18 @@ def publish(channel, id: str, **headers) -> None:
 
 
 def take(channel, queue: str):
-    """The next message, held."""
+    """Gets the next message without acknowledging it."""
     method, _, body = amqp.get(channel, queue)
     return method.delivery_tag, body.decode()
 
 
 def scheduled(node) -> list:
-    """The ids of what waits."""
+    """The IDs of the scheduled messages."""
     return [message["id"] for message in node.get(f"/api/exchanges/%2F/{EXCHANGE}/scheduled")["messages"]]
 
 
 def waits(cluster) -> None:
-    """Cancels and moves messages, and kills the leader of their waiting room."""
+    """Cancels and reschedules messages, and kills the leader of their delay queue."""
     leader = cluster.leader_of(ROOM)
     others = cluster.others(leader)
     channel = confirming(others[0].connect())
@@ -47,7 +46,7 @@ def waits(cluster) -> None:
     publish(channel, "soon", delay=HOUR)
     publish(channel, "soon", scheduled="move", delay=2000)
     leader.kill()
-    # The channel goes on; the next leader knows what has become of each.
+    # The channel stays open, and the next leader knows the state of each message.
     for unknown in ("cancelled", "never there"):
         try:
             publish(channel, unknown, scheduled="cancel")
@@ -69,13 +68,13 @@ def waits(cluster) -> None:
 
 
 def rests(cluster) -> None:
-    """Returns a message that is to rest for an hour, and kills the leader."""
+    """Requeues a message with a retry delay of an hour, and kills the leader."""
     leader = cluster.leader_of("work")
     other = cluster.others(leader)[0]
     channel = confirming(other.connect())
     channel.basic_publish("", "work", b"again", PERSISTENT, mandatory=True)
     channel.basic_nack(take(channel, "work")[0], requeue=True)
-    eventually("resting", lambda: (row := other.queue("work"))["ready"] == 0 and row["unacked"] == 1)
+    eventually("delayed", lambda: (row := other.queue("work"))["ready"] == 0 and row["unacked"] == 1)
     assert channel.basic_get("work")[0] is None, "it does not rest"
     leader.kill()
     # The delayed message is older, so it would come first if the next leader had ended its delay.
@@ -89,7 +88,7 @@ def rests(cluster) -> None:
 
 
 def goes_back(cluster) -> None:
-    """Moves many dead letters back, asking any node."""
+    """Redrives many dead letters through an arbitrary node."""
     count = 3_000
     channel = cluster.nodes[0].connect().channel()
     for number in range(count - 1):
@@ -99,7 +98,7 @@ def goes_back(cluster) -> None:
         tag, _ = take(channel, "work")
     channel.basic_nack(tag, multiple=True, requeue=False)
     node = cluster.nodes[1]
-    # One of them came from the test before.
+    # One of them remains from the previous scenario.
     eventually("parked", lambda: node.queue("parked")["ready"] == count)
     began = time.monotonic()
     node.warren("queues", "redrive", "parked")
@@ -108,7 +107,7 @@ def goes_back(cluster) -> None:
     again = node.attempt("queues", "redrive", "work", "--count", "2")
     assert again.returncode == 1 and "2 not moved: the queue in which it died is not known" in again.stdout, again
     channel.connection.close()
-    print(f"dead letters are back in their queue, {rate:.0f} a second")
+    print(f"dead letters are back in their queue, {rate:.0f} per second")
 
 
 def main() -> int:
@@ -125,7 +124,7 @@ def main() -> int:
         for test in (waits, rests, goes_back):
             try:
                 test(cluster)
-            except (AssertionError, TimeoutError, *BROKEN_OFF) as error:
+            except (AssertionError, TimeoutError, *CONNECTION_ERRORS) as error:
                 print(f"FAILED: {test.__name__}: {error!r}")
                 return 1
     print("passed")

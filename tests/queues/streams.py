@@ -1,6 +1,5 @@
-"""A stream on a cluster of real processes: published to, read by many from
-several places at once while its leader is killed, and read again from the first
-message. Nothing is lost, doubled or out of order for any of them.
+"""Several consumers read a stream from different positions while its leader is killed, and then it is read again from
+the start. No consumer may see a gap, a duplicate or a reordering.
 
 By hand, on a cluster of its own or on one that runs (`make cluster`):
 
@@ -14,7 +13,7 @@ import pathlib
 import threading
 import time
 
-from tests.support.cluster import PATIENCE, PERSISTENT, Cluster, eventually, in_sync
+from tests.support.cluster import PERSISTENT, TIMEOUT, Cluster, eventually, in_sync
 
 STREAM = {"x-queue-type": "stream"}
 CHUNK = 500
@@ -34,16 +33,16 @@ class Reader(threading.Thread):
             channel = connection.channel()
             channel.basic_qos(prefetch_count=self.prefetch)
             arguments = {"x-stream-offset": self.start_at}
-            for method, properties, body in channel.consume(self.name_, arguments=arguments, inactivity_timeout=PATIENCE):
+            for method, properties, body in channel.consume(self.name_, arguments=arguments, inactivity_timeout=TIMEOUT):
                 if method is None:
-                    raise TimeoutError(f"nothing for {PATIENCE} s after {len(self.offsets)} messages")
+                    raise TimeoutError(f"nothing for {TIMEOUT} s after {len(self.offsets)} messages")
                 self.offsets.append(properties.headers["x-stream-offset"])
                 self.bodies.append(body)
                 channel.basic_ack(method.delivery_tag)
                 if body == self.last:
                     break
             connection.close()
-        except Exception as failure:  # told by check()
+        except Exception as failure:  # Reported by check().
             self.failure = failure
 
     def check(self, first, published):
@@ -61,7 +60,7 @@ def text(number):
     return b"%d of a stream" % number
 
 
-def publish(node, name, numbers, told=None):
+def publish(node, name, numbers, on_progress=None):
     """Publishes in order with confirms; each chunk is confirmed before the next."""
     connection = node.connect()
     channel = connection.channel()
@@ -79,8 +78,8 @@ def publish(node, name, numbers, told=None):
         if sent % CHUNK == 0:
             while confirmed[0] < sent:
                 connection.process_data_events(0.05)
-            if told:
-                told(number)
+            if on_progress:
+                on_progress(number)
     while confirmed[0] < sent:
         connection.process_data_events(0.05)
     connection.close()
@@ -110,12 +109,12 @@ def main():
             reader.start()
         killed = []
 
-        def told(number):
+        def on_progress(number):
             if number >= half and not killed:
                 killed.append(number)
                 leader.kill()
 
-        publish(others[1], name, range(half // 2, count), told)
+        publish(others[1], name, range(half // 2, count), on_progress)
         for first, reader in readers:
             reader.check(first, count)
         again = Reader(others[1], name, "first", last)

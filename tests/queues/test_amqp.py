@@ -1,5 +1,4 @@
-"""What a client of RabbitMQ may rely on, checked with pika across the nodes of
-a cluster."""
+"""The behaviour that RabbitMQ's clients rely on, checked with pika across the nodes of a cluster."""
 
 import unittest
 
@@ -12,7 +11,7 @@ from pika.exceptions import (
     UnroutableError,
 )
 from tests.support import amqp
-from tests.support.cluster import PERSISTENT, Cluster, at_a_feasible_pace, confirming, eventually, in_sync
+from tests.support.cluster import PERSISTENT, Cluster, confirming, eventually, in_sync, retry_with_longer_timers
 
 
 class Conformance(unittest.TestCase):
@@ -326,14 +325,14 @@ class Conformance(unittest.TestCase):
         channel.basic_cancel(tag)
         self.await_deletion(0)
 
-    def test_consumers_are_told_when_their_queue_is_deleted(self):
+    def test_consumers_are_notified_when_their_queue_is_deleted(self):
         channel = self.channel(2)
         self.queue(channel)
         cancelled = []
         channel.add_on_cancel_callback(cancelled.append)
         tag = channel.basic_consume(self.q, lambda *_: None)
         self.channel(0).queue_delete(self.q)
-        eventually("told", lambda: channel.connection.process_data_events(0.05) or cancelled)
+        eventually("notified", lambda: channel.connection.process_data_events(0.05) or cancelled)
         self.assertEqual(cancelled[0].method.consumer_tag, tag)
 
     # Mistakes: the smallest scope is closed, with RabbitMQ's words
@@ -388,7 +387,7 @@ class Conformance(unittest.TestCase):
             self.channel().exchange_declare(self.q, "no-such-type")
         self.assertEqual(raised.exception.reply_code, 503)
 
-    def test_strangers_are_turned_away(self):
+    def test_unauthorized_clients_are_rejected(self):
         with self.assertRaises(ProbableAuthenticationError):
             self.connect(credentials=pika.PlainCredentials("guest", "wrong"))
         with self.assertRaises((ProbableAccessDeniedError, ConnectionClosedByBroker)):
@@ -401,4 +400,4 @@ class Conformance(unittest.TestCase):
             self.assertTrue(connection.is_open)
             connection.channel().close()
 
-        at_a_feasible_pace(attempt)
+        retry_with_longer_timers(attempt)

@@ -15,7 +15,16 @@ from confluent_kafka.admin import NewPartitions
 from tests.conversions import client, matrix
 from tests.kafka.harness import KafkaCluster
 from tests.support import amqp
-from tests.support.cluster import BROKEN_OFF, PATIENCE, NotYet, confirming, eventually, in_background, in_sync, request
+from tests.support.cluster import (
+    CONNECTION_ERRORS,
+    TIMEOUT,
+    NotYet,
+    confirming,
+    eventually,
+    in_background,
+    in_sync,
+    request,
+)
 
 LISTENERS = [f'{protocol}.listen="127.0.0.1:0"' for protocol in ("stomp", "stream", "mqtt")]
 STREAM = {"x-queue-type": "stream"}
@@ -56,7 +65,7 @@ class BacklogTest(unittest.TestCase):
         connection = self.node.connect(heartbeat=0)
 
         def close():
-            with contextlib.suppress(*BROKEN_OFF):
+            with contextlib.suppress(*CONNECTION_ERRORS):
                 connection.close()
 
         self.addCleanup(close)
@@ -180,7 +189,7 @@ class Pausing(BacklogTest):
             self.await_states(queue, [(0, "ready"), (1, "ready"), (2, "ready")])
         for queue in paused:
             self.resume(queue)
-        received = {reader: future.result(PATIENCE) for reader, future in running.items()}
+        received = {reader: future.result(TIMEOUT) for reader, future in running.items()}
         self.assertEqual(received, {reader: bodies[:reader[2]] for reader in readers})
 
     def test_attached_consumers_stop_and_can_still_acknowledge(self):
@@ -214,7 +223,7 @@ class Pausing(BacklogTest):
         self.publish("stream-read", [1], message_id="m")
         self.assertFalse(concurrent.futures.wait(readers, 2 * QUIET).done)
         self.resume("stream-read")
-        self.assertEqual([reader.result(PATIENCE) for reader in readers], [[b"0", b"1"]] * 2)
+        self.assertEqual([reader.result(TIMEOUT) for reader in readers], [[b"0", b"1"]] * 2)
 
     def test_a_kafka_topic_is_paused_by_its_name_and_so_are_new_partitions(self):
         self.cluster.create("topic", 1)
@@ -225,7 +234,7 @@ class Pausing(BacklogTest):
         first = in_background(lambda: self.cluster.consume("topic", 1, partitions=2))
         self.assertFalse(concurrent.futures.wait([first], 2 * QUIET).done)
         self.node.warren("queues", "resume", "topic")
-        first.result(PATIENCE)
+        first.result(TIMEOUT)
         self.assertCountEqual([it.value() for it in self.cluster.consume("topic", 2, partitions=2)], [b"0", b"1"])
 
     def test_a_pause_ends_with_its_queue(self):
@@ -348,7 +357,7 @@ class Removing(BacklogTest):
         self.declare("settled", {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "settled-target"}, 8)
         channel = self.open()
         channel.basic_qos(prefetch_count=4)
-        deliveries = channel.consume("settled", inactivity_timeout=PATIENCE)
+        deliveries = channel.consume("settled", inactivity_timeout=TIMEOUT)
         tags = [next(deliveries)[0].delivery_tag for _ in range(4)]
         self.assert_done(self.delete("settled", ids := self.ids("settled", 0, 1, 2)), ids)
         self.assert_done(self.move("settled", ids := self.ids("settled", 3), "settled-target"), ids)
@@ -408,7 +417,7 @@ class Removing(BacklogTest):
         self.declare("raced", count=10)
         ids = self.ids("raced", *range(10))
         moves = [in_background(lambda: self.move("raced", ids, "raced-target")) for _ in range(3)]
-        done = [it for move in moves for it in move.result(PATIENCE)["done"]]
+        done = [it for move in moves for it in move.result(TIMEOUT)["done"]]
         self.assertCountEqual(numbers(self.browse("raced-target")), range(10))
         self.assertCountEqual(done, ids)
 
@@ -555,14 +564,14 @@ class Interface(BacklogTest):
 
             eventually(f"as expected: {name}", look)
 
-        await_metric("oldest_message_age_seconds", lambda age: age and 0.2 < age < PATIENCE)
+        await_metric("oldest_message_age_seconds", lambda age: age and 0.2 < age < TIMEOUT)
         await_metric("consumer_capacity", lambda capacity: capacity == 0)
         self.pause("measured")
         await_metric("paused", lambda paused: paused == 1)
         self.resume("measured")
         await_metric("paused", lambda paused: not paused)
         self.channel.basic_nack(amqp.get(self.channel, "measured")[0].delivery_tag)
-        self.channel.basic_ack(next(self.channel.consume("measured", inactivity_timeout=PATIENCE))[0].delivery_tag)
+        self.channel.basic_ack(next(self.channel.consume("measured", inactivity_timeout=TIMEOUT))[0].delivery_tag)
         await_metric("messages_redelivered_total", lambda count: count == 1)
         await_metric("oldest_message_age_seconds", lambda age: age == 0)
         await_metric("consumer_capacity", lambda capacity: capacity and 0 < capacity <= 1)

@@ -9,7 +9,7 @@ import threading
 import unittest
 
 import pika
-from tests.support.cluster import BROKEN_OFF, Cluster, confirming, eventually
+from tests.support.cluster import CONNECTION_ERRORS, Cluster, confirming, eventually
 
 GROUPS = {"x-message-groups": True}
 
@@ -32,7 +32,7 @@ def rounds(channel, queue):
 
 
 class Ledger:
-    """What all consumers have seen of one queue."""
+    """The combined observations of a queue's consumers."""
 
     def __init__(self):
         self.lock = threading.Lock()
@@ -46,7 +46,7 @@ class Ledger:
     def consume(self, node, queue, seed):
         """Holds deliveries for a while, and answers them in random order, some with a requeue."""
         choice, held = random.Random(seed), []
-        with contextlib.suppress(*BROKEN_OFF), node.connect() as connection:
+        with contextlib.suppress(*CONNECTION_ERRORS), node.connect() as connection:
             channel = connection.channel()
             channel.basic_qos(prefetch_count=5)
             for method, _, body in channel.consume(queue, inactivity_timeout=0.01):

@@ -12,13 +12,13 @@ import unittest
 import pika
 from tests.remote.test_standby import command, follow, standby
 from tests.support import amqp
-from tests.support.cluster import BROKEN_OFF, PATIENCE, WARREN, Cluster, NotYet, confirming, eventually
+from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, WARREN, Cluster, NotYet, confirming, eventually
 
 GROUPS = 24
 
 
 def close(connection):
-    with contextlib.suppress(*BROKEN_OFF):
+    with contextlib.suppress(*CONNECTION_ERRORS):
         connection.close()
 
 
@@ -114,7 +114,7 @@ class Partitions(unittest.TestCase):
         before = row_with(self.nodes[0], "fair", "counted", lambda row: row["ready"] == 240)["partitions"]
         consumer = connect(self.nodes[1])
         consumer.basic_qos(prefetch_count=1)
-        deliveries = consumer.consume("fair", inactivity_timeout=PATIENCE)
+        deliveries = consumer.consume("fair", inactivity_timeout=TIMEOUT)
         for _ in range(30):
             consumer.basic_ack(next(deliveries)[0].delivery_tag)
         next(deliveries)
@@ -160,7 +160,7 @@ class Partitions(unittest.TestCase):
         channel = self.declare("source", x_partitions=4, x_dead_letter_exchange="", x_dead_letter_routing_key="dead")
         send(channel, "source", range(GROUPS))
         consumer = connect(self.nodes[1])
-        deliveries = consumer.consume("source", exclusive=True, inactivity_timeout=PATIENCE)
+        deliveries = consumer.consume("source", exclusive=True, inactivity_timeout=TIMEOUT)
         for _ in range(GROUPS):
             consumer.basic_reject(next(deliveries)[0].delivery_tag, requeue=False)
         with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "exclusive use"):

@@ -5,7 +5,7 @@ import struct
 import unittest
 
 import pika
-from tests.support.cluster import PATIENCE, Cluster, Node, eventually, in_sync
+from tests.support.cluster import TIMEOUT, Cluster, Node, eventually, in_sync
 
 QUEUES = {"plain": {}, "quorum": {"x-queue-type": "quorum"}, "stream": {"x-queue-type": "stream"}}
 
@@ -42,7 +42,7 @@ class Resuming(unittest.TestCase):
                     channel = connection.channel()
                     channel.basic_qos(prefetch_count=100)
                     start = {"x-stream-offset": "first"} if name == "stream" else {}
-                    deliveries = channel.consume(name, arguments=start, inactivity_timeout=PATIENCE)
+                    deliveries = channel.consume(name, arguments=start, inactivity_timeout=TIMEOUT)
                     got = [next(deliveries) for _ in range(7)]
                     self.assertEqual([int(body) for _, _, body in got], [1, 2, 4, 3, 5, 1, 9], name)
-                    self.assertEqual({key for _, told, _ in got for key in told.headers or {}}, set(start))
+                    self.assertEqual({key for _, properties, _ in got for key in properties.headers or {}}, set(start))

@@ -4,7 +4,7 @@ import itertools
 import unittest
 
 import pika
-from tests.support.cluster import PATIENCE, Cluster, confirming
+from tests.support.cluster import TIMEOUT, Cluster, confirming
 
 
 def publish(channel, queue, numbers):
@@ -16,7 +16,7 @@ def consume(node, queue, arguments, auto_ack=False):
     """The numbers that a consumer receives. Each is acknowledged when the next is requested."""
     channel = confirming(node.connect())
     channel.basic_qos(prefetch_count=2)
-    for method, _, body in channel.consume(queue, auto_ack, arguments=arguments, inactivity_timeout=PATIENCE):
+    for method, _, body in channel.consume(queue, auto_ack, arguments=arguments, inactivity_timeout=TIMEOUT):
         assert method, f"no message for {arguments}"
         yield int(body)
         if not auto_ack:

@@ -1,8 +1,5 @@
-"""Federation between two clusters (deploy/federation.toml as written): exchanges copy,
-queues move to who waits, and messages do not go in circles.
-
-    federation.py
-"""
+"""Federation between two clusters with deploy/federation.toml: exchanges copy messages, queues move them to waiting
+consumers, and no message loops."""
 
 import json
 import pathlib
@@ -11,7 +8,7 @@ import time
 
 import pika
 from tests.remote.sites import Publisher
-from tests.support.cluster import PATIENCE, Cluster, eventually
+from tests.support.cluster import TIMEOUT, Cluster, eventually
 
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True}, message_id="m")
 
@@ -41,7 +38,7 @@ def queue_length(cluster: Cluster, queue: str) -> int:
 
 
 def exchanges(a: Cluster, b: Cluster) -> None:
-    """Both are each other's upstream: what is published at one is at both, once."""
+    """Each cluster is the other's upstream. A message reaches both exactly once."""
     for cluster in (a, b):
         with cluster.nodes[0].channel() as channel:
             channel.exchange_declare(EXCHANGE, "topic", durable=True)
@@ -57,15 +54,15 @@ def exchanges(a: Cluster, b: Cluster) -> None:
         channel.basic_publish(EXCHANGE, "other", b"not bound", PERSISTENT)
     for cluster in (a, b):
         eventually("copied", lambda: queue_length(cluster, "copy") >= 1000)
-    # What goes in a circle comes back ahead of what is published where it turned.
+    # A looping message would return to a ahead of this one.
     b.nodes[1].publish(EXCHANGE, "k.last", [b"%09d" % 1000], PERSISTENT)
     for cluster in (a, b):
-        eventually("the last one", lambda: queue_length(cluster, "copy") >= 1001)
+        eventually("copied: the last message", lambda: queue_length(cluster, "copy") >= 1001)
         assert queue_length(cluster, "copy") == 1001, queue_length(cluster, "copy")
     with b.nodes[1].channel() as channel:
         _, properties, _ = channel.basic_get("copy")
         assert len(properties.headers["x-received-from"]) == 1, properties
-        # What is bound later is copied too, and no longer when it is unbound.
+        # A later binding is propagated too.
         channel.queue_declare("late", durable=True)
         channel.queue_bind("late", EXCHANGE, "late")
 
@@ -77,15 +74,14 @@ def exchanges(a: Cluster, b: Cluster) -> None:
     print("two exchanges, each the other's upstream: 1000 messages at both, once")
 
 
-def bound_anew(a: Cluster, b: Cluster) -> None:
-    """Whoever binds the link's queue anew may find what another node left half done;
-    nothing is missed that is published meanwhile."""
+def rebinding(a: Cluster, b: Cluster) -> None:
+    """A link that rebinds its queue loses no message, even if another node has left a rebinding incomplete."""
     # A link that is binding also has a transient queue as its lock.
     (own,) = [it["name"] for it in b.nodes[0].get("/api/queues") if it["name"].startswith("federation: ") and it["durable"]]
     publisher = Publisher(b.nodes[:1], "p", 2000, EXCHANGE, "all")
 
-    def binds(queue: str, *keys: str) -> None:
-        """Other bindings are another link; until its messages come."""
+    def bind(queue: str, *keys: str) -> None:
+        """Adds bindings, which restarts the link, and waits until they route messages."""
         with a.nodes[0].channel() as channel:
             channel.queue_declare(queue, durable=True)
             for key in keys:
@@ -97,42 +93,42 @@ def bound_anew(a: Cluster, b: Cluster) -> None:
 
         eventually("bound", arrives)
 
-    # The more there is to bind, the longer it takes.
-    binds("many", *(f"many.{number}" for number in range(100)))
-    binds("all", "all")
+    # Many bindings lengthen each rebinding.
+    bind("many", *(f"many.{number}" for number in range(100)))
+    bind("all", "all")
     publisher.start()
     for number in range(4):
         with b.nodes[1].channel() as channel:
-            # One of them is in use, and stays as it is.
+            # One of these exchanges is in use, and the declaration does not change it.
             for between in "AT":
                 channel.exchange_declare(f"{own} {between}", "fanout", durable=True, internal=True, auto_delete=True)
-        binds(f"another {number}", f"another {number}")
+        bind(f"another {number}", f"another {number}")
     publisher.over.set()
     publisher.join()
     missing = {f"p {number}".encode() for number in publisher.confirmed}
     with a.nodes[0].channel() as channel:
-        for method, _, body in channel.consume("all", auto_ack=True, inactivity_timeout=PATIENCE):
+        for method, _, body in channel.consume("all", auto_ack=True, inactivity_timeout=TIMEOUT):
             missing.discard(body)
             if method is None or not missing:
                 break
         channel.cancel()
-    assert not missing, f"{len(missing)} of {len(publisher.confirmed)} messages did not come"
-    print(f"a link's bindings made anew 4 times: {len(publisher.confirmed)} messages meanwhile, all there")
+    assert not missing, f"{len(missing)} of {len(publisher.confirmed)} messages did not arrive"
+    print(f"4 rebindings under load: all {len(publisher.confirmed)} messages arrived")
 
 
 def queues(a: Cluster, b: Cluster) -> None:
-    """Messages of b come to a while somebody waits there, and not before."""
+    """Messages move from b to a only while a has a waiting consumer."""
     for cluster in (a, b):
         cluster.nodes[0].declare(QUEUE)
     eventually("idle", link(a, QUEUE, "idle"))
     b.nodes[1].publish("", QUEUE, (b"%09d" % number for number in range(5000)), PERSISTENT)
     eventually("there", lambda: queue_length(b, QUEUE) == 5000)
-    time.sleep(1.0)  # The link looks a few times a second; what must not come has no sign of its own.
-    assert queue_length(b, QUEUE) == 5000 and queue_length(a, QUEUE) == 0, "nobody waits yet"
+    time.sleep(1.0)  # The link checks for consumers several times per second.
+    assert queue_length(b, QUEUE) == 5000 and queue_length(a, QUEUE) == 0, "messages moved without a consumer"
     seen = {}
     with a.nodes[2].channel() as channel:
         channel.basic_qos(prefetch_count=500)
-        for method, _, body in channel.consume(QUEUE, inactivity_timeout=PATIENCE):
+        for method, _, body in channel.consume(QUEUE, inactivity_timeout=TIMEOUT):
             if method is None:
                 break
             seen[int(body)] = seen.get(int(body), 0) + 1
@@ -140,41 +136,41 @@ def queues(a: Cluster, b: Cluster) -> None:
             if len(seen) == 5000:
                 break
         channel.cancel()
-    assert len(seen) == 5000, f"{5000 - len(seen)} of 5000 messages did not come"
+    assert len(seen) == 5000, f"{5000 - len(seen)} of 5000 messages did not arrive"
     eventually("idle again", link(a, QUEUE, "idle"))
-    print(f"a federated queue: 5000 messages came to who waited, {sum(seen.values()) - 5000} twice")
+    print(f"federated queue: 5000 messages reached the consumer, with {sum(seen.values()) - 5000} duplicates")
 
 
-def left_behind(b: Cluster) -> list[str]:
+def link_queues(b: Cluster) -> list[str]:
     return [queue["name"] for queue in b.nodes[0].get("/api/queues") if queue["name"].startswith("federation: ")]
 
 
-def gone(a: Cluster, b: Cluster) -> None:
-    """Without its upstream nothing is left behind there, unless that is asked for."""
+def removed_upstream(a: Cluster, b: Cluster) -> None:
+    """Removing an upstream deletes the link's queue there, unless `resource-cleanup-mode` is `never`."""
     upstream = a.nodes[0].get("/api/parameters/federation-upstream/%2F/up")["value"]
 
     def linked_until_cleared(**more) -> None:
         before = (link(a, EXCHANGE, "running")() or {"since": 0})["since"]
-        time.sleep(1)  # Its age is told in seconds.
+        time.sleep(1)  # `since` has a resolution of one second.
         a.nodes[0].warren("parameters", "set", "federation-upstream", "up", json.dumps(upstream | more))
-        eventually("linked anew", lambda: (found := link(a, EXCHANGE, "running")()) and found["since"] > before)
+        eventually("reconnected", lambda: (found := link(a, EXCHANGE, "running")()) and found["since"] > before)
         a.nodes[0].warren("parameters", "clear", "federation-upstream", "up")
         eventually("cleared", lambda: link(a, EXCHANGE, "running")() is None)
 
     linked_until_cleared(**{"resource-cleanup-mode": "never"})
-    time.sleep(1)  # What must not go has no sign of its own.
-    assert left_behind(b), "a queue that was to stay is gone"
+    time.sleep(1)  # Leaves time for an incorrect deletion.
+    assert link_queues(b), "the queue was deleted despite resource-cleanup-mode=never"
     linked_until_cleared()
-    eventually("removed", lambda: not left_behind(b))
-    print("an upstream that is removed: its queue is gone there, but for one that was to stay")
+    eventually("removed", lambda: not link_queues(b))
+    print("removed upstream: the link's queue is deleted, except with resource-cleanup-mode=never")
 
 
 def main() -> None:
     with Cluster() as a, Cluster() as b:
         exchanges(a, b)
-        bound_anew(a, b)
+        rebinding(a, b)
         queues(a, b)
-        gone(a, b)
+        removed_upstream(a, b)
 
 
 if __name__ == "__main__":

@@ -1,10 +1,10 @@
-"""Links of every kind between two clusters, berlin and paris, by the samples of deploy/
-as written, but for addresses: a shovel (remote.toml), a federated exchange and queue
-(federation.toml), an exchange and a queue that the two share as sites (sites.toml,
-sites-queues.toml). All are under load while one of the clusters is hurt, and every
-message is accounted for: no confirmed one is lost, and what sites share comes once.
+"""Runs every kind of link between two clusters under load, and injects faults into one cluster at a time.
 
-    links.py                              what is quick and hurts most, at both
+The policies are the samples in deploy/ with other addresses: a shovel (remote.toml), a federated exchange and queue
+(federation.toml), and a multi-active exchange and queue (sites.toml, sites-queues.toml). No confirmed message may be
+lost, and multi-active links may not duplicate any.
+
+    links.py                              the most severe of the quick faults, at both clusters
     links.py --at paris --faults all
     links.py --faults kill-leader freeze-leader
 """
@@ -40,81 +40,81 @@ def policy(*samples: str) -> str:
     return re.sub(r"127\.0\.0\.1:(5[67])(7\d)", address, "\n".join((DEPLOY / sample).read_text() for sample in samples))
 
 
-class Taker(amqp.Consumer):
+class Consumer(amqp.Consumer):
     """Acknowledges a queue's messages, and counts duplicates and reorderings."""
 
     def __init__(self, node: Node, queue: str):
         super().__init__(node, queue, prefetch=100, reconnects=True, socket_timeout=3, heartbeat=10)
-        # When each came first, and how often as if it were new.
-        self.came: dict[bytes, float] = {}
-        self.new: collections.Counter = collections.Counter()
-        self.late = 0
+        # Each body's first arrival, and its number of deliveries without the `redelivered` flag.
+        self.arrived: dict[bytes, float] = {}
+        self.first_deliveries: collections.Counter = collections.Counter()
+        self.reordered = 0
         self.newest: dict[bytes, int] = {}
 
     def handle(self, channel, method, _, body: bytes) -> None:
         name, number = body.split()
         if not method.redelivered:
-            # Order is a promise about what is delivered for the first time.
-            self.late += int(number) < self.newest.get(name, -1)
+            # Order is guaranteed only for first deliveries.
+            self.reordered += int(number) < self.newest.get(name, -1)
             self.newest[name] = max(int(number), self.newest.get(name, -1))
-            self.new[body] += 1
-        self.came.setdefault(body, time.monotonic())
+            self.first_deliveries[body] += 1
+        self.arrived.setdefault(body, time.monotonic())
         channel.basic_ack(method.delivery_tag)
 
 
 @dataclasses.dataclass
 class Flow:
-    """What is published in some places and taken in others."""
+    """The publishers and consumers at the ends of one link."""
 
     name: str
     publishers: list[Publisher]
-    takers: list[Taker]
-    once: bool = False
+    consumers: list[Consumer]
+    exactly_once: bool = False
 
-    def receivers(self) -> list[tuple[Publisher, Taker]]:
-        """Who gets what: with two takers each gets all."""
-        return [(publisher, taker) for publisher in self.publishers for taker in self.takers]
+    def receivers(self) -> list[tuple[Publisher, Consumer]]:
+        """Every consumer must receive the messages of every publisher."""
+        return [(publisher, consumer) for publisher in self.publishers for consumer in self.consumers]
 
-    def slowest(self, since: float) -> float:
-        """The longest way of a message that came from the other cluster since then."""
-        ways = [0.0]
-        for publisher, taker in self.receivers():
-            if publisher.nodes[0] is not taker.node:
+    def max_latency(self, since: float) -> float:
+        """The highest latency of the messages that have arrived from the other cluster since that time."""
+        latencies = [0.0]
+        for publisher, consumer in self.receivers():
+            if publisher.nodes[0] is not consumer.node:
                 for number, confirmed in list(publisher.confirmed.items()):
-                    came = taker.came.get(f"{publisher.name} {number}".encode(), time.monotonic())
-                    if came >= since:
-                        ways.append(came - confirmed)
-        return max(ways)
+                    arrived = consumer.arrived.get(f"{publisher.name} {number}".encode(), time.monotonic())
+                    if arrived >= since:
+                        latencies.append(arrived - confirmed)
+        return max(latencies)
 
-    def doubled(self) -> int:
-        return sum(times - 1 for taker in self.takers for times in taker.new.values())
+    def duplicates(self) -> int:
+        return sum(times - 1 for consumer in self.consumers for times in consumer.first_deliveries.values())
 
-    def has_come(self, by: float = math.inf):
-        """For `eventually`: all that was confirmed by then is there."""
+    def has_arrived(self, by: float = math.inf):
+        """For `eventually`: all messages that were confirmed by that time have arrived."""
 
         def look() -> bool:
-            for publisher, taker in self.receivers():
+            for publisher, consumer in self.receivers():
                 missing = [
                     number
                     for number, confirmed in list(publisher.confirmed.items())
-                    if confirmed <= by and f"{publisher.name} {number}".encode() not in taker.came
+                    if confirmed <= by and f"{publisher.name} {number}".encode() not in consumer.arrived
                 ]
                 if missing:
-                    raise NotYet(f"{len(missing)} of {publisher.name} not at {taker.node.host}: {missing}")
+                    raise NotYet(f"{len(missing)} of {publisher.name} not at {consumer.node.host}: {missing}")
             return True
 
         return look
 
-    def goes_on(self):
-        """For `eventually`: all that was confirmed by now is there, and more."""
+    def makes_progress(self):
+        """For `eventually`: all messages confirmed so far have arrived, and each publisher has received a further confirm."""
         since = time.monotonic()
-        has_come = self.has_come(since)
+        has_arrived = self.has_arrived(since)
 
         def look() -> bool:
             for publisher in self.publishers:
                 if max(publisher.confirmed.values(), default=0.0) <= since:
                     raise NotYet(f"nothing confirmed to {publisher.name}, which tries {publisher.tried - 1}")
-            return has_come()
+            return has_arrived()
 
         return look
 
@@ -138,19 +138,18 @@ def flows(berlin: Machines, paris: Machines, rate: float) -> list[Flow]:
         return Publisher([node], f"{name}-{'berlin' if node is here else 'paris'}", rate, exchange, key)
 
     return [
-        Flow("shovel", [publisher(here, "archive", "", "archive.x")], [Taker(there, "archive.x")]),
-        Flow("federated exchange", [publisher(there, "prices", "prices.x", "k")], [Taker(here, "copy of prices")]),
-        Flow("federated queue", [publisher(there, "orders", "", "orders.x")], [Taker(here, "orders.x")]),
+        Flow("shovel", [publisher(here, "archive", "", "archive.x")], [Consumer(there, "archive.x")]),
+        Flow("federated exchange", [publisher(there, "prices", "prices.x", "k")], [Consumer(here, "copy of prices")]),
+        Flow("federated queue", [publisher(there, "orders", "", "orders.x")], [Consumer(here, "orders.x")]),
         Flow("sites' exchange", [publisher(node, "news", "news.x", "k") for node in (here, there)],
-             [Taker(node, "copy of news") for node in (here, there)], once=True),
+             [Consumer(node, "copy of news") for node in (here, there)], exactly_once=True),
         Flow("sites' queue", [publisher(node, "jobs", "", "jobs.x") for node in (here, there)],
-             [Taker(here, "jobs.x")], once=True),
+             [Consumer(here, "jobs.x")], exactly_once=True),
     ]
 
 
 def linked(site: Machines):
-    """For `eventually`: all links run that there are to be. What was published to an
-    exchange before is not for the other side."""
+    """For `eventually`: all expected links run. An exchange does not forward messages that were published earlier."""
 
     def look() -> bool:
         links = site.nodes[2].get("/api/federation-links")
@@ -162,7 +161,7 @@ def linked(site: Machines):
     return look
 
 
-def whole(site: Machines):
+def all_in_sync(site: Machines):
     """For `eventually`: every queue runs, with all its replicas in sync."""
 
     def look() -> bool:
@@ -178,16 +177,16 @@ def leader(site: Machines) -> Node:
     def look() -> str:
         leaders = {queue["leader"] for queue in site.nodes[2].get("/api/queues")}
         if leaders not in ({node.name} for node in site.nodes[:2]):
-            gather(site)
+            gather_leaders(site)
             raise NotYet(leaders)
         return leaders.pop()
 
     return site.named(eventually("led by one node", look))
 
 
-def gather(site: Machines) -> None:
-    """Lets one node lead everything, and the third one nothing for good."""
-    eventually("whole", whole(site))
+def gather_leaders(site: Machines) -> None:
+    """Moves all leaders to the first node, and leaves the third node drained."""
+    eventually("in sync", all_in_sync(site))
     for node in site.nodes[1:]:
         # The command gives up if the first node drops out of sync meanwhile.
         eventually(f"drained: {node.name}", lambda: site.nodes[0].attempt("node", "drain", node.name).returncode == 0)
@@ -205,9 +204,9 @@ def kill_all(site: Machines):
 def rolling_restart(site: Machines):
     for node in site.nodes:
         node.stop()
-        assert not (node.folder / "pid").exists(), "the shutdown was not clean"
+        assert not (node.directory / "pid").exists(), "the shutdown was not clean"
         site.run(node)
-        eventually("whole", whole(site))
+        eventually("in sync", all_in_sync(site))
     yield
 
 
@@ -230,12 +229,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--faults", nargs="+", choices=[*FAULTS, "all"], default=["partition-leader", "kill-all"])
     parser.add_argument("--at", nargs="+", choices=["berlin", "paris"], default=["berlin", "paris"])
-    parser.add_argument("--rate", type=float, default=50, help="messages a second of each publisher")
+    parser.add_argument("--rate", type=float, default=50, help="messages per second and publisher")
     options = parser.parse_args()
     if not enter():
         skipped("remote/links.py", "this system has no network namespaces")
         return 0
-    # What the sites log in with at each other.
+    # The credentials of the links between the sites.
     os.environ["SITES"] = "guest:guest"
     with (
         Machines(policy("remote.toml", "federation.toml", *SITES), "berlin") as berlin,
@@ -243,56 +242,56 @@ def main() -> int:
     ):
         upstream = json.dumps({"uri": [f"amqp://guest:guest@{node.host}" for node in paris.nodes], "reconnect-delay": 1})
         berlin.nodes[0].warren("parameters", "set", "federation-upstream", "paris", upstream)
-        every = flows(berlin, paris, options.rate)
+        all_flows = flows(berlin, paris, options.rate)
         for site in (berlin, paris):
             eventually("linked", linked(site))
-        clients = [client for flow in every for client in (*flow.publishers, *flow.takers)]
+        clients = [client for flow in all_flows for client in (*flow.publishers, *flow.consumers)]
         for client in clients:
             client.start()
-        for flow in every:
-            eventually(f"{flow.name} moving", flow.goes_on())
+        for flow in all_flows:
+            eventually(f"{flow.name} moving", flow.makes_progress())
         for site in (berlin, paris):
-            gather(site)
-        print("seconds from a confirm to the arrival at the other cluster, at most:")
+            gather_leaders(site)
+        print("maximum seconds from a confirm to the arrival at the other cluster:")
         for at in options.at:
             for name in FAULTS if "all" in options.faults else options.faults:
                 began = time.monotonic()
                 with FAULTS[name](berlin if at == "berlin" else paris):
-                    # Nothing is mended before everything has come that was confirmed.
-                    for flow in every:
-                        eventually(f"{flow.name} going on after {name} at {at}", flow.goes_on(), 120)
+                    # The fault lasts until all confirmed messages have arrived.
+                    for flow in all_flows:
+                        eventually(f"resumed: {flow.name} after {name} at {at}", flow.makes_progress(), 120)
                 for site in (berlin, paris):
-                    eventually("whole", whole(site))
-                ways = ", ".join(f"{flow.name} {flow.slowest(began):.1f}" for flow in every)
-                print(f"{name} at {at}: {ways}", flush=True)
-        account(every)
+                    eventually("in sync", all_in_sync(site))
+                latencies = ", ".join(f"{flow.name} {flow.max_latency(began):.1f}" for flow in all_flows)
+                print(f"{name} at {at}: {latencies}", flush=True)
+        check_deliveries(all_flows)
     return 0
 
 
-def account(every: list[Flow]) -> None:
-    for flow in every:
+def check_deliveries(all_flows: list[Flow]) -> None:
+    for flow in all_flows:
         for publisher in flow.publishers:
             publisher.over.set()
-    wrong = []
-    for flow in every:
+    problems = []
+    for flow in all_flows:
         for publisher in flow.publishers:
             publisher.join(60)
         try:
-            eventually(f"all of {flow.name} there", flow.has_come())
+            eventually(f"complete: {flow.name}", flow.has_arrived())
         except TimeoutError as error:
-            wrong.append(str(error))
-    time.sleep(1)  # What must not come twice has no sign of its own.
-    for flow in every:
-        for taker in flow.takers:
-            taker.stop()
+            problems.append(str(error))
+    time.sleep(1)  # Leaves time for late duplicates.
+    for flow in all_flows:
+        for consumer in flow.consumers:
+            consumer.stop()
         confirmed = sum(len(publisher.confirmed) for publisher in flow.publishers)
-        doubled, late = flow.doubled(), sum(taker.late for taker in flow.takers)
-        print(f"{flow.name}: {confirmed} confirmed, {doubled} twice")
-        if flow.once and doubled:
-            wrong.append(f"{doubled} of {flow.name} came twice")
-        if flow.name == "sites' exchange" and late:
-            wrong.append(f"{late} of {flow.name} came out of order")
-    assert not wrong, "; ".join(wrong)
+        duplicates, reordered = flow.duplicates(), sum(consumer.reordered for consumer in flow.consumers)
+        print(f"{flow.name}: {confirmed} confirmed, {duplicates} duplicates")
+        if flow.exactly_once and duplicates:
+            problems.append(f"{duplicates} of {flow.name} arrived twice")
+        if flow.name == "sites' exchange" and reordered:
+            problems.append(f"{reordered} of {flow.name} arrived out of order")
+    assert not problems, "; ".join(problems)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ import threading
 import types
 import unittest
 
-from tests.remote.sites import Publisher, Road
+from tests.remote.sites import Publisher, Relay
 from tests.remote.vhosts import Vhost
 from tests.support.cluster import Cluster, NotYet, eventually
 
@@ -99,13 +99,13 @@ class Replacement(unittest.TestCase):
         down.federate(r"^app\.")
         return down, receiver
 
-    def link(self, down: Vhost, up: Vhost, name: str) -> Road:
-        """Defines the three links. Cutting their road is what the upstream sees of a downstream that is switched off."""
-        road = Road(up.node)
-        self.addCleanup(road.close)
-        down.set_upstream(name, up.uri(road.port), **{"message-ttl": 600_000, "prefetch-count": 10})
-        down.set_shovel(name, {"src-uri": up.uri(road.port), "src-queue": "outbox", "dest-queue": "archive", "src-prefetch-count": 10})
-        return road
+    def link(self, down: Vhost, up: Vhost, name: str) -> Relay:
+        """Defines the three links. Cutting their relay is what the upstream sees of a downstream that is switched off."""
+        relay = Relay(up.node)
+        self.addCleanup(relay.close)
+        down.set_upstream(name, up.uri(relay.port), **{"message-ttl": 600_000, "prefetch-count": 10})
+        down.set_shovel(name, {"src-uri": up.uri(relay.port), "src-queue": "outbox", "dest-queue": "archive", "src-prefetch-count": 10})
+        return relay
 
     def unlink(self, down: Vhost, name: str) -> None:
         for component in ("federation-upstream", "shovel"):
@@ -156,8 +156,8 @@ class Replacement(unittest.TestCase):
             self.await_confirms(publishers)
             self.await_arrival()
 
-        def switch_off(road: Road) -> None:
-            road.cut()
+        def switch_off(relay: Relay) -> None:
+            relay.cut()
             self.await_confirms(publishers)
 
         run()
@@ -242,7 +242,7 @@ class Replacement(unittest.TestCase):
         receiver.stop()
         self.branch.kill()
         self.await_confirms(self.publishers)
-        Cluster(data=self.branch.folder.parent).up()
+        Cluster(data=self.branch.directory.parent).up()
         self.downstream(self.branch)
         self.stop(self.publishers)
         self.assertNotIn("old", self.received)

@@ -1,12 +1,10 @@
-"""Two clusters as sites of a multi-active policy (deploy/sites.toml as written), under
-load at both: the network between them is cut, a leader is killed at each meanwhile, and
-when it is healed also the node that runs the link. Every confirmed message must be at
-both sites, exactly once and in the order of its publisher. Then one site is drained,
-and HAProxy by deploy/haproxy-sites.cfg sends its clients to the other.
+"""Two sites share an exchange under load, with deploy/sites.toml.
 
-By hand, with a minute without a network:
+The network is cut, and a leader is killed at each site. After the network is restored, the link's node is killed too.
+Every confirmed message must reach both sites exactly once, in its publisher's order. Then one site is drained, and
+HAProxy with deploy/haproxy-sites.cfg sends its clients to the other.
 
-    sites.py --cut 60 --rate 500
+    sites.py --cut 60 --rate 500    with an outage of one minute
 """
 
 import argparse
@@ -27,7 +25,7 @@ import pika
 from tests.migration.migrate import ask as rabbitmq_api
 from tests.replication import haproxy
 from tests.support.amqp import take
-from tests.support.cluster import BROKEN_OFF, PATIENCE, Cluster, Node, eventually, in_sync
+from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, Cluster, Node, eventually, in_sync
 
 EXCHANGE, QUEUE = "news.x", "copy"
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True})
@@ -35,7 +33,7 @@ PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True})
 # One file for both sites, berlin and paris.
 SAMPLE = (pathlib.Path(__file__).parents[2] / "deploy/sites.toml").read_text()
 
-# For a site whose name is its own affair.
+# The policy for a RabbitMQ site, whose name is known only at run time.
 POLICY = """
 [[policy]]
 name = "news"
@@ -49,11 +47,11 @@ sites = [{{ name = "{name}", uri = {uris}, credentials-env = "SITES" }}]
 """
 
 
-class Road:
-    """The network to one node of the other site: a relay that can be cut."""
+class Relay:
+    """A TCP relay to one node, which simulates network outages."""
 
     def __init__(self, node: Node):
-        self.node, self.whole, self.lock = node, True, threading.Lock()
+        self.node, self.is_open, self.lock = node, True, threading.Lock()
         self.sockets: set[socket.socket] = set()
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
@@ -66,25 +64,25 @@ class Road:
             except OSError:
                 return
             try:
-                far = socket.create_connection((self.node.host, self.node.port), PATIENCE)
+                far = socket.create_connection((self.node.host, self.node.port), TIMEOUT)
                 far.settimeout(None)
             except OSError:
                 near.close()
                 continue
             with self.lock:
-                whole = self.whole
-                self.sockets |= {near, far} if whole else set()
-            if not whole:
+                is_open = self.is_open
+                self.sockets |= {near, far} if is_open else set()
+            if not is_open:
                 near.close()
                 far.close()
                 continue
             for one, other in ((near, far), (far, near)):
-                threading.Thread(target=self.carry, args=(one, other), daemon=True).start()
+                threading.Thread(target=self.forward, args=(one, other), daemon=True).start()
 
-    def carry(self, one: socket.socket, other: socket.socket) -> None:
+    def forward(self, one: socket.socket, other: socket.socket) -> None:
         try:
-            while octets := one.recv(65536):
-                other.sendall(octets)
+            while data := one.recv(65536):
+                other.sendall(data)
         except OSError:
             pass
         for end in (one, other):
@@ -94,9 +92,9 @@ class Road:
                 self.sockets.discard(end)
 
     def cut(self) -> int:
-        """What is on its way is lost, and nobody gets through. Returns the number of sockets that were open."""
+        """Closes all connections, and rejects new ones. Returns the number of sockets that were open."""
         with self.lock:
-            self.whole, sockets = False, list(self.sockets)
+            self.is_open, sockets = False, list(self.sockets)
         for end in sockets:
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
@@ -104,7 +102,7 @@ class Road:
 
     def heal(self) -> None:
         with self.lock:
-            self.whole = True
+            self.is_open = True
 
     def close(self) -> None:
         self.cut()
@@ -112,23 +110,22 @@ class Road:
 
 
 @contextlib.contextmanager
-def two_sites(sample: str, road=Road):
-    """Yields berlin, paris, the roads to all their nodes, and the sample policy with the ports of those roads."""
+def two_sites(sample: str, relay=Relay):
+    """Yields berlin, paris, the relays to all their nodes, and the sample policy with the ports of those relays."""
     with Cluster(name="berlin") as a, Cluster(name="paris") as b:
-        roads, policy = [], sample
+        relays, policy = [], sample
         for site in tomllib.loads(sample)["policy"][0]["multi-active"]["sites"]:
             for uri, node in zip(site["uri"], {"berlin": a, "paris": b}[site["name"]].nodes, strict=True):
-                roads.append(road(node))
-                policy = policy.replace(json.dumps(uri), f'"amqp://127.0.0.1:{roads[-1].port}"')
-        yield a, b, roads, policy
-        for each in roads:
+                relays.append(relay(node))
+                policy = policy.replace(json.dumps(uri), f'"amqp://127.0.0.1:{relays[-1].port}"')
+        yield a, b, relays, policy
+        for each in relays:
             each.close()
 
 
 class Publisher(threading.Thread):
-    """Publishes numbered messages with confirms, through one node after the other when
-    it is broken off. One that failed is not tried again: it may be there or not. The
-    confirmed ones must be; when they were is kept."""
+    """Publishes numbered messages, and reconnects to the next node after an error. A failed publish is not retried, so
+    its outcome is unknown. `confirmed` maps each confirmed number to the time of its confirm."""
 
     def __init__(self, nodes: list[Node], name: str, rate: float, exchange: str = EXCHANGE, key: str = "k"):
         super().__init__(daemon=True)
@@ -136,7 +133,7 @@ class Publisher(threading.Thread):
         self.confirmed: dict[int, float] = {}
         self.tried, self.over = 0, threading.Event()
         # While it is set, nothing is published.
-        self.resting = threading.Event()
+        self.paused = threading.Event()
 
     def run(self) -> None:
         nth = 0
@@ -146,13 +143,13 @@ class Publisher(threading.Thread):
             try:
                 with node.connect(socket_timeout=3, blocked_connection_timeout=30) as connection:
                     self.publish(connection.channel())
-            except BROKEN_OFF:
+            except CONNECTION_ERRORS:
                 time.sleep(0.1)
 
     def publish(self, channel) -> None:
         channel.confirm_delivery()
         while not self.over.is_set():
-            if self.resting.is_set():
+            if self.paused.is_set():
                 channel.connection.process_data_events(self.pause)
                 continue
             number = self.tried
@@ -173,7 +170,7 @@ def status(site: Cluster) -> dict:
 
 
 def linked(site: Cluster):
-    """For `eventually`: the site's link takes from the other."""
+    """For `eventually`: the site's inbound link runs."""
 
     def look():
         inbound = status(site)["inbound"]
@@ -182,7 +179,7 @@ def linked(site: Cluster):
     return look
 
 
-def ask(site: Cluster, queue: str):
+def queue_row(site: Cluster, queue: str):
     for node in site.nodes:
         try:
             return node.queue(queue)
@@ -192,13 +189,13 @@ def ask(site: Cluster, queue: str):
 
 
 def kill_leader(site: Cluster, queue: str) -> None:
-    leader = site.named(eventually("led", lambda: (ask(site, queue) or {}).get("leader")))
+    leader = site.named(eventually("led", lambda: (queue_row(site, queue) or {}).get("leader")))
     leader.kill()
     site.run(leader)
 
 
 def bodies_at(site: Cluster) -> list[bytes]:
-    """All that is in the queue, in its order."""
+    """Consumes the whole queue, and returns the bodies in order."""
     length = eventually("in sync again", in_sync(site.nodes[0], QUEUE, 3), 120)["ready"]
     with site.nodes[0].channel() as channel:
         deliveries = take(channel, QUEUE, length, prefetch=1000)
@@ -207,31 +204,31 @@ def bodies_at(site: Cluster) -> list[bytes]:
     return [body for _, _, body in deliveries]
 
 
-def account(site: str, bodies: list[bytes], publishers: list[Publisher]) -> None:
+def check_deliveries(site: str, bodies: list[bytes], publishers: list[Publisher]) -> None:
     counts = collections.Counter(bodies)
-    doubled = [body for body, times in counts.items() if times > 1]
-    assert not doubled, f"site {site}: {len(doubled)} messages more than once, such as {doubled[0]}"
+    duplicates = [body for body, times in counts.items() if times > 1]
+    assert not duplicates, f"site {site}: {len(duplicates)} messages more than once, such as {duplicates[0]}"
     for publisher in publishers:
         numbers = [int(body.split()[1]) for body in bodies if body.split()[0] == publisher.name.encode()]
         lost = publisher.confirmed.keys() - set(numbers)
-        assert not lost, f"site {site}: {len(lost)} confirmed messages of {publisher.name} are not there"
-        late = sum(1 for one, other in itertools.pairwise(numbers) if other < one)
-        assert not late, f"site {site}: messages of {publisher.name} out of order {late} times"
+        assert not lost, f"site {site}: {len(lost)} confirmed messages of {publisher.name} are missing"
+        reordered = sum(1 for one, other in itertools.pairwise(numbers) if other < one)
+        assert not reordered, f"site {site}: messages of {publisher.name} out of order {reordered} times"
 
 
-def under_load(a: Cluster, b: Cluster, roads: list[Road], cut: float, rate: float) -> None:
+def under_load(a: Cluster, b: Cluster, relays: list[Relay], cut: float, rate: float) -> None:
     publishers = [Publisher(a.nodes, "a", rate), Publisher(b.nodes, "b", rate)]
     for publisher in publishers:
         publisher.start()
-    eventually("under way", lambda: min(len(publisher.confirmed) for publisher in publishers) > rate)
-    assert sum(road.cut() for road in roads), "no link used these roads"
-    # The queue in which messages wait for the other site, and one that they go to.
+    eventually("publishing", lambda: min(len(publisher.confirmed) for publisher in publishers) > rate)
+    assert sum(relay.cut() for relay in relays), "no link used these relays"
+    # The outbound buffer at a, and a destination queue at b.
     kill_leader(a, f"federation: {EXCHANGE} -> paris")
     kill_leader(b, QUEUE)
     time.sleep(cut)
     lag = eventually("waiting", lambda: status(a)["outbound"][0]["lag"])
-    for road in roads:
-        road.heal()
+    for relay in relays:
+        relay.heal()
     healed = time.monotonic()
     link = eventually("linked again", linked(b), 120)
     print(f"cut for {cut:.0f} s, {lag} messages waited at a; linked again after {time.monotonic() - healed:.1f} s")
@@ -240,7 +237,7 @@ def under_load(a: Cluster, b: Cluster, roads: list[Road], cut: float, rate: floa
     runner = b.named(link["node"])
     runner.kill()
     eventually("linked from another node", lambda: (found := linked(b)()) and found["node"] != runner.name and found)
-    # Back so soon that nobody may have noticed, it would take the link again.
+    # After an earlier restart, the node could have resumed the link without a failover.
     b.run(runner)
     for publisher in publishers:
         publisher.over.set()
@@ -254,14 +251,13 @@ def under_load(a: Cluster, b: Cluster, roads: list[Road], cut: float, rate: floa
 
     eventually("caught up", settled, 120)
     for name, site in (("a", a), ("b", b)):
-        account(name, bodies_at(site), publishers)
-    said = ", ".join(f"{len(p.confirmed)} of {p.tried} at {p.name}" for p in publishers)
-    print(f"leaders killed at both, the link's node killed: confirmed {said}; all at both sites, once, in order")
+        check_deliveries(name, bodies_at(site), publishers)
+    summary = ", ".join(f"{len(p.confirmed)} of {p.tried} at {p.name}" for p in publishers)
+    print(f"leaders killed at both, the link's node killed: confirmed {summary}; all at both sites, once, in order")
 
 
-def full(a: Cluster, b: Cluster, count: int) -> None:
-    """A queue that is full at one site gets what the other published as soon as there is
-    room, and the queues beside it get it once."""
+def full_queue(a: Cluster, b: Cluster, count: int) -> None:
+    """A full queue receives the other site's messages once it has room, and the retries cause no duplicates in other queues."""
     small = {"x-max-length": 20, "x-overflow": "reject-publish"}
     with b.nodes[0].channel() as channel:
         for queue, arguments in (("small", small), ("large", {})):
@@ -269,9 +265,9 @@ def full(a: Cluster, b: Cluster, count: int) -> None:
             channel.queue_bind(queue, EXCHANGE, "full")
 
         def arrives() -> bool:
-            """What is bound later is another link."""
+            """A new binding restarts the link."""
             a.nodes[0].publish(EXCHANGE, "full", [b"bound"], PERSISTENT)
-            return (ask(b, "large") or {"ready": 0})["ready"] > 0
+            return (queue_row(b, "large") or {"ready": 0})["ready"] > 0
 
         eventually("bound at the other site", arrives)
         a.nodes[0].publish(EXCHANGE, "full", map(str, range(count)), PERSISTENT)
@@ -285,17 +281,17 @@ def full(a: Cluster, b: Cluster, count: int) -> None:
                     bodies[body] += 1
                     progress = time.monotonic()
                 elif len(bodies) > count:
-                    break  # Nothing more came for a while, nor twice.
-                assert time.monotonic() < progress + PATIENCE, f"{len(bodies) - 1} of {count} came to the {queue} one"
+                    break  # No duplicate followed.
+                assert time.monotonic() < progress + TIMEOUT, f"{len(bodies) - 1} of {count} messages reached the {queue} queue"
             channel.cancel()
-            doubled = [body for body, times in bodies.items() if times > 1 and body != b"bound"]
-            assert not doubled, f"{len(doubled)} messages came to the {queue} one more than once"
+            duplicates = [body for body, times in bodies.items() if times > 1 and body != b"bound"]
+            assert not duplicates, f"{len(duplicates)} messages reached the {queue} queue more than once"
             channel.queue_delete(queue)
-    print(f"a queue that was full at one site: {count} messages came once, there and beside it")
+    print(f"full queue at one site: {count} messages reached it and a second queue, each once")
 
 
-def leads_to(port: int, site: str):
-    """For `eventually`: HAProxy gives a client to that site."""
+def routes_to(port: int, site: str):
+    """For `eventually`: HAProxy routes a new connection to that site."""
 
     def look():
         with contextlib.suppress(pika.exceptions.AMQPError):
@@ -305,10 +301,10 @@ def leads_to(port: int, site: str):
     return look
 
 
-def drained(a: Cluster, b: Cluster) -> None:
-    """A drained site turns its clients away, says where to go, and takes them again."""
+def drained_site(a: Cluster, b: Cluster) -> None:
+    """A drained site rejects clients with the other site's address, and accepts them again after `undrain`."""
     with haproxy.proxy("haproxy-sites.cfg", a, b) as port:
-        eventually("clients at their own site", leads_to(port, "berlin"))
+        eventually("clients at their own site", routes_to(port, "berlin"))
         with contextlib.suppress(pika.exceptions.AMQPError):
             connection = a.nodes[0].connect()
             channel = connection.channel()
@@ -320,23 +316,22 @@ def drained(a: Cluster, b: Cluster) -> None:
                     channel.queue_declare("nothing", passive=False)
             except pika.exceptions.AMQPError as error:
                 text = "this site is drained; connect to site 'paris' at 127.0.0.1:"
-                assert "320" in str(error) and text in str(error), error  # Not to itself.
+                assert "320" in str(error) and text in str(error), error  # It must not name itself.
         try:
             a.nodes[1].connect()
-            raise AssertionError("a drained site takes clients")
+            raise AssertionError("a drained site accepted a client")
         except pika.exceptions.AMQPError as error:
             assert "320" in str(error), error
-        eventually("clients at the other site", leads_to(port, "paris"))
+        eventually("clients at the other site", routes_to(port, "paris"))
         eventually("still linked", linked(a))
         assert "drained" in a.nodes[0].warren("site", "list")
         a.nodes[0].warren("site", "undrain")
-        eventually("clients at their own site again", leads_to(port, "berlin"))
-    print("a drained site turns its clients away, to the other by HAProxy, keeps its links, and takes clients again")
+        eventually("clients at their own site again", routes_to(port, "berlin"))
+    print("drained site: HAProxy moved the clients to the other site and back, and the links kept running")
 
 
-def beside_rabbitmq(a: Cluster, folder: pathlib.Path, http: str, amqp: str, count: int) -> None:
-    """RabbitMQ as a site: what is published at either is at both. A quiet network
-    doubles nothing, and nothing goes in circles."""
+def beside_rabbitmq(a: Cluster, directory: pathlib.Path, http: str, amqp: str, count: int) -> None:
+    """With RabbitMQ as a site, every message reaches both sites. Without faults, there are no duplicates or loops."""
     name = rabbitmq_api(http, "GET", "/api/cluster-name")["name"]
     uri = a.nodes[0].uri
     rabbitmq_api(http, "PUT", "/api/parameters/federation-upstream/%2F/a", {"value": {"uri": uri, "max-hops": 1}})
@@ -349,7 +344,7 @@ def beside_rabbitmq(a: Cluster, folder: pathlib.Path, http: str, amqp: str, coun
             channel.exchange_declare(EXCHANGE, "topic", durable=True)
             channel.queue_declare(QUEUE, durable=True)
             channel.queue_bind(QUEUE, EXCHANGE, "#")
-    policy = folder / "rabbitmq.toml"
+    policy = directory / "rabbitmq.toml"
     policy.write_text(POLICY.format(name=name, uris=json.dumps([amqp])))
     a.nodes[0].warren("policy", "apply", str(policy))
     eventually("linked", linked(a))
@@ -367,7 +362,7 @@ def beside_rabbitmq(a: Cluster, folder: pathlib.Path, http: str, amqp: str, coun
             seen: collections.Counter = collections.Counter()
             for method, _, body in channel.consume(QUEUE, auto_ack=True, inactivity_timeout=3):
                 if method is None and len(seen) >= 2 * count:
-                    break  # Nothing more came for a while, nor in a circle.
+                    break  # No looping message followed.
                 if method is not None:
                     seen[body] += 1
             wanted = {f"{who} {number}".encode() for who in ends for number in range(count)}
@@ -377,17 +372,17 @@ def beside_rabbitmq(a: Cluster, folder: pathlib.Path, http: str, amqp: str, coun
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--cut", type=float, default=3, help="seconds without a network")
-    parser.add_argument("--rate", type=float, default=200, help="messages a second at each site")
+    parser.add_argument("--cut", type=float, default=3, help="duration of the network outage in seconds")
+    parser.add_argument("--rate", type=float, default=200, help="messages per second at each site")
     parser.add_argument("--rabbitmq", nargs=2, metavar=("HTTP", "AMQP"), help="a RabbitMQ with federation as the other site")
     options = parser.parse_args()
-    # What the nodes that are started below log in with at the other site.
+    # The credentials of the links between the sites.
     os.environ["SITES"] = "guest:guest"
     if options.rabbitmq:
-        with Cluster(name="a") as a, tempfile.TemporaryDirectory() as folder:
-            beside_rabbitmq(a, pathlib.Path(folder), *options.rabbitmq, 200)
+        with Cluster(name="a") as a, tempfile.TemporaryDirectory() as directory:
+            beside_rabbitmq(a, pathlib.Path(directory), *options.rabbitmq, 200)
         return
-    with two_sites(SAMPLE) as (a, b, roads, policy):
+    with two_sites(SAMPLE) as (a, b, relays, policy):
         for here in (a, b):
             with here.nodes[0].channel() as channel:
                 channel.exchange_declare(EXCHANGE, "topic", durable=True)
@@ -396,9 +391,9 @@ def main() -> None:
             here.nodes[0].apply(policy)
         for site in (a, b):
             eventually("linked", linked(site))
-        under_load(a, b, roads, options.cut, options.rate)
-        full(a, b, 500)
-        drained(a, b)
+        under_load(a, b, relays, options.cut, options.rate)
+        full_queue(a, b, 500)
+        drained_site(a, b)
 
 
 if __name__ == "__main__":

@@ -140,7 +140,7 @@ class FederationObjects(unittest.TestCase):
         for vhost, visits in [(down, [1]), (up, [1, 1]), (down, [2, 1])]:
             with vhost.channel() as channel:
                 # Closing the channel returns the message, which then moves to the next consumer.
-                method, properties, _ = next(channel.consume("inbox", inactivity_timeout=amqp.PATIENCE))
+                method, properties, _ = next(channel.consume("inbox", inactivity_timeout=amqp.TIMEOUT))
             headers = properties.headers
             self.assertEqual((method.exchange, method.routing_key), ("", "inbox"))
             self.assertEqual([(it["queue"], it["visit-count"]) for it in headers.pop("x-received-from")], [("inbox", it) for it in visits])

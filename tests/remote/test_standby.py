@@ -12,17 +12,17 @@ import pika
 from tests.support import amqp
 from tests.support.certificates import Authority
 from tests.support.cluster import (
-    BROKEN_OFF,
-    PATIENCE,
+    CONNECTION_ERRORS,
     PERSISTENT,
+    TIMEOUT,
     WARREN,
     Cluster,
     NotYet,
-    at_a_feasible_pace,
     await_count,
     confirming,
     eventually,
     in_background,
+    retry_with_longer_timers,
 )
 
 
@@ -61,8 +61,8 @@ def lengths(site):
     return {row["name"].split(":")[-1]: row["ready"] + row["unacked"] for row in site.nodes[0].get("/api/queues")}
 
 
-def has(site, **counts):
-    """Waits until a site has exactly these queues, with so many messages."""
+def await_lengths(site, **counts):
+    """Waits until a site has exactly these queues, with these numbers of messages."""
 
     def look():
         if (found := lengths(site)) != counts:
@@ -93,13 +93,13 @@ class Standby(unittest.TestCase):
         follow(paris, berlin)
         return berlin, paris, channel
 
-    def turns_away(self, site):
-        with self.assertRaisesRegex(BROKEN_OFF, "this site is a standby"):
+    def assert_rejects_clients(self, site):
+        with self.assertRaisesRegex(CONNECTION_ERRORS, "this site is a standby"):
             channel_at(site)
         with self.assertRaisesRegex(OSError, "503"):
             site.nodes[0].get("/health/primary?vhost=%2F")
 
-    def test_everything_is_there_after_a_planned_takeover(self):
+    def test_a_planned_takeover_preserves_all_state(self):
         berlin, paris = self.sites(3)
         for words in ("vhost add shop", "user add alice secret", "user add bob secret", "permissions set alice --vhost shop"):
             berlin.nodes[0].warren(*words.split())
@@ -114,8 +114,8 @@ class Standby(unittest.TestCase):
         for number in (0, 3, 4):
             channel.basic_ack(tags[number])
         follow(paris, berlin)
-        has(paris, orders=17, large=20, gone=20, again=20, urgent=21, events=20)
-        self.turns_away(paris)
+        await_lengths(paris, orders=17, large=20, gone=20, again=20, urgent=21, events=20)
+        self.assert_rejects_clients(paris)
         self.assertIn("do this at the active site", command(paris, "queues", "purge", "orders").stderr)
         (file := paris.data / "own.toml").write_text('[[policy]]\nname = "own"\npattern = "^none$"\nmode = "mirror"')
         self.assertIn("do this at the active site", command(paris, "policy", "apply", str(file)).stderr)
@@ -129,7 +129,7 @@ class Standby(unittest.TestCase):
         berlin.nodes[0].warren("user", "delete", "bob")
         standby(paris, "take-over")
 
-        self.turns_away(berlin)
+        self.assert_rejects_clients(berlin)
         channel = channel_at(paris)
         channel.basic_publish("amq.topic", "order.new", b"20", PERSISTENT, mandatory=True)
         method, _, body = channel.basic_get("orders", auto_ack=True)
@@ -143,7 +143,7 @@ class Standby(unittest.TestCase):
         channel.close()
         self.assertEqual([user["name"] for user in paris.nodes[0].get("/api/users")], ["alice", "guest"])
         channel_at(paris, virtual_host="shop", credentials=pika.PlainCredentials("alice", "secret"))
-        has(berlin, orders=0, large=0, again=0, urgent=0, events=20)
+        await_lengths(berlin, orders=0, large=0, again=0, urgent=0, events=20)
 
     def test_nothing_is_lost_while_nodes_die_and_sites_switch_under_load(self):
         berlin, paris = self.sites(3)
@@ -171,7 +171,7 @@ class Standby(unittest.TestCase):
                                 consumed.append(int(body))
                                 channel.basic_ack(method.delivery_tag)
                         channel.close()
-                    except BROKEN_OFF as error:
+                    except CONNECTION_ERRORS as error:
                         errors["berlin" if site is berlin else "paris"] = f"{error!r} after {number} publishes"
 
         def count():
@@ -179,7 +179,7 @@ class Standby(unittest.TestCase):
                 worker.result()
             return len(confirmed)
 
-        def go_on():
+        def await_progress():
             with berlin.described_on_failure(), paris.described_on_failure():
                 try:
                     await_count("confirmed", count, count() + 500)
@@ -190,18 +190,18 @@ class Standby(unittest.TestCase):
         worker = in_background(work)
         self.addCleanup(done.set)
         for site in (berlin, paris):
-            go_on()
+            await_progress()
             site.nodes[1].kill()
-            go_on()
+            await_progress()
             site.up()
         gaps.clear()
         standby(paris, "take-over")
-        go_on()
+        await_progress()
         eventually("following", lambda: view(berlin)["role"] == "standby")
         standby(paris, "give-back")
-        go_on()
+        await_progress()
         done.set()
-        worker.result(PATIENCE)
+        worker.result(TIMEOUT)
         channel = channel_at(berlin)
         consumed += [number for queue in queues for number in empty(channel, queue)]
         twice = len(consumed) - len(set(consumed))
@@ -213,9 +213,9 @@ class Standby(unittest.TestCase):
         berlin, paris = self.sites(3)
         channel = filled(berlin, "orders", range(100))
         follow(paris, berlin)
-        has(paris, orders=100)
+        await_lengths(paris, orders=100)
         channel.basic_ack([channel.basic_get("orders") for _ in range(30)][-1][0].delivery_tag, multiple=True)
-        has(paris, orders=70)
+        await_lengths(paris, orders=70)
         paris.kill_all()
         channel.basic_ack([channel.basic_get("orders") for _ in range(5)][-1][0].delivery_tag, multiple=True)
         send(channel, "orders", range(100, 110))
@@ -231,8 +231,8 @@ class Standby(unittest.TestCase):
         send(channel, "orders", range(200, 205))
 
         berlin.up()
-        has(paris, orders=15, new=3)
-        self.turns_away(berlin)
+        await_lengths(paris, orders=15, new=3)
+        self.assert_rejects_clients(berlin)
         standby(paris, "give-back")
         channel = channel_at(berlin)
         self.assertEqual(empty(channel, "orders"), [*range(200, 205), *range(100, 110)])
@@ -250,11 +250,11 @@ class Standby(unittest.TestCase):
         channel.queue_declare("short", durable=True, arguments=dies)
         channel.exchange_declare("later", "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
         channel.queue_bind("due", "later")
-        has(paris, due=0, audit=0, short=0, later=0)
+        await_lengths(paris, due=0, audit=0, short=0, later=0)
         due = time.monotonic() + delay / 1000
         send(channel, "short", [1], pika.BasicProperties(expiration=str(delay)))
         channel.basic_publish("later", "", b"2", pika.BasicProperties(headers={"x-delay": delay}))
-        eventually("copied", lambda: time.monotonic() > due or lengths(paris) == {"due": 0, "audit": 0, "short": 1, "later": 1}, 2 * PATIENCE)
+        eventually("copied", lambda: time.monotonic() > due or lengths(paris) == {"due": 0, "audit": 0, "short": 1, "later": 1}, 2 * TIMEOUT)
         berlin.kill_all()
         return paris if time.monotonic() < due else None
 
@@ -266,12 +266,12 @@ class Standby(unittest.TestCase):
             self.fail("the messages were not copied before they were due")
         # The event of this refusal must not get into a copy.
         self.assertEqual(command(paris, "standby", "give-back").returncode, 1)
-        eventually("both overdue", lambda: view(paris)["lag"]["age"] > delay + 1000, 2 * PATIENCE)
-        has(paris, due=0, audit=0, short=1, later=1)
+        eventually("both overdue", lambda: view(paris)["lag"]["age"] > delay + 1000, 2 * TIMEOUT)
+        await_lengths(paris, due=0, audit=0, short=1, later=1)
         standby(paris, "detach")
-        has(paris, due=2, audit=0, short=0, later=0)
+        await_lengths(paris, due=2, audit=0, short=0, later=0)
 
-    def test_the_lag_is_told_by_number(self):
+    def test_the_lag_is_reported_in_messages(self):
         _, paris, _ = self.behind_by(42)
         eventually("compared", lambda: view(paris)["lag"]["messages"])
         self.assertIn("42 messages and 0 acknowledgements behind", standby(paris, "status"))
@@ -299,19 +299,19 @@ class Standby(unittest.TestCase):
         self.assertIn("belongs to this site", command(paris, "standby", "follow", paris.nodes[0].http).stderr)
         self.assertIn("--discard", command(paris, "standby", "follow", berlin.nodes[0].http).stderr)
         follow(paris, berlin, "--discard")
-        has(paris, orders=3)
+        await_lengths(paris, orders=3)
         self.assertIn("is not active", command(berlin, "standby", "follow", paris.nodes[0].http, "--discard").stderr)
         berlin.kill_all()
-        (berlin.nodes[0].folder / "data").rename(berlin.nodes[0].folder / "lost")
+        (berlin.nodes[0].directory / "data").rename(berlin.nodes[0].directory / "lost")
         berlin.up()
-        eventually("a stranger", lambda: "another cluster answers" in str(view(paris)["problems"]))
+        eventually("reported as another cluster", lambda: "another cluster answers" in str(view(paris)["problems"]))
         standby(paris, "take-over", "--force")
         follow(berlin, paris)
         standby(paris, "give-back")
         self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1, 2])
 
     def test_links_and_delays_wait_for_the_takeover_and_own_policies_stay(self):
-        at_a_feasible_pace(lambda pace: self.copy_a_delay_and_a_link(age=2 * pace))
+        retry_with_longer_timers(lambda pace: self.copy_a_delay_and_a_link(age=2 * pace))
 
     def copy_a_delay_and_a_link(self, age):
         """The delayed message is copied `age` seconds after it was published. Its due time shifts by the transfer time."""
@@ -335,13 +335,13 @@ class Standby(unittest.TestCase):
         time.sleep(age)
         follow(paris, berlin, "--own-policies")
         paris.nodes[0].warren("policy", "apply", str(file))
-        has(paris, due=0, moved=0, later=1)
+        await_lengths(paris, due=0, moved=0, later=1)
         self.assertEqual([row["name"] for row in paris.nodes[0].get("/api/policies/%2F")], ["ours"])
         self.assertEqual([site.nodes[0].queue("due")["consumers"] for site in (berlin, paris)], [1, 0])
         standby(paris, "detach")
         self.assertTrue(-100 < due_times(paris)[0] - due < 1000 * age, "neither early, nor counted from the copy")
         channel_at(paris).basic_publish("later", "", b"", pika.BasicProperties(message_id="1", headers={"x-scheduled": "move", "x-delay": 1}))
-        has(paris, due=0, moved=1, later=0)
+        await_lengths(paris, due=0, moved=1, later=0)
 
     def test_a_changed_number_of_replicas_is_replicated_and_restored(self):
         berlin, paris = self.sites(2)
@@ -368,7 +368,7 @@ class Standby(unittest.TestCase):
             node.put("/api/queues/%2F/orders/actions", {"action": "add_replica", "node": other.name}, "POST")
         node.put("/api/queues/%2F/audit/actions", {"action": "delete_replica", "node": node.name}, "POST")
         has_replicas(paris, orders=2, audit=1)
-        has(paris, orders=1, audit=1)
+        await_lengths(paris, orders=1, audit=1)
 
         node.warren("backup", str(berlin.data / "backup"))
         with node.channel() as channel:
@@ -392,10 +392,10 @@ class Standby(unittest.TestCase):
         standby(berlin, "take-over", "--force")
         eventually("healthy", lambda: command(berlin, "status", "--strict").returncode == 0)
 
-    def test_the_active_site_serves_again_if_the_rest_does_not_come(self):
+    def test_the_active_site_resumes_if_the_standby_cannot_catch_up(self):
         berlin, paris, channel = self.behind_by(3)
         self.assertEqual(command(paris, "standby", "take-over").returncode, 1)
-        with self.assertRaises(BROKEN_OFF):
+        with self.assertRaises(CONNECTION_ERRORS):
             channel.basic_qos()
-        self.turns_away(paris)
+        self.assert_rejects_clients(paris)
         self.assertEqual(empty(channel_at(berlin), "orders"), [0, 1, 2])

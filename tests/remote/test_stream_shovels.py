@@ -2,7 +2,7 @@
 
 import unittest
 
-from tests.remote.sites import Road
+from tests.remote.sites import Relay
 from tests.remote.vhosts import Vhost
 from tests.support import amqp
 from tests.support.cluster import Cluster, eventually, in_sync
@@ -45,58 +45,58 @@ class OneNode(unittest.TestCase):
     def expect(self, *bodies: str) -> None:
         self.assertEqual(self.vhost.bodies("copy", len(bodies)), list(bodies))
 
-    def remote(self, **settings) -> tuple[Vhost, Road]:
-        source, road = declare(Vhost(self.node, self.vhost.name + " source")), Road(self.node)
-        self.addCleanup(road.close)
+    def remote(self, **settings) -> tuple[Vhost, Relay]:
+        source, relay = declare(Vhost(self.node, self.vhost.name + " source")), Relay(self.node)
+        self.addCleanup(relay.close)
         self.publish("old", vhost=source)
-        start(self.vhost, {"src-uri": source.uri(road.port)} | settings)
-        return source, road
+        start(self.vhost, {"src-uri": source.uri(relay.port)} | settings)
+        return source, relay
 
     def test_an_outage_before_the_first_message_skips_nothing(self):
-        source, road = self.remote()
-        road.cut()
+        source, relay = self.remote()
+        relay.cut()
         self.publish("during", vhost=source)
-        road.heal()
+        relay.heal()
         self.expect("during")
 
     def test_a_stream_that_was_declared_again_is_copied_from_its_beginning(self):
-        source, road = self.remote()
+        source, relay = self.remote()
         self.publish("before", vhost=source)
         self.expect("before")
-        road.cut()
+        relay.cut()
         source.delete("queues", "events")
         self.publish("0", "1", "2", vhost=declare(source))
-        road.heal()
+        relay.heal()
         self.expect("0", "1", "2")
 
-    def amqp10_source(self, *bodies: str) -> tuple[Vhost, Road]:
-        source, road = declare(Vhost(self.node, self.vhost.name + "-source")), Road(self.node)
-        self.addCleanup(road.close)
+    def amqp10_source(self, *bodies: str) -> tuple[Vhost, Relay]:
+        source, relay = declare(Vhost(self.node, self.vhost.name + "-source")), Relay(self.node)
+        self.addCleanup(relay.close)
         self.publish(*bodies, vhost=source)
-        start(self.vhost, FROM_AMQP10 | {"src-uri": source.uri(road.port)})
-        return source, road
+        start(self.vhost, FROM_AMQP10 | {"src-uri": source.uri(relay.port)})
+        return source, relay
 
-    def publish_during_outage(self, source: Vhost, road: Road, body: str) -> None:
-        road.cut()
+    def publish_during_outage(self, source: Vhost, relay: Relay, body: str) -> None:
+        relay.cut()
         self.publish(body, vhost=source)
-        road.heal()
+        relay.heal()
         self.expect(body)
 
     def test_amqp10_skips_nothing_during_outages(self):
-        source, road = self.amqp10_source("old")
+        source, relay = self.amqp10_source("old")
         for body in ("before the first", "after the first"):
-            self.publish_during_outage(source, road, body)
+            self.publish_during_outage(source, relay, body)
 
     def test_amqp10_skips_nothing_of_a_stream_that_was_empty(self):
         self.publish_during_outage(*self.amqp10_source(), "during")
 
     def test_amqp10_copies_a_stream_that_was_declared_again_from_its_beginning(self):
-        source, road = self.amqp10_source("old")
-        self.publish_during_outage(source, road, "before")
-        road.cut()
+        source, relay = self.amqp10_source("old")
+        self.publish_during_outage(source, relay, "before")
+        relay.cut()
         source.delete("queues", "events")
         self.publish("0", "1", "2", vhost=declare(source))
-        road.heal()
+        relay.heal()
         self.expect("0", "1", "2")
 
     def test_amqp10_still_drains_a_remote_queue(self):
@@ -106,9 +106,9 @@ class OneNode(unittest.TestCase):
         self.expect("queued")
 
     def test_the_position_survives_a_change_of_the_protocol(self):
-        source, road = self.amqp10_source("old")
-        self.publish_during_outage(source, road, "first")
-        road.cut()
+        source, relay = self.amqp10_source("old")
+        self.publish_during_outage(source, relay, "first")
+        relay.cut()
         self.publish("second", vhost=source)
         self.vhost.set_shovel("copy", COPY | {"src-uri": source.uri()})
         self.expect("second")
@@ -137,16 +137,16 @@ class OneNode(unittest.TestCase):
         self.publish("old")
         start(self.vhost, {})
         # A changed definition stores the position. Its source is unreachable, so the next message waits in the stream.
-        road = Road(self.node)
-        self.addCleanup(road.close)
-        road.cut()
-        self.vhost.set_shovel("copy", COPY | {"src-uri": self.vhost.uri(road.port)})
+        relay = Relay(self.node)
+        self.addCleanup(relay.close)
+        relay.cut()
+        self.vhost.set_shovel("copy", COPY | {"src-uri": self.vhost.uri(relay.port)})
         eventually("stopped", lambda: not self.vhost.get("consumers"))
         self.publish("waiting")
         self.node.warren("backup", archive := self.cluster.data / "backup", "--vhost", self.vhost.name)
         self.node.put(f"/api/vhosts/{self.vhost.path}", None, "DELETE")
         self.node.warren("restore", archive)
-        road.heal()
+        relay.heal()
         self.vhost = Vhost(self.node, self.vhost.name)
         self.expect("waiting")
 

@@ -26,7 +26,7 @@ with Cluster() as cluster:
         await_in_sync(first)
     publish(first, 3 * BATCH)
     cluster.kill_all()
-    table = max((first.folder / "data/db").glob("*.sst"), key=lambda file: file.stat().st_size)
+    table = max((first.directory / "data/db").glob("*.sst"), key=lambda file: file.stat().st_size)
     with table.open("r+b") as file:
         file.seek(table.stat().st_size // 3)
         file.write(bytes(256))
@@ -36,7 +36,7 @@ with Cluster() as cluster:
     for node in cluster.nodes[1:]:
         cluster.run(node)
     await_in_sync(first)
-    assert (first.folder / "data/aside" / table.name).exists()
+    assert (first.directory / "data/aside" / table.name).exists()
     with first.channel() as channel:
         numbers = [int(channel.basic_get("orders", auto_ack=True)[2]) for _ in range(4 * BATCH)]
     assert numbers == list(range(4 * BATCH)), numbers

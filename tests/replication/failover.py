@@ -1,14 +1,10 @@
-"""The leader of a mirrored queue is killed while a publisher and a consumer of
-the other nodes are at work, and every message is accounted for.
-
-By hand, on a cluster of its own or on one that runs (`make cluster`):
+"""Kills a mirrored queue's leader while a publisher and a consumer use the other nodes, and accounts for every message.
 
     failover.py --messages 200000 --gap 1
-    failover.py --messages 200000 --data data/cluster
-    failover.py --messages 200000 --kill-all
+    failover.py --messages 200000 --data data/cluster    uses a running cluster (`make cluster`)
+    failover.py --messages 200000 --kill-all             kills and restarts all nodes; the clients reconnect
 
-The messages are lines of real text with their number in front. With --kill-all
-all nodes are killed at once and started again, and the clients connect anew.
+The messages are numbered lines of real text.
 """
 
 import argparse
@@ -29,7 +25,7 @@ PERSISTENT = pika.BasicProperties(delivery_mode=2, content_type="text/plain")
 
 
 def texts(count: int) -> list[bytes]:
-    """So many numbered lines of real text."""
+    """Numbered lines of real text."""
     files = (path for pattern in TEXTS for path in sorted(pathlib.Path("/").glob(pattern[1:])) if path.is_file())
     lines = [line for path in files for line in path.read_bytes().splitlines() if line.strip()]
     if not lines:
@@ -38,7 +34,7 @@ def texts(count: int) -> list[bytes]:
 
 
 class Client(threading.Thread):
-    """A pika connection with its own thread; connects again when it is lost."""
+    """A pika connection with its own thread, which reconnects automatically."""
 
     def __init__(self, node):
         super().__init__(daemon=True, name=type(self).__name__)
@@ -88,7 +84,7 @@ class Client(threading.Thread):
 
 
 class Publisher(Client):
-    """Publishes everything with confirms, so many at a time unconfirmed."""
+    """Publishes all messages, with a limited window of unconfirmed ones."""
 
     def __init__(self, node, bodies, window):
         super().__init__(node)
@@ -104,8 +100,8 @@ class Publisher(Client):
         self.again: set[int] = set()
 
     def begin(self, channel):
-        # What was not confirmed on the connection before is published again, and
-        # may then be there twice.
+        # Messages that were not confirmed on the previous connection are published again,
+        # which may duplicate them.
         unknown = list(self.pending.values())
         self.again.update(unknown)
         self.todo.extendleft(reversed(unknown))
@@ -142,12 +138,12 @@ class Publisher(Client):
         self.publish()
 
     def quiet_for(self):
-        """How long no confirm has come."""
+        """The time without a confirm."""
         return time.monotonic() - self.last
 
 
 class Consumer(Client):
-    """Takes everything with acknowledgements, several at a time."""
+    """Consumes all messages, and acknowledges them in batches."""
 
     def __init__(self, node, bodies, prefetch=500, acks=50):
         super().__init__(node)
@@ -174,7 +170,7 @@ class Consumer(Client):
                 self.unexplained.append(number)
         else:
             self.distinct += 1
-            # Order is a promise about what is delivered for the first time.
+            # Order is guaranteed only for first deliveries.
             self.disordered += number < self.newest and not method.redelivered
             self.newest = max(self.newest, number)
         self.times[number] = min(self.times[number] + 1, 255)
@@ -193,14 +189,14 @@ class Consumer(Client):
             self.connection.ioloop.call_later(0.1, lambda: self.acknowledge_soon(channel))
 
 
-def await_progress(what, publisher, look, patience):
-    """Waits, as long as something moves at least every so many seconds."""
+def await_progress(what, publisher, look, timeout):
+    """Waits for a condition, and gives up after `timeout` seconds without progress."""
     moved, before = time.monotonic(), None
     while not look():
         now = (publisher.count, what())
         if now != before:
             moved, before = time.monotonic(), now
-        if time.monotonic() - moved > patience:
+        if time.monotonic() - moved > timeout:
             return False
         time.sleep(0.02)
     return True
@@ -211,9 +207,9 @@ def main() -> int:
     parser.add_argument("--messages", type=int, default=200_000)
     parser.add_argument("--window", type=int, default=1000, help="unconfirmed messages at most")
     parser.add_argument("--gap", type=float, default=math.inf, help="fail after this many seconds without a confirm (for benchmarks)")
-    parser.add_argument("--data", help="the folder of a running cluster; else one is started")
+    parser.add_argument("--data", help="the directory of a running cluster; else one is started")
     parser.add_argument("--kill-all", action="store_true", help="kill all nodes at once")
-    parser.add_argument("--patience", type=float, default=60.0, help="how long nothing may move, in seconds")
+    parser.add_argument("--timeout", type=float, default=60.0, help="the maximum time without progress, in seconds")
     options = parser.parse_args()
     with Cluster(data=options.data) as cluster:
         return report(drill(cluster, options))
@@ -242,7 +238,7 @@ def drill(cluster, options) -> list[str]:
     consumer.start()
     publisher.start()
     moving = lambda: consumer.delivered
-    await_progress(moving, publisher, lambda: publisher.count >= len(bodies) // 2, options.patience)
+    await_progress(moving, publisher, lambda: publisher.count >= len(bodies) // 2, options.timeout)
     publisher.gap = 0.0
     before = publisher.count
     victims = cluster.nodes if options.kill_all else [leader]
@@ -261,23 +257,23 @@ def drill(cluster, options) -> list[str]:
         if not holds:
             failures.append(failure)
 
-    done = await_progress(moving, publisher, lambda: publisher.count == len(bodies), options.patience)
+    done = await_progress(moving, publisher, lambda: publisher.count == len(bodies), options.timeout)
     check(done, f"only {publisher.count} of {len(bodies)} are confirmed, the last {publisher.quiet_for():.1f} s ago")
     gap = max(publisher.gap, 0.0 if done else publisher.quiet_for())
-    drained = await_progress(moving, publisher, lambda: consumer.distinct >= publisher.count, options.patience)
+    drained = await_progress(moving, publisher, lambda: consumer.distinct >= publisher.count, options.timeout)
     finished = time.monotonic()
     lost = sum(1 for number, yes in enumerate(publisher.confirmed) if yes and not consumer.times[number])
     check(drained and lost == 0, f"{lost} confirmed messages never arrived")
     try:
-        eventually("in sync again", in_sync(survivors[0], QUEUE, len(cluster.nodes)), options.patience)
+        eventually("in sync again", in_sync(survivors[0], QUEUE, len(cluster.nodes)), options.timeout)
         again = f"{time.monotonic() - killed:.1f} s after the kill"
     except TimeoutError:
         again = "not again"
         check(False, "the killed node is not in sync again")
-    # Acknowledgements are on their way still: the queue is empty soon.
+    # Acknowledgements may still be in flight.
     empty = lambda: (lambda queue: queue and queue["ready"] + queue["unacked"] == 0)(survivors[0].queue(QUEUE))
     try:
-        eventually("empty", empty, options.patience)
+        eventually("empty", empty, options.timeout)
     except TimeoutError:
         check(False, f"the queue is not empty: {survivors[0].queue(QUEUE)}")
     publisher.end()
@@ -286,7 +282,7 @@ def drill(cluster, options) -> list[str]:
     check(consumer.disordered == 0, f"{consumer.disordered} messages out of order")
     if options.kill_all:
         # Publishes whose confirm was lost with the nodes are published again and
-        # may be there twice; nothing else may be new twice.
+        # may be duplicated. Any other duplicate must have the `redelivered` flag.
         unexplained = [number for number in consumer.unexplained if number not in publisher.again]
     else:
         unexplained = consumer.unexplained

@@ -5,7 +5,7 @@ import json
 import random
 import time
 
-from tests.support.cluster import PATIENCE, Cluster, Node, eventually, skipped
+from tests.support.cluster import TIMEOUT, Cluster, Node, eventually, skipped
 from tests.support.machines import enter
 
 ADDRESSES = ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
@@ -26,7 +26,7 @@ def configured(ports: int, names: list[str], seeds: list[str], expected: int | N
 def start(cluster: Cluster, node: Node, hosts: dict[str, list[str]]) -> None:
     """Runs a node that resolves each of these names to its addresses."""
     lines = [f"{address} {name}\n" for name, addresses in hosts.items() for address in addresses]
-    (file := node.folder / "hosts").write_text("127.0.0.1 localhost\n" + "".join(lines))
+    (file := node.directory / "hosts").write_text("127.0.0.1 localhost\n" + "".join(lines))
     node.prefix = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(file)]
     cluster.run(node)
 
@@ -89,7 +89,7 @@ def main() -> None:
         # Without `expected-size`, the number of addresses determines the size.
         took.append(headless_service(args.ports, args.seed + turn, 3 if turn % 2 == 0 else None))
     print(f"one name for all nodes: {args.rounds} clusters formed, the slowest {max(took):.1f} s after the last start "
-          f"(seed {args.seed}, {PATIENCE:.0f} s allowed)")
+          f"(seed {args.seed}, {TIMEOUT:.0f} s allowed)")
     own_names_are_loopback(args.ports)
     duplicate_name(args.ports)
     print("own names at 127.0.1.1: one cluster; duplicate name: logged")

@@ -1,8 +1,6 @@
-"""A cluster behind HAProxy with deploy/haproxy.cfg as written, but for addresses. Under
-deploy/primary-backup.toml a client that knows one address only goes on when the primary
-is cut off from its cluster, though not from HAProxy, and when the next one is killed;
-nothing that was confirmed is lost. Under deploy/policy.toml clients are spread over all
-nodes.
+"""A cluster behind HAProxy, with deploy/haproxy.cfg. Under deploy/primary-backup.toml, a client with a single address
+loses no confirmed message when the primary is cut off from its cluster but not from HAProxy, or when the next primary
+is killed. Under deploy/policy.toml, clients are spread over all nodes.
 
     haproxy.py --messages 500
 """
@@ -19,7 +17,7 @@ import time
 
 import pika
 from tests.support import machines
-from tests.support.cluster import BROKEN_OFF, PATIENCE, Cluster, Node, eventually, free_port, in_sync, skipped
+from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, Cluster, Node, eventually, free_port, in_sync, skipped
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
 QUEUE = "behind-haproxy"
@@ -50,7 +48,7 @@ def proxy(sample: str, *clusters: Cluster):
 
 
 class Client:
-    """Publishes with confirms through the one address, and connects anew."""
+    """Publishes with confirms through HAProxy, and reconnects after errors."""
 
     def __init__(self, port: int):
         self.parameters = pika.ConnectionParameters("127.0.0.1", port, heartbeat=60, blocked_connection_timeout=60)
@@ -67,7 +65,7 @@ class Client:
         return self.opened
 
     def publish(self, count: int) -> float:
-        """So many messages; the longest time that one took until it was confirmed."""
+        """Publishes messages, and returns the highest confirm latency."""
         longest = 0.0
         for number in range(self.next, self.next + count):
             began = time.monotonic()
@@ -76,7 +74,7 @@ class Client:
                     properties = pika.BasicProperties(delivery_mode=2)
                     self.channel().basic_publish("", QUEUE, b"%d" % number, properties, mandatory=True)
                     break
-                except BROKEN_OFF:
+                except CONNECTION_ERRORS:
                     self.connection, self.broken = None, self.broken + 1
                     if time.monotonic() > began + 60:
                         raise
@@ -108,7 +106,7 @@ def lose_primaries(cluster: Cluster, port: int, messages: int) -> None:
     assert leader == (one if primary is two else two).name, leader
     print(f"primary killed: {gap:.1f} s until the client had a confirm from the next")
     got = set()
-    for method, _, body in client.channel().consume(QUEUE, inactivity_timeout=PATIENCE):
+    for method, _, body in client.channel().consume(QUEUE, inactivity_timeout=TIMEOUT):
         assert method is not None, f"{len(client.confirmed - got)} confirmed messages are missing"
         client.channel().basic_ack(method.delivery_tag)
         got.add(int(body))

@@ -1,10 +1,10 @@
-"""Primary-backup with `replication = "async"`, by deploy/async.toml as written: the backup is frozen, so that it
-falls behind by all that `max-lag` allows; both are killed; the backup starts again
-and takes over. What was confirmed and is lost must be no more than `max-lag`, exactly what
-the cluster says may be missing, and found again in the log that is put aside. Meanwhile an
-alarm says that there is no backup.
+"""Asynchronous primary-backup replication, with deploy/async.toml.
 
-Then the primary is drained while its backup lacks what is confirmed: that loses nothing.
+The backup is frozen until it lags by `max-lag`. Both nodes are killed, and the backup restarts and takes over. The lost
+confirmed messages must be within `max-lag`, match the cluster's report, and be salvageable from the former primary's
+log. An alarm reports the missing backup meanwhile.
+
+Then the primary is drained while its backup lags, which must lose nothing.
 
     lagging.py --messages 1500
 """
@@ -72,12 +72,12 @@ def run(cluster, messages, max_lag, outages):
 
     # A busy machine may need longer to encode the messages than to find the backup dead.
     publisher.publish(messages, before_sending=freeze_backup)
-    # It takes longer to be found dead: the limit holds confirms up.
+    # The limit stalls the confirms before the backup is found dead.
     ahead = eventually("held up", lambda: stalls(publisher, messages)) - messages
     primary.kill()
     killed = time.monotonic()
     outages.append(killed - frozen)
-    # What is in its sockets would make up for it.
+    # If the backup resumed, it would catch up from its socket buffers.
     backup.kill()
     assert 0 < ahead <= max_lag, f"{ahead} confirmed although the backup is frozen"
     before = set(publisher.confirmed)
@@ -94,7 +94,7 @@ def run(cluster, messages, max_lag, outages):
     eventually("led by the backup", has_taken_over)
     eventually("confirmed by the backup", lambda: len(publisher.confirmed) == 2 * messages)
     gap = min(at for at in publisher.confirmed.values() if at > killed) - killed
-    row = eventually("a takeover that is told of", running_with(third, "unclean"))
+    row = eventually("reported as an unclean takeover", running_with(third, "unclean"))
     publisher.stop()
     got = drain(third, row["ready"])
     assert len(got) == len(set(got)), "delivered twice"
@@ -107,11 +107,11 @@ def run(cluster, messages, max_lag, outages):
     assert row["unclean"]["at_most"][0] == max_lag, row["unclean"]
 
     alarm = f"{backup.name}: max-lag: 1 queue, '{QUEUE}' without a backup"
-    eventually("an alarm, for nobody would take over", lambda: third.get("/health")["alarms"] == [alarm])
+    eventually("alarmed about the missing backup", lambda: third.get("/health")["alarms"] == [alarm])
     cluster.run(primary)
     eventually("the former primary a backup", trails(third, primary.name))
     eventually("no alarm", lambda: third.get("/health")["alarms"] == [])
-    files = list((primary.folder / "data" / "aside").glob("*.log")) or list(primary.folder.rglob("aside/*.log"))
+    files = list((primary.directory / "data" / "aside").glob("*.log")) or list(primary.directory.rglob("aside/*.log"))
     salvaged = set()
     for file in files:
         lines = subprocess.run([WARREN, "salvage", file], check=True, stdout=subprocess.PIPE).stdout.splitlines()
@@ -156,7 +156,7 @@ def drained(cluster, messages, max_lag):
     publisher.stop()
     now = third.running_queue(QUEUE)
     assert now["leader"] == backup.name, now
-    assert now.get("unclean") == row.get("unclean"), "a planned move was told of as one that may lose something"
+    assert now.get("unclean") == row.get("unclean"), "a planned move was reported as unclean"
     got = drain(third, total)
     assert got == list(range(1, total + 1)), f"{total - len(set(got))} of {total} lost, or out of order"
     third.warren("node", "undrain", primary.name)

@@ -1,6 +1,5 @@
-"""Mirror mode by deploy/policy.toml as written, which every node reads by itself: a
-queue of each of its policies is where the policy says, and its leader is killed
-under load, with every message accounted for.
+"""Mirror mode with deploy/policy.toml as each node's policy file. For each policy, the test checks a queue's placement,
+kills its leader under load, and accounts for every message.
 
     mirrored.py --messages 20000
 """
@@ -21,9 +20,9 @@ QUEUES = {"orders": "default", "critical.orders": "critical"}
 
 
 def explained(node, queue):
-    """What the node says of the plan of a queue, once it has read the file."""
+    """For `eventually`: the node's plan for a queue, once it has read the file."""
     path = "/api/policies/explain?vhost=%2F&queue=" + urllib.parse.quote(queue)
-    return lambda: (lambda told: told if told["policy"] == QUEUES[queue] else None)(node.get(path))
+    return lambda: (lambda plan: plan if plan["policy"] == QUEUES[queue] else None)(node.get(path))
 
 
 def main() -> int:
@@ -34,7 +33,7 @@ def main() -> int:
     policies = {policy["name"]: policy["mirror"] for policy in tomllib.loads(POLICY.read_text())["policy"]}
     assert set(QUEUES.values()) == set(policies), "a policy of the sample is not tested"
     options = argparse.Namespace(
-        messages=given.messages, window=1000, gap=given.gap, kill_all=False, patience=60.0)
+        messages=given.messages, window=1000, gap=given.gap, kill_all=False, timeout=60.0)
     failures = []
     with Cluster(f'policy.file="{POLICY}"') as cluster:
         for queue, policy in QUEUES.items():

@@ -1,5 +1,5 @@
-"""Messages that move on by themselves, while nodes are killed: the dead along a
-chain of queues led by three nodes, the delayed to where they were published.
+"""Kills nodes while the broker forwards messages: dead letters along a chain of queues with three different leaders,
+and delayed messages to their destination.
 
     moving.py --messages 10000
     moving.py --messages 10000 --data data/cluster
@@ -17,7 +17,7 @@ ROOM = "x-delayed-message:later"
 
 
 def channel(node) -> pika.adapters.blocking_connection.BlockingChannel:
-    """A channel of a connection of its own, as soon as the node takes one."""
+    """A channel on a new connection, as soon as the node accepts one."""
 
     def connect():
         try:
@@ -66,8 +66,8 @@ def publish(node, exchange: str, key: str, messages) -> None:
 
 
 def chain_of_the_dead(cluster: Cluster, messages: int) -> None:
-    """first: rejected; second: expired; third: kept. The leader of the first is
-    killed while its messages are on their way."""
+    """Messages are rejected in the first queue, expire in the second and stay in the third. The first queue's leader is
+    killed while they are in flight."""
     one, two, three = cluster.nodes
     declare(three, "third")
     declare(two, "second", x_dead_letter_exchange="", x_dead_letter_routing_key="third", x_message_ttl=20)
@@ -99,8 +99,8 @@ def chain_of_the_dead(cluster: Cluster, messages: int) -> None:
 
 
 def rejected_at_once(cluster: Cluster, messages: int) -> None:
-    """All of a queue's messages are rejected by one basic.nack: they are moved on bit by bit,
-    so that memory grows by what is under way and not by what waits."""
+    """One basic.nack rejects a whole queue. The messages are dead-lettered in batches, so memory does not grow with the
+    backlog."""
     one, two, three = cluster.nodes
     size = 4_000
     declare(three, "bin")
@@ -126,7 +126,7 @@ def rejected_at_once(cluster: Cluster, messages: int) -> None:
     drain = Drain(two, "bin")
     eventually("each of them", lambda: len(drain.came) == messages)
     drain.stop()
-    assert all(len(times) == 1 for times in drain.came.values()), "some came twice, and nothing failed"
+    assert all(len(times) == 1 for times in drain.came.values()), "messages were duplicated without a fault"
     grown = max(most[name] - before[name] for name in before)
     print(f"rejected at once: {messages} of {size} bytes moved on in {took:.1f} s, each once; "
           f"no node grew by more than {grown >> 20} MiB")
@@ -135,8 +135,7 @@ def rejected_at_once(cluster: Cluster, messages: int) -> None:
 
 
 def delayed(cluster: Cluster, messages: int) -> None:
-    """The waiting room's leader is killed, then all nodes are; each message comes
-    when it is due and not before."""
+    """The delay queue's leader is killed, and then all nodes. Each message must arrive, and not before it is due."""
     _one, two, three = cluster.nodes
     declare(two, "now")
     topology = channel(three)
@@ -178,7 +177,7 @@ def delayed(cluster: Cluster, messages: int) -> None:
     two.warren("scheduled", "cancel", "later", "last")
     for text, times in sink.came.items():
         early = due[text] - times[0][0]
-        assert early < 0.05, f"{text} came {early:.3f} s too early"
+        assert early < 0.05, f"{text} arrived {early:.3f} s too early"
         assert times[0][1].headers["x-delay"] < 0, f"{text}: {times[0][1].headers}"
     doubled = sum(len(times) - 1 for times in sink.came.values())
     assert waiting, "nothing was waiting when the nodes were killed"
@@ -189,7 +188,7 @@ def delayed(cluster: Cluster, messages: int) -> None:
 def main() -> None:
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("--messages", type=int, default=10_000)
-    arguments.add_argument("--data", help="the folder of a cluster that runs already")
+    arguments.add_argument("--data", help="the directory of a cluster that runs already")
     arguments.add_argument("--only", choices=["dead", "rejected", "delayed"])
     chosen = arguments.parse_args()
     with Cluster(data=chosen.data) as cluster:

@@ -1,4 +1,4 @@
-"""What clients see when a node is suspected or alone (REPLICATION.md §6.13). The chaos drill has the faults of disks and links."""
+"""The effects of a suspected or isolated node on clients (REPLICATION.md §6.13). The chaos drill covers disks and links."""
 
 import contextlib
 import os
@@ -6,7 +6,7 @@ import signal
 import unittest
 
 import pika
-from tests.support.cluster import BROKEN_OFF, PATIENCE, Cluster, Node, eventually, freeze, response_to
+from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, Cluster, Node, eventually, freeze, response_to
 
 
 @contextlib.contextmanager
@@ -38,10 +38,10 @@ def serves(node: Node) -> bool:
     return node.status("GET", "/health") == 200
 
 
-def await_close(connection: pika.BlockingConnection, patience: float = PATIENCE) -> str:
+def await_close(connection: pika.BlockingConnection, timeout: float = TIMEOUT) -> str:
     try:
-        eventually("closed", lambda: connection.process_data_events(0.1), patience)
-    except BROKEN_OFF as error:
+        eventually("closed", lambda: connection.process_data_events(0.1), timeout)
+    except CONNECTION_ERRORS as error:
         return str(error)
 
 
@@ -76,8 +76,8 @@ class Suspicion(unittest.TestCase):
         with frozen(*others):
             self.assertIn("connect to another node", await_close(idle))
             # The others would delete the queue 5 s later.
-            self.assertIn("connect to another node", await_close(owner, patience=5))
-            self.assertRaises(BROKEN_OFF, alone.connect)
+            self.assertIn("connect to another node", await_close(owner, timeout=5))
+            self.assertRaises(CONNECTION_ERRORS, alone.connect)
         eventually("serving", lambda: serves(alone))
         alone.declare("again")
 

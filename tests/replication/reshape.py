@@ -1,7 +1,6 @@
-"""Policies change under load: a queue's replicas are all replaced, and its mode
-goes from mirror to primary-backup, to async, and back. Every message is counted:
-none may be lost or delivered twice, and how long nothing was confirmed or
-delivered is told for each change.
+"""Changes policies under load: all replicas of a queue are replaced, and its mode changes from mirror to
+primary-backup, to async, and back. No message may be lost or duplicated. The pause in confirms and deliveries is
+printed for each change.
 
     reshape.py --rate 500 --gap 5
 """

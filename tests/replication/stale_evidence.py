@@ -27,12 +27,12 @@ multi-active = { scope = "queue", sites = [{ name = "HERE", uri = "URI" }, { nam
 
 
 def take_snapshot(node: Node) -> None:
-    shutil.copytree(node.folder / "data", node.folder / "snapshot", ignore=shutil.ignore_patterns("reserve"))
+    shutil.copytree(node.directory / "data", node.directory / "snapshot", ignore=shutil.ignore_patterns("reserve"))
 
 
 def restore_snapshot(node: Node) -> None:
-    shutil.rmtree(node.folder / "data")
-    (node.folder / "snapshot").rename(node.folder / "data")
+    shutil.rmtree(node.directory / "data")
+    (node.directory / "snapshot").rename(node.directory / "data")
 
 
 def await_service(*nodes: Node) -> None:
@@ -97,7 +97,7 @@ class StaleEvidence(unittest.TestCase):
         self.assertIn("another history of this cluster", intact.log())
         with restored[0].channel() as channel:
             self.assertEqual([body for _, _, body in amqp.drain(channel, "orders-0-0")], [b"orders-0-0"] * 20)
-        plan = subprocess.run([intact.program, "recover", "--config", intact.folder / "config.toml"], capture_output=True, text=True,
+        plan = subprocess.run([intact.program, "recover", "--config", intact.directory / "config.toml"], capture_output=True, text=True,
                               check=False)
         self.assertIn("payroll", plan.stdout)
 
@@ -106,7 +106,7 @@ class StaleEvidence(unittest.TestCase):
         leader.apply(FIRST)
         fill(leader, "orders", {"x-message-ttl": 3_600_000})
         wrong.kill()
-        (clock := wrong.folder / "clock").write_text(f"+{30 * DAY}")
+        (clock := wrong.directory / "clock").write_text(f"+{30 * DAY}")
         library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0]
         self.cluster.run(wrong, LD_PRELOAD=library, FAKETIME_TIMESTAMP_FILE=str(clock), FAKETIME_CACHE_DURATION="1",
                          FAKETIME_DONT_FAKE_MONOTONIC="1")

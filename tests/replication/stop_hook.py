@@ -5,7 +5,7 @@ import re
 import subprocess
 import unittest
 
-from tests.support.cluster import PATIENCE, Cluster, eventually, in_sync
+from tests.support.cluster import TIMEOUT, Cluster, eventually, in_sync
 
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
 
@@ -17,7 +17,7 @@ class StopHook(unittest.TestCase):
 
         def waits(node) -> bool:
             script = condition.replace("15672", str(node.http_port)) + "; is_needed"
-            return subprocess.run(["bash", "-c", script], timeout=PATIENCE, check=False).returncode == 0
+            return subprocess.run(["bash", "-c", script], timeout=TIMEOUT, check=False).returncode == 0
 
         def expect(nodes, *waiting: bool) -> None:
             # The hook also waits while its node suspects a stalled peer.

@@ -1,7 +1,5 @@
-"""Manual synchronization: a node loses its disk, and its new copy of a queue waits
-while the queue serves, until `warren queues sync` at any node, until all that is
-older than it is consumed, or until it is needed. A node that was only away goes on
-from what it has.
+"""Manual synchronization. After a node has lost its disk, its new replica waits until `warren queues sync` runs on any
+node, all older messages are consumed, or the replica is needed. A node that only restarted resumes from its log.
 
     synchronizing.py --messages 500
 """
@@ -29,7 +27,7 @@ definition = { ha-mode = "all", ha-sync-mode = "manual" }
 
 
 def act(node, queue, action):
-    """RabbitMQ's request to its management API; the status of the answer."""
+    """Sends the request of RabbitMQ's management API, and returns the status."""
     return node.status("POST", f"/api/queues/%2F/{queue}/actions", {"action": action})
 
 
@@ -46,12 +44,12 @@ def take(node, queue, count):
 def wipe(cluster, node):
     """The node gets an empty disk."""
     node.kill()
-    shutil.rmtree(node.folder / "data")
+    shutil.rmtree(node.directory / "data")
     cluster.run(node)
 
 
 def waits(node, queue, mirror):
-    """The mirror is not in sync because nobody has said so."""
+    """The mirror is waiting for a manual synchronization."""
 
     def look():
         row = node.queue(queue)
@@ -75,7 +73,7 @@ def run(cluster, messages):
     for queue in OURS, THEIRS:
         row = eventually("a new copy that waits", waits(others[0], queue, third))
         assert "`warren queues sync`" in row["why"], row["why"]
-    # The queue serves at every node, and the copy waits on.
+    # The queue is available on every node while the replica keeps waiting.
     publish(eventually("a node that is back", lambda: third.queue(OURS)) and third, OURS, messages, messages)
     assert take(others[1], OURS, messages // 2) == list(range(messages // 2))
     time.sleep(2)
@@ -96,8 +94,8 @@ def run(cluster, messages):
     eventually("in sync when nothing old is left", in_sync(others[0], THEIRS, 3))
     print(f"{OURS} is in sync by a word at {third.name}, {THEIRS} since all that was older is consumed")
 
-    # As far as the minimum allows, the others may die now: one after the other, and
-    # one that was away goes on from what it has.
+    # The other nodes may fail one at a time, as far as the minimum allows.
+    # A restarted node resumes from its log.
     for other in others:
         other.kill()
         publish(third, OURS, 10 * messages, 1)
@@ -106,7 +104,7 @@ def run(cluster, messages):
         eventually("in sync again", in_sync(third, THEIRS, 3))
     print("each of the others was killed: what was missed needed no word")
 
-    # Below the minimum nobody waits.
+    # Below the minimum, replicas synchronize automatically.
     wipe(cluster, third)
     eventually("a new copy that waits", waits(others[0], OURS, third))
     leader = cluster.named(others[0].queue(OURS)["leader"])
@@ -119,7 +117,7 @@ def run(cluster, messages):
     assert left == list(range(messages // 2, 2 * messages)) + [10 * messages], "some are lost"
     assert take(leader, THEIRS, messages) == list(range(messages, 2 * messages))
 
-    # A drained node's word is a word for what it alone has.
+    # Draining a node synchronizes the queues for which it has the only copy.
     publish(third, THEIRS, 0, messages)
     leader = cluster.named(third.queue(THEIRS)["leader"])
     for other in cluster.others(leader):

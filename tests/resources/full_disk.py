@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 
-from tests.support.cluster import PATIENCE, PERSISTENT, Cluster, eventually, skipped
+from tests.support.cluster import PERSISTENT, TIMEOUT, Cluster, eventually, skipped
 
 INSIDE = "WARREN_TEST_DISK"
 QUEUES = ("consumed", "purged", "deleted")
@@ -65,14 +65,14 @@ def main() -> None:
 
         with node.channel() as channel:
             channel.basic_qos(prefetch_count=500)
-            for number, (method, _, body) in zip(range(MESSAGES), channel.consume("consumed", inactivity_timeout=PATIENCE)):
+            for number, (method, _, body) in zip(range(MESSAGES), channel.consume("consumed", inactivity_timeout=TIMEOUT)):
                 assert method and body[:4] == number.to_bytes(4, "big"), f"message {number} is missing"
                 channel.basic_ack(method.delivery_tag)
             channel.cancel()
             assert channel.queue_purge("purged").method.message_count == MESSAGES
             assert channel.queue_delete("deleted").method.message_count == MESSAGES
         eventually("free of alarms", lambda: not has_alarm(node))
-        eventually("rid of its tables", lambda: sum(file.stat().st_size for file in node.folder.rglob("*.sst")) < 8 << 20)
+        eventually("rid of its tables", lambda: sum(file.stat().st_size for file in node.directory.rglob("*.sst")) < 8 << 20)
         node.publish("", "consumed", [b"again"], confirm=True)
         assert cluster.processes[0].poll() is None
 

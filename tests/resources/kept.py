@@ -1,6 +1,6 @@
-"""One message of a long queue stays unacknowledged, all that follow are acknowledged: every
-node gives their space back. Then the leader is killed, and the one message comes again as it
-was; and the node comes back with an empty disk, and is in sync without all that was.
+"""One message of a long queue stays unacknowledged, and every node must reclaim the space of all later ones. After the
+leader is killed, that message is redelivered unchanged. The node restarts with an empty disk, and synchronizes without
+copying the acknowledged messages.
 
     kept.py --messages 12000
 """
@@ -11,7 +11,7 @@ import os
 import shutil
 import time
 
-from tests.support.cluster import PATIENCE, Cluster, NotYet, eventually, in_sync
+from tests.support.cluster import TIMEOUT, Cluster, NotYet, eventually, in_sync
 
 QUEUE = "kept"
 SIZE = 10_000
@@ -23,7 +23,7 @@ LEFT = 3 * 32 << 20
 def tables(node):
     """Bytes of the database's tables and of the segments: the write-ahead log is bounded anyway."""
     try:
-        return sum(file.stat().st_size for pattern in ("*.sst", "*.seg") for file in node.folder.rglob(pattern))
+        return sum(file.stat().st_size for pattern in ("*.sst", "*.seg") for file in node.directory.rglob(pattern))
     except FileNotFoundError as error:
         raise NotYet(str(error)) from error
 
@@ -37,11 +37,11 @@ def publish(node, messages):
 
 
 def drain(node, messages):
-    """Acknowledges so many."""
+    """Consumes and acknowledges `messages` messages."""
     with node.channel() as channel:
         channel.basic_qos(prefetch_count=500)
-        for number, (method, _, _) in enumerate(channel.consume(QUEUE, inactivity_timeout=PATIENCE), 1):
-            assert method, f"only {number} of {messages} messages came"
+        for number, (method, _, _) in enumerate(channel.consume(QUEUE, inactivity_timeout=TIMEOUT), 1):
+            assert method, f"only {number} of {messages} messages arrived"
             if number % 100 == 0 or number == messages:
                 channel.basic_ack(method.delivery_tag, multiple=True)
             if number == messages:
@@ -83,9 +83,9 @@ def run(cluster, messages):
             return got and (got.redelivered, body)
 
     redelivered, body = eventually("the one message again", again)
-    assert redelivered and body == first, "it came back as another one"
+    assert redelivered and body == first, "the redelivered message differs"
 
-    shutil.rmtree(next(leader.folder.rglob("db")).parent)
+    shutil.rmtree(next(leader.directory.rglob("db")).parent)
     cluster.run(leader)
     started = time.monotonic()
     eventually("in sync with an empty disk", in_sync(others[1], QUEUE, 3))

@@ -1,12 +1,11 @@
-"""What holds clients back, and what goes with them: alarms, limits, permissions,
-exclusive queues of nodes that die. Real processes, and a client that is not ours."""
+"""Alarms, limits, permissions, and the exclusive queues of failed nodes, tested with pika against real processes."""
 
 import threading
 import unittest
 
 import pika
 from pika.exceptions import AMQPError, ChannelClosedByBroker, ConnectionClosedByBroker
-from tests.support.cluster import PATIENCE, Cluster, confirming, eventually
+from tests.support.cluster import TIMEOUT, Cluster, confirming, eventually
 
 EVERYTHING = "1000TiB"
 
@@ -33,9 +32,9 @@ class Guards(unittest.TestCase):
         consumed.queue_declare("held-back", durable=True)
         consumed.basic_publish("", "held-back", b"before")
         publisher = self.connect(self.one, blocked_connection_timeout=120)
-        told = []
-        publisher.add_on_connection_blocked_callback(lambda _, method: told.append(method.method.reason))
-        publisher.add_on_connection_unblocked_callback(lambda _, method: told.append("unblocked"))
+        notifications = []
+        publisher.add_on_connection_blocked_callback(lambda _, method: notifications.append(method.method.reason))
+        publisher.add_on_connection_unblocked_callback(lambda _, method: notifications.append("unblocked"))
         self.restart(self.three, WARREN_ALARMS__DISK_FREE_LIMIT=EVERYTHING)
         eventually("alarmed", lambda: self.one.get("/health")["alarms"] == ["node-3: disk"])
         channel = confirming(publisher)
@@ -44,19 +43,19 @@ class Guards(unittest.TestCase):
         publisher._impl.add_on_connection_blocked_callback(lambda *_: blocked.set())
 
         def clear_alarm():
-            blocked.wait(PATIENCE)
+            blocked.wait(TIMEOUT)
             self.restart(self.three)
 
         thread = threading.Timer(1, clear_alarm)
-        # The first publish makes it a publishing connection; it is told, and waits.
+        # The first publish makes it a publishing connection, which is notified and blocked.
         channel.connection.process_data_events()
         thread.start()
         for _ in range(3):
             # Blocks until the alarm is over: the confirm cannot come before.
             channel.basic_publish("", "held-back", b"while")
         thread.join()
-        eventually("unblocked", lambda: publisher.process_data_events(0.1) or told[-1:] == ["unblocked"])
-        self.assertEqual(told, ["low on disk", "unblocked"])
+        eventually("unblocked", lambda: publisher.process_data_events(0.1) or notifications[-1:] == ["unblocked"])
+        self.assertEqual(notifications, ["low on disk", "unblocked"])
         # A consumer had its message all the while.
         method, _, body = consumed.basic_get("held-back", auto_ack=True)
         self.assertEqual((method.redelivered, body), (False, b"before"))
@@ -99,7 +98,7 @@ class Guards(unittest.TestCase):
             with self.assertRaisesRegex(ChannelClosedByBroker, r"binding limit \(1\) is reached"):
                 connection.channel().queue_bind("q", "amq.direct", "b")
 
-    def test_a_changed_permission_counts_at_once_and_a_deleted_user_has_to_go(self):
+    def test_a_changed_permission_applies_immediately_and_a_deleted_user_is_disconnected(self):
         self.one.warren("user", "add", "bob", "bob")
         self.one.warren("permissions", "set", "bob")
         connection = self.connect(self.two, credentials=pika.PlainCredentials("bob", "bob"))

@@ -1,5 +1,4 @@
-"""Clients that mean harm, all at once, while an ordinary one goes on: it must make
-progress, and the node must stay, with bounded memory."""
+"""Runs hostile clients concurrently. An ordinary client must make progress, and the node must survive with bounded memory."""
 
 import contextlib
 import os
@@ -11,7 +10,7 @@ import unittest
 
 from pika.exceptions import AMQPError
 from tests.conformance.wire import frame, long, short
-from tests.support.cluster import PATIENCE, PERSISTENT, Cluster, eventually, in_background
+from tests.support.cluster import PERSISTENT, TIMEOUT, Cluster, eventually, in_background
 
 HEADER = b"AMQP\x00\x00\x09\x01"
 SECONDS = float(os.environ.get("HOSTILE_SECONDS", "20"))
@@ -31,7 +30,7 @@ CHANNEL_OPEN = method(20, 10, b"\0")
 
 
 class Harm:
-    """One kind of it, again and again until told to stop."""
+    """Repeats one kind of attack until it is stopped."""
 
     def __init__(self, node):
         self.node = node
@@ -68,7 +67,7 @@ class Harm:
 
 
 class HalfOpen(Harm):
-    """Hundreds that say hello and no more."""
+    """Hundreds of connections that never finish the handshake."""
 
     def once(self):
         with contextlib.ExitStack() as all_of_them:
@@ -90,7 +89,7 @@ class Giants(Harm):
 
 
 class TableBombs(Harm):
-    """Tables in tables, and lengths that lie."""
+    """Deeply nested tables, and incorrect lengths."""
 
     def once(self):
         deep = b""
@@ -119,16 +118,16 @@ class Channels(Harm):
 
 
 class SlowLoris(Harm):
-    """An octet a second, from a hundred at once."""
+    """A hundred connections that each send one byte per second."""
 
     def once(self):
         with contextlib.ExitStack() as all_of_them:
             sockets = [all_of_them.enter_context(self.dial()) for _ in range(100)]
-            for octet in HEADER + START_OK:
+            for byte in HEADER + START_OK:
                 if self.stop.wait(1):
                     break
                 for raw in sockets:
-                    raw.sendall(bytes([octet]))
+                    raw.sendall(bytes([byte]))
 
 
 class NeverReads(Harm):
@@ -173,7 +172,7 @@ class Flood(Harm):
 
 
 class Garbage(Harm):
-    """Noise after a good handshake."""
+    """Random bytes after a valid handshake."""
 
     def once(self):
         with self.opened() as raw:
@@ -184,10 +183,10 @@ class Garbage(Harm):
 
 
 class Hostile(unittest.TestCase):
-    def test_an_ordinary_client_goes_on_and_the_node_stays(self):
+    def test_an_ordinary_client_makes_progress_and_the_node_survives(self):
         with Cluster() as cluster:
             node = cluster.nodes[0]
-            before = (node.folder / "pid").read_text()
+            before = (node.directory / "pid").read_text()
             connection = node.connect()
             channel = connection.channel()
             channel.queue_declare("busy", durable=True)
@@ -210,7 +209,7 @@ class Hostile(unittest.TestCase):
             until = time.monotonic() + SECONDS
             while time.monotonic() < until or count < ROUND_TRIPS:
                 began = time.monotonic()
-                found, _, body = in_background(round_trip).result(PATIENCE)
+                found, _, body = in_background(round_trip).result(TIMEOUT)
                 self.assertEqual((found is not None, body), (True, b"message"))
                 slowest = max(slowest, time.monotonic() - began)
                 most = max(most, node.rss())
@@ -223,8 +222,8 @@ class Hostile(unittest.TestCase):
             print(f"{count} ordinary round trips, the slowest {slowest:.2f} s; {most >> 20} MiB resident;",
                   ", ".join(f"{type(harm).__name__} {harm.times}" for harm in harms))
             self.assertLess(most, RSS)
-            self.assertEqual((node.folder / "pid").read_text(), before)
+            self.assertEqual((node.directory / "pid").read_text(), before)
             # The check fails temporarily if the load has delayed the renewal of the lease.
             self.assertEqual(eventually("serving", lambda: node.get("/health"))["status"], "ok")
-            # And new clients are taken.
+            # New clients are still accepted.
             node.connect().close()

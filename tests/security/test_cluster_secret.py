@@ -27,9 +27,9 @@ class Secrets(unittest.TestCase):
 
     def test_rotation_disturbs_no_client_and_disconnects_a_node_with_the_removed_secret(self):
         first, second, outdated = self.cluster.nodes
-        (outdated.folder / "secret").write_text(f"{self.old}\n{self.new}\n")
+        (outdated.directory / "secret").write_text(f"{self.old}\n{self.new}\n")
         outdated.stop()
-        self.cluster.run(outdated, WARREN_CLUSTER__SECRET_FILE=str(outdated.folder / "secret"))
+        self.cluster.run(outdated, WARREN_CLUSTER__SECRET_FILE=str(outdated.directory / "secret"))
         eventually("serving", lambda: outdated.status("GET", "/health") == 200)
         first.declare("orders", {"x-queue-type": "quorum"})
         self.cluster.leader_of("orders")
@@ -67,7 +67,7 @@ class Secrets(unittest.TestCase):
         node = self.cluster.nodes[0]
 
         def doctor() -> str:
-            return subprocess.run([WARREN, "doctor", "--config", node.folder / "config.toml"], capture_output=True, text=True, check=False).stdout
+            return subprocess.run([WARREN, "doctor", "--config", node.directory / "config.toml"], capture_output=True, text=True, check=False).stdout
 
         self.assertNotIn("easy to guess", node.log() + doctor())
         self.write([node], self.old, "production1!" * 3)

@@ -11,7 +11,7 @@ import unittest
 
 import pika
 from tests.support import tokens
-from tests.support.cluster import PATIENCE, WARREN, Cluster, eventually, free_port, request
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, eventually, free_port, request
 
 ORIGIN = "https://dashboard.example"
 DIRECT = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
@@ -44,7 +44,7 @@ class Http(unittest.TestCase):
         [cls.node] = cls.enterClassContext(Cluster(*settings, nodes=1)).nodes
 
     def connect(self, port: int) -> http.client.HTTPConnection:
-        return self.enterContext(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)))
+        return self.enterContext(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)))
 
     def test_a_proxy_gets_only_the_requests_that_its_variable_covers(self):
         def tunnels(node: str, **variables: str) -> list[str]:

@@ -12,7 +12,7 @@ import urllib.request
 import pika
 from pika.exceptions import ChannelClosedByBroker
 from tests.support import amqp
-from tests.support.cluster import PATIENCE, Cluster, basic_login, eventually
+from tests.support.cluster import TIMEOUT, Cluster, basic_login, eventually
 
 MAX_MESSAGE_SIZE = 10 * 1024
 
@@ -285,7 +285,7 @@ class Tenants(unittest.TestCase):
             self.assertIn("rabbitmq_", self.node.text(path))
             for headers in {}, {"Authorization": basic_login(self.user, self.user)}:
                 with self.assertRaisesRegex(urllib.error.HTTPError, "401"):
-                    urllib.request.urlopen(urllib.request.Request(self.node.http + path, headers=headers), timeout=PATIENCE)
+                    urllib.request.urlopen(urllib.request.Request(self.node.http + path, headers=headers), timeout=TIMEOUT)
 
     def test_the_overview_counts_only_own_virtual_hosts(self):
         for vhost, count in (self.own, 2), (self.other, 5):

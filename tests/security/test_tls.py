@@ -14,7 +14,7 @@ import urllib.request
 import pika
 from pika.exceptions import AMQPConnectionError, ProbableAuthenticationError
 from tests.support.certificates import Authority
-from tests.support.cluster import PATIENCE, WARREN, Cluster, confirming, eventually, free_port
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, confirming, eventually, free_port
 
 
 class Secured(unittest.TestCase):
@@ -22,8 +22,8 @@ class Secured(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
-        cls.authority, cls.port = Authority(cls.folder), free_port()
+        cls.directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
+        cls.authority, cls.port = Authority(cls.directory), free_port()
         settings = f"tls.listen=127.0.0.1:{cls.port}", *cls.authority.node_settings()
         cls.cluster = cls.enterClassContext(Cluster(*settings, nodes=1))
         cls.node = cls.cluster.nodes[0]
@@ -64,9 +64,9 @@ class Secured(unittest.TestCase):
         channel.queue_declare("shop", exclusive=True)
         channel.basic_publish("", "shop", b"", pika.BasicProperties(user_id="shop"), mandatory=True)
         # Of a user that there is not, or without a certificate.
-        stranger = self.trusting(self.authority.sign("stranger", "/CN=stranger"))
+        unknown_user = self.trusting(self.authority.sign("stranger", "/CN=stranger"))
         with self.assertRaises(ProbableAuthenticationError):
-            self.connect(stranger, credentials=external)
+            self.connect(unknown_user, credentials=external)
         with self.assertRaises(AMQPConnectionError):
             self.connect(self.trusting(), credentials=external)
 
@@ -75,10 +75,10 @@ class Secured(unittest.TestCase):
         with self.assertRaises(AMQPConnectionError):
             self.connect(self.trusting(Authority(other).sign("shop", "/CN=shop")))
 
-    def test_who_does_not_encrypt_is_closed_and_others_are_served(self):
+    def test_a_plaintext_client_is_disconnected_and_others_are_served(self):
         with socket.create_connection(("127.0.0.1", self.port)) as plain:
             plain.sendall(b"AMQP\0\0\x09\x01")
-            plain.settimeout(PATIENCE)
+            plain.settimeout(TIMEOUT)
             answer = plain.recv(1024)
             # A TLS alert, if anything.
             self.assertTrue(answer == b"" or answer[0] == 21, answer)
@@ -90,40 +90,40 @@ class Secured(unittest.TestCase):
         self.authority.sign("server", "/CN=localhost")
         eventually("renewed", lambda: self.serial() != before)
         self.assertTrue(connection.channel().is_open)
-        # What is of no use is told, and does no harm.
-        (self.folder / "server.pem").write_text("nothing")
-        eventually("told", lambda: "cannot load the changed TLS files" in self.node.log())
+        # Invalid files are logged and ignored.
+        (self.directory / "server.pem").write_text("nothing")
+        eventually("logged", lambda: "cannot load the changed TLS files" in self.node.log())
         self.assertTrue(self.connect(self.trusting()).is_open)
         self.authority.sign("server", "/CN=localhost")
 
-    def test_files_of_no_use_are_told_at_the_start(self):
-        config = self.folder / "broken.toml"
+    def test_invalid_files_are_reported_at_startup(self):
+        config = self.directory / "broken.toml"
         config.write_text('[tls]\nlisten = "127.0.0.1:0"\n')
-        told = subprocess.run([WARREN, "config", "check", config], capture_output=True, text=True, check=False)
-        self.assertIn("broken.toml", told.stdout + told.stderr)
-        self.assertIn("tls.certificate: expected a file", told.stdout + told.stderr)
-        config.write_text(f'[node]\ndata = "{self.folder}/none"\n[amqp]\nlisten = "127.0.0.1:0"\n'
+        result = subprocess.run([WARREN, "config", "check", config], capture_output=True, text=True, check=False)
+        self.assertIn("broken.toml", result.stdout + result.stderr)
+        self.assertIn("tls.certificate: expected a file", result.stdout + result.stderr)
+        config.write_text(f'[node]\ndata = "{self.directory}/none"\n[amqp]\nlisten = "127.0.0.1:0"\n'
                           '[peer]\nlisten = "127.0.0.1:0"\n[http]\nlisten = "127.0.0.1:0"\n'
                           '[tls]\nlisten = "127.0.0.1:0"\ncertificate = "missing.pem"\nkey = "missing.pem"\n')
-        told = subprocess.run([WARREN, "server", "--config", config], capture_output=True, text=True, check=False,
+        result = subprocess.run([WARREN, "server", "--config", config], capture_output=True, text=True, check=False,
                               timeout=60)
-        self.assertNotEqual(told.returncode, 0)
-        self.assertIn("missing.pem", told.stdout + told.stderr)
+        self.assertNotEqual(result.returncode, 0)
+        self.assertIn("missing.pem", result.stdout + result.stderr)
 
 
 class OpenSslDefaults(unittest.TestCase):
     """An RSA key with a password and certificates without extensions, as older OpenSSL tutorials create them."""
 
     def test_both_listeners_serve_them_and_report_their_expiry(self):
-        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
-        authority = Authority(folder)
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
+        authority = Authority(directory)
         authority.openssl("genrsa", "-traditional", "-aes128", "-passout", "pass:sesame", "-out", "key.pem", "2048")
         authority.openssl("req", "-new", "-key", "key.pem", "-passin", "pass:sesame", "-subj", "/CN=guest", "-out", "csr")
         authority.openssl("x509", "-req", "-in", "csr", "-CA", "authority.pem", "-CAkey", "authority-key.pem",
                           "-CAcreateserial", "-days", "30", "-out", "own.pem")
-        (folder / "password").write_text("sesame\n")
+        (directory / "password").write_text("sesame\n")
         amqps, https = free_port(), free_port()
-        options = (f"certificate={folder}/own.pem", f"key={folder}/key.pem", f"key-password-file={folder}/password",
+        options = (f"certificate={directory}/own.pem", f"key={directory}/key.pem", f"key-password-file={directory}/password",
                    f"authorities={authority.certificate}", "client-certificates=required")
         cluster = self.enterContext(Cluster(
             f"tls.listen=127.0.0.1:{amqps}", "tls.login-from=common-name",
@@ -135,9 +135,9 @@ class OpenSslDefaults(unittest.TestCase):
         context.load_verify_locations(authority.certificate)
         health = f"https://127.0.0.1:{https}/health"
         with self.assertRaises(OSError, msg="without a client certificate"):
-            urllib.request.urlopen(health, context=context, timeout=PATIENCE)
-        context.load_cert_chain(folder / "own.pem", folder / "key.pem", "sesame")
-        urllib.request.urlopen(health, context=context, timeout=PATIENCE).close()
+            urllib.request.urlopen(health, context=context, timeout=TIMEOUT)
+        context.load_cert_chain(directory / "own.pem", directory / "key.pem", "sesame")
+        urllib.request.urlopen(health, context=context, timeout=TIMEOUT).close()
         with socket.create_connection(("127.0.0.1", https)) as plain, context.wrap_socket(plain) as secured:
             self.assertEqual(secured.version(), "TLSv1.2")
         pika.BlockingConnection(pika.ConnectionParameters(

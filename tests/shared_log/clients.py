@@ -17,7 +17,7 @@ from tests.kafka import wire as kafka
 from tests.shared_log.model import Read, Record
 from tests.stomp import wire as stomp
 from tests.stream import wire as stream
-from tests.support.cluster import PATIENCE, NotYet, confirming, eventually
+from tests.support.cluster import TIMEOUT, NotYet, confirming, eventually
 
 KEY, TOMBSTONE, COLOR = "x-kafka-key", "x-kafka-tombstone", "x-stream-filter-value"
 
@@ -73,7 +73,7 @@ class Amqp091(Protocol):
         channel.basic_consume(self.name, lambda _, *delivery: arrived.append(delivery), arguments=arguments)
 
         def take():
-            deadline = time.monotonic() + PATIENCE
+            deadline = time.monotonic() + TIMEOUT
             while not arrived:
                 assert time.monotonic() < deadline, "no delivery"
                 connection.process_data_events(1)
@@ -227,13 +227,13 @@ class Kafka(Protocol):
         config = {"group.id": "unused", "enable.auto.commit": False, "check.crcs": True, "fetch.wait.max.ms": 10,
                   "isolation.level": "read_committed", "auto.offset.reset": "earliest", "fetch.error.backoff.ms": 10}
         consumer = self.keep(Consumer(self.cluster.config(config)))
-        offset = consumer.get_watermark_offsets(TopicPartition(self.name, 0), PATIENCE)[1] if read.start == "next" else read.at
+        offset = consumer.get_watermark_offsets(TopicPartition(self.name, 0), TIMEOUT)[1] if read.start == "next" else read.at
 
         def take():
             position = TopicPartition(self.name, 0, -2 if offset is None else offset * 1000 if read.start == "time" else offset)
-            consumer.assign(consumer.offsets_for_times([position], PATIENCE) if read.start == "time" else [position])
+            consumer.assign(consumer.offsets_for_times([position], TIMEOUT) if read.start == "time" else [position])
             while True:
-                record = consumer.poll(PATIENCE)
+                record = consumer.poll(TIMEOUT)
                 assert record is not None, "no record"
                 if record.error():
                     raise KafkaException(record.error())

@@ -13,7 +13,7 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from tests.kafka.harness import KafkaCluster
 from tests.shared_log.clients import COLOR, READERS, WRITERS, Amqp091, Browser, Kafka, Stream
 from tests.shared_log.model import Filter, Model, Read, Record
-from tests.support.cluster import PATIENCE, eventually, in_sync
+from tests.support.cluster import TIMEOUT, eventually, in_sync
 
 SEEDS = range(*map(int, os.environ.get("SEEDS", "0-4").split("-")))
 STEPS = 14
@@ -75,15 +75,15 @@ class Log:
         if self.producer is None:
             config = {"transactional.id": self.name, "transaction.timeout.ms": 600_000, "compression.type": codec, "linger.ms": 1000}
             self.producer = Producer(self.cluster.config(config))
-            self.producer.init_transactions(PATIENCE)
-            self.producer.list_topics(self.name, PATIENCE)
+            self.producer.init_transactions(TIMEOUT)
+            self.producer.list_topics(self.name, TIMEOUT)
         if not self.model.pending:
             self.producer.begin_transaction()
         records, errors = self.records(Kafka), []
         self.note("a transaction writes", [(it.key, it.value and len(it.value), it.color) for it in records])
         for key, value, color in records:
             self.producer.produce(self.name, value, key, 0, lambda error, _: errors.append(error), headers={COLOR: color} if color else {})
-        self.producer.flush(PATIENCE)
+        self.producer.flush(TIMEOUT)
         assert errors == [None] * len(records), errors
         self.model.append(records, is_batch=True, is_transactional=True)
 
@@ -91,7 +91,7 @@ class Log:
         if self.model.pending:
             commit = self.random.random() < 0.5
             self.note("commit" if commit else "abort")
-            (self.producer.commit_transaction if commit else self.producer.abort_transaction)(PATIENCE)
+            (self.producer.commit_transaction if commit else self.producer.abort_transaction)(TIMEOUT)
             self.model.end_transaction(commit)
             eventually("marked", lambda: self.bound(-1) == self.model.end)
 
@@ -118,7 +118,7 @@ class Log:
         for value in ("1", "-1"):
             entry = ConfigEntry("retention.ms", value, incremental_operation=AlterConfigOpType.SET)
             [done] = self.cluster.admin.incremental_alter_configs([ConfigResource("topic", self.name, incremental_configs=[entry])]).values()
-            done.result(PATIENCE)
+            done.result(TIMEOUT)
             eventually("expired", lambda: self.bound(-2) == self.model.end)
         self.model.start = self.model.end
 
@@ -186,7 +186,7 @@ class Log:
             return removed.isdisjoint(offset for offset, _, _ in self.client(Browser).subscribe(Read("first")))
 
         if self.model.is_compacted:
-            eventually("compacted", is_compacted, 3 * PATIENCE)
+            eventually("compacted", is_compacted, 3 * TIMEOUT)
         self.check(removed=removed)
 
 

@@ -1,4 +1,4 @@
-"""What a stream must contain, and which reads of it are correct."""
+"""The required contents of a stream, and the rules for correct reads."""
 
 import dataclasses
 from typing import NamedTuple

@@ -8,7 +8,7 @@ import unittest
 
 import stomp
 from tests.stomp.harness import StompCluster
-from tests.support.cluster import PATIENCE, await_count, eventually, in_background
+from tests.support.cluster import TIMEOUT, await_count, eventually, in_background
 
 QUEUE = "/queue/orders"
 # The number of messages without a receipt, and the number of receipts before and after the kill.
@@ -77,7 +77,7 @@ class Worker:
 
     def stop(self):
         self.is_running = False
-        self.task.result(PATIENCE)
+        self.task.result(TIMEOUT)
         self.connection.disconnect()
 
 

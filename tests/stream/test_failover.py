@@ -10,7 +10,7 @@ from tests.stream.wire import OK, Client, data, entry, offset, u8, u64
 
 LOGIN = {"username": "guest", "password": "guest"}
 BATCHES, BATCH = 40, 25
-PATIENCE = 120
+TIMEOUT = 120
 
 
 async def publish(port, start, confirmed):
@@ -32,7 +32,7 @@ async def publish(port, start, confirmed):
 
 
 async def until(condition):
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT):
         while not condition():
             await asyncio.sleep(0.005)
 
@@ -49,7 +49,7 @@ async def with_rstream(port, kill):
     assert not first.done(), first.result()
     kill()
     first.cancel()
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT):
         while BATCHES - 1 not in confirmed:
             # Some confirmed batches are sent again, and must be deduplicated.
             await publish(port, confirmed[-1] - 2, confirmed)

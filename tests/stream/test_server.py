@@ -82,7 +82,7 @@ class Server(unittest.TestCase):
             client.socket.shutdown(socket.SHUT_WR)
             client.file.read()
             self.tearDown()
-        self.assertNotIn("panicked", (self.node.folder / "log").read_text())
+        self.assertNotIn("panicked", (self.node.directory / "log").read_text())
         self.assertEqual(self.broker.connect().metadata(["s"])["s"][0], OK)
 
     def test_only_the_oversized_message_of_a_frame_is_rejected(self):
@@ -288,7 +288,7 @@ class Backlog(unittest.TestCase):
             for number in range(count):
                 client.send("publish", u8(0), [u64(number) + entry(data(bytes(size)))])
                 client.receive("confirm")
-            counters = pathlib.Path("/proc", (cluster.nodes[0].folder / "pid").read_text().strip(), "io")
+            counters = pathlib.Path("/proc", (cluster.nodes[0].directory / "pid").read_text().strip(), "io")
 
             def read_from_disk():
                 return int(dict(line.split(": ") for line in counters.read_text().splitlines())["read_bytes"])

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 import pika
-from tests.support.cluster import BROKEN_OFF, PATIENCE, PERSISTENT, Node, eventually
+from tests.support.cluster import CONNECTION_ERRORS, PERSISTENT, TIMEOUT, Node, eventually
 
 
 def ready(channel, queue: str) -> int:
@@ -14,7 +14,7 @@ def ready(channel, queue: str) -> int:
     return channel.queue_declare(queue, passive=True).method.message_count
 
 
-def get(channel, queue: str, auto_ack: bool = False, timeout: float = PATIENCE) -> tuple:
+def get(channel, queue: str, auto_ack: bool = False, timeout: float = TIMEOUT) -> tuple:
     """Polls for the next delivery."""
     return eventually(f"in {queue}", lambda: (got := channel.basic_get(queue, auto_ack))[0] and got, timeout)
 
@@ -24,7 +24,7 @@ def drain(channel, queue: str) -> list[tuple]:
     return list(iter(lambda: channel.basic_get(queue, auto_ack=True), (None,) * 3))
 
 
-def take(channel, queue: str, count: int, prefetch: int = 0, timeout: float = PATIENCE, **options) -> list[tuple]:
+def take(channel, queue: str, count: int, prefetch: int = 0, timeout: float = TIMEOUT, **options) -> list[tuple]:
     """Consumes and acknowledges `count` deliveries. Fails if none arrives for `timeout` seconds."""
     channel.basic_qos(prefetch_count=prefetch)
     deliveries = []
@@ -56,7 +56,7 @@ class Consumer(threading.Thread):
                 with self.node.channel(**self.parameters) as channel:
                     self.consume(channel)
             except Exception as error:
-                if not (self.reconnects and isinstance(error, BROKEN_OFF)):
+                if not (self.reconnects and isinstance(error, CONNECTION_ERRORS)):
                     print(f"the consumer of {self.queue} has ended: {error!r}")
                     self.failure = error
             if self.failure or not self.reconnects:
@@ -75,7 +75,7 @@ class Consumer(threading.Thread):
 
     def stop(self) -> None:
         self.over.set()
-        self.join(PATIENCE)
+        self.join(TIMEOUT)
         assert self.failure is None, self.failure
 
 
@@ -90,7 +90,7 @@ class PipelinedPublisher(threading.Thread):
         self.floor = 0
         self.connection = pika.SelectConnection(node.parameters(), lambda it: it.channel(on_open_callback=self.opened))
         self.start()
-        assert self.is_ready.wait(PATIENCE)
+        assert self.is_ready.wait(TIMEOUT)
 
     def run(self) -> None:
         self.connection.ioloop.start()

@@ -6,27 +6,27 @@ import subprocess
 
 
 class Authority:
-    """Signs certificates into its folder."""
+    """Signs certificates into its directory."""
 
-    def __init__(self, folder: pathlib.Path):
-        self.folder = folder
-        self.certificate = folder / "authority.pem"
+    def __init__(self, directory: pathlib.Path):
+        self.directory = directory
+        self.certificate = directory / "authority.pem"
         self.openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=authority",
                      "-keyout", "authority-key.pem", "-out", "authority.pem")
 
     def openssl(self, *arguments: str) -> None:
-        subprocess.run(["openssl", *arguments], cwd=self.folder, check=True, capture_output=True)
+        subprocess.run(["openssl", *arguments], cwd=self.directory, check=True, capture_output=True)
 
     def sign(self, name: str, subject: str, hosts: str = "DNS:localhost,IP:127.0.0.1") -> tuple[str, str]:
         """A certificate and its key; replaces what had the name."""
-        (self.folder / f"{name}.ext").write_text(f"subjectAltName={hosts}\n")
+        (self.directory / f"{name}.ext").write_text(f"subjectAltName={hosts}\n")
         self.openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", subject,
                      "-keyout", f"{name}-key.new", "-out", f"{name}.csr")
         self.openssl("x509", "-req", "-in", f"{name}.csr", "-CA", "authority.pem", "-CAkey", "authority-key.pem",
                      "-CAcreateserial", "-days", "2", "-extfile", f"{name}.ext", "-out", f"{name}.new")
-        certificate, key = self.folder / f"{name}.pem", self.folder / f"{name}-key.pem"
-        (self.folder / f"{name}-key.new").rename(key)
-        (self.folder / f"{name}.new").rename(certificate)
+        certificate, key = self.directory / f"{name}.pem", self.directory / f"{name}-key.pem"
+        (self.directory / f"{name}-key.new").rename(key)
+        (self.directory / f"{name}.new").rename(certificate)
         return str(certificate), str(key)
 
     def node_settings(self, clients: str = "optional") -> list[str]:

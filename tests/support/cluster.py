@@ -25,9 +25,9 @@ from pika.adapters.utils import connection_workflow
 from tests.support.processes import check_no_panic, is_gone, resident_bytes, spawn
 
 # The errors of a connection that is refused, interrupted or not answered.
-BROKEN_OFF = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorException, OSError)
+CONNECTION_ERRORS = (pika.exceptions.AMQPError, connection_workflow.AMQPConnectorException, OSError)
 WARREN = os.environ.get("WARREN", "warren")
-PATIENCE = 60.0
+TIMEOUT = 60.0
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 # On a busy machine, a node would lose the default lease, and then refuse commands and close its MQTT connections.
 LONG_LEASE = "cluster.lease=5s"
@@ -38,14 +38,14 @@ def basic_login(user: str, password: str) -> str:
     return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
 
 
-def request(url: str, method: str = "GET", body=None, user: str = "guest", timeout: float = PATIENCE):
+def request(url: str, method: str = "GET", body=None, user: str = "guest", timeout: float = TIMEOUT):
     """Opens a URL with a JSON body, as a user whose password is its name. Raises `HTTPError` for an error status."""
     headers = {"Authorization": basic_login(user, user), "Content-Type": "application/json"}
     data = None if body is None else json.dumps(body).encode()
     return urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method), timeout=timeout)
 
 
-def response_to(url: str, method: str = "GET", body=None, timeout: float = PATIENCE) -> tuple[int, bytes]:
+def response_to(url: str, method: str = "GET", body=None, timeout: float = TIMEOUT) -> tuple[int, bytes]:
     """The status and body of the response to a request, whether or not it is an error."""
     try:
         response = request(url, method, body, timeout=timeout)
@@ -58,9 +58,9 @@ def response_to(url: str, method: str = "GET", body=None, timeout: float = PATIE
 class Node:
     """One node, identified by its directory."""
 
-    def __init__(self, folder: pathlib.Path, program: str | None = None):
-        self.folder = folder
-        config = tomllib.loads((folder / "config.toml").read_text())
+    def __init__(self, directory: pathlib.Path, program: str | None = None):
+        self.directory = directory
+        config = tomllib.loads((directory / "config.toml").read_text())
         self.name = config["node"]["name"]
         host, port = config["amqp"]["listen"].rsplit(":", 1)
         self.host, self.port = host, int(port)
@@ -73,13 +73,13 @@ class Node:
 
     @property
     def pid(self) -> int:
-        return int((self.folder / "pid").read_text())
+        return int((self.directory / "pid").read_text())
 
     def live_pid(self) -> int:
         """A signal to a zombie succeeds without effect, and a node that has just started has not replaced its pid file yet."""
 
         def look() -> int | None:
-            pid = int((self.folder / "pid").read_text() or 0)
+            pid = int((self.directory / "pid").read_text() or 0)
             return None if is_gone(pid) else pid
 
         return eventually(f"running: {self.name}", look)
@@ -123,8 +123,8 @@ class Node:
 
     def run(self, **environment: str) -> subprocess.Popen:
         """Runs the stopped node, as an operator does."""
-        command = [*self.prefix, self.program, "server", "--config", self.folder / "config.toml"]
-        return spawn(command, self.folder / "log", os.environ | environment, new_session=True)
+        command = [*self.prefix, self.program, "server", "--config", self.directory / "config.toml"]
+        return spawn(command, self.directory / "log", os.environ | environment, new_session=True)
 
     def attempt(self, *arguments) -> subprocess.CompletedProcess:
         """Runs a `warren` command against this node, and captures its output."""
@@ -140,11 +140,11 @@ class Node:
 
     def apply(self, policies: str) -> None:
         """Applies the text of a policy file."""
-        (file := self.folder / "applied.toml").write_text(policies)
+        (file := self.directory / "applied.toml").write_text(policies)
         self.warren("policy", "apply", file)
 
     def log(self) -> str:
-        return (self.folder / "log").read_text(errors="replace")
+        return (self.directory / "log").read_text(errors="replace")
 
     def rss(self) -> int:
         """Resident memory in bytes."""
@@ -212,15 +212,15 @@ class Cluster:
             settings = (*settings, f'cluster.name="{name}"') if name else settings
             more = [option for setting in settings for option in ("--set", setting)]
             self.up("--nodes", str(nodes), "--amqp-port", "0", "--http-port", "0", *more)
-        folders = sorted(self.data.glob("node-*"), key=lambda folder: int(folder.name.split("-")[1]))
-        self.nodes = [Node(folder, self.program) for folder in folders]
+        directories = sorted(self.data.glob("node-*"), key=lambda directory: int(directory.name.split("-")[1]))
+        self.nodes = [Node(directory, self.program) for directory in directories]
 
     def add(self, config: str) -> Node:
         """Creates a stopped node with this configuration. The node must write its pid to the file `pid` in its directory."""
-        folder = self.data / f"node-{len(self.nodes) + 1}"
-        folder.mkdir()
-        (folder / "config.toml").write_text(config)
-        self.nodes.append(Node(folder, self.program))
+        directory = self.data / f"node-{len(self.nodes) + 1}"
+        directory.mkdir()
+        (directory / "config.toml").write_text(config)
+        self.nodes.append(Node(directory, self.program))
         return self.nodes[-1]
 
     def up(self, *options: str) -> None:
@@ -316,9 +316,9 @@ class NotYet(Exception):
     """Raised by a condition of `eventually` to report what is still missing."""
 
 
-def eventually(what: str, look, patience: float = PATIENCE):
+def eventually(what: str, look, timeout: float = TIMEOUT):
     """Polls `look` until it returns a true value, and returns that value."""
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout
     while True:
         try:
             found, instead = look(), None
@@ -327,12 +327,12 @@ def eventually(what: str, look, patience: float = PATIENCE):
         if found:
             return found
         if time.monotonic() > deadline:
-            raise TimeoutError(f"not {what} after {patience} s ({instead})")
+            raise TimeoutError(f"not {what} after {timeout} s ({instead})")
         time.sleep(0.05)
 
 
 def await_count(what: str, count, goal: int) -> None:
-    """Waits until `count()` reaches the goal, at any rate. Fails only if the count stops rising for `PATIENCE` seconds."""
+    """Waits until `count()` reaches the goal, at any rate. Fails only if the count stops rising for `TIMEOUT` seconds."""
     while (reached := count()) < goal:
         eventually(f"more than {reached} of {goal} {what}", lambda: count() > reached)
 
@@ -351,7 +351,7 @@ def in_background(work) -> concurrent.futures.Future:
     return future
 
 
-def at_a_feasible_pace(attempt) -> None:
+def retry_with_longer_timers(attempt) -> None:
     """Runs a scenario that must act within a timer of the broker, such as a heartbeat interval.
 
     `attempt` multiplies that timer by its argument. If it fails, it is repeated with a longer timer.
@@ -359,7 +359,7 @@ def at_a_feasible_pace(attempt) -> None:
     for pace in (1, 4):
         try:
             return attempt(pace)
-        except (AssertionError, *BROKEN_OFF) as error:
+        except (AssertionError, *CONNECTION_ERRORS) as error:
             print(f"repeating with longer timers after {error!r}")
     return attempt(16)
 

@@ -1,7 +1,5 @@
-"""Clusters whose nodes are on machines of their own, as deploy/nodes has them: each in
-a network namespace with the address that its file says, joined by a bridge. Nodes can
-be cut off from each other and not from their clients. All of it is in a network that
-this process alone has, and goes with it."""
+"""Clusters with the configurations in deploy/nodes. Each node has its own network namespace on a bridge, so it can be
+cut off from its peers but not from its clients. The bridge is in a private namespace that ends with this process."""
 
 import contextlib
 import os
@@ -16,8 +14,8 @@ from tests.support.cluster import Cluster, Node, eventually, freeze
 NODES = sorted((pathlib.Path(__file__).resolve().parents[2] / "deploy" / "nodes").glob("node-*.toml"))
 # The subnet of the sample; a second cluster has the next.
 SUBNET = "10.20.30."
-# Where packets go that nobody is to get.
-NOBODY = "02:00:00:00:00:ff"
+# A MAC address that no device has.
+UNUSED_MAC = "02:00:00:00:00:ff"
 INSIDE = "WARREN_TEST_NETWORK"
 # The exit status of `timeout`.
 TIMED_OUT = 124
@@ -29,11 +27,10 @@ def ip(*arguments: str) -> None:
 
 
 def enter() -> bool:
-    """Runs the script again in a network of its own, in which it can make others; false
-    if this system has none. A user who is not root is root there, as far as it goes."""
+    """Re-executes the script as root of private network and mount namespaces. Returns false if the system does not allow them."""
     if INSIDE not in os.environ:
         unshare = ["unshare", "--net", "--mount", *(["--map-root-user"] if os.geteuid() else [])]
-        # `ip netns` names networks by files there.
+        # `ip netns` stores the names of namespaces in /run.
         private = [*unshare, "sh", "-c", 'mount -t tmpfs tmpfs /run && "$@"', "sh"]
         if subprocess.run([*private, "ip", "netns", "add", "probe"], check=False, capture_output=True).returncode:
             return False
@@ -58,8 +55,7 @@ def add_host(space: str, address: str) -> None:
 
 
 class Machines(Cluster):
-    """Three nodes by the files of deploy/nodes as written, but for folders, the first
-    user, and, of another than the first cluster, the subnet."""
+    """Three nodes with the configurations in deploy/nodes, except for the directories, the default user and the subnet."""
 
     def __init__(self, policy: str, name: str = "warren", subnet: str = SUBNET):
         super().__init__(nodes=0)
@@ -85,18 +81,18 @@ class Machines(Cluster):
 
     @staticmethod
     def space(node: Node) -> str:
-        """The name of its network, and of the bridge's end of its wire."""
+        """The name of the node's network namespace, and of its veth device on the bridge."""
         return "n" + node.host.removeprefix("10.20.")
 
     def run(self, node: Node, **environment: str) -> None:
-        folders = {"WARREN_NODE__DATA": str(node.folder / "data"), "WARREN_NODE__PID_FILE": str(node.folder / "pid")}
-        super().run(node, **self.environment, **folders, **environment)
+        paths = {"WARREN_NODE__DATA": str(node.directory / "data"), "WARREN_NODE__PID_FILE": str(node.directory / "pid")}
+        super().run(node, **self.environment, **paths, **environment)
 
     def cut(self, node: Node) -> None:
-        """No packet between that node and the others of its cluster."""
+        """Drops all packets between the node and its peers."""
         for other in self.others(node):
             for one, to in ((node, other), (other, node)):
-                ip("-n", self.space(one), "neigh", "replace", to.host, "lladdr", NOBODY, "dev", "eth0", "nud", "permanent")
+                ip("-n", self.space(one), "neigh", "replace", to.host, "lladdr", UNUSED_MAC, "dev", "eth0", "nud", "permanent")
                 self.cut_off.append((one, to))
         # A packet that arrives is either accepted or refused, so only a cut makes the attempt time out.
         probes = [subprocess.Popen([*one.prefix, "timeout", "0.2", "bash", "-c", f"exec 3<>/dev/tcp/{to.host}/{to.http_port}"])

@@ -29,10 +29,10 @@ def running(command: Sequence[str | os.PathLike], log: pathlib.Path, environment
 
 
 def is_gone(pid: int) -> bool:
-    """Whether a process has given back its data folder and its ports."""
+    """Whether a process has released its data directory and its ports."""
     try:
-        # Until its parent has looked, a dead process is a zombie; what it has is free
-        # only when its last thread has ended, too.
+        # A dead process is a zombie until its parent reaps it. Its resources are released
+        # only when its last thread has exited.
         state = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
         return state == "Z" and len(os.listdir(f"/proc/{pid}/task")) <= 1
     except (FileNotFoundError, ProcessLookupError):

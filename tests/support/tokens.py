@@ -12,9 +12,9 @@ def encode(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def trust_tokens(folder: pathlib.Path) -> str:
-    (folder / "jwks.json").write_text(json.dumps({"keys": [{"kty": "oct", "alg": "HS256", "k": encode(KEY)}]}))
-    return f"oauth.jwks-file={folder / 'jwks.json'}"
+def trust_tokens(directory: pathlib.Path) -> str:
+    (directory / "jwks.json").write_text(json.dumps({"keys": [{"kty": "oct", "alg": "HS256", "k": encode(KEY)}]}))
+    return f"oauth.jwks-file={directory / 'jwks.json'}"
 
 
 def token(user: str, scope: str = "rabbitmq.configure:*/*", expires: int = 4_000_000_000) -> str:

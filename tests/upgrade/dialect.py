@@ -4,7 +4,7 @@ such a script relies on. `released.py` records them and compares."""
 import http.client
 import json
 
-from tests.support.cluster import PATIENCE, Node, basic_login, eventually
+from tests.support.cluster import TIMEOUT, Node, basic_login, eventually
 
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 SHOVEL = {"value": {"src-uri": "amqp://", "src-queue": "from", "dest-uri": "amqp://", "dest-queue": "to"}}
@@ -29,7 +29,7 @@ permissions/v/nobody vhosts/v users/nobody nodes/none"""
 
 def ask(node: Node, method: str, path: str, body=None, login: str = "guest:guest") -> list[str]:
     """The status, and the word of an error or the fields of anything else."""
-    connection = http.client.HTTPConnection(node.http.removeprefix("http://"), timeout=PATIENCE)
+    connection = http.client.HTTPConnection(node.http.removeprefix("http://"), timeout=TIMEOUT)
     headers = {"Authorization": basic_login(*login.split(":")), "User-Agent": "curl/8"}
     connection.request(method, f"/api/{path}", body and json.dumps(body), headers)
     answer = connection.getresponse()
@@ -45,7 +45,7 @@ def ask(node: Node, method: str, path: str, body=None, login: str = "guest:guest
 
 
 def answers(node: Node) -> dict[str, str]:
-    """What each request gets, as words. A later release may add words."""
+    """The response to each request, as words. A later release may add words."""
     seen = {}
 
     def note(method: str, path: str, body, logins: list[str]) -> None:

@@ -1,5 +1,4 @@
-"""What an earlier release has written opens whole: a cluster's data folders that it left
-behind, its backup, and, where its program is at hand, a cluster that is upgraded node by node.
+"""Checks compatibility with earlier releases: their data directories, their backups and, given a binary, a rolling upgrade.
 
     released.py                          # opens released/*.tar.xz, and restores released/*-backup.tar
     released.py --upgrade OLD_PROGRAM    # nodes of both serve together
@@ -21,7 +20,7 @@ import time
 import pika
 from tests.support import amqp
 from tests.support.cluster import (
-    BROKEN_OFF,
+    CONNECTION_ERRORS,
     PERSISTENT,
     WARREN,
     Cluster,
@@ -35,7 +34,7 @@ from tests.support.machines import enter
 from tests.upgrade import dialect, released_backup, released_moved
 
 HERE = pathlib.Path(__file__).resolve().parent
-FOLDERS = HERE / "released"
+ARCHIVES = HERE / "released"
 POLICY = HERE.parents[1] / "deploy" / "policy.toml"
 SHOP = pika.PlainCredentials("alice", "a secret")
 PREFETCH = 10
@@ -44,7 +43,7 @@ FIRST_RELEASE = "0.1.0"
 RELEASES_WITH_BACKUPS = ["0.2.0", "0.3.0", "0.4.0"]
 # The data directories of the others contain moved replicas.
 RELEASES_WITHOUT_MOVES = [FIRST_RELEASE, "0.2.0"]
-# What the earlier program asks of upgraded nodes.
+# The commands that the earlier binary runs against upgraded nodes.
 OLD_COMMANDS = ["status", "queues", "queues rebalance --dry-run", "policy list", "policy explain plain", "vhost add more",
                 "vhost list", "user add bob secret", "user list", "permissions set bob .* .* .*",
                 "shovel add on --src-queue plain --dest-queue routed", "shovel status", "parameters list",
@@ -54,12 +53,12 @@ OLD_COMMANDS = ["status", "queues", "queues rebalance --dry-run", "policy list",
 def send(channel, exchange: str, key: str, count: int, **properties) -> None:
     """Publishes numbered messages; each is confirmed."""
     for number in range(count):
-        told = pika.BasicProperties(delivery_mode=2, message_id=str(number), **properties)
-        channel.basic_publish(exchange, key, f"{key} {number}".encode(), told, mandatory=True)
+        message = pika.BasicProperties(delivery_mode=2, message_id=str(number), **properties)
+        channel.basic_publish(exchange, key, f"{key} {number}".encode(), message, mandatory=True)
 
 
 def fill(cluster: Cluster, delay: int) -> None:
-    """Something of everything that is kept; one message is due after so many milliseconds."""
+    """Creates every kind of persistent state. One message is due after `delay` milliseconds."""
     one, _two, three = cluster.nodes
     one.warren("vhost", "add", "shop")
     one.warren("user", "add", "alice", "a secret", "--tags", "monitoring")
@@ -67,7 +66,7 @@ def fill(cluster: Cluster, delay: int) -> None:
     with one.channel(confirm=True) as channel:
         channel.queue_declare("plain", durable=True)
         send(channel, "", "plain", 300, headers={"kind": "plain", "nested": {"list": [1, "two", None]}})
-        # Some are gone, and one came back.
+        # Some messages are consumed, and one is requeued.
         for _ in range(100):
             method, _, _ = channel.basic_get("plain")
             channel.basic_ack(method.delivery_tag)
@@ -91,7 +90,7 @@ def fill(cluster: Cluster, delay: int) -> None:
 
 
 def look(cluster: Cluster, came_due: bool) -> None:
-    """All of it is there, as it was; what came due meanwhile has arrived."""
+    """Checks that all state is unchanged, and that messages that became due have arrived."""
     one, two, three = cluster.nodes
     for name in ("plain", "urgent", "events", "routed"):
         eventually(f"{name} in sync", in_sync(two, name, 3))
@@ -102,13 +101,13 @@ def look(cluster: Cluster, came_due: bool) -> None:
         assert got[0][1].headers == {"kind": "plain", "nested": {"list": [1, "two", None]}}, got[0][1].headers
         assert channel.basic_get("plain")[0] is None
         urgent = [channel.basic_get("urgent")[1] for _ in range(20)]
-        assert [told.priority for told in urgent] == [4] * 10 + [1] * 10
+        assert [it.priority for it in urgent] == [4] * 10 + [1] * 10
         channel.basic_qos(prefetch_count=100)
         first = {"x-stream-offset": "first"}
         events = [body for _, (_, _, body) in zip(range(50), channel.consume("events", arguments=first), strict=False)]
         assert events == [b"events %d" % number for number in range(50)]
         channel.cancel()
-        # The old ones, and one that comes by the old binding.
+        # The stored messages, and a new one that the stored binding routes.
         old = [b"a.b.c %d" % number for number in range(5)] + [b"later"] * came_due
         eventually("what is due", lambda: three.queue("routed")["ready"] == len(old))
         channel.confirm_delivery()
@@ -127,27 +126,27 @@ def look(cluster: Cluster, came_due: bool) -> None:
     assert [queue["ready"] for queue in waits] == [1] * (not came_due), f"the message that is due later: {waits}"
 
 
-def open_again(folders: pathlib.Path) -> None:
-    """Starts the nodes on what is in the archive."""
+def reopen(archive: pathlib.Path) -> None:
+    """Starts the nodes with the archived data."""
     with tempfile.TemporaryDirectory(prefix="warren-pika-") as data:
-        shutil.unpack_archive(folders, data)
+        shutil.unpack_archive(archive, data)
         cluster = Cluster(data=data)
         # It is stopped with the test.
         cluster.own = True
         with cluster:
             cluster.up()
-            if folders.name.removesuffix(".tar.xz") not in RELEASES_WITHOUT_MOVES:
+            if archive.name.removesuffix(".tar.xz") not in RELEASES_WITHOUT_MOVES:
                 released_moved.drain(cluster)
             look(cluster, came_due=True)
-            if folders.name == f"{FIRST_RELEASE}.tar.xz":
-                answers_as_before(cluster, FOLDERS / f"{FIRST_RELEASE}.json")
-    print(f"{folders.name}: all messages and definitions are there")
+            if archive.name == f"{FIRST_RELEASE}.tar.xz":
+                answers_as_before(cluster, ARCHIVES / f"{FIRST_RELEASE}.json")
+    print(f"{archive.name}: all messages and definitions are intact")
 
 
-def waits_for_a_stopped_node(folders: pathlib.Path) -> None:
+def waits_for_a_stopped_node(archive: pathlib.Path) -> None:
     """Nodes that register before they have replayed their catalog must not take it for that of a new cluster."""
     with tempfile.TemporaryDirectory(prefix="warren-pika-") as data:
-        shutil.unpack_archive(folders, data)
+        shutil.unpack_archive(archive, data)
         cluster = Cluster(data=data)
         cluster.own = True
         with cluster:
@@ -164,7 +163,7 @@ def waits_for_a_stopped_node(folders: pathlib.Path) -> None:
 
 
 def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
-    """Until a node is told to answer as RabbitMQ does, or a request is clearly meant for that."""
+    """A node keeps the old dialect, unless its configuration or the request selects RabbitMQ's."""
     node = cluster.nodes[0]
     before, now = json.loads(recording.read_text()), dialect.answers(node)
     lacks = {asked: (said, now[asked]) for asked, said in before.items() if set(said.split()) - set(now[asked].split())}
@@ -179,15 +178,15 @@ def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
 
 
 def write(program: str, version: str) -> None:
-    """Has the program of a release fill a cluster, and keeps its folders."""
+    """Fills a cluster of a release's binary, and archives its directories."""
     if version == FIRST_RELEASE:
         with released(program) as cluster:
             fill(cluster, delay=0)
-            (FOLDERS / f"{version}.json").write_text(json.dumps(dialect.answers(cluster.nodes[0]), indent=1) + "\n")
+            (ARCHIVES / f"{version}.json").write_text(json.dumps(dialect.answers(cluster.nodes[0]), indent=1) + "\n")
     with released(program) as cluster:
         if version not in RELEASES_WITHOUT_MOVES:
             released_moved.fill(cluster)
-        # It comes due while nobody runs.
+        # The message becomes due while the cluster is stopped.
         fill(cluster, delay=5_000)
         subprocess.run([program, "cluster", "down", "--data", cluster.data], check=True, stdout=subprocess.DEVNULL)
 
@@ -196,7 +195,7 @@ def write(program: str, version: str) -> None:
             entry.uname = entry.gname = ""
             return None if entry.name.endswith(("/log", "/LOCK", "/LOG", "/pid")) or "/LOG.old" in entry.name else entry
 
-        with tarfile.open(FOLDERS / f"{version}.tar.xz", "w:xz") as archive:
+        with tarfile.open(ARCHIVES / f"{version}.tar.xz", "w:xz") as archive:
             archive.add(cluster.data, ".", filter=kept)
 
 
@@ -234,7 +233,7 @@ class Client(threading.Thread):
                         self.confirmed.append(body)
                         self.gap = max(self.gap, time.monotonic() - begun)
                         connection.process_data_events(0.002)
-            except BROKEN_OFF:
+            except CONNECTION_ERRORS:
                 time.sleep(0.1)
 
     def take(self, channel, method, _, body):
@@ -256,7 +255,7 @@ def predates_format_3(program: str) -> bool:
 
 
 def upgrade(program: str) -> None:
-    """Two nodes forth and back again, then all three; a client works at each."""
+    """Upgrades two nodes, rolls them back, and then upgrades all three. Each node has an active client."""
     with released(program) as cluster:
         one, two, three = cluster.nodes
         fill(cluster, delay=3600 * 1000)
@@ -286,7 +285,7 @@ def upgrade(program: str) -> None:
         confirmed = {body for client in clients for body in client.confirmed}
         twice = len(got) - len(set(got))
         assert confirmed <= set(got), f"{len(confirmed - set(got))} of {len(confirmed)} are lost"
-        assert twice <= PREFETCH * len(steps), "more came again than the clients of stopped nodes had"
+        assert twice <= PREFETCH * len(steps), "there were more redeliveries than the clients of stopped nodes held"
         look(cluster, came_due=False)
         link_runs(one, is_unowned=predates_format_3(program))
         for words in OLD_COMMANDS:
@@ -294,7 +293,7 @@ def upgrade(program: str) -> None:
         # All releases before 0.4.0 report this version.
         if "0.1.0" in subprocess.check_output([program, "--version"], text=True):
             three.stop()
-            shutil.rmtree(three.folder / "data")
+            shutil.rmtree(three.directory / "data")
             three.program = program
             cluster.run(three)
             assert cluster.processes[-1].wait(timeout=60) != 0
@@ -305,7 +304,7 @@ def upgrade(program: str) -> None:
 
 
 def main() -> None:
-    """Runs what is asked for."""
+    """Runs the mode that the command line selects."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--write", nargs=2, metavar=("PROGRAM", "NAME"))
     parser.add_argument("--write-backup", nargs=2, metavar=("PROGRAM", "NAME"))
@@ -316,7 +315,7 @@ def main() -> None:
     elif given.write_backup:
         program, version = given.write_backup
         with released(program) as cluster:
-            released_backup.write(cluster, program, FOLDERS / f"{version}-backup.tar")
+            released_backup.write(cluster, program, ARCHIVES / f"{version}-backup.tar")
     elif given.upgrade:
         upgrade(given.upgrade)
         if not predates_format_3(given.upgrade):
@@ -325,14 +324,14 @@ def main() -> None:
     else:
         # The ports in the data directories' configuration are free in a private network namespace.
         if enter():
-            for folders in sorted(FOLDERS.glob("*.tar.xz")):
-                open_again(folders)
-            waits_for_a_stopped_node(FOLDERS / f"{FIRST_RELEASE}.tar.xz")
+            for archive in sorted(ARCHIVES.glob("*.tar.xz")):
+                reopen(archive)
+            waits_for_a_stopped_node(ARCHIVES / f"{FIRST_RELEASE}.tar.xz")
         else:
             skipped("the data directories of earlier releases", "this system has no network namespaces")
         for version in RELEASES_WITH_BACKUPS:
             with released(WARREN) as cluster:
-                released_backup.restore(cluster, FOLDERS / f"{version}-backup.tar")
+                released_backup.restore(cluster, ARCHIVES / f"{version}-backup.tar")
 
 
 if __name__ == "__main__":

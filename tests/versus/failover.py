@@ -1,6 +1,5 @@
-"""What a client of a surviving node notices when the node of its queue's leader is
-killed or frozen: three nodes of Warren or RabbitMQ, one queue, a publisher with
-confirms and a consumer on another node. Prints one line of figures.
+"""Measures the outage for clients of a surviving node when their queue's leader is killed or frozen. It uses three
+nodes of Warren or RabbitMQ, one queue, a publisher with confirms and a consumer, and prints one row of results.
 
     failover.py NAME --fault kill|freeze [--uris URI URI --pid PID]
                 [--type quorum] [--queue NAME] [--observe SECONDS] [--second-consumer]
@@ -22,7 +21,7 @@ from tests.support.cluster import Cluster
 
 RATE = 500
 TICK = 0.02
-# Messages that must have come through before anything is done.
+# The number of messages that must arrive before the fault.
 WARM = 1500
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
@@ -48,7 +47,7 @@ class Gap:
 
 
 class Client(threading.Thread):
-    """A connection with a thread of its own, made again when it is lost."""
+    """A connection with its own thread, which reconnects automatically."""
 
     def __init__(self, uri: str, queue: str):
         super().__init__(daemon=True)
@@ -81,7 +80,7 @@ class Client(threading.Thread):
 
 
 class Publisher(Client):
-    """RATE messages a second, each a number; what is not confirmed goes again after a lost connection."""
+    """Publishes RATE numbered messages per second, and resends unconfirmed ones after a reconnection."""
 
     def __init__(self, uri: str, queue: str):
         super().__init__(uri, queue)
@@ -118,7 +117,7 @@ class Publisher(Client):
 
 
 class Consumer(Client):
-    """Counts how often it was given each number."""
+    """Counts the deliveries of each number."""
 
     def __init__(self, uri: str, queue: str):
         super().__init__(uri, queue)
@@ -136,7 +135,7 @@ class Consumer(Client):
 
 
 def main() -> int:
-    """Runs it."""
+    """Runs the measurement that the command line describes."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("name")
     parser.add_argument("--fault", choices=["kill", "freeze"], required=True)

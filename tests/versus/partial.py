@@ -95,7 +95,7 @@ def measure_warren(faults: pathlib.Path) -> dict[str, float | None]:
         ports = []
         for number, node in enumerate(cluster.nodes, 1):
             node.prefix = [os.fspath(faults / "node"), str(number)]
-            config = tomllib.loads((node.folder / "config.toml").read_text())
+            config = tomllib.loads((node.directory / "config.toml").read_text())
             ports.append(",".join(config[section]["listen"].rsplit(":", 1)[1] for section in ("peer", "membership")))
         cluster.run_all()
         first, _, third = cluster.nodes

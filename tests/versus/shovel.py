@@ -23,12 +23,12 @@ SHOVEL = json.dumps({
     "src-uri": "amqp://", "src-queue": SOURCE, "src-prefetch-count": PREFETCH,
     "dest-uri": "amqp://", "dest-queue": TARGET, "ack-mode": "on-confirm",
 })
-PATIENCE = 120
+TIMEOUT = 120
 GLANCE = 0.01
 
 
 class Broker:
-    """One that is measured, by so many messages. `shovel` makes one of it, `no_shovel` removes it."""
+    """A broker under test, with its number of messages. `shovel` creates its shovel, and `no_shovel` deletes it."""
 
     def __init__(self, warren: str, name: str, uri: str, messages: int, shovel: list[str], no_shovel: list[str]):
         self.warren, self.name, self.uri, self.messages = warren, name, uri, messages
@@ -38,18 +38,18 @@ class Broker:
         return [self.warren, "bench", "--uri", self.uri, "--json", "--messages", str(self.messages), *options]
 
     def moves(self, mover) -> float:
-        """Messages a second that are moved while `mover`, a context, is entered."""
+        """The messages moved per second while the context `mover` is active."""
         fill = self.bench("--queue-prefix", PREFIX, "--consumers", "0", "--keep", "--size", "1024")
         subprocess.run(fill, check=True, stdout=subprocess.DEVNULL)
         with pika.BlockingConnection(pika.URLParameters(self.uri)) as connection:
             channel = connection.channel()
             channel.queue_declare(TARGET, durable=True)
             channel.queue_purge(TARGET)
-            deadline = time.monotonic() + PATIENCE
+            deadline = time.monotonic() + TIMEOUT
 
             def length(queue: str) -> int:
                 if time.monotonic() > deadline:
-                    raise TimeoutError(f"{self.name}: not all messages were moved in {PATIENCE} s")
+                    raise TimeoutError(f"{self.name}: not all messages were moved in {TIMEOUT} s")
                 return channel.queue_declare(queue, passive=True).method.message_count
 
             with mover:
@@ -67,7 +67,7 @@ class Broker:
         with subprocess.Popen(self.bench("--move", f"{SOURCE}={TARGET}", "--prefetch", str(PREFETCH)),
                               stdout=subprocess.DEVNULL) as process:
             yield
-            process.wait(PATIENCE)
+            process.wait(TIMEOUT)
         if process.returncode:
             raise RuntimeError(f"{self.name}: the mover failed")
 
@@ -97,7 +97,7 @@ def compare(cluster: Cluster, options: argparse.Namespace) -> None:
                 rates[broker.name, way].append(rate)
                 print(f"round {number} of {options.rounds}: {broker.name}, {way}: {rate:,.0f}/s", flush=True)
     medians = {key: statistics.median(found) for key, found in rates.items()}
-    print("\nthree nodes, 1 KiB persistent, from queue to queue, 1,000 on their way at most; messages a second, medians")
+    print("\nthree nodes, 1 KiB persistent, from queue to queue, at most 1,000 in flight; messages per second, medians")
     row = "{:<10} {:>24} {:>10} {:>16}".format
     print(row("", "consumer and publisher", "shovel", "shovel / plain"))
     for broker in brokers:

@@ -82,7 +82,7 @@ class Broker(NamedTuple):
 
 
 def written_bytes(pids: list[int]) -> int:
-    """What these processes have sent to the disk so far."""
+    """The bytes that these processes have written to disk so far."""
     counters = (pathlib.Path(f"/proc/{pid}/io").read_text() for pid in pids)
     return sum(int(text.split("\nwrite_bytes:")[1].split()[0]) for text in counters)
 

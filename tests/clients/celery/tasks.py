@@ -7,7 +7,7 @@ import time
 from celery import Celery
 from kombu import Queue
 
-folder = pathlib.Path(os.environ["CELERY_FOLDER"])
+directory = pathlib.Path(os.environ["CELERY_FOLDER"])
 app = Celery("warren", broker=os.environ["CELERY_URI"], backend=os.environ["CELERY_BACKEND"])
 app.conf.update(
     task_queues=[Queue("celery", durable=True), Queue("ranked", durable=True, queue_arguments={"x-max-priority": 10})],
@@ -40,19 +40,19 @@ def flaky(self, good_at):
 
 @app.task
 def note(what):
-    with open(folder / "noted", "a") as notes:
+    with open(directory / "noted", "a") as notes:
         notes.write(f"{what}\n")
 
 
 def noted() -> list[str]:
-    path = folder / "noted"
+    path = directory / "noted"
     return path.read_text().split() if path.exists() else []
 
 
 @app.task(acks_late=True, reject_on_worker_lost=True)
 def careful():
     """Hangs the first time."""
-    if not (folder / "begun").exists():
-        (folder / "begun").touch()
+    if not (directory / "begun").exists():
+        (directory / "begun").touch()
         time.sleep(600)
     return "done at the second time"

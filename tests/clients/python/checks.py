@@ -1,4 +1,4 @@
-"""What every message must be, for the clients in Python."""
+"""The checks that the Python clients apply to every message."""
 
 
 def body(number: int) -> bytes:
@@ -6,7 +6,7 @@ def body(number: int) -> bytes:
 
 
 class Checks:
-    """Takes messages until each number has come."""
+    """Accepts messages until each number has arrived."""
 
     def __init__(self, count: int):
         self.count, self.seen, self.twice = count, set(), 0
@@ -16,7 +16,7 @@ class Checks:
         assert bytes(content) == body(number), f"the body of {number}"
         assert content_type == "text/plain" and message_id == str(number), f"the properties of {number}"
         if number in self.seen:
-            assert redelivered, f"{number} came twice"
+            assert redelivered, f"{number} arrived twice"
             self.twice += 1
         self.seen.add(number)
         if len(self.seen) == self.count:

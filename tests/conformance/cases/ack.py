@@ -1,4 +1,4 @@
-"""Acknowledging, rejecting, recovering: what comes back, in which order, and wrong tags."""
+"""Acknowledging, rejecting and recovering: redeliveries, their order, and invalid tags."""
 
 from tests.conformance.trial import Trial, case
 

@@ -11,12 +11,12 @@ def told_and_held(t: Trial):
     try:
         t.broker.alarm(True)
 
-        # A broker may tell only those that publish, and takes what is on its way.
-        def told():
+        # A broker may notify only connections that publish, and accepts messages that are in flight.
+        def notified():
             publisher.publish("", queue, "on its way")
             return publisher.connection.wait("connection.blocked", timeout=0.2)
 
-        event = t.eventually(told)
+        event = t.eventually(notified)
         yield "told", event and event.name
         publisher.quiet(1)
         publisher.publish("", queue, "held")

@@ -1,10 +1,10 @@
-"""Dead-lettering: why, where to, and what the message tells of it."""
+"""Dead-lettering: its causes, its routing, and the headers that record it."""
 
 from tests.conformance.trial import Trial, case
 
 
 def deaths(t: Trial, queue: str, count: int) -> list:
-    """The messages of a queue, as soon as there are so many."""
+    """Waits until a queue has enough messages, and returns them."""
     channel = t.channel()
     t.until_count(channel, queue, count, 10)
     return t.drain(channel, queue)

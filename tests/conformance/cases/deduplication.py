@@ -1,5 +1,4 @@
-"""De-duplicating exchanges, which RabbitMQ has by a plugin that Debian does not package: what
-must be seen is said here."""
+"""Deduplicating exchanges. Debian does not package RabbitMQ's plugin, so the cases state their expected observations."""
 
 from tests.conformance.trial import Trial, case
 

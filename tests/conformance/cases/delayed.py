@@ -1,5 +1,4 @@
-"""Delayed messages, which RabbitMQ has by a plugin that Debian does not package: what
-must be seen is said here."""
+"""Delayed messages. Debian does not package RabbitMQ's plugin, so the cases state their expected observations."""
 
 import time
 
@@ -73,14 +72,14 @@ def arguments(t: Trial):
 
 
 def waiting(t: Trial, exchange: str) -> list:
-    """The ids of what waits, by due time, as every node tells it."""
+    """The IDs of the scheduled messages by due time, as every node reports them."""
     pages = [t.ask("GET", f"/api/exchanges/%2F/{exchange}/scheduled", node=node).value for node in range(3)]
-    told = [[message["id"] for message in page["messages"]] for page in pages]
-    return told[0] if all(ids == told[0] for ids in told) else told
+    reported = [[message["id"] for message in page["messages"]] for page in pages]
+    return reported[0] if all(ids == reported[0] for ids in reported) else reported
 
 
 def order(t: Trial, channel, exchange: str, what: str, id: str, **headers) -> list:
-    """Cancels or moves a message: what comes back before the confirm, if anything."""
+    """Cancels or reschedules a message. Returns any event that precedes the confirm."""
     channel.publish(exchange, "k", "", mandatory=True, message_id=id, headers={"x-scheduled": what} | headers)
     event = channel.wait("basic.ack", "basic.nack", "basic.return")
     if event is None or event.name != "basic.return":

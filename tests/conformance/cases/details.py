@@ -1,4 +1,4 @@
-"""What frameworks ask for out of habit, and RabbitMQ takes in its own way."""
+"""Options that frameworks commonly send, and that RabbitMQ interprets in its own way."""
 
 from tests.conformance.trial import Trial, case
 

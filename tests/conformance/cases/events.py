@@ -1,10 +1,10 @@
-"""What the broker tells of itself as messages: events, its log, and copies of all messages."""
+"""Messages that the broker publishes itself: events, its log and traces."""
 
 from tests.conformance.trial import Trial, case
 
 from .management import user, vhost
 
-# What differs from run to run, or is of Erlang's processes.
+# Fields that differ between runs, or that describe Erlang processes.
 PASSING = {"timestamp_in_ms", "pid", "channel", "connection", "connected_at", "metadata", "cluster_state"}
 
 
@@ -22,7 +22,7 @@ def listener(t: Trial, exchange: str, **where):
     return channel, queue
 
 
-def told(t: Trial, channel, queue: str, about: str) -> list:
+def events_about(t: Trial, channel, queue: str, about: str) -> list:
     """Events about something, each with its fields. Those of the audit log are Warren's own."""
     seen = []
     for event in t.drain(channel, queue):
@@ -36,9 +36,9 @@ def told(t: Trial, channel, queue: str, about: str) -> list:
 
 
 def happened(t: Trial, heard, about: str, count: int) -> list:
-    """So many events about something, once they are there."""
+    """Waits for `count` events about an object, and returns them."""
     seen = []
-    t.eventually(lambda: seen.extend(told(t, *heard, about)) or len(seen) >= count)
+    t.eventually(lambda: seen.extend(events_about(t, *heard, about)) or len(seen) >= count)
     return seen
 
 

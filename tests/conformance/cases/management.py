@@ -1,6 +1,5 @@
-"""The management API: the same requests, with status, headers and values. Reasons are
-sentences, which every broker has its own of. Of long rows it is compared what their fields
-hold; RabbitMQ's fields about Erlang's processes are in none of the lists here."""
+"""The management API's statuses, headers and values. The wording of reasons is not compared. For long rows, only the
+types of the fields are compared, without RabbitMQ's fields about Erlang processes."""
 
 from urllib.parse import quote
 
@@ -10,18 +9,18 @@ ROOT = "%2F"
 
 
 def allowed(answer) -> list:
-    """Which methods there are, where another one was tried."""
+    """The allowed methods in the response to an unsupported one."""
     return [answer.status, answer.headers.get("allow")]
 
 
 def kind(value) -> str:
-    """What a field holds. Strict clients tell whole numbers from others."""
+    """The type of a field. Strict clients distinguish integers from floats."""
     names = {dict: "object", list: "list", str: "text", bool: "bool", int: "whole", float: "number"}
     return names.get(type(value), "nothing")
 
 
 def kinds(row: dict, fields: str) -> dict:
-    """What the fields of a row hold; dots go into objects."""
+    """The types of a row's fields. A dot selects a nested field."""
     seen = {}
     for field in fields.split():
         value = row
@@ -32,7 +31,7 @@ def kinds(row: dict, fields: str) -> dict:
 
 
 def vhost(t: Trial) -> str:
-    """A virtual host of its own, gone when the case has ended."""
+    """Creates a virtual host, which is deleted after the case."""
     name = t.name("v")
     t.ask("PUT", f"/api/vhosts/{name}")
     t.later.append(lambda: t.ask("DELETE", f"/api/vhosts/{name}"))
@@ -40,7 +39,7 @@ def vhost(t: Trial) -> str:
 
 
 def user(t: Trial, base: str, tags: str, where: str | None = None, may: str = ".*") -> str:
-    """A user with a password of its own, as the API wants both."""
+    """Creates a user, and returns its login for the API."""
     name = t.name(base)
     t.ask("PUT", f"/api/users/{name}", {"password": "secret", "tags": tags})
     t.later.append(lambda: t.ask("DELETE", f"/api/users/{name}"))
@@ -279,7 +278,7 @@ def parameters_and_limits(t: Trial):
 
 @case
 def tags(t: Trial):
-    """Who sees and does what."""
+    """The visibility and the permitted operations for each user."""
     at, other = vhost(t), vhost(t)
     t.ask("PUT", f"/api/queues/{at}/q", {"durable": True})
     t.ask("PUT", f"/api/queues/{other}/q", {"durable": True})
@@ -369,7 +368,7 @@ sockets_used sockets_total run_queue partitions applications exchange_types auth
 
 @case
 def rows(t: Trial):
-    """What the fields of everything that is counted hold, while a client is at work."""
+    """The types of all statistics fields while a client is active."""
     channel = t.channel(confirm=True, properties={"connection_name": t.name("client")})
     queue = t.queue(channel)
     t.put(channel, queue, b"one", b"two")
@@ -402,7 +401,7 @@ def rows(t: Trial):
 
 @case
 def sole_consumers(t: Trial):
-    """Who has a queue to itself, and who waits for it."""
+    """A queue's sole consumer, and the consumers that are waiting."""
     first, second = t.channel(), t.channel()
     single, own = t.name("single"), t.name("own")
     first.call("queue.declare", queue=single, arguments={"x-single-active-consumer": True})
@@ -431,7 +430,7 @@ def sole_consumers(t: Trial):
 
 @case
 def head_and_traffic(t: Trial):
-    """The time of the next message. With the usual `rates_mode`, traffic is not told by its ends."""
+    """The timestamp of the next message. The default `rates_mode` does not report traffic per source and destination."""
     channel, queue = t.filled()
     t.put(channel, queue, b"one", timestamp=1000)
     t.put(channel, queue, b"two", timestamp=2000)

@@ -1,10 +1,10 @@
-"""Publishers hear what becomes of their messages."""
+"""Publishers are notified of the outcome of their messages."""
 
 from tests.conformance.trial import Trial, case
 
 
-def told(t: Trial, queue: str, count: int) -> list:
-    """So many notices, once they are there: each message, what became of it, and where."""
+def await_notices(t: Trial, queue: str, count: int) -> list:
+    """Waits for `count` notices. Returns the message, outcome and location of each."""
     channel = t.channel()
     t.until_count(channel, queue, count, 10)
     notices = []
@@ -49,33 +49,33 @@ def outcomes(t: Trial):
     yield "a notice", t.drain(t.channel(), heard)
     t.put(channel, queue, "x", message_id="plain")
     t.drain(channel, queue)
-    yield "nobody asked", told(t, heard, 0)
+    yield "nobody asked", await_notices(t, heard, 0)
     put(queue, "a")
     got = channel.call("basic.get", queue=queue)
     channel.send("basic.reject", delivery_tag=got.delivery_tag, requeue=False)
-    yield "rejected", told(t, heard, 1)
+    yield "rejected", await_notices(t, heard, 1)
     put(queue, "b")
     put(queue, "c")
     channel.call("queue.purge", queue=queue)
-    yield "purged", told(t, heard, 2)
+    yield "purged", await_notices(t, heard, 2)
     put(short, "d")
     put(short, "e")
-    yield "too many, and expired", told(t, heard, 2)
+    yield "too many, and expired", await_notices(t, heard, 2)
     put(dying, "f")
     got = channel.call("basic.get", queue=dying)
     channel.send("basic.reject", delivery_tag=got.delivery_tag, requeue=False)
-    yield "of a dead letter", told(t, heard, 1)
+    yield "of a dead letter", await_notices(t, heard, 1)
     headers = t.drain(channel, dead)[0].properties["headers"]
     yield "the dead letter", sorted(getattr(headers, "value", headers))
     put(queue, "g", **{"x-check-after": 200})
-    yield "it waits", told(t, heard, 1)
+    yield "it waits", await_notices(t, heard, 1)
     t.drain(channel, queue)
-    yield "and then it does not", told(t, heard, 1)
+    yield "and then it does not", await_notices(t, heard, 1)
     channel.call("queue.bind", queue=dying, exchange="amq.topic", routing_key=queue)
     put(queue, "h", "amq.topic")
     t.drain(channel, dying)
     channel.call("queue.purge", queue=queue)
-    yield "of every queue", told(t, heard, 2)
+    yield "of every queue", await_notices(t, heard, 2)
     t.put(channel, queue, "x", headers={"x-notify": t.name("nobody")})
     t.drain(channel, queue)
     yield "nobody to tell", t.until_count(channel, queue, 0)

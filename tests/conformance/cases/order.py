@@ -1,14 +1,14 @@
-"""On one channel things happen in order, and an answer means that it is done, for every
-client at every node. Nothing here waits until something is so: it has to be so at once."""
+"""A channel's operations take effect in order, and a reply means that the effect is visible on every node. These cases
+therefore never poll."""
 
 from tests.conformance.trial import Trial, case
 
-# Often enough that what is only nearly always so shows.
+# Enough repetitions to expose a rare race.
 TURNS = 12
 
 
 def outcomes(seen: list) -> list:
-    """The different ones, in order of appearance."""
+    """The distinct values, in order of appearance."""
     return [one for at, one in enumerate(seen) if one not in seen[:at]]
 
 
@@ -22,7 +22,7 @@ def hang_up(channel) -> None:
 
 
 def got(channel, queue: str) -> str:
-    """What one get finds, taken."""
+    """Gets and removes one message."""
     event = channel.call("basic.get", queue=queue, no_ack=True)
     return event.body.decode() if event.body is not None else event.name
 
@@ -141,7 +141,7 @@ def cancelled_behind_publishes(t: Trial):
 
 
 def shortened(t: Trial, look) -> list:
-    """What a look at a queue for ten finds behind eleven publishes."""
+    """The result of inspecting a queue with a limit of ten, directly after eleven publishes."""
     seen = []
     for number in range(TURNS):
         channel = t.channel()
@@ -157,7 +157,7 @@ def shortened_before_the_next_get(t: Trial):
     yield "head", shortened(t, got)
 
 
-# RabbitMQ tells how many had arrived so far.
+# RabbitMQ reports the number that has arrived so far.
 @case(expected={"ready": [[10, 0]]})
 def shortened_before_it_is_counted(t: Trial):
     yield "ready", shortened(t, t.count)

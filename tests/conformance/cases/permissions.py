@@ -1,4 +1,4 @@
-"""What a user may do: configure, write, read, and topics."""
+"""Permissions: configure, write, read and topics."""
 
 from tests.conformance.trial import Trial, case
 

@@ -21,8 +21,8 @@ prepared = {{ exchange = "{exchange}", check-queue = "{checks}", interval = "{se
 
 def apply(t: Trial, policies: str) -> None:
     """Makes these the policies of the cluster."""
-    with tempfile.TemporaryDirectory() as folder:
-        file = pathlib.Path(folder, "policy.toml")
+    with tempfile.TemporaryDirectory() as directory:
+        file = pathlib.Path(directory, "policy.toml")
         file.write_text(policies)
         host, port = t.broker.apis[0]
         subprocess.run([t.broker.command, "policy", "apply", file], check=True, capture_output=True, timeout=60,

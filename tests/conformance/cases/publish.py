@@ -17,7 +17,7 @@ EVERY_TYPE = {"t": True, "f": False, "b": Typed("b", -5), "B": Typed("B", 200), 
 
 
 def acks(events: list[Event]) -> list:
-    """What was confirmed, in order, `multiple` taken apart."""
+    """The confirms in order, with `multiple` expanded."""
     done = []
     for event in events:
         if event.name not in ("basic.ack", "basic.nack"):
@@ -30,7 +30,7 @@ def acks(events: list[Event]) -> list:
 
 
 def until_acked(channel, count: int) -> list[Event]:
-    """What comes until so many are confirmed."""
+    """The events that arrive until enough messages are confirmed."""
     events = []
     while sum(isinstance(one, list) for one in acks(events)) < count and (more := channel.take(1)):
         events += more

@@ -31,7 +31,7 @@ class Admin:
         return [done.returncode, (done.stdout + done.stderr).strip()]
 
     def rows(self, what: str, columns: str) -> list:
-        """What a list has of this case."""
+        """The rows of a listing that belong to this case."""
         status, text = self("--format=raw_json", "list", what, *columns.split())
         return [status, [row for row in json.loads(text or "[]") if self.t.mark in json.dumps(row)]]
 
@@ -73,8 +73,8 @@ def declared_and_deleted(t: Trial):
 def definitions(t: Trial):
     admin = Admin(t).begin()
     admin("declare", "queue", "name=q")
-    with tempfile.TemporaryDirectory() as folder:
-        file = f"{folder}/definitions.json"
+    with tempfile.TemporaryDirectory() as directory:
+        file = f"{directory}/definitions.json"
         status, text = admin("export", file)
         yield "export", [status, text.replace(file, "FILE")]
         admin("delete", "queue", "name=q")

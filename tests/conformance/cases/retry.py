@@ -1,5 +1,5 @@
-"""Pauses between retries, and the way back from a parking queue. RabbitMQ has the first since
-4.3 and the second only as a shovel: what must be seen is said here."""
+"""Retry delays, and redrive from a parking queue. RabbitMQ has the former since 4.3 and the latter only as a shovel, so
+the cases state their expected observations."""
 
 import time
 
@@ -112,6 +112,6 @@ def back_from_a_parking_queue(t: Trial):
     channel.send("basic.reject", delivery_tag=event.delivery_tag, requeue=False)
     t.until_count(channel, parked, 2)
     yield "what stays", redrive()
-    yield "is still there", t.bodies(channel, parked, patience=5)
+    yield "is still there", t.bodies(channel, parked, timeout=5)
     missing = t.ask("POST", "/api/queues/%2F/missing/redrive", {})
     yield "refused", [missing, redrive(to="missing"), redrive(to=parked)]
