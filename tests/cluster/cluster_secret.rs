@@ -108,12 +108,9 @@ fn a_running_cluster_gets_a_secret_node_by_node() {
 /// Two nodes with queues and one that only votes can lose one of the former.
 #[test]
 fn a_node_that_only_votes_is_the_third_of_three() {
-    let folder = tempfile::tempdir().unwrap();
-    let policies = folder.path().join("two.toml");
     let text = "[[policy]]\nname = \"two\"\npattern = \"\"\nmode = \"mirror\"\n[policy.mirror]\nreplicas = \"all\"\n\
                 min-in-sync = 1\n";
-    fs::write(&policies, text).unwrap();
-    let cluster = Cluster::start_with(2, &["--policy", policies.to_str().unwrap()]);
+    let cluster = Cluster::start_with_policies(2, text);
     cluster.await_policy(Node(1), "two");
     cluster.up(&["--nodes", "3", "--amqp-port", "0", "--http-port", "0", "--set", "node.votes-only=true"]);
     cluster.await_alive(Node(1), 3);

@@ -65,11 +65,8 @@ fn a_flipped_bit_comes_right_by_itself() {
 /// and the queue goes on once the entry is as before.
 #[test]
 fn the_last_copy_waits_for_what_it_cannot_read() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("policy.toml");
     let alone = "[[policy]]\nname = \"one\"\npattern = \"^kept\"\nmode = \"mirror\"\nmirror = { replicas = 1 }\n";
-    fs::write(&file, alone).unwrap();
-    let mut cluster = Cluster::start_with(3, &["--policy", file.to_str().unwrap()]);
+    let mut cluster = Cluster::start_with_policies(3, alone);
     cluster.await_policy(Node(1), "one");
     fill(&cluster, Node(1), "100");
     let name = the_queue(&cluster, Node(1));

@@ -9,8 +9,10 @@ use serde_json::json;
 use warren_replication::record::{self, Edit};
 use warren_replication::step::Write;
 use warren_replication::types::{Index, QueueId};
-use warren_store::{LogStore, Options, open};
+use warren_store::LogStore;
 use warren_tests::processes::{Cluster, Node, eventually};
+
+use crate::disks::open_store;
 
 const QUEUE: &str = "orders";
 /// Each message has an entry of its own, which is large enough for a segment.
@@ -145,10 +147,7 @@ fn verify_repairs_damage_skips_a_stopped_node_and_reports_a_difference() {
 
     // The mirror gets another message with a valid checksum.
     let queue = QueueId(cluster.queue(leader, QUEUE).unwrap()["id"].as_u64().unwrap());
-    let store = eventually("the data directory of the stopped node", || {
-        let options = Options::new(format!("node-{}", mirror.0));
-        open(cluster.node_path(mirror).join("data"), &options).map_err(|error| error.to_string())
-    });
+    let store = open_store(&cluster, mirror);
     let entries = store.read(queue, Index(1), usize::MAX).unwrap();
     let entry = entries.iter().find(|entry| entry.len() > BODY_BYTES).unwrap();
     let changed = record::edit(entry, |_, _| Edit::ReplaceBody("changed".into())).unwrap().unwrap();

@@ -11,34 +11,19 @@ fn policy(name: &str, replicas: usize) -> String {
     )
 }
 
-struct Place {
-    cluster: Cluster,
-    file: PathBuf,
-}
-
-impl Place {
-    fn new(text: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("policy.toml");
-        fs::write(&file, text).unwrap();
-        let cluster = Cluster::start_with(3, &["--policy", file.to_str().unwrap()]);
-        let file = PathBuf::from(cluster.path()).join("policy.toml");
-        Self { cluster, file }
-    }
-}
-
 #[test]
 fn the_file_is_applied_once_and_again_when_it_changes() {
-    let place = Place::new(&policy("first", 3));
-    let first = place.cluster.await_policy(Node(1), "first");
+    let cluster = Cluster::start_with_policies(3, &policy("first", 3));
+    let file = PathBuf::from(cluster.path()).join("policy.toml");
+    let first = cluster.await_policy(Node(1), "first");
     assert_eq!(first, 1, "three nodes with the same file apply it once");
-    fs::write(&place.file, policy("second", 2)).unwrap();
-    let second = place.cluster.await_policy(Node(3), "second");
+    fs::write(&file, policy("second", 2)).unwrap();
+    let second = cluster.await_policy(Node(3), "second");
     assert_eq!(second, 2);
-    fs::write(&place.file, "[[policy]]\nname = 1\n").unwrap();
+    fs::write(&file, "[[policy]]\nname = 1\n").unwrap();
     eventually("a complaint in every log", || {
         for number in 1..=3 {
-            let log = fs::read_to_string(place.cluster.node_path(Node(number)).join("log")).unwrap();
+            let log = fs::read_to_string(cluster.node_path(Node(number)).join("log")).unwrap();
             if !log.contains("the policy file has errors") {
                 return Err(format!("node-{number} says nothing"));
             }
@@ -46,16 +31,16 @@ fn the_file_is_applied_once_and_again_when_it_changes() {
         Ok(())
     });
     eventually("an alarm of every node at each, and a metric", || {
-        let nodes = place.cluster.json(Node(1), "/api/nodes")?;
+        let nodes = cluster.json(Node(1), "/api/nodes")?;
         let alarms = nodes["nodes"].as_array().into_iter().flatten().flat_map(|node| node["alarms"].as_array());
         let told = alarms.flatten().filter(|alarm| {
             alarm.as_str().is_some_and(|alarm| alarm.starts_with("policy-file: ") && alarm.contains("policy.toml:1:1"))
         });
-        let metrics = place.cluster.text(Node(2), "/metrics")?;
+        let metrics = cluster.text(Node(2), "/metrics")?;
         let in_force = metrics.contains("warren_policy_file_in_force 0");
         if told.count() == 3 && in_force { Ok(()) } else { Err(nodes.to_string()) }
     });
-    assert_eq!(place.cluster.await_policy(Node(2), "second"), second);
+    assert_eq!(cluster.await_policy(Node(2), "second"), second);
 }
 
 #[test]

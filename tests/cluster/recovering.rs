@@ -173,11 +173,8 @@ fn the_newest_disk_does_not_join_a_cluster_that_was_put_back() {
 /// No policy allows this takeover; an operator allows it once, for one queue.
 #[test]
 fn a_queue_that_is_down_is_led_by_what_is_left_on_an_operators_word() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("policy.toml");
     let two = "[[policy]]\nname = \"two\"\npattern = \"^kept\"\nmode = \"mirror\"\nmirror = { replicas = 2, min-in-sync = 1 }\n";
-    fs::write(&file, two).unwrap();
-    let mut cluster = Cluster::start_with(3, &["--policy", file.to_str().unwrap()]);
+    let mut cluster = Cluster::start_with_policies(3, two);
     cluster.await_policy(Node(1), "two");
     fill(&cluster, Node(1), "100");
     let name = the_queue(&cluster, Node(1));

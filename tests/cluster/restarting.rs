@@ -65,12 +65,9 @@ fn a_cluster_that_is_killed_at_once_keeps_what_it_confirmed() {
 /// take over by themselves, and the queue reports that messages may be missing.
 #[test]
 fn a_memory_plan_goes_on_after_a_stop_and_after_a_kill_of_all() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("memory.toml");
     let policy =
         "[[policy]]\nname = \"fast\"\npattern = \"^kept\"\nmode = \"mirror\"\nmirror = { durability = \"memory\" }\n";
-    std::fs::write(&file, policy).unwrap();
-    let cluster = Cluster::start_with(3, &["--policy", file.to_str().unwrap()]);
+    let cluster = Cluster::start_with_policies(3, policy);
     cluster.await_policy(Node(3), "fast");
     fill(&cluster, Node(3), "500");
     let name = the_queue(&cluster, Node(3));

@@ -1,5 +1,4 @@
-//! Shared code for tests of whole clusters. `sim/` runs clusters in one thread, `cluster/` runs
-//! real processes, and `pika/` uses real clients.
+//! The fixture for all Rust tests that run clusters of real processes.
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -43,7 +43,11 @@ pub fn program() -> PathBuf {
 /// Runs `warren` with these arguments, and waits until it has ended.
 #[must_use]
 pub fn warren(args: &[&str]) -> Output {
-    or_fail("run warren", Command::new(program()).args(args).stdin(Stdio::null()).output())
+    run(&program(), args)
+}
+
+fn run(program: &Path, args: &[&str]) -> Output {
+    or_fail(&format!("run {}", program.display()), Command::new(program).args(args).stdin(Stdio::null()).output())
 }
 
 /// Calls `look` until it succeeds; ends the test after [`TIMEOUT`].
@@ -62,7 +66,10 @@ pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) ->
 /// A running cluster.
 pub struct Cluster {
     folder: TempDir,
+    program: PathBuf,
     restarted: Vec<Child>,
+    /// How long `drop` waits for a graceful shutdown.
+    stop_timeout: &'static str,
 }
 
 /// A node of the cluster, by its number from 1.
@@ -79,8 +86,27 @@ impl Cluster {
     /// Like [`Self::start`], with further options of `warren cluster up`.
     #[must_use]
     pub fn start_with(nodes: usize, options: &[&str]) -> Self {
-        let folder = or_fail("make a folder", tempfile::Builder::new().prefix("warren-test-").tempdir());
-        let cluster = Self { folder, restarted: Vec::new() };
+        Self::create(program(), nodes, options)
+    }
+
+    /// Like [`Self::start`], with the text of a policy file. See also [`Self::await_policy`].
+    #[must_use]
+    pub fn start_with_policies(nodes: usize, policies: &str) -> Self {
+        Self::start_program(program(), nodes, policies)
+    }
+
+    /// Like [`Self::start_with_policies`], with a specific `warren` binary.
+    #[must_use]
+    pub fn start_program(program: PathBuf, nodes: usize, policies: &str) -> Self {
+        // `cluster up` copies the file.
+        let file = or_fail("create the policy file", tempfile::Builder::new().suffix(".toml").tempfile());
+        or_fail("write the policy file", std::fs::write(&file, policies));
+        Self::create(program, nodes, &["--policy", &file.path().to_string_lossy()])
+    }
+
+    fn create(program: PathBuf, nodes: usize, options: &[&str]) -> Self {
+        let folder = or_fail("create a directory", tempfile::Builder::new().prefix("warren-test-").tempdir());
+        let cluster = Self { folder, program, restarted: Vec::new(), stop_timeout: "20s" };
         let nodes = nodes.to_string();
         // Tests run at the same time, and a node may get a port that a node of another test had.
         // Only their names keep such clusters apart.
@@ -92,17 +118,29 @@ impl Cluster {
         cluster
     }
 
+    /// Skips the graceful shutdown, which would wait for async clients whose runtime `drop` is blocking.
+    #[must_use]
+    pub fn kill_on_drop(mut self) -> Self {
+        self.stop_timeout = "0s";
+        self
+    }
+
+    /// Keeps the cluster's directory after `drop`.
+    pub fn keep_files(&mut self) {
+        self.folder.disable_cleanup(true);
+    }
+
     /// Runs `warren cluster up` with these options on this cluster's folder.
     pub fn up(&self, options: &[&str]) {
         let mut args = vec!["cluster", "up", "--detach", "--data", self.path()];
         args.extend(options);
-        let output = warren(&args);
+        let output = run(&self.program, &args);
         assert!(output.status.success(), "{args:?}: {output:?}");
     }
 
     /// Stops all running nodes; true if none had to be killed.
     pub fn down(&self) -> bool {
-        warren(&["cluster", "down", "--data", self.path()]).status.success()
+        run(&self.program, &["cluster", "down", "--data", self.path()]).status.success()
     }
 
     /// The cluster's folder.
@@ -130,6 +168,13 @@ impl Cluster {
     #[must_use]
     pub fn amqp(&self, node: Node) -> String {
         format!("amqp://guest:guest@{}", self.setting(node, "amqp", "listen"))
+    }
+
+    /// The AMQP URIs of all nodes, separated by commas.
+    #[must_use]
+    pub fn uris(&self) -> String {
+        let nodes = (1..).map(Node).take_while(|node| self.node_path(*node).exists());
+        nodes.map(|node| self.amqp(node)).collect::<Vec<_>>().join(",")
     }
 
     /// The URL of a node's HTTP API.
@@ -172,7 +217,7 @@ impl Cluster {
     pub fn server(&self, node: Node) -> Command {
         let path = self.node_path(node);
         let log = || or_fail("open the log", std::fs::File::options().append(true).open(path.join("log")));
-        let mut command = Command::new(program());
+        let mut command = Command::new(&self.program);
         command.args(["server", "--config"]).arg(path.join("config.toml"));
         command.stdin(Stdio::null()).stdout(log()).stderr(log());
         command
@@ -184,7 +229,7 @@ impl Cluster {
         let url = self.http(node);
         let mut all = args.to_vec();
         all.extend(["--node", &url]);
-        warren(&all)
+        run(&self.program, &all)
     }
 
     /// Runs `warren bench` against this node, with options that are separated by spaces.
@@ -193,7 +238,7 @@ impl Cluster {
         let uri = self.amqp(node);
         let mut args = vec!["bench", "--uri", &uri];
         args.extend(options.split(' '));
-        warren(&args)
+        run(&self.program, &args)
     }
 
     /// Sends a `GET` request as `guest`.
@@ -285,7 +330,8 @@ impl Cluster {
     }
 
     /// The first panic of each node, with the lines that follow it.
-    fn panics(&self) -> Vec<String> {
+    #[must_use]
+    pub fn panics(&self) -> Vec<String> {
         let first = |(name, log): (String, String)| {
             let lines: Vec<&str> = log.lines().skip_while(|line| !line.contains("panicked at")).take(20).collect();
             (!lines.is_empty()).then(|| format!("{name} has panicked:\n{}", lines.join("\n")))
@@ -311,7 +357,7 @@ impl Drop for Cluster {
         }
         // This kills nodes that do not stop. A test that needs a clean stop has called
         // [`Self::down`] before.
-        let _ = warren(&["cluster", "down", "--timeout", "20s", "--data", self.path()]);
+        let _ = run(&self.program, &["cluster", "down", "--timeout", self.stop_timeout, "--data", self.path()]);
         for child in &mut self.restarted {
             let _ = child.wait();
         }

@@ -11,8 +11,7 @@ use tokio::time::{sleep, timeout};
 use warren_client::inbox::Inbox;
 use warren_client::outbox::{Outbox, Retries, Row, Status, Store};
 use warren_client::{Broker, Delivery, Message, Running, SendError, Sqlite, Topology};
-
-use crate::broker;
+use warren_tests::processes::Cluster;
 
 /// How long a test waits for something to happen, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,7 +23,7 @@ struct Shop {
     outbox: Outbox<Sqlite>,
     // Dropped last.
     _folder: tempfile::TempDir,
-    node: broker::Node,
+    node: Cluster,
 }
 
 impl Shop {
@@ -33,8 +32,8 @@ impl Shop {
     }
 
     async fn open_with(topology: Topology, retries: Retries) -> Self {
-        let node = broker::Node::start("");
-        let broker = Broker::connect(&node.uri).await.unwrap();
+        let node = Cluster::start(1).kill_on_drop();
+        let broker = Broker::connect(&node.uris()).await.unwrap();
         broker.declare(&topology).await.unwrap();
         let folder = tempfile::tempdir().unwrap();
         let database = Sqlite::open(folder.path().join("shop.db")).await.unwrap();
@@ -234,7 +233,7 @@ fn attempts_go_on_for_long_and_spread_out() {
 #[tokio::test]
 async fn one_process_is_elected_to_send_what_is_left() {
     let shop = Shop::open(Topology::new().queue("orders")).await;
-    let other = Broker::connect(&shop.node.uri).await.unwrap();
+    let other = Broker::connect(&shop.node.uris()).await.unwrap();
     let other = Outbox::open(other, shop.database.clone(), "shop").await.unwrap();
     let (_running, mut got) = shop.listen("orders");
     // As a process leaves it that dies right after its commit.

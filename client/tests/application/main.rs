@@ -1,7 +1,6 @@
 //! The library against real nodes.
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
 
-mod broker;
 mod faults;
 mod resume;
 mod warren;

@@ -12,8 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use warren_client::outbox::Outbox;
 use warren_client::{Broker, Message, Sqlite, Topology};
-
-use crate::broker;
+use warren_tests::processes::Cluster;
 
 /// How long a test waits for something to happen, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -115,14 +114,14 @@ impl Look {
 
 #[tokio::test]
 async fn what_was_not_confirmed_is_there_once_however_it_was_sent() {
-    let node = broker::Node::start(POLICY);
-    let wire = Wire::to(&node.uri).await;
+    let node = Cluster::start_with_policies(1, POLICY).kill_on_drop();
+    let wire = Wire::to(&node.uris()).await;
     let broker = Broker::connect(&wire.uri).await.unwrap();
     let topology = Topology::new().queue("packing").queue("questions");
     let topology = topology.exchange("orders", "direct").bind("packing", "orders", "new").queue("prepared");
     let later = topology.exchange("later", "x-delayed-message").argument("x-delayed-type", "direct");
     broker.declare(&later.bind("packing", "later", "new")).await.unwrap();
-    let direct = Connection::connect(&node.uri, ConnectionProperties::default()).await.unwrap();
+    let direct = Connection::connect(&node.uris(), ConnectionProperties::default()).await.unwrap();
     let look = Look(direct.create_channel().await.unwrap());
     let order = |body: &'static str| Message::to("orders", "new").body(body);
     let send = |message: Message| {

@@ -7,8 +7,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use warren_client::prepared::PreparedSender;
 use warren_client::{Broker, Decision, Delivery, Message, Notice, Outcome, Running, Sqlite, Topology};
-
-use crate::broker;
+use warren_tests::processes::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -27,8 +26,8 @@ async fn next(got: &mut mpsc::UnboundedReceiver<Delivery>) -> Delivery {
 
 #[tokio::test]
 async fn a_publisher_hears_what_became_of_its_message() {
-    let node = broker::Node::start("");
-    let broker = Broker::connect(&node.uri).await.unwrap();
+    let node = Cluster::start(1).kill_on_drop();
+    let broker = Broker::connect(&node.uris()).await.unwrap();
     broker.declare(&Topology::new().queue("orders").queue("outcomes")).await.unwrap();
     let (_running, mut notices) = listen(&broker, "outcomes");
     let notice = |id: &str, outcome| Notice { message_id: id.to_owned(), outcome, queue: "orders".to_owned() };
@@ -46,7 +45,7 @@ async fn a_publisher_hears_what_became_of_its_message() {
 }
 
 /// A node with a staging queue whose messages go to the queue `packing`.
-async fn with_staging_queue() -> (broker::Node, Broker) {
+async fn with_staging_queue() -> (Cluster, Broker) {
     let policy = r#"
         [[policy]]
         name = "prepared orders"
@@ -54,8 +53,8 @@ async fn with_staging_queue() -> (broker::Node, Broker) {
         apply-to = "queues"
         prepared = { exchange = "orders", check-queue = "orders.checks", interval = "1s", checks = 15, end = "hold" }
     "#;
-    let node = broker::Node::start(policy);
-    let broker = Broker::connect(&node.uri).await.unwrap();
+    let node = Cluster::start_with_policies(1, policy).kill_on_drop();
+    let broker = Broker::connect(&node.uris()).await.unwrap();
     let topology = Topology::new().exchange("orders", "topic").queue("packing").bind("packing", "orders", "order.*");
     broker.declare(&topology.queue("prepared.orders").queue("orders.checks")).await.unwrap();
     (node, broker)

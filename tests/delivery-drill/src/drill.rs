@@ -5,11 +5,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rand::Rng;
-use tempfile::TempDir;
 use tokio::time::timeout;
-use warren_delivery_drill::cluster::{Cluster, panics};
 use warren_delivery_drill::mariadb;
 use warren_delivery_drill::part::Part;
+use warren_tests::processes::{Cluster, Node};
 
 use crate::accounts::Account;
 use crate::kills::{Kill, Kills};
@@ -19,6 +18,7 @@ use crate::report::Report;
 use crate::shop::{Error, POLICIES, STANDALONE, Shop, Way};
 use crate::{Database, open, redis};
 
+const NODES: usize = 3;
 /// Producers, and as many consumers.
 const PAIRS: usize = 2;
 /// Orders a second of each producer.
@@ -72,35 +72,45 @@ fn time(text: &str) -> anyhow::Result<Duration> {
 
 /// True if the accounts balance.
 pub(crate) async fn run(args: &Args) -> Result<bool, Error> {
-    let mut folder = tempfile::Builder::new().prefix("warren-delivery-").tempdir()?;
+    let mut cluster = Cluster::start_program(args.warren.clone(), NODES, POLICIES);
+    let folder = Path::new(cluster.path());
     let outcome = match args.database {
         Kind::Postgres => {
-            let Postgres { server, url, folder: mut data } = Postgres::start(folder.path().join("postgres.log"))?;
-            let outcome = with(args, &folder, vec![server], &url).await;
+            let Postgres { server, url, folder: mut data } = Postgres::start(folder.join("postgres.log"))?;
+            let outcome = run_with_database(args, &cluster, vec![server], &url).await;
             data.disable_cleanup(!matches!(outcome, Ok(true)));
             outcome
         }
         Kind::Mariadb => {
-            let (server, url) = mariadb::start(folder.path())?;
-            with(args, &folder, vec![server], &url).await
+            let (server, url) = mariadb::start(folder)?;
+            run_with_database(args, &cluster, vec![server], &url).await
         }
-        Kind::Sqlite => with(args, &folder, Vec::new(), &format!("sqlite:{}/shop.db", folder.path().display())).await,
+        Kind::Sqlite => {
+            run_with_database(args, &cluster, Vec::new(), &format!("sqlite:{}/shop.db", folder.display())).await
+        }
     };
     if !matches!(outcome, Ok(true)) {
-        folder.disable_cleanup(true);
-        eprintln!("logs: {}", folder.path().display());
+        cluster.keep_files();
+        eprintln!("logs: {}", cluster.path());
     }
     outcome
 }
 
-async fn with(args: &Args, folder: &TempDir, mut parts: Vec<Part>, url: &str) -> Result<bool, Error> {
+async fn run_with_database(args: &Args, cluster: &Cluster, mut parts: Vec<Part>, url: &str) -> Result<bool, Error> {
     let proxy = if args.cut_commits { Some(Proxy::start(url).await?) } else { None };
-    let (redis, redis_url) = redis::start(folder.path())?;
-    let cluster = Cluster::start(&args.warren, folder.path(), POLICIES)?;
+    let folder = Path::new(cluster.path());
+    let (redis, redis_url) = redis::start(folder)?;
     parts.push(redis);
-    parts.extend(cluster.nodes);
-    let (uris, http) = (cluster.uris.join(","), &cluster.http);
-    let run = Run { folder: folder.path(), url, proxy, redis: &redis_url, uris, http, warren: &args.warren };
+    // The nodes restart as child processes, so that they are killed and supervised like all others.
+    if !cluster.down() {
+        return Err("the new cluster did not stop cleanly".into());
+    }
+    for node in (1..=NODES).map(Node) {
+        let mut part = Part::new("node", cluster.server(node), cluster.node_path(node).join("log"));
+        part.keep_running()?;
+        parts.push(part);
+    }
+    let run = Run { cluster, folder, url, proxy, redis: &redis_url, uris: cluster.uris() };
     match open(url).await? {
         Database::MySql(shop) => run.drill(args, "mariadb", shop, parts).await,
         Database::Postgres(shop) => run.drill(args, "postgres", shop, parts).await,
@@ -110,14 +120,13 @@ async fn with(args: &Args, folder: &TempDir, mut parts: Vec<Part>, url: &str) ->
 
 /// One run: where everything is.
 struct Run<'a> {
+    cluster: &'a Cluster,
     folder: &'a Path,
     url: &'a str,
     /// Producers and consumers reach the database through it.
     proxy: Option<Proxy>,
     redis: &'a str,
     uris: String,
-    http: &'a [String],
-    warren: &'a Path,
 }
 
 impl Run<'_> {
@@ -154,7 +163,7 @@ impl Run<'_> {
         report.settled_after = began.elapsed().as_secs_f64();
         (report.accounts, report.faults) = Account::read_all(&shop).await?;
         report.faults.extend(settled.err().map(|error| error.to_string()));
-        report.faults.extend(panics(self.folder));
+        report.faults.extend(self.cluster.panics());
         println!("{}", if args.json { serde_json::to_string_pretty(&report)? } else { report.to_string() });
         Ok(report.faults.is_empty())
     }
@@ -202,8 +211,7 @@ impl Run<'_> {
 
     /// Whether all messages of all queues were acknowledged.
     fn are_queues_empty(&self) -> Result<bool, Error> {
-        let node = self.http.first().map(String::as_str).unwrap_or_default();
-        let output = Command::new(self.warren).args(["queues", "--json", "--node", node]).output()?;
+        let output = self.cluster.ask(Node(1), &["queues", "--json"]);
         let queues: serde_json::Value = serde_json::from_slice(&output.stdout)?;
         let queues = queues.as_array().ok_or("no list of queues")?;
         let is_busy =

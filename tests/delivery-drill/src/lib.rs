@@ -1,6 +1,5 @@
 //! Processes to be killed: what the drill and the tests of `warren-client` share.
 
-pub mod cluster;
 pub mod mariadb;
 pub mod part;
 pub mod port;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use warren_client::{Backoff, Failure, Message};
 
-use crate::place::{Received, broker};
+use crate::support::{Received, broker};
 
 const SOON: Backoff = Backoff { first: Duration::from_millis(1), longest: Duration::from_millis(10) };
 
 #[tokio::test]
 async fn what_cannot_be_handled_is_parked() {
-    let (_place, broker) = broker(&["consuming.failed", "consuming.failed.parked"]).await;
+    let (_cluster, broker) = broker(&["consuming.failed", "consuming.failed.parked"]).await;
     let running = broker.consumer("consuming.failed").attempts(3, SOON).run(async |message| match &message.body[..] {
         b"wrong" => Err(Failure::never("it is wrong")),
         b"panic" => panic!("on purpose"),
@@ -36,7 +36,7 @@ async fn what_cannot_be_handled_is_parked() {
 
 #[tokio::test]
 async fn an_outage_is_no_failure_of_a_message() {
-    let (_place, broker) = broker(&["consuming.outage"]).await;
+    let (_cluster, broker) = broker(&["consuming.outage"]).await;
     let (calls, done) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
     let running = {
         let (calls, done) = (Arc::clone(&calls), Arc::clone(&done));
@@ -56,7 +56,7 @@ async fn an_outage_is_no_failure_of_a_message() {
 
 #[tokio::test]
 async fn stopping_waits_for_handlers() {
-    let (_place, broker) = broker(&["consuming.stopped"]).await;
+    let (_cluster, broker) = broker(&["consuming.stopped"]).await;
     let (begun, finished) = (Arc::new(Notify::new()), Arc::new(AtomicU32::new(0)));
     let running = {
         let (begun, finished) = (Arc::clone(&begun), Arc::clone(&finished));

@@ -6,11 +6,11 @@ use warren_client::outbox::{Health, Outbox, Status, Store};
 use warren_client::{Broker, Message, SendError, Sqlite, Topology};
 
 use crate::outbox::{database, save};
-use crate::place::{Received, broker, eventually};
+use crate::support::{Received, broker, eventually};
 
 #[tokio::test]
 async fn a_stuck_message_blocks_only_its_group() {
-    let (_place, broker) = broker(&["groups.orders"]).await;
+    let (_cluster, broker) = broker(&["groups.orders"]).await;
     let (_folder, database) = database().await;
     let open = async || Outbox::open(broker.clone(), database.clone(), "groups").await.unwrap();
     let outboxes = [open().await, open().await];
@@ -74,7 +74,7 @@ async fn a_batch_is_limited_in_bytes() {
 
 #[tokio::test]
 async fn what_the_broker_could_never_take_is_no_outage() {
-    let (_place, broker) = broker(&["groups.never"]).await;
+    let (_cluster, broker) = broker(&["groups.never"]).await;
     let message = || Message::to_queue("groups.never");
     for message in [message().header("context", "h".repeat(150_000)), message().delayed_by(Duration::from_secs(60))] {
         let sent = broker.send(message).await;
@@ -84,7 +84,7 @@ async fn what_the_broker_could_never_take_is_no_outage() {
 
 #[tokio::test]
 async fn many_messages_for_a_missing_exchange_cost_few_connections() {
-    let (_place, broker) = broker(&["groups.beside"]).await;
+    let (_cluster, broker) = broker(&["groups.beside"]).await;
     let refused = (0..500).map(|number| Message::to("groups.missing", number.to_string()));
     let mut sent = broker.send_all(refused.chain([Message::to_queue("groups.beside")])).await;
     sent.pop().unwrap().unwrap();

@@ -5,6 +5,6 @@ mod consuming;
 mod groups;
 mod mysql;
 mod outbox;
-mod place;
 mod redis;
 mod sending;
+mod support;

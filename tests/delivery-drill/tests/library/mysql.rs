@@ -9,15 +9,16 @@ use warren_client::inbox::{Inbox, Store};
 use warren_client::outbox::{Outbox, Retries, Status};
 use warren_client::{Backoff, Broker, Failure, Message, MySql, Topology};
 use warren_delivery_drill::mariadb;
+use warren_tests::processes::TIMEOUT;
 
-use crate::place::{Received, TIMEOUT, broker, deliveries, eventually};
+use crate::support::{Received, broker, deliveries, eventually};
 
 /// The cases share a server, which takes longer to start than they take to run.
 #[tokio::test]
 async fn mariadb() {
     let directory = tempfile::tempdir().unwrap();
     let (_server, url) = mariadb::start(directory.path()).unwrap();
-    let (_place, broker) = broker(&["mysql.orders"]).await;
+    let (_cluster, broker) = broker(&["mysql.orders"]).await;
     let database = MySql::new(eventually("MariaDB", async || MySqlPool::connect(&url).await.ok()).await);
     // The first outbox upgrades these.
     database.pool().execute(include_str!("../../../../client/tests/release-0.4.0/mysql.sql")).await.unwrap();

@@ -10,7 +10,7 @@ use warren_client::outbox::{Outbox, Retries, Row, Status, Store};
 use warren_client::{Backoff, Broker, Message, Sqlite, Topology};
 use warren_delivery_drill::part::Part;
 
-use crate::place::{Received, broker, deliveries, eventually};
+use crate::support::{Received, broker, deliveries, eventually};
 
 pub(crate) async fn database() -> (TempDir, Sqlite) {
     let folder = tempfile::tempdir().unwrap();
@@ -27,7 +27,7 @@ pub(crate) async fn save(database: &Sqlite, outbox: &Outbox<Sqlite>, message: Me
 /// SQLite gives the number of a row that was rolled back to the next one.
 #[tokio::test]
 async fn only_what_is_committed_is_sent() {
-    let (_place, broker) = broker(&["outbox.committed"]).await;
+    let (_cluster, broker) = broker(&["outbox.committed"]).await;
     let (_folder, database) = database().await;
     let outbox = Outbox::open(broker.clone(), database.clone(), "committed").await.unwrap();
     let message = |text: String| Message::to_queue("outbox.committed").body(text);
@@ -50,7 +50,7 @@ async fn only_what_is_committed_is_sent() {
 
 #[tokio::test]
 async fn an_outbox_leaves_the_row_of_another_one_alone() {
-    let (_place, broker) = broker(&["outbox.own"]).await;
+    let (_cluster, broker) = broker(&["outbox.own"]).await;
     let (_folder, database) = database().await;
     let outbox = Outbox::open(broker.clone(), database.clone(), "own").await.unwrap();
     let mut transaction = database.pool().begin().await.unwrap();
@@ -67,7 +67,7 @@ async fn an_outbox_leaves_the_row_of_another_one_alone() {
 
 #[tokio::test]
 async fn the_tables_of_an_earlier_release_still_work() {
-    let (_place, broker) = broker(&["released", "released.again"]).await;
+    let (_cluster, broker) = broker(&["released", "released.again"]).await;
     let (_folder, database) = database().await;
     sqlx::raw_sql(include_str!("../../../../client/tests/release-0.2.0.sql")).execute(database.pool()).await.unwrap();
     let outbox = Outbox::open(broker.clone(), database.clone(), "ledger").await.unwrap();
@@ -86,7 +86,7 @@ async fn the_tables_of_an_earlier_release_still_work() {
 
 #[tokio::test]
 async fn an_inbox_requires_a_transaction() {
-    let (_place, broker) = broker(&[]).await;
+    let (_cluster, broker) = broker(&[]).await;
     let (_folder, database) = database().await;
     let inbox = Inbox::open(database.clone(), "orders").await.unwrap();
     let message = &deliveries(&broker, &["1"]).await[0];
@@ -102,7 +102,7 @@ async fn an_inbox_requires_a_transaction() {
 
 #[tokio::test]
 async fn without_a_queue_a_message_waits_for_an_operator() {
-    let (_place, broker) = broker(&[]).await;
+    let (_cluster, broker) = broker(&[]).await;
     let (_folder, database) = database().await;
     let soon = Duration::from_millis(10);
     let retries = Retries { attempts: 3, backoff: Backoff { first: soon, longest: soon } };
@@ -151,14 +151,14 @@ async fn leave(database: &Sqlite, id: &str) {
 
 #[tokio::test]
 async fn another_process_takes_the_relay_over() {
-    let (place, broker) = broker(&["outbox.relayed"]).await;
+    let (cluster, broker) = broker(&["outbox.relayed"]).await;
     let (folder, database) = database().await;
     database.create().await.unwrap();
     let mut received = Received::from(&broker, "outbox.relayed");
-    let mut first = relay(&place.uris, folder.path());
+    let mut first = relay(&cluster.uris(), folder.path());
     leave(&database, "one").await;
     assert_eq!(received.next().await.message_id(), "one");
-    let _second = relay(&place.uris, folder.path());
+    let _second = relay(&cluster.uris(), folder.path());
     first.kill(Duration::ZERO);
     leave(&database, "two").await;
     while received.next().await.message_id() != "two" {}
@@ -166,7 +166,7 @@ async fn another_process_takes_the_relay_over() {
 
 #[tokio::test]
 async fn another_message_with_a_known_id_is_put_aside() {
-    let (_place, broker) = broker(&["inbox.orders"]).await;
+    let (_cluster, broker) = broker(&["inbox.orders"]).await;
     let (_folder, database) = database().await;
     let inbox = Inbox::open(database.clone(), "orders").await.unwrap();
     let _running = broker.consumer("inbox.orders").run(move |order| {

@@ -10,8 +10,9 @@ use tokio::net::{TcpListener, TcpStream};
 use warren_client::{Delivery, RedisInbox};
 use warren_delivery_drill::part::Part;
 use warren_delivery_drill::port;
+use warren_tests::processes::TIMEOUT;
 
-use crate::place::{TIMEOUT, broker, deliveries, eventually};
+use crate::support::{broker, deliveries, eventually};
 
 struct Server {
     process: Part,
@@ -60,7 +61,7 @@ impl Server {
 }
 
 async fn messages(count: usize) -> Vec<Delivery> {
-    let (_place, broker) = broker(&[]).await;
+    let (_cluster, broker) = broker(&[]).await;
     let ids = Vec::from_iter((0..count).map(|id| id.to_string()));
     deliveries(&broker, &Vec::from_iter(ids.iter().map(String::as_str))).await
 }

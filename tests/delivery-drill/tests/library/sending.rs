@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 
 use warren_client::{Message, SendError, Topology};
+use warren_tests::processes::{Cluster, Node};
 
-use crate::place::{Received, broker, eventually, own_broker};
+use crate::support::{Received, broker, connect, eventually};
 
 #[tokio::test]
 async fn without_a_queue_a_message_is_unroutable() {
-    let (_place, broker) = broker(&[]).await;
+    let (_cluster, broker) = broker(&[]).await;
     let sent = broker.send(Message::to_queue("sending.nowhere")).await;
     assert!(matches!(sent, Err(SendError::Unroutable)), "{sent:?}");
 }
 
 #[tokio::test]
 async fn the_same_id_may_be_under_way_to_several_places() {
-    let (_place, broker) = broker(&["sending.twins"]).await;
+    let (_cluster, broker) = broker(&["sending.twins"]).await;
     let twins = ["sending.twins", "sending.nowhere"].map(|queue| Message::to_queue(queue).id("twin"));
     let sent = broker.send_all(twins).await;
     assert!(matches!(sent[..], [Ok(()), Err(SendError::Unroutable)]), "{sent:?}");
@@ -23,7 +24,7 @@ async fn the_same_id_may_be_under_way_to_several_places() {
 
 #[tokio::test]
 async fn a_missing_exchange_harms_only_its_own_message() {
-    let (_place, broker) = broker(&["sending.around"]).await;
+    let (_cluster, broker) = broker(&["sending.around"]).await;
     let around = |number: u32| Message::to_queue("sending.around").json(&number).unwrap();
     let lost = Message::to("sending.missing", "key");
     let sent = broker.send_all([around(1), lost.clone(), around(2), lost, around(3)]).await;
@@ -38,7 +39,7 @@ async fn a_missing_exchange_harms_only_its_own_message() {
 
 #[tokio::test]
 async fn a_full_queue_refuses() {
-    let (_place, broker) = broker(&[]).await;
+    let (_cluster, broker) = broker(&[]).await;
     let full = Topology::new().queue("sending.full").argument("x-max-length", 1);
     broker.declare(&full.argument("x-overflow", "reject-publish")).await.unwrap();
     broker.send(Message::to_queue("sending.full")).await.unwrap();
@@ -49,7 +50,8 @@ async fn a_full_queue_refuses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_node_loses_nothing() {
     const MESSAGES: u32 = 2000;
-    let (place, broker) = own_broker(&["sending.killed"]).await;
+    let mut cluster = Cluster::start(3).kill_on_drop();
+    let broker = connect(&cluster, &["sending.killed"]).await;
     let killed = std::sync::Arc::new(tokio::sync::Notify::new());
     let sending = {
         let (broker, killed) = (broker.clone(), killed.clone());
@@ -68,10 +70,10 @@ async fn a_killed_node_loses_nothing() {
     };
     eventually("something confirmed", async || (broker.stats().confirmed >= 200).then_some(())).await;
     // Connections begin at the first node.
-    place.cluster.lock().unwrap().nodes[0].kill(std::time::Duration::ZERO);
+    cluster.kill(Node(1));
     killed.notify_one();
     sending.await.unwrap();
-    place.cluster.lock().unwrap().nodes[0].keep_running().unwrap();
+    cluster.restart(Node(1));
     assert!(broker.stats().connections > 1, "{:?}", broker.stats());
     let mut received = Received::from(&broker, "sending.killed");
     let mut missing: BTreeSet<u32> = (0..MESSAGES).collect();
