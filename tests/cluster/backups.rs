@@ -46,7 +46,7 @@ async fn publish(channel: &Channel, (exchange, key): (&str, &str), body: &str, p
     }
 }
 
-/// Takes everything out of a queue: bodies, and whether they may have been delivered before.
+/// Empties a queue, and returns each body with its redelivered flag.
 async fn drain(channel: &Channel, queue: &str) -> Vec<(String, bool)> {
     let mut found = Vec::new();
     while let Some(message) = channel.basic_get(queue.into(), BasicGetOptions { no_ack: true }).await.unwrap() {
@@ -105,8 +105,8 @@ impl Load {
         Self { stop, confirmed, moved, tasks }
     }
 
-    /// Waits until so many more numbers are confirmed and moved.
-    fn go_on(&self, by: u64) {
+    /// Waits until `by` more messages are confirmed and moved.
+    fn await_progress(&self, by: u64) {
         let now = || [&self.confirmed, &self.moved].map(|count| count.load(Relaxed));
         let before = now();
         eventually("more messages", || {
@@ -138,22 +138,22 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Messages go from queue to queue while the backup is made. Each that was confirmed before is in one of
-/// them, and what came later is told by number.
+/// Messages move between two queues during the backup. Every message that was confirmed earlier is in one of them, and
+/// the restore reports the first missing offset.
 #[test]
-fn a_backup_under_load_brings_a_cluster_back_that_has_lost_all_disks() {
+fn a_backup_under_load_restores_a_cluster_that_has_lost_all_disks() {
     let cluster = Cluster::start(3);
     let runtime = Runtime::new().unwrap();
-    let kept = tempfile::tempdir().unwrap();
-    let backup = |node| cluster.ask(node, &["backup", "--json", text(kept.path())]);
+    let backups = tempfile::tempdir().unwrap();
+    let backup = |node| cluster.cli(node, &["backup", "--json", text(backups.path())]);
     let load = Load::start(&runtime, &cluster);
-    load.go_on(200);
+    load.await_progress(200);
     assert!(backup(Node(1)).status.success());
-    load.go_on(200);
+    load.await_progress(200);
     let confirmed = load.confirmed.load(Relaxed);
     let saved = backup(Node(2));
     assert!(saved.status.success(), "{saved:?}");
-    load.go_on(100);
+    load.await_progress(100);
     let published = load.stop(&runtime);
 
     assert!(cluster.down());
@@ -161,36 +161,40 @@ fn a_backup_under_load_brings_a_cluster_back_that_has_lost_all_disks() {
         std::fs::remove_dir_all(cluster.node_path(Node(node)).join("data")).unwrap();
     }
     cluster.up(&[]);
-    let restored = cluster.ask(Node(3), &["restore", "--json", text(kept.path())]);
+    let restored = cluster.cli(Node(3), &["restore", "--json", text(backups.path())]);
     assert!(restored.status.success(), "{restored:?}");
-    let told = json(&restored);
+    let report = json(&restored);
     let (in_, out) = runtime.block_on(async {
         let channel = channel(&cluster.amqp(Node(1))).await;
         (drain(&channel, "in").await, drain(&channel, "out").await)
     });
-    assert_eq!(in_.len() + out.len(), json(&saved)["messages"], "{told}");
+    assert_eq!(in_.len() + out.len(), json(&saved)["messages"], "{report}");
     let numbers =
         |found: &[(String, bool)]| found.iter().map(|(body, _)| body.parse().unwrap()).collect::<BTreeSet<u64>>();
     let (left, moved) = (numbers(&in_), numbers(&out));
     let all = &left | &moved;
     let missing: Vec<u64> = (0..confirmed).filter(|number| !all.contains(number)).collect();
     assert_eq!(missing, Vec::<u64>::new(), "of {confirmed} that were confirmed before the backup");
-    // A worker had put it into one queue, and not yet taken it out of the other.
+    // Each worker may have published one message without acknowledging the original.
     assert!((&left & &moved).len() <= WORKERS, "{:?}", &left & &moved);
-    // The only publisher's numbers are those of the queue.
-    let next = told["queues"][0]["next"].as_u64().unwrap();
-    assert_eq!(told["queues"][0]["name"], "in");
+    // With a single publisher, its sequence numbers equal the queue's offsets.
+    let next = report["queues"][0]["next"].as_u64().unwrap();
+    assert_eq!(report["queues"][0]["name"], "in");
     assert!((confirmed..published).contains(&next), "{next} of {confirmed} to {published}");
-    assert_eq!(all.iter().filter(|number| **number >= next).count(), 0, "what is said to be missing is");
+    assert_eq!(
+        all.iter().filter(|number| **number >= next).count(),
+        0,
+        "messages that are reported as missing were restored"
+    );
 }
 
 /// The second cluster has a queue of that name already.
 #[test]
-fn messages_come_back_as_they_were_and_only_once() {
+fn messages_are_restored_unchanged_and_only_once() {
     let (source, target) = (Cluster::start(1), Cluster::start(1));
     let runtime = Runtime::new().unwrap();
-    let kept = tempfile::tempdir().unwrap();
-    let file = kept.path().join("shop.tar");
+    let backups = tempfile::tempdir().unwrap();
+    let file = backups.path().join("shop.tar");
     let priorities = [("x-max-priority", AMQPValue::ShortShortUInt(5))];
     let properties = |priority| {
         let headers = table(&[("kind", AMQPValue::LongString("book".into()))]);
@@ -217,18 +221,18 @@ fn messages_come_back_as_they_were_and_only_once() {
         assert!(publish(&channel, ("later", "x"), "d", BasicProperties::default().with_headers(headers)).await);
     });
     let due = |cluster: &Cluster| {
-        let waits = cluster.json(Node(1), "/api/exchanges/%2F/later/scheduled").unwrap();
-        waits["messages"][0]["due"].as_u64()
+        let scheduled = cluster.json(Node(1), "/api/exchanges/%2F/later/scheduled").unwrap();
+        scheduled["messages"][0]["due"].as_u64()
     };
     let was_due = due(&source).unwrap();
-    let saved = source.ask(Node(1), &["backup", text(&file), "--vhost", "/"]);
+    let saved = source.cli(Node(1), &["backup", text(&file), "--vhost", "/"]);
     assert!(saved.status.success(), "{saved:?}");
     assert!(warren(&["restore", "--check", text(&file)]).status.success());
 
     let restore = |more: &[&str]| {
-        let told = target.ask(Node(1), &[&["restore", "--json", text(&file)], more].concat());
-        assert!(told.status.success(), "{told:?}");
-        let queues = json(&told)["queues"].as_array().unwrap().clone();
+        let report = target.cli(Node(1), &[&["restore", "--json", text(&file)], more].concat());
+        assert!(report.status.success(), "{report:?}");
+        let queues = json(&report)["queues"].as_array().unwrap().clone();
         let sum = |key: &str| queues.iter().map(|queue| queue[key].as_u64().unwrap()).sum::<u64>();
         (sum("restored"), sum("known"))
     };
@@ -243,7 +247,7 @@ fn messages_come_back_as_they_were_and_only_once() {
         while let Some(message) = channel.basic_get("orders".into(), BasicGetOptions { no_ack: true }).await.unwrap() {
             let delivery = &message.delivery;
             assert_eq!((delivery.exchange.as_str(), delivery.routing_key.as_str()), ("shop", "new.order"));
-            assert!(delivery.redelivered, "somebody may have had it after the backup");
+            assert!(delivery.redelivered, "it may have been delivered after the backup");
             let priority = delivery.properties.priority().unwrap();
             assert_eq!(delivery.properties, properties(priority));
             found.push(String::from_utf8(delivery.data.clone()).unwrap());
@@ -251,35 +255,35 @@ fn messages_come_back_as_they_were_and_only_once() {
         found
     });
     assert_eq!(found, ["b", "a", "c"]);
-    // They are consumed. Who wants them once more has to say so.
+    // Restoring consumed messages requires `--again`.
     assert_eq!(restore(&["--queue", "orders"]), (0, 3));
     assert_eq!(restore(&["--queue", "orders", "--again"]), (3, 0));
     assert_eq!(ready("orders"), Some(3));
 }
 
 #[test]
-fn what_cannot_be_done_is_said_and_changes_nothing() {
+fn invalid_backups_and_restores_are_rejected() {
     let cluster = Cluster::start(1);
-    let folder = tempfile::tempdir().unwrap();
-    let place = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let destination = directory.path().join("backup");
     let refused = |args: &[&str], status: i32, why: &str| {
-        let output = cluster.ask(Node(1), args);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.code() == Some(status) && said.contains(why), "{args:?}: {output:?}");
+        let output = cluster.cli(Node(1), args);
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.code() == Some(status) && stderr.contains(why), "{args:?}: {output:?}");
     };
-    refused(&["backup", text(&place), "--queue", "nothing"], 1, "no queue 'nothing' in vhost '/'");
-    refused(&["backup", text(&place), "--vhost", "v"], 1, "v");
-    refused(&["restore", text(&place)], 1, "backup.json is missing");
-    refused(&["restore", text(&folder.path().join("none.tar"))], 1, "No such file");
-    assert!(cluster.ask(Node(1), &["backup", text(&place)]).status.success());
-    refused(&["restore", text(&place), "--queue", "nothing"], 1, "does not contain queue 'nothing' in vhost '/'");
-    refused(&["backup", text(&place), "--vhost", "/"], 1, "use another directory for vhost '/'");
+    refused(&["backup", text(&destination), "--queue", "nothing"], 1, "no queue 'nothing' in vhost '/'");
+    refused(&["backup", text(&destination), "--vhost", "v"], 1, "v");
+    refused(&["restore", text(&destination)], 1, "backup.json is missing");
+    refused(&["restore", text(&directory.path().join("none.tar"))], 1, "No such file");
+    assert!(cluster.cli(Node(1), &["backup", text(&destination)]).status.success());
+    refused(&["restore", text(&destination), "--queue", "nothing"], 1, "does not contain queue 'nothing' in vhost '/'");
+    refused(&["backup", text(&destination), "--vhost", "/"], 1, "use another directory for vhost '/'");
     assert!(cluster.down());
-    refused(&["backup", text(&place)], 3, "no response from");
+    refused(&["backup", text(&destination)], 3, "no response from");
 }
 
 #[test]
-fn a_doctor_sees_whether_the_nodes_can_work_together() {
+fn doctor_checks_ports_peers_and_clocks() {
     let cluster = Cluster::start(3);
     let config = cluster.node_path(Node(1)).join("config.toml");
     let examine = |more: &[&str]| {
@@ -294,19 +298,19 @@ fn a_doctor_sees_whether_the_nodes_can_work_together() {
     let ports = about(&found, "ports");
     assert!(ports.len() == 1 && ports[0].1.contains("node-1 is running and listens on its "), "{ports:?}");
     assert_eq!(
-        about(&found, "peers").iter().filter(|(_, says)| says.contains("accepts this node")).count(),
+        about(&found, "peers").iter().filter(|(_, detail)| detail.contains("accepts this node")).count(),
         2,
         "{found:?}"
     );
     assert_eq!(about(&found, "clock").iter().filter(|(grade, _)| grade == "\"ok\"").count(), 2, "{found:?}");
 
-    let folder = tempfile::tempdir().unwrap();
-    let secret = folder.path().join("secret");
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
     std::fs::write(&secret, "x".repeat(40)).unwrap();
     let setting = format!("cluster.secret-file={}", text(&secret));
     let peers = about(&examine(&["--set", &setting]), "peers");
     assert!(
-        peers.iter().all(|(grade, says)| grade == "\"problem\"" && says.contains("rejects this node")),
+        peers.iter().all(|(grade, detail)| grade == "\"problem\"" && detail.contains("rejects this node")),
         "{peers:?}"
     );
 }

@@ -1,4 +1,4 @@
-//! Who is a node of the cluster: those who know its secret. And what a node does that only votes.
+//! Authentication of nodes by the cluster secret, and witness nodes.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,27 +6,27 @@ use std::process::{Child, Command, Stdio};
 
 use warren_tests::processes::{Cluster, Node, eventually, program, warren};
 
-use crate::restarting::{fill, the_queue};
+use crate::restarting::{fill, queue_name};
 
-/// A process that ends with the test.
-struct Stranger(Child);
+/// A node outside the fixture, which is killed on drop.
+struct JoiningNode(Child);
 
-impl Drop for Stranger {
+impl Drop for JoiningNode {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-impl Stranger {
-    /// A node on this machine that wants to join the cluster.
-    fn start(cluster: &Cluster, folder: &Path, secret: Option<&Path>) -> Self {
+impl JoiningNode {
+    /// Starts a node that tries to join the cluster.
+    fn start(cluster: &Cluster, directory: &Path, secret: Option<&Path>) -> Self {
         let seed = cluster.setting(Node(1), "membership", "listen");
         let cluster_name = cluster.setting(Node(1), "cluster", "name");
         let mut settings = vec![
             "node.name=stranger".to_owned(),
-            format!("node.data={}", folder.join("data").display()),
+            format!("node.data={}", directory.join("data").display()),
             format!("cluster.name={cluster_name}"),
             format!("cluster.seeds=[\"{seed}\"]"),
         ];
@@ -34,7 +34,7 @@ impl Stranger {
         settings.extend(secret.map(|file| format!("cluster.secret-file={}", file.display())));
         let mut command = Command::new(program());
         command.arg("server").args(settings.iter().flat_map(|setting| ["--set", setting]));
-        let log = File::create(folder.join("log")).unwrap();
+        let log = File::create(directory.join("log")).unwrap();
         Self(command.stdin(Stdio::null()).stderr(log).spawn().unwrap())
     }
 }
@@ -47,7 +47,7 @@ fn await_log(file: &Path, expected: &str) {
 }
 
 #[test]
-fn strangers_are_kept_out_and_both_sides_say_so() {
+fn a_node_without_the_secret_is_rejected_and_both_sides_log_it() {
     let cluster = Cluster::start(3);
     let other = tempfile::tempdir().unwrap();
     let secret = other.path().join("secret");
@@ -56,22 +56,22 @@ fn strangers_are_kept_out_and_both_sides_say_so() {
         (Some(&*secret), "the peer has a different cluster secret", "the peer rejects this node's secret"),
         (None, "the peer has no cluster secret", "the peer requires a cluster secret"),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        let _stranger = Stranger::start(&cluster, folder.path(), secret);
+        let directory = tempfile::tempdir().unwrap();
+        let _rejected = JoiningNode::start(&cluster, directory.path(), secret);
         await_log(&cluster.node_path(Node(1)).join("log"), ours);
-        await_log(&folder.path().join("log"), theirs);
+        await_log(&directory.path().join("log"), theirs);
     }
     let view = cluster.await_alive(Node(2), 3);
     assert_eq!(view["nodes"].as_array().unwrap().len(), 3, "{view}");
 
     // The same node joins with the cluster's own secret.
-    let folder = tempfile::tempdir().unwrap();
-    let _friend = Stranger::start(&cluster, folder.path(), Some(&Path::new(cluster.path()).join("secret")));
+    let directory = tempfile::tempdir().unwrap();
+    let _accepted = JoiningNode::start(&cluster, directory.path(), Some(&Path::new(cluster.path()).join("secret")));
     cluster.await_alive(Node(2), 4);
 }
 
-/// Changes the configuration of a node, and starts it again.
-fn change(cluster: &mut Cluster, node: Node, from: &str, to: &str) {
+/// Edits a node's configuration, and restarts the node.
+fn reconfigure(cluster: &mut Cluster, node: Node, from: &str, to: &str) {
     cluster.kill(node);
     let file = cluster.node_path(node).join("config.toml");
     let text = fs::read_to_string(&file).unwrap();
@@ -83,31 +83,31 @@ fn change(cluster: &mut Cluster, node: Node, from: &str, to: &str) {
 #[test]
 fn a_running_cluster_gets_a_secret_node_by_node() {
     let mut cluster = Cluster::start(3);
-    let known = "secret-file = \"../secret\"\n";
+    let required = "secret-file = \"../secret\"\n";
     let optional = "secret-file = \"../secret\"\nadmit-without-secret = true\n";
     for number in 1..=3 {
-        // As 0.1.0 made them.
+        // Release 0.1.0 created clusters without a secret.
         let file = cluster.node_path(Node(number)).join("config.toml");
         let text = fs::read_to_string(&file).unwrap();
-        fs::write(file, text.replace(known, "")).unwrap();
+        fs::write(file, text.replace(required, "")).unwrap();
     }
     assert!(cluster.down());
     cluster.up(&[]);
     fill(&cluster, Node(1), "100");
-    let name = the_queue(&cluster, Node(1));
-    let lists = "seeds = ";
-    for (from, to) in [(lists.to_owned(), format!("{optional}{lists}")), (optional.to_owned(), known.to_owned())] {
+    let name = queue_name(&cluster, Node(1));
+    let anchor = "seeds = ";
+    for (from, to) in [(anchor.to_owned(), format!("{optional}{anchor}")), (optional.to_owned(), required.to_owned())] {
         for number in 1..=3 {
-            change(&mut cluster, Node(number), &from, &to);
+            reconfigure(&mut cluster, Node(number), &from, &to);
             let queue = cluster.await_in_sync(Node(number % 3 + 1), &name, 3);
             assert_eq!(queue["ready"], 100, "{queue}");
         }
     }
 }
 
-/// Two nodes with queues and one that only votes can lose one of the former.
+/// Two data nodes and a witness tolerate the loss of a data node.
 #[test]
-fn a_node_that_only_votes_is_the_third_of_three() {
+fn a_witness_lets_two_data_nodes_fail_over() {
     let text = "[[policy]]\nname = \"two\"\npattern = \"\"\nmode = \"mirror\"\n[policy.mirror]\nreplicas = \"all\"\n\
                 min-in-sync = 1\n";
     let cluster = Cluster::start_with_policies(2, text);
@@ -115,11 +115,14 @@ fn a_node_that_only_votes_is_the_third_of_three() {
     cluster.up(&["--nodes", "3", "--amqp-port", "0", "--http-port", "0", "--set", "node.votes-only=true"]);
     cluster.await_alive(Node(1), 3);
     fill(&cluster, Node(1), "500");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     let queue = cluster.await_in_sync(Node(3), &name, 2);
-    assert!(!queue.to_string().contains("node-3"), "it has no copy: {queue}");
-    assert!(std::net::TcpStream::connect(cluster.setting(Node(3), "amqp", "listen")).is_err(), "it takes clients");
-    let refused = cluster.ask(Node(1), &["node", "undrain", "node-3"]);
+    assert!(!queue.to_string().contains("node-3"), "a witness has no replica: {queue}");
+    assert!(
+        std::net::TcpStream::connect(cluster.setting(Node(3), "amqp", "listen")).is_err(),
+        "a witness accepts no clients"
+    );
+    let refused = cluster.cli(Node(1), &["node", "undrain", "node-3"]);
     assert!(String::from_utf8_lossy(&refused.stderr).contains("is a witness"), "{refused:?}");
 
     let leader = cluster.named(queue["leader"].as_str().unwrap());

@@ -9,7 +9,7 @@ use warren_replication::types::{Index, QueueId};
 use warren_store::{Database, LogStore, Options, open};
 use warren_tests::processes::{Cluster, Node, eventually};
 
-use crate::restarting::{fill, the_queue};
+use crate::restarting::{fill, queue_name};
 
 /// Opens the store of a node that is down.
 pub(crate) fn open_store(cluster: &Cluster, node: Node) -> Arc<Database> {
@@ -23,11 +23,11 @@ pub(crate) fn open_store(cluster: &Cluster, node: Node) -> Arc<Database> {
 fn flip(cluster: &Cluster, node: Node, queue: &serde_json::Value, index: u64) -> bytes::Bytes {
     let (queue, index) = (QueueId(queue["id"].as_u64().unwrap()), Index(index));
     let store = open_store(cluster, node);
-    let whole = store.read(queue, index, 1).unwrap().remove(0);
-    let mut flipped = whole.to_vec();
+    let original = store.read(queue, index, 1).unwrap().remove(0);
+    let mut flipped = original.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
     store.commit(&[(queue, Some(Write::Rewrite { entries: vec![(index, flipped.into())], over: None }))]).unwrap();
-    whole
+    original
 }
 
 /// The node that leads the queue, and the other nodes.
@@ -38,19 +38,19 @@ fn roles(cluster: &Cluster, queue: &serde_json::Value) -> (Node, Vec<Node>) {
 
 /// §5.4: one flipped bit damages one entry, which is repaired. Only the node's log mentions it.
 #[test]
-fn a_flipped_bit_comes_right_by_itself() {
+fn a_flipped_bit_is_repaired_automatically() {
     let mut cluster = Cluster::start(3);
     fill(&cluster, Node(1), "1000");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     let before = cluster.await_in_sync(Node(1), &name, 3);
     let (_, mirrors) = roles(&cluster, &before);
     let (damaged, other) = (mirrors[0], mirrors[1]);
     cluster.kill(damaged);
-    let whole = flip(&cluster, damaged, &before, 3);
+    let original = flip(&cluster, damaged, &before, 3);
     cluster.restart(damaged);
     cluster.await_in_sync(other, &name, 3);
-    eventually("whole again", || {
-        let metrics = cluster.text(damaged, "/metrics")?;
+    eventually("repaired", || {
+        let metrics = cluster.get(damaged, "/metrics")?;
         let line = metrics.lines().find(|line| line.starts_with("warren_queue_copies_damaged")).unwrap_or_default();
         let why = cluster.queue(other, &name)?["why"].to_string();
         if line.ends_with(" 0") && !why.contains("damaged") { Ok(()) } else { Err(format!("{line}, {why}")) }
@@ -58,22 +58,22 @@ fn a_flipped_bit_comes_right_by_itself() {
     let log = fs::read_to_string(cluster.node_path(damaged).join("log")).unwrap();
     assert!(log.contains("an entry of this node's replica is corrupt"), "{log}");
     cluster.kill(damaged);
-    assert_eq!(flip(&cluster, damaged, &before, 3), whole, "the entry is what it was");
+    assert_eq!(flip(&cluster, damaged, &before, 3), original, "the original entry is restored");
 }
 
-/// §5.4: if no other node has a damaged entry, its queue stops and says why. Nothing is dropped,
-/// and the queue goes on once the entry is as before.
+/// §5.4: if a damaged entry has no other replica, the queue stops and reports the cause. Nothing is dropped, and the
+/// queue resumes once the entry is repaired.
 #[test]
-fn the_last_copy_waits_for_what_it_cannot_read() {
+fn the_only_replica_stops_until_its_corrupt_entry_is_repaired() {
     let alone = "[[policy]]\nname = \"one\"\npattern = \"^kept\"\nmode = \"mirror\"\nmirror = { replicas = 1 }\n";
     let mut cluster = Cluster::start_with_policies(3, alone);
     cluster.await_policy(Node(1), "one");
     fill(&cluster, Node(1), "100");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     let queue = cluster.await_in_sync(Node(1), &name, 1);
     let (leader, others) = roles(&cluster, &queue);
     cluster.kill(leader);
-    let whole = flip(&cluster, leader, &queue, 3);
+    let original = flip(&cluster, leader, &queue, 3);
     cluster.restart(leader);
     let stopped = eventually("stopped with the reason", || {
         let queue = cluster.queue(others[0], &name)?;
@@ -87,7 +87,7 @@ fn the_last_copy_waits_for_what_it_cannot_read() {
     assert_eq!(stopped["in_sync"].as_array().unwrap().len(), 1, "{stopped}");
     cluster.kill(leader);
     // Once the bit is flipped back, the queue is there again.
-    assert_ne!(flip(&cluster, leader, &queue, 3), whole);
+    assert_ne!(flip(&cluster, leader, &queue, 3), original);
     cluster.restart(leader);
     assert_eq!(cluster.await_in_sync(others[0], &name, 1)["ready"], 100);
 }
@@ -107,24 +107,24 @@ fn disk(cluster: &Cluster, at: Node, node: Node) -> Result<String, String> {
     let view = cluster.json(at, "/api/nodes")?;
     let name = format!("node-{}", node.0);
     let row = view["nodes"].as_array().and_then(|nodes| nodes.iter().find(|row| row["name"] == name));
-    Ok(row.ok_or("is not known")?["incarnation"].to_string())
+    Ok(row.ok_or("unknown node")?["incarnation"].to_string())
 }
 
-/// §5.5: a data folder that was restored to an older state counts as a new disk. It is in sync only
+/// §5.5: a data directory that was restored to an older state counts as a new disk. It is in sync only
 /// after it has caught up.
 #[test]
-fn a_data_folder_that_is_put_back_is_in_sync_only_after_catching_up() {
+fn a_rolled_back_disk_is_in_sync_only_after_catching_up() {
     let mut cluster = Cluster::start(3);
     fill(&cluster, Node(1), "500");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     let before = cluster.await_in_sync(Node(1), &name, 3);
     let (leader, mirrors) = roles(&cluster, &before);
     let (old, other) = (mirrors[0], mirrors[1]);
     let data = cluster.node_path(old).join("data");
-    let kept = tempfile::tempdir().unwrap();
+    let snapshot = tempfile::tempdir().unwrap();
     cluster.kill(old);
     cluster.await_alive(other, 2);
-    copy(&data, kept.path());
+    copy(&data, snapshot.path());
     cluster.restart(old);
     cluster.await_in_sync(other, &name, 3);
     // This empties the queue first.
@@ -135,9 +135,9 @@ fn a_data_folder_that_is_put_back_is_in_sync_only_after_catching_up() {
     cluster.kill(old);
     cluster.await_alive(other, 2);
     fs::remove_dir_all(&data).unwrap();
-    copy(kept.path(), &data);
+    copy(snapshot.path(), &data);
     cluster.restart(old);
-    eventually("another disk", || match disk(&cluster, other, old)? {
+    eventually("a new disk incarnation", || match disk(&cluster, other, old)? {
         same if same == first => Err(same),
         _ => Ok(()),
     });
@@ -148,10 +148,10 @@ fn a_data_folder_that_is_put_back_is_in_sync_only_after_catching_up() {
     // The other nodes die one by one, and all confirmed messages are still there.
     for gone in [leader, other] {
         cluster.kill(gone);
-        let name_of_it = format!("node-{}", gone.0);
-        let queue = eventually("served without it", || {
+        let killed_name = format!("node-{}", gone.0);
+        let queue = eventually("failed over", || {
             let queue = cluster.queue(old, &name)?;
-            let served = queue["state"] == "running" && queue["leader"] != name_of_it.as_str();
+            let served = queue["state"] == "running" && queue["leader"] != killed_name.as_str();
             if served { Ok(queue) } else { Err(queue.to_string()) }
         });
         assert_eq!(queue["ready"], 700, "{queue}");

@@ -7,41 +7,42 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use warren_tests::processes::{Cluster, Node, eventually, program, warren};
 
-/// Starts a drill, and interrupts it once it has printed `said`.
-fn break_off(args: &[&str], temporary: &Path, said: &str, signal: Signal) {
+/// Starts a drill, and interrupts it once it has printed `marker`.
+fn interrupt(args: &[&str], temporary: &Path, marker: &str, signal: Signal) {
     let mut command = Command::new(program());
     command.arg("drill").args(args).env("TMPDIR", temporary).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut drill = command.spawn().unwrap();
-    let mut says = BufReader::new(drill.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(says.any(|line| line.contains(said)), "{args:?} never said {said:?}");
+    let mut lines = BufReader::new(drill.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains(marker)), "{args:?} never printed {marker:?}");
     kill_process(Pid::from_child(&drill), signal).unwrap();
-    assert!(!ended(&mut drill), "broken off is not passed");
-    assert_eq!(says.last().as_deref(), Some("warren: interrupted"));
+    assert!(!await_exit(&mut drill), "an interrupted drill must fail");
+    assert_eq!(lines.last().as_deref(), Some("warren: interrupted"));
 }
 
 /// Waits until the drill has ended; returns whether it succeeded.
-fn ended(drill: &mut Child) -> bool {
-    eventually("over", || drill.try_wait().unwrap().ok_or_else(|| "the drill goes on".to_owned())).success()
+fn await_exit(drill: &mut Child) -> bool {
+    eventually("drill exited", || drill.try_wait().unwrap().ok_or_else(|| "still running".to_owned())).success()
 }
 
 #[test]
-fn a_drill_that_is_broken_off_leaves_nothing_behind() {
+fn an_interrupted_drill_leaves_no_files_or_processes() {
     let temporary = tempfile::tempdir().unwrap();
-    break_off(&["kill-leader", "--before", "10m"], temporary.path(), "is led by", Signal::TERM);
+    interrupt(&["kill-leader", "--before", "10m"], temporary.path(), "is led by", Signal::TERM);
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0);
-    let folder = temporary.path().to_str().unwrap();
-    let runs = |process: std::fs::DirEntry| std::fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
-    let left = std::fs::read_dir("/proc").unwrap().map(|process| runs(process.unwrap()));
-    assert_eq!(left.filter(|line| line.contains(folder)).collect::<Vec<_>>(), Vec::<String>::new());
+    let directory = temporary.path().to_str().unwrap();
+    let command_line =
+        |process: std::fs::DirEntry| std::fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
+    let left = std::fs::read_dir("/proc").unwrap().map(|process| command_line(process.unwrap()));
+    assert_eq!(left.filter(|line| line.contains(directory)).collect::<Vec<_>>(), Vec::<String>::new());
 }
 
 #[test]
-fn a_cluster_that_stays_is_as_it_was_when_a_drill_is_broken_off() {
+fn an_interrupted_drill_reverts_its_faults() {
     let cluster = Cluster::start(3);
     let temporary = tempfile::tempdir().unwrap();
-    for (drill, said) in [("freeze-leader", "(SIGSTOP)"), ("kill-two", "kill -9")] {
+    for (drill, marker) in [("freeze-leader", "(SIGSTOP)"), ("kill-two", "kill -9")] {
         let args = [drill, "--before", "1s", "--data", cluster.path()];
-        break_off(&args, temporary.path(), said, Signal::INT);
+        interrupt(&args, temporary.path(), marker, Signal::INT);
         eventually("serving on all nodes", || {
             (1..=3).try_for_each(|node| cluster.json(Node(node), "/health").map(drop))
         });

@@ -9,7 +9,7 @@ use warren_store::LogStore;
 use warren_tests::processes::{Cluster, Node, eventually};
 
 use crate::disks::open_store;
-use crate::restarting::{fill, the_queue};
+use crate::restarting::{fill, queue_name};
 
 /// Applies a policy that places the queue on these nodes.
 fn apply(cluster: &Cluster, via: Node, nodes: &[usize], options: &[&str]) -> Output {
@@ -17,7 +17,7 @@ fn apply(cluster: &Cluster, via: Node, nodes: &[usize], options: &[&str]) -> Out
     let file = cluster.node_path(via).join("placed.toml");
     let policy = format!("mode = \"mirror\"\nmirror = {{ replicas = {names:?}, min-in-sync = 1 }}");
     fs::write(&file, format!("[[policy]]\nname = \"placed\"\npattern = \"^kept\"\n{policy}\n")).unwrap();
-    cluster.ask(via, &[&["policy", "apply", file.to_str().unwrap()], options].concat())
+    cluster.cli(via, &[&["policy", "apply", file.to_str().unwrap()], options].concat())
 }
 
 /// Places the queue on these nodes, and waits until it has moved.
@@ -37,7 +37,7 @@ fn a_moved_replica_survives_a_restart() {
     let cluster = Cluster::start(3);
     place(&cluster, Node(1), &[1]);
     fill(&cluster, Node(1), "20");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     place(&cluster, Node(1), &[2]);
     assert!(cluster.down(), "a clean stop");
     cluster.up(&[]);
@@ -50,7 +50,7 @@ fn a_retained_replica_recovers_a_queue_whose_new_disk_is_lost() {
     let mut cluster = Cluster::start(3);
     place(&cluster, Node(1), &[1]);
     fill(&cluster, Node(1), "20");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     place(&cluster, Node(1), &[2]);
     await_metric(&cluster, Node(1), "warren_queue_copies_retained 1");
     cluster.kill(Node(2));
@@ -60,7 +60,7 @@ fn a_retained_replica_recovers_a_queue_whose_new_disk_is_lost() {
     assert!(apply(&cluster, Node(1), &[1], &[]).status.success());
     await_metric(&cluster, Node(1), "warren_queue_copies_retained 0");
     eventually("forced", || {
-        let output = cluster.ask(Node(1), &["queues", "elect", "--unclean", &name]);
+        let output = cluster.cli(Node(1), &["queues", "elect", "--unclean", &name]);
         if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     });
     assert_eq!(ready(&cluster, Node(3), &name, 1), 20);
@@ -68,7 +68,7 @@ fn a_retained_replica_recovers_a_queue_whose_new_disk_is_lost() {
 
 fn await_metric(cluster: &Cluster, node: Node, line: &str) {
     eventually(line, || {
-        let metrics = cluster.text(node, "/metrics")?;
+        let metrics = cluster.get(node, "/metrics")?;
         if metrics.lines().any(|found| found == line) { Ok(()) } else { Err("another value".to_owned()) }
     });
 }
@@ -83,7 +83,9 @@ fn restart_with_leader(cluster: &Cluster, name: &str, replicas: usize, change: i
     for node in (1..=3).map(Node).filter(|node| *node != leader) {
         let before = log().len();
         cluster.kill(node);
-        eventually("noticed", || log()[before..].contains("node is down").then_some(()).ok_or_else(String::new));
+        eventually("failure detected", || {
+            log()[before..].contains("node is down").then_some(()).ok_or_else(String::new)
+        });
     }
     cluster.kill(leader);
     let store = open_store(cluster, leader);
@@ -102,7 +104,7 @@ fn mirrors_keep_what_the_leader_has_lost() {
     let truncate = |end: Index| Some(Write::Truncate { from: Index(end.0 - 2), aside: false });
     for change in [&truncate as &dyn Fn(Index) -> Option<Write>, &|_| None] {
         fill(&cluster, Node(1), "200");
-        let name = the_queue(&cluster, Node(1));
+        let name = queue_name(&cluster, Node(1));
         restart_with_leader(&cluster, &name, 3, change);
         assert_eq!(ready(&cluster, Node(2), &name, 3), 200);
     }

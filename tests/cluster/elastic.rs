@@ -15,7 +15,7 @@ fn fill(cluster: &Cluster) {
 }
 
 fn run(cluster: &Cluster, node: Node, command: &str) -> (bool, String) {
-    let output = cluster.ask(node, &command.split(' ').collect::<Vec<_>>());
+    let output = cluster.cli(node, &command.split(' ').collect::<Vec<_>>());
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
@@ -35,12 +35,12 @@ fn await_replicas(cluster: &Cluster, node: Node, expected: &[u64]) -> Value {
     eventually(&format!("{expected:?} replicas"), || {
         let (view, queues) = (cluster.json(node, "/api/balance")?, cluster.json(node, "/api/queues")?);
         let replicas = view["nodes"].as_array().unwrap().iter().map(|node| node["replicas"].as_u64().unwrap());
-        let is_whole =
+        let is_complete =
             |queue: &&Value| queue["in_sync"].as_array().unwrap().len() == 3 && queue["ready"] == MESSAGES / QUEUES;
         let is_settled = replicas.eq(expected.iter().copied())
             && view["moves"] == Value::Array(Vec::new())
             && view["rebalance"]["state"] != "running"
-            && queues.as_array().unwrap().iter().filter(is_whole).count() as u64 == QUEUES;
+            && queues.as_array().unwrap().iter().filter(is_complete).count() as u64 == QUEUES;
         if is_settled { Ok(view) } else { Err(format!("{view} {queues}")) }
     })
 }
@@ -73,7 +73,7 @@ fn a_rebalance_outlives_the_controller_and_a_node_is_decommissioned() {
     let view = await_replicas(&cluster, Node(4), &[6; 4]);
     assert_eq!(view["rebalance"]["state"], "completed");
     assert!(view["nodes"].as_array().unwrap().iter().all(|node| node["leaders"] == 2), "{view}");
-    assert!(cluster.text(Node(4), "/metrics").unwrap().contains("warren_cluster_imbalance{measure=\"replicas\"} 0"));
+    assert!(cluster.get(Node(4), "/metrics").unwrap().contains("warren_cluster_imbalance{measure=\"replicas\"} 0"));
 
     let leaving = controller(&cluster);
     let mut staying = (1..=4).map(Node).filter(|node| *node != leaving);
@@ -99,7 +99,7 @@ fn replicas_move_to_a_new_node_and_off_a_dead_one_automatically() {
     assert_eq!(await_replicas(&cluster, Node(1), &[8, 0, 8, 8])["lost"][0], "node-2");
 }
 
-/// Raft no longer tells a removed node anything, and the leader that it remembers may have stepped down.
+/// Raft sends nothing to a removed node, and the leader that the node remembers may have stepped down.
 #[test]
 fn a_node_that_was_removed_in_its_absence_stops() {
     let mut cluster = Cluster::start(3);
@@ -113,11 +113,11 @@ fn a_node_that_was_removed_in_its_absence_stops() {
     cluster.kill(leader);
     cluster.restart(leader);
     kill_process(pid, Signal::CONT).unwrap();
-    eventually("stopped", || cluster.pid(Node(4)).map_or(Ok(()), |_| Err("it runs".to_owned())));
+    eventually("stopped", || cluster.pid(Node(4)).map_or(Ok(()), |_| Err("still running".to_owned())));
 
     cluster.kill(leader);
     let mut returned = cluster.server(Node(4)).spawn().unwrap();
-    let status = eventually("refused", || returned.try_wait().unwrap().ok_or_else(|| "it runs".to_owned()));
+    let status = eventually("refused", || returned.try_wait().unwrap().ok_or_else(|| "still running".to_owned()));
     let log = std::fs::read_to_string(cluster.node_path(Node(4)).join("log")).unwrap();
     assert!(!status.success() && log.contains("is obsolete"), "{log}");
 }

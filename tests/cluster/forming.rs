@@ -1,4 +1,4 @@
-//! Clusters form by themselves, grow and shrink, and refuse data that is not theirs.
+//! Cluster formation, membership changes, and the rejection of foreign data directories.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use warren_tests::processes::{Cluster, Node, eventually, program, warren};
 
 #[test]
-fn three_nodes_form_a_cluster_and_all_of_them_know() {
+fn three_nodes_form_a_cluster_with_one_leader() {
     let cluster = Cluster::start(3);
     for number in 1..=3 {
         let view = cluster.await_alive(Node(number), 3);
@@ -26,17 +26,17 @@ fn a_node_joins_and_is_forgotten_when_it_is_dead() {
     let cluster = Cluster::start(3);
     cluster.up(&["--nodes", "4", "--amqp-port", "0", "--http-port", "0"]);
     cluster.await_alive(Node(1), 4);
-    let refused = cluster.ask(Node(1), &["node", "forget", "node-4"]);
+    let refused = cluster.cli(Node(1), &["node", "forget", "node-4"]);
     assert!(!refused.status.success(), "a live node is not forgotten: {refused:?}");
     cluster.kill(Node(4));
     cluster.await_alive(Node(1), 3);
     eventually("forgotten", || {
-        let output = cluster.ask(Node(1), &["node", "forget", "node-4"]);
+        let output = cluster.cli(Node(1), &["node", "forget", "node-4"]);
         if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     });
     let view = cluster.await_alive(Node(2), 3);
     assert_eq!(view["nodes"].as_array().unwrap().len(), 3, "{view}");
-    let output = cluster.ask(Node(1), &["node", "forget", "node-9"]);
+    let output = cluster.cli(Node(1), &["node", "forget", "node-9"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("no node 'node-9'"), "{output:?}");
 }
 
@@ -47,8 +47,8 @@ fn data_of_another_cluster_is_refused_with_a_clear_error() {
     let (mine, theirs) = (one.node_path(Node(3)).join("data"), other.node_path(Node(3)).join("data"));
     replace(&mine, &theirs);
     let output = warren(&["cluster", "up", "--detach", "--timeout", "30s", "--data", one.path()]);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && said.contains("belongs to cluster"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success() && stderr.contains("belongs to cluster"), "{stderr}");
     assert!(one.pid(Node(1)).is_none(), "nodes that came up are stopped again");
 }
 
@@ -60,29 +60,29 @@ fn data_of_another_node_is_refused_with_a_clear_error() {
     replace(&second, &first);
     let output = cluster.server(Node(2)).stderr(Stdio::piped()).output().unwrap();
     assert!(!output.status.success());
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("node-1"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains("node-1"), "{stderr}");
 }
 
 #[test]
-fn a_mistake_in_the_configuration_is_named_with_its_line() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("bad.toml");
+fn a_configuration_error_is_reported_with_its_line() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("bad.toml");
     std::fs::write(&file, "[amqp]\nheartbeat = \"soon\"\n").unwrap();
     let file = file.to_str().unwrap();
     for args in [vec!["config", "check", file], vec!["server", "--config", file]] {
         let output = warren(&args);
         assert!(!output.status.success());
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains(&format!("{file}:2:1: amqp.heartbeat: ")), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(stderr.contains(&format!("{file}:2:1: amqp.heartbeat: ")), "{stderr}");
     }
 }
 
-/// Uses deploy/warren.toml as it is, except for its ports and its folder.
+/// Uses deploy/warren.toml as it is, except for its ports and its directory.
 #[test]
-fn the_sample_configuration_runs_a_node_that_is_a_cluster_of_its_own() {
+fn the_sample_configuration_runs_a_single_node_cluster() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/warren.toml");
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // No other program listens at this address, so these ports are still free when the node starts.
     let free = [(); 4].map(|()| TcpListener::bind("127.0.0.5:0").unwrap());
     let mut free = free.map(|listener| listener.local_addr().unwrap()).into_iter();
@@ -92,7 +92,7 @@ fn the_sample_configuration_runs_a_node_that_is_a_cluster_of_its_own() {
     });
     let mut command = Command::new(program());
     command.args(["server", "--config"]).arg(sample).stderr(Stdio::null());
-    command.arg("--set").arg(format!("node.data={}", folder.path().display()));
+    command.arg("--set").arg(format!("node.data={}", directory.path().display()));
     for (setting, _) in &listeners {
         command.args(["--set", setting]);
     }
@@ -127,8 +127,8 @@ fn an_invalid_policy_file_creates_no_cluster() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("the policy file is not valid"), "{output:?}");
 }
 
-/// Replaces a data folder with a copy of another.
-fn replace(folder: &Path, by: &Path) {
-    std::fs::remove_dir_all(folder).unwrap();
-    assert!(Command::new("cp").arg("-r").args([by, folder]).status().unwrap().success());
+/// Replaces a data directory with a copy of another.
+fn replace(directory: &Path, by: &Path) {
+    std::fs::remove_dir_all(directory).unwrap();
+    assert!(Command::new("cp").arg("-r").args([by, directory]).status().unwrap().success());
 }

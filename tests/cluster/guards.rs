@@ -101,17 +101,17 @@ fn an_isolated_node_is_not_ready_while_the_others_run() {
     fs::write(&secret, warren(&["secret"]).stdout).unwrap();
     cluster.kill(Node(3));
     let mut isolated = cluster.server(Node(3)).env("WARREN_CLUSTER__SECRET_FILE", &secret).spawn().unwrap();
-    let is_waiting = || cluster.text(Node(3), "/health").is_err_and(|text| text.contains("node-1"));
+    let is_waiting = || cluster.get(Node(3), "/health").is_err_and(|text| text.contains("node-1"));
     eventually("waiting", || if is_waiting() { Ok(()) } else { Err("starting".to_owned()) });
     // The node checks its peers twice per second.
     let since = std::time::Instant::now();
     eventually("observed", || {
-        assert!(cluster.text(Node(3), "/health/ready").is_err());
+        assert!(cluster.get(Node(3), "/health/ready").is_err());
         if since.elapsed().as_secs() >= 2 { Ok(()) } else { Err("not ready".to_owned()) }
     });
     cluster.kill(Node(1));
     cluster.kill(Node(2));
-    eventually("ready", || cluster.text(Node(3), "/health/ready"));
+    eventually("ready", || cluster.get(Node(3), "/health/ready"));
     cluster.kill(Node(3));
     isolated.wait().unwrap();
 }

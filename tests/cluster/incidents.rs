@@ -6,7 +6,7 @@ use warren_tests::processes::{Cluster, Node, eventually};
 
 fn await_strict(cluster: &Cluster, is_healthy: bool) {
     eventually("the expected result of `status --strict`", || {
-        let output = cluster.ask(Node(1), &["status", "--strict"]);
+        let output = cluster.cli(Node(1), &["status", "--strict"]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let has_incident = text.contains("problem: node-2 has an alarm: incidents: skipped-data");
         if (output.status.success(), has_incident) == (is_healthy, !is_healthy) { Ok(()) } else { Err(text) }
@@ -30,12 +30,12 @@ fn an_incident_fails_the_status_of_other_nodes_across_restarts_until_it_is_ackno
     cluster.kill(Node(2));
     cluster.restart(Node(2));
     eventually("listed again", || {
-        let listed = String::from_utf8(cluster.ask(Node(3), &["incidents", "list"]).stdout).unwrap();
+        let listed = String::from_utf8(cluster.cli(Node(3), &["incidents", "list"]).stdout).unwrap();
         if listed.contains(id) { Ok(()) } else { Err(listed) }
     });
     await_strict(&cluster, false);
 
-    let output = cluster.ask(Node(3), &["incidents", "acknowledge", "--all"]);
+    let output = cluster.cli(Node(3), &["incidents", "acknowledge", "--all"]);
     assert!(output.status.success(), "{output:?}");
     await_strict(&cluster, true);
     assert!(!is_stored());

@@ -74,7 +74,7 @@ fn stdout(output: &Output) -> String {
 
 fn backup(cluster: &Cluster) -> Output {
     let directory = tempfile::tempdir().unwrap();
-    cluster.ask(Node(1), &["backup", directory.path().to_str().unwrap()])
+    cluster.cli(Node(1), &["backup", directory.path().to_str().unwrap()])
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn damage_to_the_only_replica_is_reported_and_does_not_stop_the_queue() {
 }
 
 fn metric(cluster: &Cluster, node: Node, name: &str) -> Result<u64, String> {
-    let metrics = cluster.text(node, "/metrics")?;
+    let metrics = cluster.get(node, "/metrics")?;
     let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     value.ok_or_else(|| format!("no {name}"))
 }
@@ -119,7 +119,7 @@ fn the_scrubber_repairs_a_mirror_of_an_idle_queue() {
 
 /// Whether `warren queues verify` succeeds, its verdicts by node, and its first result.
 fn verify(cluster: &Cluster, node: Node, queue: &str) -> (bool, Vec<String>, serde_json::Value) {
-    let output = cluster.ask(node, &["queues", "verify", queue, "--json"]);
+    let output = cluster.cli(node, &["queues", "verify", queue, "--json"]);
     let result = serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap()[0].take();
     let replicas = result["replicas"].as_array().unwrap_or_else(|| panic!("{output:?}"));
     let verdicts = replicas.iter().map(|replica| replica["state"].as_str().unwrap().to_owned()).collect();
@@ -140,7 +140,7 @@ fn verify_repairs_damage_skips_a_stopped_node_and_reports_a_difference() {
     damage(&cluster, mirror, "order-0002");
     expect(&cluster, "repaired");
     await_repair(&cluster, mirror, "order-0002");
-    let missing = cluster.ask(leader, &["queues", "verify", "missing"]);
+    let missing = cluster.cli(leader, &["queues", "verify", "missing"]);
     assert!(String::from_utf8_lossy(&missing.stderr).contains("no queue 'missing'"), "{missing:?}");
     cluster.kill(mirror);
     expect(&cluster, "not-verified");
@@ -157,7 +157,7 @@ fn verify_repairs_damage_skips_a_stopped_node_and_reports_a_difference() {
     cluster.restart(mirror);
     cluster.await_alive(leader, 3);
     let output = eventually("a difference", || {
-        let output = cluster.ask(leader, &["queues", "verify"]);
+        let output = cluster.cli(leader, &["queues", "verify"]);
         if output.status.success() { Err(stdout(&output)) } else { Ok(stdout(&output)) }
     });
     let lines: Vec<_> = output.lines().filter(|line| line.contains(&format!(" differ at index {index}:"))).collect();

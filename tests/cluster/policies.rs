@@ -30,15 +30,15 @@ fn the_file_is_applied_once_and_again_when_it_changes() {
         }
         Ok(())
     });
-    eventually("an alarm of every node at each, and a metric", || {
+    eventually("three alarms and the metric", || {
         let nodes = cluster.json(Node(1), "/api/nodes")?;
         let alarms = nodes["nodes"].as_array().into_iter().flatten().flat_map(|node| node["alarms"].as_array());
-        let told = alarms.flatten().filter(|alarm| {
+        let raised = alarms.flatten().filter(|alarm| {
             alarm.as_str().is_some_and(|alarm| alarm.starts_with("policy-file: ") && alarm.contains("policy.toml:1:1"))
         });
-        let metrics = cluster.text(Node(2), "/metrics")?;
+        let metrics = cluster.get(Node(2), "/metrics")?;
         let in_force = metrics.contains("warren_policy_file_in_force 0");
-        if told.count() == 3 && in_force { Ok(()) } else { Err(nodes.to_string()) }
+        if raised.count() == 3 && in_force { Ok(()) } else { Err(nodes.to_string()) }
     });
     assert_eq!(cluster.await_policy(Node(2), "second"), second);
 }
@@ -46,19 +46,19 @@ fn the_file_is_applied_once_and_again_when_it_changes() {
 #[test]
 fn policies_are_applied_listed_and_explained_by_command() {
     let cluster = Cluster::start(3);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("p.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("p.toml");
     fs::write(&file, policy("two", 2)).unwrap();
-    let output = cluster.ask(Node(1), &["policy", "apply", file.to_str().unwrap()]);
+    let output = cluster.cli(Node(1), &["policy", "apply", file.to_str().unwrap()]);
     assert!(output.status.success(), "{output:?}");
-    let listed = cluster.ask(Node(2), &["policy", "list"]);
+    let listed = cluster.cli(Node(2), &["policy", "list"]);
     assert!(String::from_utf8_lossy(&listed.stdout).contains("two"), "{listed:?}");
-    let explained = cluster.ask(Node(3), &["policy", "explain", "kept-1"]);
-    let said = String::from_utf8_lossy(&explained.stdout).into_owned();
-    assert!(said.contains("two: matches by") && said.contains("Policy 'two' applies"), "{said}");
+    let explained = cluster.cli(Node(3), &["policy", "explain", "kept-1"]);
+    let text = String::from_utf8_lossy(&explained.stdout).into_owned();
+    assert!(text.contains("two: matches by") && text.contains("Policy 'two' applies"), "{text}");
     fs::write(&file, "[[policy]]\nname = \"x\"\npattern = \"\"\nmode = \"multi-active\"\n").unwrap();
-    let refused = cluster.ask(Node(1), &["policy", "apply", file.to_str().unwrap()]);
+    let refused = cluster.cli(Node(1), &["policy", "apply", file.to_str().unwrap()]);
     assert!(!refused.status.success());
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("p.toml:1:1: policy[0].multi-active: `multi-active`: is missing"), "{said}");
+    let text = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(text.contains("p.toml:1:1: policy[0].multi-active: `multi-active`: is missing"), "{text}");
 }

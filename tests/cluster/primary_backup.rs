@@ -26,9 +26,9 @@ fn queues(cluster: &Cluster, node: Node) -> Vec<(String, u64)> {
     queues.as_array().unwrap().iter().map(of).collect()
 }
 
-fn await_primary(cluster: &Cluster, ask: Node, primary: Node, ready: u64) {
+fn await_primary(cluster: &Cluster, via: Node, primary: Node, ready: u64) {
     eventually(&format!("node-{} the primary", primary.0), || {
-        let queues = queues(cluster, ask);
+        let queues = queues(cluster, via);
         let right = queues.len() == 2 && queues.iter().all(|(leader, _)| *leader == format!("node-{}", primary.0));
         let complete = queues.iter().map(|(_, ready)| ready).sum::<u64>() == ready;
         if right && complete && serves(cluster, primary) { Ok(()) } else { Err(format!("{queues:?}")) }
@@ -36,7 +36,7 @@ fn await_primary(cluster: &Cluster, ask: Node, primary: Node, ready: u64) {
 }
 
 #[test]
-fn the_backup_turns_clients_away_until_it_leads_everything() {
+fn the_backup_rejects_clients_until_it_leads_all_queues() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/primary-backup.toml");
     let mut cluster = Cluster::start_with(3, &["--policy", sample.to_str().unwrap()]);
     eventually("node-2 a backup", || if serves(&cluster, Node(2)) { Err("it serves".into()) } else { Ok(()) });
@@ -50,10 +50,10 @@ fn the_backup_turns_clients_away_until_it_leads_everything() {
     await_primary(&cluster, Node(3), Node(2), 500);
     publish(&cluster, Node(2), "300").unwrap();
 
-    // The former primary comes back as a backup; it leads again when told to.
+    // The former primary returns as a backup, and leads again after a manual switchover.
     cluster.restart(Node(1));
-    eventually("the primary moved by hand", || {
-        let moved = cluster.ask(Node(3), &["policy", "primary", "pair", "node-1"]);
+    eventually("manual switchover", || {
+        let moved = cluster.cli(Node(3), &["policy", "primary", "pair", "node-1"]);
         if moved.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&moved.stderr).into_owned()) }
     });
     await_primary(&cluster, Node(3), Node(1), 300);

@@ -10,7 +10,7 @@ use serde_json::Value;
 use warren_tests::processes::{Cluster, Node, eventually, warren};
 
 use crate::disks::copy;
-use crate::restarting::{fill, the_queue};
+use crate::restarting::{fill, queue_name};
 
 /// Runs `warren recover` on a stopped node; returns its output.
 fn recover(cluster: &Cluster, node: Node, options: &[&str]) -> String {
@@ -26,55 +26,55 @@ fn data(cluster: &Cluster, node: Node) -> PathBuf {
     cluster.node_path(node).join("data")
 }
 
-fn empty(cluster: &Cluster, node: Node) {
+fn wipe(cluster: &Cluster, node: Node) {
     fs::remove_dir_all(data(cluster, node)).unwrap();
 }
 
-fn put_back(cluster: &Cluster, node: Node, from: &Path) {
-    empty(cluster, node);
+fn roll_back(cluster: &Cluster, node: Node, from: &Path) {
+    wipe(cluster, node);
     copy(from, &data(cluster, node));
 }
 
 /// Waits until a node's status contains this text.
 fn await_status(cluster: &Cluster, node: Node, expected: &str) {
     eventually(&format!("told: {expected}"), || {
-        let told = cluster.ask(node, &["status"]);
-        let text = String::from_utf8_lossy(&told.stdout).into_owned() + &String::from_utf8_lossy(&told.stderr);
+        let output = cluster.cli(node, &["status"]);
+        let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
         if text.contains(expected) { Ok(()) } else { Err(text) }
     });
 }
 
 #[test]
-fn the_last_disk_is_made_a_cluster_again() {
+fn a_cluster_is_recovered_from_its_last_disk() {
     let mut cluster = Cluster::start(3);
     fill(&cluster, Node(1), "300");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     cluster.await_in_sync(Node(1), &name, 3);
     assert!(cluster.down());
-    empty(&cluster, Node(2));
-    empty(&cluster, Node(3));
+    wipe(&cluster, Node(2));
+    wipe(&cluster, Node(3));
 
-    let says = recover(&cluster, Node(1), &[]);
-    assert!(says.contains("later messages are missing (1 queue)") && says.contains(&name), "{says}");
-    assert!(says.contains("Nothing has been changed"), "{says}");
+    let text = recover(&cluster, Node(1), &[]);
+    assert!(text.contains("later messages are missing (1 queue)") && text.contains(&name), "{text}");
+    assert!(text.contains("Nothing has been changed"), "{text}");
     assert!(recover(&cluster, Node(1), &["--yes"]).contains("Done."));
     cluster.restart(Node(1));
     let alone = cluster.await_in_sync(Node(1), &name, 1);
     assert_eq!(alone["ready"], 300, "{alone}");
-    assert!(alone["unclean"]["says"].as_str().is_some_and(|says| !says.is_empty()), "{alone}");
+    assert!(alone["unclean"]["says"].as_str().is_some_and(|text| !text.is_empty()), "{alone}");
 
     cluster.restart(Node(2));
     cluster.restart(Node(3));
-    let whole = cluster.await_in_sync(Node(3), &name, 3);
-    assert_eq!(whole["ready"], 300, "{whole}");
+    let recovered = cluster.await_in_sync(Node(3), &name, 3);
+    assert_eq!(recovered["ready"], 300, "{recovered}");
 
     // The possible loss is reported until an operator acknowledges it.
-    assert!(cluster.ask(Node(3), &["queues", "acknowledge"]).status.success());
-    let known = cluster.queue(Node(3), &name).unwrap();
-    assert_eq!(known.get("unclean"), None, "{known}");
+    assert!(cluster.cli(Node(3), &["queues", "acknowledge"]).status.success());
+    let acknowledged = cluster.queue(Node(3), &name).unwrap();
+    assert_eq!(acknowledged.get("unclean"), None, "{acknowledged}");
     // The new copies are complete.
     cluster.kill(Node(1));
-    let without = eventually("served without it", || {
+    let without = eventually("failed over", || {
         let queue = cluster.queue(Node(2), &name)?;
         let served = queue["state"] == "running" && queue["leader"] != "node-1";
         if served { Ok(queue) } else { Err(queue.to_string()) }
@@ -82,17 +82,17 @@ fn the_last_disk_is_made_a_cluster_again() {
     assert_eq!(without["ready"], 300, "{without}");
 }
 
-/// Three backups of data folders, each made a little later than the one before. No node silently
+/// Three backups of data directories, each made a little later than the one before. No node silently
 /// serves an older state, and the newest backup can become a cluster again.
 #[test]
-fn backups_of_different_moments_are_not_taken_for_one() {
+fn disk_copies_of_different_ages_are_detected() {
     let mut cluster = Cluster::start(3);
-    let kept = tempfile::tempdir().unwrap();
-    let folder = |node: Node| kept.path().join(node.0.to_string());
+    let snapshots = tempfile::tempdir().unwrap();
+    let directory = |node: Node| snapshots.path().join(node.0.to_string());
     let mut name = String::new();
     for (number, messages) in [(1, "120"), (2, "170"), (3, "220")] {
         fill(&cluster, Node(1), messages);
-        name = the_queue(&cluster, Node(1));
+        name = queue_name(&cluster, Node(1));
         cluster.await_in_sync(Node(1), &name, 3);
         // A difference of less than a second may go unnoticed (§5.5).
         std::thread::sleep(Duration::from_secs(1));
@@ -101,20 +101,20 @@ fn backups_of_different_moments_are_not_taken_for_one() {
         } else {
             cluster.kill(Node(number));
         }
-        copy(&data(&cluster, Node(number)), &folder(Node(number)));
+        copy(&data(&cluster, Node(number)), &directory(Node(number)));
         if number < 3 {
             cluster.restart(Node(number));
             cluster.await_in_sync(Node(number), &name, 3);
         }
     }
     for node in (1..=3).map(Node) {
-        put_back(&cluster, node, &folder(node));
+        roll_back(&cluster, node, &directory(node));
     }
     let mut running: Vec<Child> = (1..=3).map(|number| cluster.server(Node(number)).spawn().unwrap()).collect();
     await_status(&cluster, Node(1), "this node's data directory was rolled back");
     await_status(&cluster, Node(2), "this node's data directory was rolled back");
     await_status(&cluster, Node(3), "2 of 3 nodes cannot vote yet");
-    assert!((1..=3).all(|number| cluster.text(Node(number), "/health").is_err()), "nobody serves");
+    assert!((1..=3).all(|number| cluster.get(Node(number), "/health").is_err()), "no node serves");
     assert!(cluster.down());
     for mut child in running.drain(..) {
         child.wait().unwrap();
@@ -123,7 +123,7 @@ fn backups_of_different_moments_are_not_taken_for_one() {
     recover(&cluster, Node(3), &["--yes"]);
     cluster.restart(Node(3));
     for node in [Node(1), Node(2)] {
-        empty(&cluster, node);
+        wipe(&cluster, node);
         cluster.restart(node);
     }
     let queue = cluster.await_in_sync(Node(1), &name, 3);
@@ -133,26 +133,26 @@ fn backups_of_different_moments_are_not_taken_for_one() {
 /// The two restored disks are from the same moment and know nothing of the newer state, so they
 /// serve. The node that has the newer state starts later, and keeps it.
 #[test]
-fn the_newest_disk_does_not_join_a_cluster_that_was_put_back() {
+fn the_newest_disk_does_not_join_a_rolled_back_cluster() {
     let mut cluster = Cluster::start(3);
-    let kept = tempfile::tempdir().unwrap();
-    let folder = |node: Node| kept.path().join(node.0.to_string());
+    let snapshots = tempfile::tempdir().unwrap();
+    let directory = |node: Node| snapshots.path().join(node.0.to_string());
     fill(&cluster, Node(1), "120");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     cluster.await_in_sync(Node(1), &name, 3);
     assert!(cluster.down());
-    copy(&data(&cluster, Node(1)), &folder(Node(1)));
-    copy(&data(&cluster, Node(2)), &folder(Node(2)));
+    copy(&data(&cluster, Node(1)), &directory(Node(1)));
+    copy(&data(&cluster, Node(2)), &directory(Node(2)));
     cluster.up(&[]);
     cluster.await_in_sync(Node(1), &name, 3);
     fill(&cluster, Node(1), "220");
     cluster.await_in_sync(Node(1), &name, 3);
-    // The other nodes are told five times a second, and store it a little later (§5.5).
+    // Peers are notified five times per second, and persist the value shortly afterwards (§5.5).
     std::thread::sleep(Duration::from_secs(2));
     assert!(cluster.down());
 
-    put_back(&cluster, Node(1), &folder(Node(1)));
-    put_back(&cluster, Node(2), &folder(Node(2)));
+    roll_back(&cluster, Node(1), &directory(Node(1)));
+    roll_back(&cluster, Node(2), &directory(Node(2)));
     let run = |number| cluster.server(Node(number)).spawn().unwrap();
     let mut running = vec![run(1), run(2)];
     let older = cluster.await_in_sync(Node(2), &name, 2);
@@ -172,12 +172,12 @@ fn the_newest_disk_does_not_join_a_cluster_that_was_put_back() {
 
 /// No policy allows this takeover; an operator allows it once, for one queue.
 #[test]
-fn a_queue_that_is_down_is_led_by_what_is_left_on_an_operators_word() {
+fn an_operator_can_force_an_unclean_election() {
     let two = "[[policy]]\nname = \"two\"\npattern = \"^kept\"\nmode = \"mirror\"\nmirror = { replicas = 2, min-in-sync = 1 }\n";
     let mut cluster = Cluster::start_with_policies(3, two);
     cluster.await_policy(Node(1), "two");
     fill(&cluster, Node(1), "100");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     let queue = cluster.await_in_sync(Node(1), &name, 2);
     let leader = cluster.named(queue["leader"].as_str().unwrap());
     let mirror = cluster.named(queue["mirrors"][0].as_str().unwrap());
@@ -192,13 +192,13 @@ fn a_queue_that_is_down_is_led_by_what_is_left_on_an_operators_word() {
     cluster.kill(leader);
     let mut back = cluster.server(mirror).spawn().unwrap();
     eventually("down", || {
-        cluster.text(mirror, "/health")?;
+        cluster.get(mirror, "/health")?;
         let queue = cluster.queue(third, &name)?;
         if queue["state"] == "down" { Ok(()) } else { Err(queue.to_string()) }
     });
-    let refused = cluster.ask(third, &["queues", "elect", &name]);
-    assert_eq!(refused.status.code(), Some(2), "it has to be said that messages may be lost: {refused:?}");
-    let elected = cluster.ask(third, &["queues", "elect", &name, "--unclean"]);
+    let refused = cluster.cli(third, &["queues", "elect", &name]);
+    assert_eq!(refused.status.code(), Some(2), "--unclean is required: {refused:?}");
+    let elected = cluster.cli(third, &["queues", "elect", &name, "--unclean"]);
     assert!(elected.status.success(), "{elected:?}");
     let served = cluster.await_in_sync(third, &name, 1);
     assert_eq!((&served["leader"], &served["ready"]), (&queue["mirrors"][0], &Value::from(100)), "{served}");

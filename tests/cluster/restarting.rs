@@ -1,4 +1,4 @@
-//! Nodes that are killed, alone or all at once, find their role and their data again.
+//! Nodes recover their roles and data after single and simultaneous crashes.
 
 use warren_tests::processes::{Cluster, Node, eventually};
 
@@ -9,7 +9,7 @@ pub(crate) fn fill(cluster: &Cluster, node: Node, messages: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
-pub(crate) fn the_queue(cluster: &Cluster, node: Node) -> String {
+pub(crate) fn queue_name(cluster: &Cluster, node: Node) -> String {
     let queues = cluster.json(node, "/api/queues").unwrap();
     queues[0]["name"].as_str().unwrap().to_owned()
 }
@@ -17,7 +17,7 @@ pub(crate) fn the_queue(cluster: &Cluster, node: Node) -> String {
 /// Waits until `warren status --strict` exits with this status and reports exactly these problems.
 fn await_strict_status(cluster: &Cluster, node: Node, code: i32, problems: &[&str]) {
     eventually("the expected strict status", || {
-        let output = cluster.ask(node, &["status", "--strict", "--json"]);
+        let output = cluster.cli(node, &["status", "--strict", "--json"]);
         let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let is_expected = output.status.code() == Some(code) && found["problems"] == serde_json::json!(problems);
         if is_expected && found["nodes"].is_array() { Ok(()) } else { Err(format!("{output:?}")) }
@@ -28,7 +28,7 @@ fn await_strict_status(cluster: &Cluster, node: Node, code: i32, problems: &[&st
 fn a_killed_leader_is_replaced_and_comes_back_as_a_mirror() {
     let mut cluster = Cluster::start(3);
     fill(&cluster, Node(1), "1000");
-    let name = the_queue(&cluster, Node(1));
+    let name = queue_name(&cluster, Node(1));
     let before = cluster.await_in_sync(Node(1), &name, 3);
     let leader = cluster.named(before["leader"].as_str().unwrap());
     let other = Node(leader.0 % 3 + 1);
@@ -40,7 +40,7 @@ fn a_killed_leader_is_replaced_and_comes_back_as_a_mirror() {
     assert!(after["why"].as_str().unwrap().contains(&format!("node-{} is not in sync", leader.0)), "{after}");
     let down = format!("node-{} is down", leader.0);
     await_strict_status(&cluster, other, 1, &[&down, "1 queue with a replica out of sync"]);
-    assert_eq!(cluster.ask(other, &["status"]).status.code(), Some(0), "only --strict checks health");
+    assert_eq!(cluster.cli(other, &["status"]).status.code(), Some(0), "only --strict checks health");
     cluster.restart(leader);
     await_strict_status(&cluster, other, 0, &[]);
     let healed = cluster.await_in_sync(other, &name, 3);
@@ -49,10 +49,10 @@ fn a_killed_leader_is_replaced_and_comes_back_as_a_mirror() {
 }
 
 #[test]
-fn a_cluster_that_is_killed_at_once_keeps_what_it_confirmed() {
+fn confirmed_messages_survive_a_crash_of_all_nodes() {
     let cluster = Cluster::start(3);
     fill(&cluster, Node(2), "2000");
-    let name = the_queue(&cluster, Node(2));
+    let name = queue_name(&cluster, Node(2));
     for number in 1..=3 {
         cluster.kill(Node(number));
     }
@@ -62,15 +62,15 @@ fn a_cluster_that_is_killed_at_once_keeps_what_it_confirmed() {
 }
 
 /// §5.7: a clean stop loses nothing, and no loss is reported. If all nodes are killed, their copies
-/// take over by themselves, and the queue reports that messages may be missing.
+/// take over automatically, and the queue reports that messages may be missing.
 #[test]
-fn a_memory_plan_goes_on_after_a_stop_and_after_a_kill_of_all() {
+fn a_memory_queue_resumes_after_all_nodes_stop_or_crash() {
     let policy =
         "[[policy]]\nname = \"fast\"\npattern = \"^kept\"\nmode = \"mirror\"\nmirror = { durability = \"memory\" }\n";
     let cluster = Cluster::start_with_policies(3, policy);
     cluster.await_policy(Node(3), "fast");
     fill(&cluster, Node(3), "500");
-    let name = the_queue(&cluster, Node(3));
+    let name = queue_name(&cluster, Node(3));
     assert!(cluster.down(), "a clean stop");
     cluster.up(&[]);
     let queue = cluster.await_in_sync(Node(1), &name, 3);
@@ -83,15 +83,15 @@ fn a_memory_plan_goes_on_after_a_stop_and_after_a_kill_of_all() {
     let queue = cluster.await_in_sync(Node(2), &name, 3);
     // The machine has not lost its power, so nothing is missing.
     assert_eq!(queue["ready"], 500, "{queue}");
-    let said = queue["unclean"]["says"].as_str().unwrap_or_default();
-    assert!(said.contains("may be missing"), "{queue}");
+    let warning = queue["unclean"]["says"].as_str().unwrap_or_default();
+    assert!(warning.contains("may be missing"), "{queue}");
 }
 
 #[test]
-fn a_cluster_that_is_stopped_finds_its_data() {
+fn messages_survive_a_clean_restart() {
     let cluster = Cluster::start(3);
     fill(&cluster, Node(3), "500");
-    let name = the_queue(&cluster, Node(3));
+    let name = queue_name(&cluster, Node(3));
     assert!(cluster.down(), "a clean stop");
     cluster.up(&[]);
     let queue = cluster.await_in_sync(Node(1), &name, 3);

@@ -1,4 +1,4 @@
-//! A machine that runs out of a resource: no node ends because of it.
+//! Nodes survive resource exhaustion.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
@@ -16,30 +16,30 @@ fn with_file_limit(cluster: &Cluster, files: usize) -> Command {
     limited
 }
 
-/// However many connections clients open, the store and the other nodes can still open files.
-/// Clients that come when there is room again are served.
+/// Clients cannot use up the file descriptors that the store and peer connections need. New clients are served once
+/// descriptors are free.
 #[test]
-fn clients_take_only_their_share_of_few_files() {
+fn clients_cannot_exhaust_file_descriptors() {
     let cluster = Cluster::start_with(1, &["--set", "amqp.handshake-timeout=2s"]);
     assert!(cluster.down());
     let mut running = with_file_limit(&cluster, 256).spawn().unwrap();
-    eventually("serving", || cluster.text(Node(1), "/health"));
+    eventually("serving", || cluster.get(Node(1), "/health"));
     let address = cluster.setting(Node(1), "amqp", "listen");
     let clients: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(&address).unwrap()).collect();
-    let figure = |name: &str| {
-        let metrics = cluster.text(Node(1), "/metrics")?;
+    let metric = |name: &str| {
+        let metrics = cluster.get(Node(1), "/metrics")?;
         let found = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
         found.ok_or_else(|| format!("no {name}"))
     };
-    assert_eq!(figure("warren_process_open_files_limit "), Ok(256));
-    let among = |range: std::ops::Range<u64>| {
-        let open = figure("warren_process_open_files ")?;
+    assert_eq!(metric("warren_process_open_files_limit "), Ok(256));
+    let open_files_in = |range: std::ops::Range<u64>| {
+        let open = metric("warren_process_open_files ")?;
         if range.contains(&open) { Ok(open) } else { Err(format!("{open} are open")) }
     };
-    let most = eventually("all that there is room for", || among(140..u64::MAX));
-    assert!(most < 224, "{most} are open");
+    let peak = eventually("connection limit reached", || open_files_in(140..u64::MAX));
+    assert!(peak < 224, "{peak} are open");
     assert_eq!(running.try_wait().unwrap(), None);
-    eventually("room for others", || among(0..100));
+    eventually("idle connections closed", || open_files_in(0..100));
     fill(&cluster, Node(1), "100");
     drop(clients);
     assert!(cluster.down());

@@ -1,5 +1,5 @@
-//! A cluster of real processes, started as its users start it, on free ports and in its own folder.
-//! Dropping the value removes it, also after a panic, and fails the test if a node has panicked.
+//! A cluster of real processes, which `warren cluster up` starts on free ports in a temporary directory. Dropping it
+//! stops the nodes and deletes their files, and fails the test if a node has panicked.
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,9 @@ use toml_edit::DocumentMut;
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often conditions are checked.
-const GLANCE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Ends the test if there is an error.
+/// Fails the test on an error.
 #[allow(clippy::panic)]
 fn or_fail<T, E: Debug>(what: &str, result: Result<T, E>) -> T {
     match result {
@@ -35,12 +35,12 @@ pub fn program() -> PathBuf {
         return program.into();
     }
     let test = or_fail("the test's own path", std::env::current_exe());
-    let built = test.parent().and_then(Path::parent).map(|folder| folder.join("warren")).unwrap_or_default();
+    let built = test.parent().and_then(Path::parent).map(|directory| directory.join("warren")).unwrap_or_default();
     assert!(built.is_file(), "{} does not exist: run `make system`", built.display());
     built
 }
 
-/// Runs `warren` with these arguments, and waits until it has ended.
+/// Runs `warren` with these arguments to completion.
 #[must_use]
 pub fn warren(args: &[&str]) -> Output {
     run(&program(), args)
@@ -50,22 +50,24 @@ fn run(program: &Path, args: &[&str]) -> Output {
     or_fail(&format!("run {}", program.display()), Command::new(program).args(args).stdin(Stdio::null()).output())
 }
 
-/// Calls `look` until it succeeds; ends the test after [`TIMEOUT`].
+/// Calls `poll` until it succeeds, and fails the test after [`TIMEOUT`].
 #[allow(clippy::panic)]
-pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
+pub fn eventually<T>(what: &str, mut poll: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        match look() {
+        match poll() {
             Ok(found) => return found,
-            Err(instead) if Instant::now() > deadline => panic!("not {what} after {TIMEOUT:?}, but {instead}"),
-            Err(_) => std::thread::sleep(GLANCE),
+            Err(last) if Instant::now() > deadline => {
+                panic!("{what}: timed out after {TIMEOUT:?}; last result: {last}")
+            }
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }
 
 /// A running cluster.
 pub struct Cluster {
-    folder: TempDir,
+    directory: TempDir,
     program: PathBuf,
     restarted: Vec<Child>,
     /// How long `drop` waits for a graceful shutdown.
@@ -105,12 +107,12 @@ impl Cluster {
     }
 
     fn create(program: PathBuf, nodes: usize, options: &[&str]) -> Self {
-        let folder = or_fail("create a directory", tempfile::Builder::new().prefix("warren-test-").tempdir());
-        let cluster = Self { folder, program, restarted: Vec::new(), stop_timeout: "20s" };
+        let directory = or_fail("create a directory", tempfile::Builder::new().prefix("warren-test-").tempdir());
+        let cluster = Self { directory, program, restarted: Vec::new(), stop_timeout: "20s" };
         let nodes = nodes.to_string();
         // Tests run at the same time, and a node may get a port that a node of another test had.
         // Only their names keep such clusters apart.
-        let name = cluster.folder.path().file_name().map(|name| name.to_string_lossy());
+        let name = cluster.directory.path().file_name().map(|name| name.to_string_lossy());
         let name = format!("cluster.name={}", name.unwrap_or_default());
         let mut all = vec!["--nodes", &nodes, "--amqp-port", "0", "--http-port", "0", "--set", &name];
         all.extend(options);
@@ -127,10 +129,10 @@ impl Cluster {
 
     /// Keeps the cluster's directory after `drop`.
     pub fn keep_files(&mut self) {
-        self.folder.disable_cleanup(true);
+        self.directory.disable_cleanup(true);
     }
 
-    /// Runs `warren cluster up` with these options on this cluster's folder.
+    /// Runs `warren cluster up` with these options on this cluster's directory.
     pub fn up(&self, options: &[&str]) {
         let mut args = vec!["cluster", "up", "--detach", "--data", self.path()];
         args.extend(options);
@@ -143,16 +145,16 @@ impl Cluster {
         run(&self.program, &["cluster", "down", "--data", self.path()]).status.success()
     }
 
-    /// The cluster's folder.
+    /// The cluster's directory.
     #[must_use]
     pub fn path(&self) -> &str {
-        self.folder.path().to_str().unwrap_or_default()
+        self.directory.path().to_str().unwrap_or_default()
     }
 
-    /// A node's folder.
+    /// A node's directory.
     #[must_use]
     pub fn node_path(&self, node: Node) -> PathBuf {
-        self.folder.path().join(format!("node-{}", node.0))
+        self.directory.path().join(format!("node-{}", node.0))
     }
 
     /// The value of `section.key` in a node's configuration.
@@ -193,12 +195,12 @@ impl Cluster {
     /// Kills a node with `kill -9`, and waits until its ports and files are free.
     pub fn kill(&self, node: Node) {
         let pid = self.pid(node);
-        assert!(pid.is_some(), "{node:?} does not run");
+        assert!(pid.is_some(), "{node:?} is not running");
         if let Some(pid) = pid {
             let status = || std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero()));
             assert!(status().is_ok_and(|status| !status.contains("(zombie)")), "{node:?} has already exited");
             or_fail("kill the node", kill_process(pid, Signal::KILL));
-            eventually("ended", || match status() {
+            eventually("node exited", || match status() {
                 Ok(status) if !status.contains("(zombie)") || !status.contains("Threads:\t1\n") => Err(status),
                 _ => Ok(()),
             });
@@ -209,7 +211,7 @@ impl Cluster {
     pub fn restart(&mut self, node: Node) {
         let child = or_fail("run the node", self.server(node).spawn());
         self.restarted.push(child);
-        eventually("serving", || self.text(node, "/health"));
+        eventually("serving", || self.get(node, "/health"));
     }
 
     /// The `warren server` command for a node.
@@ -225,7 +227,7 @@ impl Cluster {
 
     /// Runs `warren` with these arguments against this node.
     #[must_use]
-    pub fn ask(&self, node: Node, args: &[&str]) -> Output {
+    pub fn cli(&self, node: Node, args: &[&str]) -> Output {
         let url = self.http(node);
         let mut all = args.to_vec();
         all.extend(["--node", &url]);
@@ -244,36 +246,36 @@ impl Cluster {
     /// Sends a `GET` request as `guest`.
     ///
     /// # Errors
-    /// The error, or the answer if it has no success status.
-    pub fn text(&self, node: Node, path: &str) -> Result<String, String> {
+    /// The error, or the response if its status is not 2xx.
+    pub fn get(&self, node: Node, path: &str) -> Result<String, String> {
         self.request(node, "GET", path, "")
     }
 
     /// Sends a request with a JSON body as `guest`.
     ///
     /// # Errors
-    /// The error, or the answer if it has no success status.
+    /// The error, or the response if its status is not 2xx.
     pub fn request(&self, node: Node, method: &str, path: &str, body: &str) -> Result<String, String> {
         let agent =
             ureq::Agent::config_builder().http_status_as_error(false).timeout_global(Some(TIMEOUT)).build().new_agent();
         let authorization = format!("Basic {}", STANDARD.encode("guest:guest"));
         let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.http(node)));
         let request = request.header("authorization", authorization).header("content-type", "application/json");
-        let answer = match body {
+        let response = match body {
             "" => agent.run(or_fail("build a request", request.body(()))),
             body => agent.run(or_fail("build a request", request.body(body))),
         };
-        let mut answer = answer.map_err(|error| error.to_string())?;
-        let text = answer.body_mut().read_to_string().map_err(|error| error.to_string())?;
-        if answer.status().is_success() { Ok(text) } else { Err(format!("{}: {text}", answer.status())) }
+        let mut response = response.map_err(|error| error.to_string())?;
+        let text = response.body_mut().read_to_string().map_err(|error| error.to_string())?;
+        if response.status().is_success() { Ok(text) } else { Err(format!("{}: {text}", response.status())) }
     }
 
     /// Sends a `GET` request for JSON as `guest`.
     ///
     /// # Errors
-    /// The error, or the answer if it has no success status.
+    /// The error, or the response if its status is not 2xx.
     pub fn json(&self, node: Node, path: &str) -> Result<Value, String> {
-        serde_json::from_str(&self.text(node, path)?).map_err(|error| error.to_string())
+        serde_json::from_str(&self.get(node, path)?).map_err(|error| error.to_string())
     }
 
     /// A queue, as a node reports it.
@@ -304,7 +306,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until a node reports that this many nodes are alive, and who leads the catalog.
+    /// Waits until a node reports that this many nodes are alive, and that the catalog has a leader.
     pub fn await_alive(&self, node: Node, count: usize) -> Value {
         eventually(&format!("{count} nodes alive"), || {
             let view = self.json(node, "/api/nodes")?;
@@ -323,7 +325,7 @@ impl Cluster {
 
     /// The name and the log of each node.
     fn logs(&self) -> impl Iterator<Item = (String, String)> {
-        std::fs::read_dir(self.folder.path()).into_iter().flatten().flatten().filter_map(|node| {
+        std::fs::read_dir(self.directory.path()).into_iter().flatten().flatten().filter_map(|node| {
             let log = std::fs::read(node.path().join("log")).ok()?;
             Some((node.file_name().to_string_lossy().into_owned(), String::from_utf8_lossy(&log).into_owned()))
         })

@@ -1,5 +1,5 @@
-//! Processes to be killed: what the drill and the tests of `warren-client` share.
+//! Supervised processes, shared by the drill and the tests of `warren-client`.
 
 pub mod mariadb;
-pub mod part;
 pub mod port;
+pub mod process;

@@ -1,11 +1,11 @@
-//! Proves the promise of `warren-client`: every committed row has exactly one effect, and nothing
-//! else has any, whatever is killed meanwhile. `drill` runs a small shop of real processes, which
-//! are this program with `produce` and `consume`. docs/applications/delivery.md explains its report.
+//! Tests the guarantee of `warren-client` under crashes: every committed row has exactly one effect, and there are no
+//! other effects. `drill` runs a small shop, whose processes are the subcommands `produce` and `consume`.
+//! docs/applications/delivery.md explains its report.
 
 mod accounts;
+mod callbacks;
 mod consume;
 mod drill;
-mod hear;
 mod kills;
 mod postgres;
 mod produce;
@@ -27,7 +27,7 @@ enum Command {
     /// Take orders: rows and messages in common transactions.
     Produce {
         #[command(flatten)]
-        shop: Place,
+        shop: Endpoints,
         /// Orders a second; 0: only send what others have left behind.
         #[arg(long)]
         rate: u32,
@@ -35,7 +35,7 @@ enum Command {
     /// Act once on each order.
     Consume {
         #[command(flatten)]
-        shop: Place,
+        shop: Endpoints,
         /// redis://…
         #[arg(long)]
         redis: String,
@@ -45,9 +45,9 @@ enum Command {
     Drill(drill::Args),
 }
 
-/// Where the shop is.
+/// The shop's database and broker.
 #[derive(Debug, clap::Args)]
-struct Place {
+struct Endpoints {
     /// postgres://…, mysql://… or sqlite:FILE
     #[arg(long)]
     database: String,
@@ -63,7 +63,7 @@ enum Database {
     Sqlite(warren_client::Sqlite),
 }
 
-/// A server may still be starting: a connection is made when it is needed.
+/// Connects lazily, because the server may still be starting.
 async fn open(url: &str) -> Result<Database, Error> {
     Ok(match url.strip_prefix("sqlite:") {
         Some(file) => Database::Sqlite(warren_client::Sqlite::open(file).await?),
@@ -93,15 +93,15 @@ async fn run(command: Command) -> Result<bool, Error> {
     match command {
         Command::Drill(args) => tokio::select! {
             outcome = drill::run(&args) => return outcome,
-            // Ends in order, so that no process and no folder is left behind.
+            // Returning runs the destructors, which remove all processes and directories.
             _ = tokio::signal::ctrl_c() => return Err("interrupted".into()),
         },
-        Command::Produce { shop: Place { database, broker }, rate } => match open(&database).await? {
+        Command::Produce { shop: Endpoints { database, broker }, rate } => match open(&database).await? {
             Database::MySql(shop) => produce::run(shop, &broker, rate).await?,
             Database::Postgres(shop) => produce::run(shop, &broker, rate).await?,
             Database::Sqlite(shop) => produce::run(shop, &broker, rate).await?,
         },
-        Command::Consume { shop: Place { database, broker }, redis } => match open(&database).await? {
+        Command::Consume { shop: Endpoints { database, broker }, redis } => match open(&database).await? {
             Database::MySql(shop) => consume::run(shop, &broker, &redis).await?,
             Database::Postgres(shop) => consume::run(shop, &broker, &redis).await?,
             Database::Sqlite(shop) => consume::run(shop, &broker, &redis).await?,

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::anyhow;
 
-use crate::part::Part;
 use crate::port;
+use crate::process::Process;
 
 /// Small files and buffers, for a fast start.
 const SMALL: [&str; 2] = ["--innodb-log-file-size=8M", "--innodb-buffer-pool-size=32M"];
@@ -16,7 +16,7 @@ const SMALL: [&str; 2] = ["--innodb-log-file-size=8M", "--innodb-buffer-pool-siz
 ///
 /// # Errors
 /// MariaDB is not installed, or cannot initialize the directory.
-pub fn start(directory: &Path) -> anyhow::Result<(Part, String)> {
+pub fn start(directory: &Path) -> anyhow::Result<(Process, String)> {
     let data = directory.join("mariadb");
     let command = |program: PathBuf| {
         let mut command = Command::new(program);
@@ -37,7 +37,7 @@ pub fn start(directory: &Path) -> anyhow::Result<(Part, String)> {
     let debian = Path::new("/usr/sbin/mariadbd");
     let mut serve = command(if debian.exists() { debian.into() } else { "mariadbd".into() });
     serve.args(["--bind-address=127.0.0.1", "--socket=socket", "--pid-file=pid"]).arg(format!("--port={port}"));
-    let mut server = Part::new("mariadb", serve, directory.join("mariadb.log"));
+    let mut server = Process::new("mariadb", serve, directory.join("mariadb.log"));
     server.keep_running()?;
     Ok((server, format!("mysql://root@127.0.0.1:{port}/test")))
 }

@@ -1,11 +1,11 @@
-//! Ports of this machine for servers that are killed and started again.
+//! Loopback ports for servers that are killed and restarted.
 
 use std::net::TcpListener;
 
 use anyhow::anyhow;
 use rand::Rng;
 
-/// Below the ports that the system gives to connections, which would take it while the server is down.
+/// Below the ephemeral range, so that no outgoing connection takes a port while its server is down.
 const PORTS: std::ops::Range<u16> = 15_000..20_000;
 
 /// Finds a free port.
@@ -13,7 +13,7 @@ const PORTS: std::ops::Range<u16> = 15_000..20_000;
 /// # Errors
 /// All ports that were tried are in use.
 pub fn free() -> anyhow::Result<u16> {
-    // Not the drill's own generator: the port must not be the same in two runs at once.
+    // Not seeded, because concurrent runs with the same seed need different ports.
     let mut tries = (0..100).map(|_| rand::rng().random_range(PORTS));
     tries.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).ok_or_else(|| anyhow!("no port is free"))
 }

@@ -1,19 +1,19 @@
-//! A Redis server of one's own, which writes down what it is told.
+//! A Redis server with an append-only file, on a free loopback port.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::anyhow;
-use warren_delivery_drill::part::Part;
 use warren_delivery_drill::port;
+use warren_delivery_drill::process::Process;
 
-/// Starts it in a folder, and returns it with its URL. It serves a little later.
-pub(crate) fn start(folder: &Path) -> anyhow::Result<(Part, String)> {
+/// Starts the server in a directory, and returns it with its URL. It accepts connections a little later.
+pub(crate) fn start(directory: &Path) -> anyhow::Result<(Process, String)> {
     let port = port::free()?;
-    let mut serving = Command::new("redis-server");
-    serving.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--appendonly", "yes", "--save", ""]);
-    serving.arg("--dir").arg(folder);
-    let mut server = Part::new("redis", serving, folder.join("redis.log"));
+    let mut serve = Command::new("redis-server");
+    serve.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--appendonly", "yes", "--save", ""]);
+    serve.arg("--dir").arg(directory);
+    let mut server = Process::new("redis", serve, directory.join("redis.log"));
     server.keep_running().map_err(|error| anyhow!("{error}: deploy/prerequisites.sh delivery"))?;
     Ok((server, format!("redis://127.0.0.1:{port}")))
 }

@@ -1,4 +1,4 @@
-//! What a drill has found, for people and for programs.
+//! The drill's report, as a table or as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,15 +10,15 @@ use serde::Serialize;
 use crate::accounts::Account;
 use crate::proxy::Cuts;
 
-/// What happened, and whether the accounts balance.
+/// The injected faults and the resulting accounts.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) database: &'static str,
     pub(crate) seed: u64,
-    /// For how many seconds parts were killed, and how long the rest took then.
+    /// The durations of the kill phase and of the subsequent drain, in seconds.
     pub(crate) seconds: u64,
     pub(crate) settled_after: f64,
-    /// How many parts of each kind.
+    /// The number of kills per kind of process.
     pub(crate) killed: BTreeMap<&'static str, u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cuts: Option<Cuts>,
@@ -50,20 +50,20 @@ impl fmt::Display for Report {
             "came again",
         ]);
         for account in accounts {
-            let Account { way, committed, rolled_back, effects, not_consumed, .. } = account;
+            let Account { variant, committed, rolled_back, effects, not_consumed, .. } = account;
             let Account { missing, doubled, unfounded, overtaken, check_backs, repeats, .. } = account;
             let counts = [committed, rolled_back, effects, not_consumed].map(i64::to_string);
             let faults = [missing, doubled, unfounded, overtaken].map(usize::to_string);
             let rest = [check_backs, repeats].map(i64::to_string);
-            table.add_row([(*way).to_owned()].into_iter().chain(counts).chain(faults).chain(rest));
+            table.add_row([(*variant).to_owned()].into_iter().chain(counts).chain(faults).chain(rest));
         }
         table.column_iter_mut().skip(1).for_each(|column| column.set_cell_alignment(CellAlignment::Right));
         writeln!(f, "{table}")?;
         for fault in faults {
-            writeln!(f, "WRONG: {fault}")?;
+            writeln!(f, "FAILED: {fault}")?;
         }
         let outcome = if faults.is_empty() { "the accounts balance" } else { "the accounts do not balance" };
-        write!(f, "{outcome}; the rest took {settled_after:.1} s")
+        write!(f, "{outcome}; draining took {settled_after:.1} s")
     }
 }
 

@@ -1,4 +1,4 @@
-//! A small shop, in any of the databases: its orders are announced in several ways.
+//! The shop's schema and topology, for all supported databases.
 
 use std::future::Future;
 
@@ -6,18 +6,18 @@ use serde::Serialize;
 use sqlx::{AssertSqlSafe, Database, Pool, Row, Transaction};
 use warren_client::{MySql, Postgres, Sqlite, Topology, inbox, outbox, prepared};
 
-/// Anything that may go wrong.
+/// Any error of the drill.
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// How an order's message gets out, and how its consumer acts once.
+/// How an order is published and deduplicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Way {
+pub(crate) enum Variant {
     /// An outbox sends it; the inbox is in the consumer's transaction.
     Outbox,
-    /// The broker keeps it until the order is committed, and asks if nobody says.
+    /// The broker holds it until the order is committed, and checks back if the decision is missing.
     Prepared,
-    /// From an outbox, with a later check: the publisher hears what became of it.
+    /// From an outbox; the publisher is notified of the outcome.
     Checked,
     /// From an outbox; the inbox is in Redis.
     Redis,
@@ -29,11 +29,11 @@ pub(crate) enum Way {
     Recorded,
 }
 
-impl Way {
+impl Variant {
     pub(crate) const ALL: [Self; 7] =
         [Self::Outbox, Self::Prepared, Self::Checked, Self::Redis, Self::Grouped, Self::Inserted, Self::Recorded];
 
-    /// As the tables store it.
+    /// The name in the tables and the report.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Outbox => "outbox",
@@ -59,19 +59,19 @@ impl Way {
 
 /// The exchange that orders are published to.
 pub(crate) const EXCHANGE: &str = "shop";
-/// Orders that nobody wants: a queue without a consumer.
+/// A queue without a consumer.
 pub(crate) const UNWANTED: &str = "orders.unwanted";
-/// What became of checked orders.
+/// The queue for notifications about checked orders.
 pub(crate) const OUTCOMES: &str = "outcomes";
-/// Prepared orders, and the broker's questions about them.
+/// The queues for prepared orders and their check-backs.
 pub(crate) const PREPARED: &str = "prepared";
-pub(crate) const QUESTIONS: &str = "prepared.questions";
+pub(crate) const PREPARED_CHECKS: &str = "prepared.questions";
 /// The same for recorded orders.
 pub(crate) const RECORDED: &str = "recorded";
-pub(crate) const RECORDED_QUESTIONS: &str = "recorded.questions";
+pub(crate) const RECORDED_CHECKS: &str = "recorded.questions";
 /// The outbox that the standalone relay serves.
 pub(crate) const STANDALONE: &str = "standalone";
-/// Has the broker ask often, and never decide by itself.
+/// The broker checks back every second, and never decides a prepared message itself.
 pub(crate) const POLICIES: &str = r#"
 [[policy]]
 name = "prepared orders"
@@ -91,20 +91,20 @@ pattern = '^orders\.(grouped|inserted)$'
 message-groups = true
 "#;
 
-/// What the shop needs of the broker.
+/// The shop's exchange, queues and bindings.
 pub(crate) fn topology() -> Topology {
-    let topology = Topology::new().exchange(EXCHANGE, "direct").queue(OUTCOMES).queue(PREPARED).queue(QUESTIONS);
-    let topology = topology.queue(RECORDED).queue(RECORDED_QUESTIONS);
-    let queues = Way::ALL.map(Way::queue).into_iter().chain([UNWANTED.to_owned()]);
+    let topology = Topology::new().exchange(EXCHANGE, "direct").queue(OUTCOMES).queue(PREPARED).queue(PREPARED_CHECKS);
+    let topology = topology.queue(RECORDED).queue(RECORDED_CHECKS);
+    let queues = Variant::ALL.map(Variant::queue).into_iter().chain([UNWANTED.to_owned()]);
     queues.fold(topology, |topology, queue| topology.queue(&queue).bind(&queue, EXCHANGE, &queue))
 }
 
-/// `orders` has those that were taken, and the numbers of those that never will be. `journal` has no
-/// key on purpose: it must show what is done twice.
+/// `orders` holds committed orders, and tombstones for aborted ones. `journal` has no key, so that it records
+/// duplicates.
 const TABLES: [&str; 3] = [
-    "create table if not exists orders (id bigint primary key, way text not null, is_taken boolean not null)",
-    "create table if not exists journal (what text not null, way text not null, id bigint not null)",
-    "create table if not exists charges (id bigint primary key, way text not null)",
+    "create table if not exists orders (id bigint primary key, variant text not null, is_taken boolean not null)",
+    "create table if not exists journal (what text not null, variant text not null, id bigint not null)",
+    "create table if not exists charges (id bigint primary key, variant text not null)",
 ];
 
 /// A database with the shop's tables.
@@ -114,18 +114,18 @@ pub(crate) trait Shop:
     + prepared::Store<Connection = <<Self as Shop>::Sql as Database>::Connection>
     + Clone
 {
-    /// Which one.
+    /// The sqlx driver.
     type Sql: Database;
 
-    /// Its connections.
+    /// The connection pool.
     fn pool(&self) -> &Pool<Self::Sql>;
 
-    /// Runs a statement with a way as `$1` and the number of an order as `$2`. Returns how many rows
+    /// Runs a statement with a variant as `$1` and the number of an order as `$2`. Returns how many rows
     /// it has changed.
     fn write(
         connection: &mut <Self::Sql as Database>::Connection,
         statement: &'static str,
-        way: Way,
+        variant: Variant,
         order: i64,
     ) -> impl Future<Output = Result<u64, sqlx::Error>> + Send;
 
@@ -135,19 +135,23 @@ pub(crate) trait Shop:
         statement: String,
     ) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
 
-    /// The first number that a query finds for a way as `$1` and a number as `$2`.
+    /// The first number that a query finds for a variant as `$1` and a number as `$2`.
     fn find(
         &self,
         query: &'static str,
-        way: Way,
+        variant: Variant,
         number: i64,
     ) -> impl Future<Output = Result<Option<i64>, sqlx::Error>> + Send;
 
-    /// The numbers that a query finds for a way, which is `$1`.
-    fn numbers(&self, query: &'static str, way: Way) -> impl Future<Output = Result<Vec<i64>, sqlx::Error>> + Send;
+    /// The numbers that a query finds for a variant, which is `$1`.
+    fn numbers(
+        &self,
+        query: &'static str,
+        variant: Variant,
+    ) -> impl Future<Output = Result<Vec<i64>, sqlx::Error>> + Send;
 
-    /// Makes the tables where they are missing.
-    fn make_tables(&self) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
+    /// Creates missing tables.
+    fn create_tables(&self) -> impl Future<Output = Result<(), sqlx::Error>> + Send;
 
     /// Begins a transaction.
     fn begin(&self) -> impl Future<Output = Result<Transaction<'static, Self::Sql>, sqlx::Error>> + Send {
@@ -155,17 +159,17 @@ pub(crate) trait Shop:
     }
 }
 
-/// Translates a statement for MySQL, whose parameters are positional. The way is a constant, so it
+/// Translates a statement for MySQL, whose parameters are positional. The variant is a constant, so it
 /// becomes a literal.
-fn for_mysql(statement: &str, way: Way) -> AssertSqlSafe<String> {
-    let statement = statement.replace("$1", &format!("'{}'", way.name())).replace("$2", "?");
+fn for_mysql(statement: &str, variant: Variant) -> AssertSqlSafe<String> {
+    let statement = statement.replace("$1", &format!("'{}'", variant.name())).replace("$2", "?");
     AssertSqlSafe(match statement.strip_suffix(" on conflict do nothing") {
         Some(insert) => insert.replacen("insert", "insert ignore", 1),
         None => statement,
     })
 }
 
-/// `$query` builds a statement whose `$1` is bound to the way.
+/// `$query` builds a statement whose `$1` is bound to the variant.
 macro_rules! shop {
     ($store:ty, $sql:ty, $query:expr) => {
         impl Shop for $store {
@@ -178,10 +182,10 @@ macro_rules! shop {
             async fn write(
                 connection: &mut <$sql as Database>::Connection,
                 statement: &'static str,
-                way: Way,
+                variant: Variant,
                 order: i64,
             ) -> Result<u64, sqlx::Error> {
-                let done = $query(statement, way).bind(order).execute(connection).await?;
+                let done = $query(statement, variant).bind(order).execute(connection).await?;
                 Ok(done.rows_affected())
             }
 
@@ -192,15 +196,25 @@ macro_rules! shop {
                 sqlx::query(AssertSqlSafe(statement)).persistent(false).execute(connection).await.map(drop)
             }
 
-            async fn find(&self, query: &'static str, way: Way, number: i64) -> Result<Option<i64>, sqlx::Error> {
-                $query(query, way).bind(number).fetch_optional(self.pool()).await?.map(|row| row.try_get(0)).transpose()
+            async fn find(
+                &self,
+                query: &'static str,
+                variant: Variant,
+                number: i64,
+            ) -> Result<Option<i64>, sqlx::Error> {
+                $query(query, variant)
+                    .bind(number)
+                    .fetch_optional(self.pool())
+                    .await?
+                    .map(|row| row.try_get(0))
+                    .transpose()
             }
 
-            async fn numbers(&self, query: &'static str, way: Way) -> Result<Vec<i64>, sqlx::Error> {
-                $query(query, way).fetch_all(self.pool()).await?.iter().map(|row| row.try_get(0)).collect()
+            async fn numbers(&self, query: &'static str, variant: Variant) -> Result<Vec<i64>, sqlx::Error> {
+                $query(query, variant).fetch_all(self.pool()).await?.iter().map(|row| row.try_get(0)).collect()
             }
 
-            async fn make_tables(&self) -> Result<(), sqlx::Error> {
+            async fn create_tables(&self) -> Result<(), sqlx::Error> {
                 let mut connection = self.pool().acquire().await?;
                 for table in TABLES {
                     sqlx::query(table).execute(&mut *connection).await?;
@@ -211,6 +225,7 @@ macro_rules! shop {
     };
 }
 
-shop!(MySql, sqlx::MySql, |statement, way| sqlx::query(for_mysql(statement, way)));
-shop!(Postgres, sqlx::Postgres, |statement: &'static str, way: Way| sqlx::query(statement).bind(way.name()));
-shop!(Sqlite, sqlx::Sqlite, |statement: &'static str, way: Way| sqlx::query(statement).bind(way.name()));
+shop!(MySql, sqlx::MySql, |statement, variant| sqlx::query(for_mysql(statement, variant)));
+shop!(Postgres, sqlx::Postgres, |statement: &'static str, variant: Variant| sqlx::query(statement)
+    .bind(variant.name()));
+shop!(Sqlite, sqlx::Sqlite, |statement: &'static str, variant: Variant| sqlx::query(statement).bind(variant.name()));

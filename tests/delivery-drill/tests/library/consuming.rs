@@ -1,4 +1,4 @@
-//! What becomes of a consumer's messages.
+//! Retries, parking and shutdown of consumers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -9,18 +9,19 @@ use warren_client::{Backoff, Failure, Message};
 
 use crate::support::{Received, broker};
 
-const SOON: Backoff = Backoff { first: Duration::from_millis(1), longest: Duration::from_millis(10) };
+const SHORT_BACKOFF: Backoff = Backoff { first: Duration::from_millis(1), longest: Duration::from_millis(10) };
 
 #[tokio::test]
-async fn what_cannot_be_handled_is_parked() {
+async fn failed_messages_are_parked() {
     let (_cluster, broker) = broker(&["consuming.failed", "consuming.failed.parked"]).await;
-    let running = broker.consumer("consuming.failed").attempts(3, SOON).run(async |message| match &message.body[..] {
-        b"wrong" => Err(Failure::never("it is wrong")),
-        b"panic" => panic!("on purpose"),
-        _ => Err(Failure::Later("it is too early".to_owned())),
-    });
+    let running =
+        broker.consumer("consuming.failed").attempts(3, SHORT_BACKOFF).run(async |message| match &message.body[..] {
+            b"wrong" => Err(Failure::never("it is wrong")),
+            b"panic" => panic!("on purpose"),
+            _ => Err(Failure::Later("it is too early".to_owned())),
+        });
     for body in ["wrong", "panic", "early"] {
-        // What is parked no longer expires.
+        // Parked messages do not expire.
         let message = Message::to_queue("consuming.failed").body(body).expires_after(Duration::from_secs(30));
         broker.send(message).await.unwrap();
     }
@@ -35,12 +36,12 @@ async fn what_cannot_be_handled_is_parked() {
 }
 
 #[tokio::test]
-async fn an_outage_is_no_failure_of_a_message() {
+async fn an_outage_does_not_use_up_attempts() {
     let (_cluster, broker) = broker(&["consuming.outage"]).await;
     let (calls, done) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
     let running = {
         let (calls, done) = (Arc::clone(&calls), Arc::clone(&done));
-        broker.consumer("consuming.outage").attempts(1, SOON).run(move |_| {
+        broker.consumer("consuming.outage").attempts(1, SHORT_BACKOFF).run(move |_| {
             let is_back = calls.fetch_add(1, SeqCst) == 9;
             if is_back {
                 done.notify_one();

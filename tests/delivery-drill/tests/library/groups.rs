@@ -11,7 +11,7 @@ use crate::support::{Received, broker, eventually};
 #[tokio::test]
 async fn a_stuck_message_blocks_only_its_group() {
     let (_cluster, broker) = broker(&["groups.orders"]).await;
-    let (_folder, database) = database().await;
+    let (_directory, database) = database().await;
     let open = async || Outbox::open(broker.clone(), database.clone(), "groups").await.unwrap();
     let outboxes = [open().await, open().await];
     let message = |queue: &str, group: &str, id: &str| Message::to_queue(queue).group(group).id(id);
@@ -52,17 +52,17 @@ async fn outboxes_with_one_name_in_two_databases_both_have_a_relay() {
     let broker = Broker::recording();
     let mut running = Vec::new();
     for id in ["east", "west"] {
-        let (folder, database) = database().await;
+        let (directory, database) = database().await;
         let outbox = Outbox::open(broker.clone(), database.clone(), "shop").await.unwrap();
         save(&database, &outbox, Message::to_queue("orders").group("only the relay sends it").id(id)).await;
-        running.push((folder, outbox));
+        running.push((directory, outbox));
     }
     eventually("both messages", async || (broker.recorded().len() >= 2).then_some(())).await;
 }
 
 #[tokio::test]
 async fn a_batch_is_limited_in_bytes() {
-    let (_folder, database): (_, Sqlite) = database().await;
+    let (_directory, database): (_, Sqlite) = database().await;
     let outbox = Outbox::open(Broker::recording(), database.clone(), "large").await.unwrap();
     outbox.clone().stop().await;
     for _ in 0..3 {
@@ -73,7 +73,7 @@ async fn a_batch_is_limited_in_bytes() {
 }
 
 #[tokio::test]
-async fn what_the_broker_could_never_take_is_no_outage() {
+async fn unsupported_messages_fail_permanently() {
     let (_cluster, broker) = broker(&["groups.never"]).await;
     let message = || Message::to_queue("groups.never");
     for message in [message().header("context", "h".repeat(150_000)), message().delayed_by(Duration::from_secs(60))] {

@@ -8,14 +8,14 @@ use tempfile::TempDir;
 use warren_client::inbox::Inbox;
 use warren_client::outbox::{Outbox, Retries, Row, Status, Store};
 use warren_client::{Backoff, Broker, Message, Sqlite, Topology};
-use warren_delivery_drill::part::Part;
+use warren_delivery_drill::process::Process;
 
 use crate::support::{Received, broker, deliveries, eventually};
 
 pub(crate) async fn database() -> (TempDir, Sqlite) {
-    let folder = tempfile::tempdir().unwrap();
-    let database = Sqlite::open(folder.path().join("shop.db")).await.unwrap();
-    (folder, database)
+    let directory = tempfile::tempdir().unwrap();
+    let database = Sqlite::open(directory.path().join("shop.db")).await.unwrap();
+    (directory, database)
 }
 
 pub(crate) async fn save(database: &Sqlite, outbox: &Outbox<Sqlite>, message: Message) {
@@ -26,9 +26,9 @@ pub(crate) async fn save(database: &Sqlite, outbox: &Outbox<Sqlite>, message: Me
 
 /// SQLite gives the number of a row that was rolled back to the next one.
 #[tokio::test]
-async fn only_what_is_committed_is_sent() {
+async fn only_committed_messages_are_sent() {
     let (_cluster, broker) = broker(&["outbox.committed"]).await;
-    let (_folder, database) = database().await;
+    let (_directory, database) = database().await;
     let outbox = Outbox::open(broker.clone(), database.clone(), "committed").await.unwrap();
     let message = |text: String| Message::to_queue("outbox.committed").body(text);
     for number in 0..50 {
@@ -49,15 +49,15 @@ async fn only_what_is_committed_is_sent() {
 }
 
 #[tokio::test]
-async fn an_outbox_leaves_the_row_of_another_one_alone() {
+async fn an_outbox_ignores_the_rows_of_other_outboxes() {
     let (_cluster, broker) = broker(&["outbox.own"]).await;
-    let (_folder, database) = database().await;
+    let (_directory, database) = database().await;
     let outbox = Outbox::open(broker.clone(), database.clone(), "own").await.unwrap();
     let mut transaction = database.pool().begin().await.unwrap();
     outbox.save(&mut transaction, &Message::to_queue("outbox.own")).await.unwrap();
     transaction.rollback().await.unwrap();
     // This row of the outbox "shop" gets the number of the row that was rolled back.
-    leave(&database, "foreign").await;
+    insert_pending(&database, "foreign").await;
     save(&database, &outbox, Message::to_queue("outbox.own").id("own")).await;
     assert_eq!(Received::from(&broker, "outbox.own").next().await.message_id(), "own");
     outbox.stop().await;
@@ -68,7 +68,7 @@ async fn an_outbox_leaves_the_row_of_another_one_alone() {
 #[tokio::test]
 async fn the_tables_of_an_earlier_release_still_work() {
     let (_cluster, broker) = broker(&["released", "released.again"]).await;
-    let (_folder, database) = database().await;
+    let (_directory, database) = database().await;
     sqlx::raw_sql(include_str!("../../../../client/tests/release-0.2.0.sql")).execute(database.pool()).await.unwrap();
     let outbox = Outbox::open(broker.clone(), database.clone(), "ledger").await.unwrap();
     let mut received = Received::from(&broker, "released");
@@ -87,7 +87,7 @@ async fn the_tables_of_an_earlier_release_still_work() {
 #[tokio::test]
 async fn an_inbox_requires_a_transaction() {
     let (_cluster, broker) = broker(&[]).await;
-    let (_folder, database) = database().await;
+    let (_directory, database) = database().await;
     let inbox = Inbox::open(database.clone(), "orders").await.unwrap();
     let message = &deliveries(&broker, &["1"]).await[0];
     let mut connection = database.pool().acquire().await.unwrap();
@@ -103,9 +103,9 @@ async fn an_inbox_requires_a_transaction() {
 #[tokio::test]
 async fn without_a_queue_a_message_waits_for_an_operator() {
     let (_cluster, broker) = broker(&[]).await;
-    let (_folder, database) = database().await;
-    let soon = Duration::from_millis(10);
-    let retries = Retries { attempts: 3, backoff: Backoff { first: soon, longest: soon } };
+    let (_directory, database) = database().await;
+    let delay = Duration::from_millis(10);
+    let retries = Retries { attempts: 3, backoff: Backoff { first: delay, longest: delay } };
     let outbox = Outbox::open_with(broker.clone(), database.clone(), "unroutable", retries).await.unwrap();
     save(&database, &outbox, Message::to_queue("outbox.late")).await;
     let given_up = eventually("a message without a queue", async || {
@@ -121,19 +121,19 @@ async fn without_a_queue_a_message_waits_for_an_operator() {
 }
 
 /// A process that only relays.
-fn relay(broker: &str, folder: &Path) -> Part {
+fn relay(broker: &str, directory: &Path) -> Process {
     let mut command = Command::new(env!("CARGO_BIN_EXE_warren-delivery-drill"));
-    let file = folder.join("shop.db");
+    let file = directory.join("shop.db");
     command
         .args(["produce", "--rate", "0", "--broker", broker, "--database"])
         .arg(format!("sqlite:{}", file.display()));
-    let mut relay = Part::new("relay", command, folder.join("log"));
+    let mut relay = Process::new("relay", command, directory.join("log"));
     relay.keep_running().unwrap();
     relay
 }
 
-/// Adds a row as a process leaves it that is killed after its commit.
-async fn leave(database: &Sqlite, id: &str) {
+/// Inserts a pending row, as if its process had been killed after the commit.
+async fn insert_pending(database: &Sqlite, id: &str) {
     let row = Row {
         number: 0,
         exchange: String::new(),
@@ -152,22 +152,22 @@ async fn leave(database: &Sqlite, id: &str) {
 #[tokio::test]
 async fn another_process_takes_the_relay_over() {
     let (cluster, broker) = broker(&["outbox.relayed"]).await;
-    let (folder, database) = database().await;
+    let (directory, database) = database().await;
     database.create().await.unwrap();
     let mut received = Received::from(&broker, "outbox.relayed");
-    let mut first = relay(&cluster.uris(), folder.path());
-    leave(&database, "one").await;
+    let mut first = relay(&cluster.uris(), directory.path());
+    insert_pending(&database, "one").await;
     assert_eq!(received.next().await.message_id(), "one");
-    let _second = relay(&cluster.uris(), folder.path());
+    let _second = relay(&cluster.uris(), directory.path());
     first.kill(Duration::ZERO);
-    leave(&database, "two").await;
+    insert_pending(&database, "two").await;
     while received.next().await.message_id() != "two" {}
 }
 
 #[tokio::test]
-async fn another_message_with_a_known_id_is_put_aside() {
+async fn a_different_body_with_a_known_id_is_parked() {
     let (_cluster, broker) = broker(&["inbox.orders"]).await;
-    let (_folder, database) = database().await;
+    let (_directory, database) = database().await;
     let inbox = Inbox::open(database.clone(), "orders").await.unwrap();
     let _running = broker.consumer("inbox.orders").run(move |order| {
         let (inbox, database) = (inbox.clone(), database.clone());

@@ -8,14 +8,14 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use warren_client::{Delivery, RedisInbox};
-use warren_delivery_drill::part::Part;
 use warren_delivery_drill::port;
+use warren_delivery_drill::process::Process;
 use warren_tests::processes::TIMEOUT;
 
 use crate::support::{broker, deliveries, eventually};
 
 struct Server {
-    process: Part,
+    process: Process,
     port: u16,
     _directory: TempDir,
 }
@@ -28,7 +28,7 @@ impl Server {
         std::fs::write(&file, format!("bind 127.0.0.1\nport {port}\n{configuration}\n")).unwrap();
         let mut command = Command::new("redis-server");
         command.arg(file).args(arguments).current_dir(directory.path());
-        let mut process = Part::new("redis", command, directory.path().join("log"));
+        let mut process = Process::new("redis", command, directory.path().join("log"));
         process.keep_running().unwrap();
         eventually("a Redis server", async || TcpStream::connect(("127.0.0.1", port)).await.ok()).await;
         Self { process, port, _directory: directory }
@@ -85,7 +85,7 @@ async fn assert_handled_once(inbox: &RedisInbox, messages: &[Delivery]) {
 
 /// A managed service moves its endpoint to the new primary, and leaves existing connections open.
 #[tokio::test]
-async fn a_demoted_primary_is_left() {
+async fn the_inbox_reconnects_when_its_primary_is_demoted() {
     let messages = messages(2).await;
     let (old, new) = Server::pair().await;
     let endpoint = TcpListener::bind("127.0.0.1:0").await.unwrap();

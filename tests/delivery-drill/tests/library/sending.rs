@@ -1,4 +1,4 @@
-//! What a sender is told.
+//! The results of sends.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ async fn without_a_queue_a_message_is_unroutable() {
 }
 
 #[tokio::test]
-async fn the_same_id_may_be_under_way_to_several_places() {
+async fn one_id_can_be_in_flight_to_several_queues() {
     let (_cluster, broker) = broker(&["sending.twins"]).await;
     let twins = ["sending.twins", "sending.nowhere"].map(|queue| Message::to_queue(queue).id("twin"));
     let sent = broker.send_all(twins).await;
@@ -23,7 +23,7 @@ async fn the_same_id_may_be_under_way_to_several_places() {
 }
 
 #[tokio::test]
-async fn a_missing_exchange_harms_only_its_own_message() {
+async fn a_missing_exchange_fails_only_its_own_message() {
     let (_cluster, broker) = broker(&["sending.around"]).await;
     let around = |number: u32| Message::to_queue("sending.around").json(&number).unwrap();
     let lost = Message::to("sending.missing", "key");
@@ -68,7 +68,7 @@ async fn a_killed_node_loses_nothing() {
             }
         })
     };
-    eventually("something confirmed", async || (broker.stats().confirmed >= 200).then_some(())).await;
+    eventually("200 confirms", async || (broker.stats().confirmed >= 200).then_some(())).await;
     // Connections begin at the first node.
     cluster.kill(Node(1));
     killed.notify_one();

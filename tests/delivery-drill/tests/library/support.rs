@@ -1,4 +1,4 @@
-//! The cluster that tests share, and how they wait.
+//! The shared cluster, and helpers for polling and receiving.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use warren_client::{Broker, Delivery, Message, Running, Topology};
 use warren_tests::processes::{Cluster, TIMEOUT};
 
-const GLANCE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The cluster of the running tests, or a new one. A static `Cluster` would never be dropped.
 fn shared_cluster() -> Arc<Cluster> {
@@ -38,15 +38,15 @@ pub(crate) async fn connect(cluster: &Cluster, queues: &[&str]) -> Broker {
     .await
 }
 
-/// Looks until there is something.
-pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+/// Polls until there is a value, and panics after the timeout.
+pub(crate) async fn eventually<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "there was not {what} within {TIMEOUT:?}");
-        tokio::time::sleep(GLANCE).await;
+        assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?} waiting for {what}");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -68,7 +68,7 @@ pub(crate) async fn deliveries(broker: &Broker, ids: &[&str]) -> Vec<Delivery> {
     deliveries
 }
 
-/// What comes from a queue.
+/// The deliveries from a queue.
 pub(crate) struct Received {
     messages: mpsc::Receiver<Delivery>,
     _running: Running,

@@ -1,4 +1,4 @@
-//! A process that is killed and started again.
+//! A child process that can be killed and restarted.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -7,42 +7,42 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 
-/// How long a process that ended by itself stays down: what it needs may be down, too.
-const REST: Duration = Duration::from_millis(200);
+/// The delay before a crashed process restarts. Its dependencies may be down too.
+const RESTART_DELAY: Duration = Duration::from_millis(200);
 
 /// A process of the drill. Dropping it kills it.
-pub struct Part {
-    /// What it is, for the report.
+pub struct Process {
+    /// The label in the report.
     pub kind: &'static str,
     program: Command,
     log: PathBuf,
     child: Option<Child>,
-    rests_until: Instant,
+    restart_at: Instant,
 }
 
-impl Part {
-    /// A process that does not run yet. What it says is added to the log.
+impl Process {
+    /// Defines a process without starting it. Its output is appended to `log`.
     #[must_use]
     pub fn new(kind: &'static str, program: Command, log: PathBuf) -> Self {
-        Self { kind, program, log, child: None, rests_until: Instant::now() }
+        Self { kind, program, log, child: None, restart_at: Instant::now() }
     }
 
-    /// Whether it runs.
+    /// Whether the process is running.
     pub fn is_running(&mut self) -> bool {
-        let is_over = self.child.as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None)));
-        if is_over {
+        let has_exited = self.child.as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None)));
+        if has_exited {
             self.child = None;
-            self.rests_until = Instant::now() + REST;
+            self.restart_at = Instant::now() + RESTART_DELAY;
         }
         self.child.is_some()
     }
 
-    /// Starts it if it does not run and has rested.
+    /// Starts the process if it is down and its restart delay has passed.
     ///
     /// # Errors
-    /// The program or its log.
+    /// The log cannot be opened, or the program cannot be run.
     pub fn keep_running(&mut self) -> anyhow::Result<()> {
-        if self.is_running() || Instant::now() < self.rests_until {
+        if self.is_running() || Instant::now() < self.restart_at {
             return Ok(());
         }
         let log = File::options().create(true).append(true).open(&self.log);
@@ -53,19 +53,19 @@ impl Part {
         Ok(())
     }
 
-    /// Kills it with `kill -9`. It stays down for that long.
-    pub fn kill(&mut self, rest: Duration) {
+    /// Sends SIGKILL, and delays the restart by `downtime`.
+    pub fn kill(&mut self, downtime: Duration) {
         if let Some(mut child) = self.child.take() {
-            // Both fail only if it has ended.
+            // Both calls fail only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
-        self.rests_until = Instant::now() + rest;
+        self.restart_at = Instant::now() + downtime;
     }
 }
 
-impl Drop for Part {
+impl Drop for Process {
     fn drop(&mut self) {
-        self.kill(REST);
+        self.kill(RESTART_DELAY);
     }
 }
