@@ -35,9 +35,12 @@ fn commands_query_the_whole_cluster_over_https() {
     for node in [1, 2, 3].map(Node) {
         let url = cluster.http(node).replace("http://", "https://");
         // Only the leader knows how many messages there are: the others ask it.
-        let asked = warren(&["queues", "--json", "--node", &url, "--authorities", &certificate]);
-        let text = String::from_utf8_lossy(&asked.stdout);
-        assert!(asked.status.success() && text.contains("\"ready\": 100"), "{asked:?}");
+        eventually("100 ready messages", || {
+            let output = warren(&["queues", "--json", "--node", &url, "--authorities", &certificate]);
+            assert!(output.status.success(), "{output:?}");
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            if text.contains("\"ready\": 100") { Ok(()) } else { Err(text) }
+        });
         let untrusted = warren(&["status", "--node", &url]);
         assert_eq!(untrusted.status.code(), Some(3), "the certificate is not trusted: {untrusted:?}");
     }
@@ -59,10 +62,7 @@ fn passwords_are_read_from_files_and_omitted_from_the_audit_log() {
     assert!(status.status.success(), "{status:?}");
     let denied = cluster.cli(Node(1), &[&["user", "delete", "guest"][..], &bob].concat());
     assert_eq!(denied.status.code(), Some(1), "{denied:?}");
-    let log = eventually("told", || {
-        let log = fs::read_to_string(cluster.node_path(Node(1)).join("log")).unwrap();
-        if log.contains("outcome=\"refused\"") { Ok(log) } else { Err(log) }
-    });
+    let log = cluster.await_log(Node(1), "outcome=\"refused\"");
     for entry in [
         "audit: PUT /api/users/bob user=\"guest\" client=127.0.0.1 outcome=\"done\"",
         "audit: DELETE /api/users/guest user=\"bob\" client=127.0.0.1 outcome=\"refused\"",
@@ -87,8 +87,7 @@ fn every_node_accepts_access_tokens() {
 
     let token = file(directory.path(), "token", TOKEN);
     fill(&cluster, Node(1), "100");
-    let queues = cluster.cli(Node(3), &["queues", "--json", "--password-file", &token]);
-    assert!(String::from_utf8_lossy(&queues.stdout).contains("\"ready\": 100"), "{queues:?}");
+    cluster.await_output(Node(3), &["queues", "--json", "--password-file", &token], "\"ready\": 100");
     let refused = cluster.cli(Node(3), &["vhost", "add", "new", "--password-file", &token]);
     assert!(
         String::from_utf8_lossy(&refused.stderr).contains("user 'shop' needs the tag administrator"),

@@ -294,15 +294,15 @@ fn doctor_checks_ports_peers_and_clocks() {
         let found = findings.iter().filter(|finding| finding["about"] == about);
         found.map(|finding| (finding["grade"].to_string(), finding["says"].to_string())).collect::<Vec<_>>()
     };
-    let found = examine(&[]);
-    let ports = about(&found, "ports");
-    assert!(ports.len() == 1 && ports[0].1.contains("node-1 is running and listens on its "), "{ports:?}");
-    assert_eq!(
-        about(&found, "peers").iter().filter(|(_, detail)| detail.contains("accepts this node")).count(),
-        2,
-        "{found:?}"
-    );
-    assert_eq!(about(&found, "clock").iter().filter(|(grade, _)| grade == "\"ok\"").count(), 2, "{found:?}");
+    // The probes have short timeouts, and a delayed response looks like clock skew.
+    eventually("a running node with two healthy peers", || {
+        let found = examine(&[]);
+        let ports = about(&found, "ports");
+        let is_running = ports.len() == 1 && ports[0].1.contains("node-1 is running and listens on its ");
+        let peers = about(&found, "peers").iter().filter(|(_, detail)| detail.contains("accepts this node")).count();
+        let clocks = about(&found, "clock").iter().filter(|(grade, _)| grade == "\"ok\"").count();
+        if is_running && peers == 2 && clocks == 2 { Ok(()) } else { Err(format!("{found:?}")) }
+    });
 
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");

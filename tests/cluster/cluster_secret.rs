@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use warren_tests::processes::{Cluster, Node, eventually, program, warren};
+use warren_tests::processes::{Cluster, Node, await_file, program, warren};
 
 use crate::restarting::{fill, queue_name};
 
@@ -39,13 +39,6 @@ impl JoiningNode {
     }
 }
 
-fn await_log(file: &Path, expected: &str) {
-    eventually(&format!("logged: {expected}"), || {
-        let log = fs::read_to_string(file).map_err(|error| error.to_string())?;
-        if log.contains(expected) { Ok(()) } else { Err(log) }
-    });
-}
-
 #[test]
 fn a_node_without_the_secret_is_rejected_and_both_sides_log_it() {
     let cluster = Cluster::start(3);
@@ -58,8 +51,8 @@ fn a_node_without_the_secret_is_rejected_and_both_sides_log_it() {
     ] {
         let directory = tempfile::tempdir().unwrap();
         let _rejected = JoiningNode::start(&cluster, directory.path(), secret);
-        await_log(&cluster.node_path(Node(1)).join("log"), ours);
-        await_log(&directory.path().join("log"), theirs);
+        cluster.await_log(Node(1), ours);
+        await_file(&directory.path().join("log"), theirs);
     }
     let view = cluster.await_alive(Node(2), 3);
     assert_eq!(view["nodes"].as_array().unwrap().len(), 3, "{view}");

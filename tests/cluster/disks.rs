@@ -55,8 +55,7 @@ fn a_flipped_bit_is_repaired_automatically() {
         let why = cluster.queue(other, &name)?["why"].to_string();
         if line.ends_with(" 0") && !why.contains("damaged") { Ok(()) } else { Err(format!("{line}, {why}")) }
     });
-    let log = fs::read_to_string(cluster.node_path(damaged).join("log")).unwrap();
-    assert!(log.contains("an entry of this node's replica is corrupt"), "{log}");
+    cluster.await_log(damaged, "an entry of this node's replica is corrupt");
     cluster.kill(damaged);
     assert_eq!(flip(&cluster, damaged, &before, 3), original, "the original entry is restored");
 }
@@ -141,8 +140,7 @@ fn a_rolled_back_disk_is_in_sync_only_after_catching_up() {
         same if same == first => Err(same),
         _ => Ok(()),
     });
-    let log = fs::read_to_string(cluster.node_path(old).join("log")).unwrap();
-    assert!(log.contains("restarting as if its disk were new"), "{log}");
+    cluster.await_log(old, "restarting as if its disk were new");
     cluster.await_in_sync(other, &name, 3);
 
     // The other nodes die one by one, and all confirmed messages are still there.

@@ -52,25 +52,15 @@ fn a_retained_replica_recovers_a_queue_whose_new_disk_is_lost() {
     fill(&cluster, Node(1), "20");
     let name = queue_name(&cluster, Node(1));
     place(&cluster, Node(1), &[2]);
-    await_metric(&cluster, Node(1), "warren_queue_copies_retained 1");
+    cluster.await_metric(Node(1), "warren_queue_copies_retained 1");
     cluster.kill(Node(2));
     fs::remove_dir_all(cluster.node_path(Node(2)).join("data")).unwrap();
     cluster.restart(Node(2));
 
     assert!(apply(&cluster, Node(1), &[1], &[]).status.success());
-    await_metric(&cluster, Node(1), "warren_queue_copies_retained 0");
-    eventually("forced", || {
-        let output = cluster.cli(Node(1), &["queues", "elect", "--unclean", &name]);
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-    });
+    cluster.await_metric(Node(1), "warren_queue_copies_retained 0");
+    cluster.await_success(Node(1), &["queues", "elect", "--unclean", &name]);
     assert_eq!(ready(&cluster, Node(3), &name, 1), 20);
-}
-
-fn await_metric(cluster: &Cluster, node: Node, line: &str) {
-    eventually(line, || {
-        let metrics = cluster.get(node, "/metrics")?;
-        if metrics.lines().any(|found| found == line) { Ok(()) } else { Err("another value".to_owned()) }
-    });
 }
 
 /// Stops all nodes, changes the stored replica of the queue's leader behind its back, and starts them again.

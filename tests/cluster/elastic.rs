@@ -14,13 +14,10 @@ fn fill(cluster: &Cluster) {
     assert!(output.status.success(), "{output:?}");
 }
 
-fn run(cluster: &Cluster, node: Node, command: &str) -> (bool, String) {
-    let output = cluster.cli(node, &command.split(' ').collect::<Vec<_>>());
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
-
 fn expect(cluster: &Cluster, node: Node, command: &str, succeeds: bool, text: &str) {
-    let (succeeded, output) = run(cluster, node, command);
+    let output = cluster.cli(node, &command.split(' ').collect::<Vec<_>>());
+    let succeeded = output.status.success();
+    let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(succeeded == succeeds && output.contains(text), "{command}: {output}");
 }
 
@@ -55,7 +52,7 @@ fn a_rebalance_outlives_the_controller_and_a_node_is_decommissioned() {
     fill(&cluster);
     expect(&cluster, Node(1), "node decommission node-3", false, "needs 3 replicas, but only 2 remaining nodes");
     add_fourth_node(&cluster, &[]);
-    expect(&cluster, Node(1), "status", true, "imbalance: replicas 100%, leaders 100%");
+    assert!(cluster.await_output(Node(1), &["status"], "imbalance: replicas 100%, leaders 100%").status.success());
     expect(&cluster, Node(1), "queues rebalance --dry-run", true, "6 replicas and 2 leaders to move");
 
     // At this bandwidth, each node completes one read at most.
@@ -63,7 +60,7 @@ fn a_rebalance_outlives_the_controller_and_a_node_is_decommissioned() {
     let killed = controller(&cluster);
     cluster.kill(killed);
     cluster.restart(killed);
-    expect(&cluster, Node(4), "status", true, "rebalancing: moved");
+    assert!(cluster.await_output(Node(4), &["status"], "rebalancing: moved").status.success());
     expect(&cluster, Node(4), "queues rebalance --cancel", true, "cancelled");
 
     expect(&cluster, Node(4), "queues rebalance --bandwidth 200KiB --timeout 0s", false, "the rebalance continues");
@@ -82,9 +79,7 @@ fn a_rebalance_outlives_the_controller_and_a_node_is_decommissioned() {
     await_replicas(&cluster, asked, &[8; 3]);
     // All three vote, so the catalog survives the loss of one.
     cluster.kill(staying.next().unwrap());
-    eventually("writable", || {
-        Some(run(&cluster, asked, "vhost add more")).filter(|(ok, _)| *ok).ok_or_else(String::new)
-    });
+    cluster.await_success(asked, &["vhost", "add", "more"]);
 }
 
 #[test]
@@ -106,10 +101,7 @@ fn a_node_that_was_removed_in_its_absence_stops() {
     add_fourth_node(&cluster, &[]);
     let (leader, pid) = (controller(&cluster), cluster.pid(Node(4)).unwrap());
     kill_process(pid, Signal::STOP).unwrap();
-    eventually("removed", || match run(&cluster, Node(1), "node delete node-4") {
-        (true, _) => Ok(()),
-        (false, output) => Err(output),
-    });
+    cluster.await_success(Node(1), &["node", "delete", "node-4"]);
     cluster.kill(leader);
     cluster.restart(leader);
     kill_process(pid, Signal::CONT).unwrap();

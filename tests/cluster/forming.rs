@@ -30,10 +30,7 @@ fn a_node_joins_and_is_forgotten_when_it_is_dead() {
     assert!(!refused.status.success(), "a live node is not forgotten: {refused:?}");
     cluster.kill(Node(4));
     cluster.await_alive(Node(1), 3);
-    eventually("forgotten", || {
-        let output = cluster.cli(Node(1), &["node", "forget", "node-4"]);
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-    });
+    cluster.await_success(Node(1), &["node", "forget", "node-4"]);
     let view = cluster.await_alive(Node(2), 3);
     assert_eq!(view["nodes"].as_array().unwrap().len(), 3, "{view}");
     let output = cluster.cli(Node(1), &["node", "forget", "node-9"]);
@@ -46,7 +43,7 @@ fn data_of_another_cluster_is_refused_with_a_clear_error() {
     assert!(one.down() && other.down());
     let (mine, theirs) = (one.node_path(Node(3)).join("data"), other.node_path(Node(3)).join("data"));
     replace(&mine, &theirs);
-    let output = warren(&["cluster", "up", "--detach", "--timeout", "30s", "--data", one.path()]);
+    let output = warren(&["cluster", "up", "--detach", "--data", one.path()]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && stderr.contains("belongs to cluster"), "{stderr}");
     assert!(one.pid(Node(1)).is_none(), "nodes that came up are stopped again");

@@ -22,23 +22,22 @@ fn an_incident_fails_the_status_of_other_nodes_across_restarts_until_it_is_ackno
     fs::write(&file, "unreadable").unwrap();
     cluster.restart(Node(2));
     await_strict(&cluster, false);
-    let incident = cluster.json(Node(3), "/api/incidents").unwrap()["incidents"][0].clone();
+    let incident = eventually("the incident on node-3", || {
+        let view = cluster.json(Node(3), "/api/incidents")?;
+        view["incidents"].get(0).cloned().ok_or_else(|| view.to_string())
+    });
     let id = incident["id"].as_str().unwrap();
     let is_stored = || fs::read_to_string(&file).unwrap().contains(id);
     eventually("stored", || is_stored().then_some(()).ok_or_else(String::new));
 
     cluster.kill(Node(2));
     cluster.restart(Node(2));
-    eventually("listed again", || {
-        let listed = String::from_utf8(cluster.cli(Node(3), &["incidents", "list"]).stdout).unwrap();
-        if listed.contains(id) { Ok(()) } else { Err(listed) }
-    });
+    cluster.await_output(Node(3), &["incidents", "list"], id);
     await_strict(&cluster, false);
 
     let output = cluster.cli(Node(3), &["incidents", "acknowledge", "--all"]);
     assert!(output.status.success(), "{output:?}");
     await_strict(&cluster, true);
     assert!(!is_stored());
-    let log = fs::read_to_string(cluster.node_path(Node(3)).join("log")).unwrap();
-    assert!(log.contains(&format!("DELETE /api/incidents/{id}")), "not audited: {log}");
+    cluster.await_log(Node(3), &format!("DELETE /api/incidents/{id}"));
 }

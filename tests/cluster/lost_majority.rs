@@ -32,9 +32,8 @@ fn a_node_without_a_majority_reports_the_outage() {
     assert_eq!(queues[0]["state"], "down");
     assert!(names_missing_nodes(queues[0]["why"].as_str().unwrap()), "{queues}");
     assert_eq!((&queues[0]["in_sync"], &queues[0]["ready"]), (&serde_json::json!(["node-1"]), &Value::from(100)));
-    let metrics = cluster.get(Node(1), "/metrics").unwrap();
     for line in ["warren_cluster_queues_down 1", "warren_serving 0"] {
-        assert!(metrics.lines().any(|found| found == line), "no {line} in\n{metrics}");
+        cluster.await_metric(Node(1), line);
     }
     let refused = cluster.cli(Node(1), &["vhost", "add", "v", "--json"]);
     assert_eq!(refused.status.code(), Some(3), "the error is retryable: {refused:?}");

@@ -50,12 +50,10 @@ fn nodes_queues_and_metrics_are_reported() {
         Ok(())
     });
     for (args, expected) in [(vec!["status"], "node-3"), (vec!["queues"], "3 of 3")] {
-        let output = cluster.cli(Node(1), &args);
-        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+        cluster.await_output(Node(1), &args, expected);
     }
-    let metrics = cluster.get(Node(1), "/metrics").unwrap();
     for line in ["warren_serving 1", "warren_links_up 2", "warren_queues_led 1", "warren_messages_ready 100"] {
-        assert!(metrics.lines().any(|found| found == line), "no {line:?} in\n{metrics}");
+        cluster.await_metric(Node(1), line);
     }
 }
 

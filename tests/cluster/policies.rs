@@ -21,15 +21,9 @@ fn the_file_is_applied_once_and_again_when_it_changes() {
     let second = cluster.await_policy(Node(3), "second");
     assert_eq!(second, 2);
     fs::write(&file, "[[policy]]\nname = 1\n").unwrap();
-    eventually("a complaint in every log", || {
-        for number in 1..=3 {
-            let log = fs::read_to_string(cluster.node_path(Node(number)).join("log")).unwrap();
-            if !log.contains("the policy file has errors") {
-                return Err(format!("node-{number} says nothing"));
-            }
-        }
-        Ok(())
-    });
+    for node in [1, 2, 3].map(Node) {
+        cluster.await_log(node, "the policy file has errors");
+    }
     eventually("three alarms and the metric", || {
         let nodes = cluster.json(Node(1), "/api/nodes")?;
         let alarms = nodes["nodes"].as_array().into_iter().flatten().flat_map(|node| node["alarms"].as_array());

@@ -39,8 +39,11 @@ fn await_primary(cluster: &Cluster, via: Node, primary: Node, ready: u64) {
 fn the_backup_rejects_clients_until_it_leads_all_queues() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/primary-backup.toml");
     let mut cluster = Cluster::start_with(3, &["--policy", sample.to_str().unwrap()]);
+    for node in [1, 2].map(Node) {
+        cluster.await_policy(node, "pair");
+    }
     eventually("node-2 a backup", || if serves(&cluster, Node(2)) { Err("it serves".into()) } else { Ok(()) });
-    assert!(serves(&cluster, Node(1)));
+    eventually("node-1 the primary", || cluster.json(Node(1), "/health/primary"));
     let refused = publish(&cluster, Node(2), "1").unwrap_err();
     assert!(refused.contains("backup of policy 'pair'") && refused.contains("primary 'node-1' at"), "{refused}");
     publish(&cluster, Node(1), "500").unwrap();
@@ -52,10 +55,7 @@ fn the_backup_rejects_clients_until_it_leads_all_queues() {
 
     // The former primary returns as a backup, and leads again after a manual switchover.
     cluster.restart(Node(1));
-    eventually("manual switchover", || {
-        let moved = cluster.cli(Node(3), &["policy", "primary", "pair", "node-1"]);
-        if moved.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&moved.stderr).into_owned()) }
-    });
+    cluster.await_success(Node(3), &["policy", "primary", "pair", "node-1"]);
     await_primary(&cluster, Node(3), Node(1), 300);
     assert!(!serves(&cluster, Node(2)));
     publish(&cluster, Node(1), "100").unwrap();

@@ -37,7 +37,7 @@ fn roll_back(cluster: &Cluster, node: Node, from: &Path) {
 
 /// Waits until a node's status contains this text.
 fn await_status(cluster: &Cluster, node: Node, expected: &str) {
-    eventually(&format!("told: {expected}"), || {
+    eventually(expected, || {
         let output = cluster.cli(node, &["status"]);
         let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
         if text.contains(expected) { Ok(()) } else { Err(text) }

@@ -24,8 +24,6 @@ fn clients_cannot_exhaust_file_descriptors() {
     assert!(cluster.down());
     let mut running = with_file_limit(&cluster, 256).spawn().unwrap();
     eventually("serving", || cluster.get(Node(1), "/health"));
-    let address = cluster.setting(Node(1), "amqp", "listen");
-    let clients: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(&address).unwrap()).collect();
     let metric = |name: &str| {
         let metrics = cluster.get(Node(1), "/metrics")?;
         let found = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
@@ -36,6 +34,8 @@ fn clients_cannot_exhaust_file_descriptors() {
         let open = metric("warren_process_open_files ")?;
         if range.contains(&open) { Ok(open) } else { Err(format!("{open} are open")) }
     };
+    let address = cluster.setting(Node(1), "amqp", "listen");
+    let clients: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(&address).unwrap()).collect();
     let peak = eventually("connection limit reached", || open_files_in(140..u64::MAX));
     assert!(peak < 224, "{peak} are open");
     assert_eq!(running.try_wait().unwrap(), None);

@@ -65,6 +65,14 @@ pub fn eventually<T>(what: &str, mut poll: impl FnMut() -> Result<T, String>) ->
     }
 }
 
+/// Waits until a file contains this text, and returns its contents.
+pub fn await_file(file: &Path, text: &str) -> String {
+    eventually(&format!("{text:?} in {}", file.display()), || {
+        let contents = std::fs::read_to_string(file).map_err(|error| error.to_string())?;
+        if contents.contains(text) { Ok(contents) } else { Err(contents) }
+    })
+}
+
 /// A running cluster.
 pub struct Cluster {
     directory: TempDir,
@@ -314,6 +322,35 @@ impl Cluster {
             let alive = nodes.iter().filter(|node| node["alive"] == true).count();
             if alive == count && view["raft_leader"].is_string() { Ok(view) } else { Err(view.to_string()) }
         })
+    }
+
+    /// Waits until a node's log contains this text, and returns the log.
+    pub fn await_log(&self, node: Node, text: &str) -> String {
+        await_file(&self.node_path(node).join("log"), text)
+    }
+
+    /// Waits until a node's metrics have exactly this line.
+    pub fn await_metric(&self, node: Node, line: &str) {
+        eventually(line, || {
+            let metrics = self.get(node, "/metrics")?;
+            if metrics.lines().any(|found| found == line) { Ok(()) } else { Err(metrics) }
+        });
+    }
+
+    /// Repeats a read-only command until its standard output contains this text.
+    pub fn await_output(&self, node: Node, args: &[&str], text: &str) -> Output {
+        eventually(text, || {
+            let output = self.cli(node, args);
+            if String::from_utf8_lossy(&output.stdout).contains(text) { Ok(output) } else { Err(format!("{output:?}")) }
+        })
+    }
+
+    /// Repeats a command until it succeeds.
+    pub fn await_success(&self, node: Node, args: &[&str]) {
+        eventually(&args.join(" "), || {
+            let output = self.cli(node, args);
+            if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+        });
     }
 
     /// The node with this name.
