@@ -1,14 +1,13 @@
 #!/bin/bash
-# Writes the licences of the libraries that are linked into the program, as these ask for: each text
-# once, below those that it is of.
+# Prints the licences of the linked libraries. Each distinct text appears once, below the libraries that use it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-declare -A folders users texts
+declare -A directories users texts
 order=()
 while read -r manifest; do
-    folder=${manifest%/Cargo.toml}
-    folders[${folder##*/}]=$folder
+    directory=${manifest%/Cargo.toml}
+    directories[${directory##*/}]=$directory
 done < <(cargo metadata --locked --format-version 1 | grep -o '"manifest_path":"[^"]*"' | cut -d '"' -f 4)
 
 echo "Libraries in the program, and their licences (SPDX). Where there is a choice, any of them holds."
@@ -21,7 +20,7 @@ while read -r name version licence; do
         [[ -v texts[$sum] ]] || order+=("$sum")
         users[$sum]+="$library, "
         texts[$sum]=$file
-    done < <(find "${folders[$name-${version#v}]}" -maxdepth 3 -type f \
+    done < <(find "${directories[$name-${version#v}]}" -maxdepth 3 -type f \
         \( -iname 'licen[sc]e*' -o -iname 'copying*' -o -iname 'notice*' \) ! -name '*.rs')
 done < <(cargo tree --locked --package warren --package warren-relay --edges normal --prefix none --format '{p} {l}' |
     sed 's/ (\*)$//; /^$/d; /(proc-macro)/d; /(\//d' | sort -u)

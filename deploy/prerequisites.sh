@@ -74,7 +74,7 @@ python)
     need openssl openssl
     need ip iproute2
     [[ -x /usr/sbin/haproxy ]] || need haproxy haproxy
-    # Debian splits what `python3 -m venv` needs off.
+    # Debian packages `python3 -m venv` separately.
     if ! command -v python3 >/dev/null 2>&1 || ! python3 -c 'import ensurepip, venv' >/dev/null 2>&1; then
         missing+=(python3-venv)
     fi
@@ -145,7 +145,7 @@ page)
     need node nodejs
     need npm npm
     [[ -n ${CHROMIUM:-} ]] || need chromium chromium
-    # The page takes this font where it is installed, as many machines have it.
+    # The page uses this common font if it is installed.
     [[ -d /usr/share/fonts/opentype/inter || -d /usr/share/fonts/truetype/inter ]] || missing+=(fonts-inter)
     ;;
 rust)
@@ -191,7 +191,7 @@ if ((${#missing[@]})); then
     mapfile -t missing < <(printf '%s\n' "${missing[@]}" | sort -u)
     echo "installing from Debian: ${missing[*]}"
     if ! command -v apt-get >/dev/null 2>&1; then
-        echo "this is no Debian machine: please install ${missing[*]} (or what they are called here)" >&2
+        echo "this system is not Debian: please install ${missing[*]} or their equivalents" >&2
         exit 1
     fi
     if ((EUID != 0)); then

@@ -8,7 +8,7 @@ warren=$(realpath "$1")
 relay=$(realpath -m "${RELAY:-${warren%/*}/warren-relay}")
 [[ -x $relay ]] || { echo "$relay is missing: build the package warren-relay, or set RELAY" >&2 && exit 2; }
 mkdir -p "$2"
-folder=$(realpath "$2")
+directory=$(realpath "$2")
 cd "$(dirname "$0")/../.."
 
 umask 022
@@ -17,7 +17,7 @@ trap 'rm -rf "$parent"' EXIT
 work=$parent/warren
 mkdir "$work"
 
-# What was built after a release is newer than that, and older than the next one.
+# A build between two releases sorts after the earlier one and before the next.
 version=${3:-$("$warren" --version | cut -d ' ' -f 2)+$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M --format=%cd)-1}
 maintainer=$(git log -1 --format='%an <%ae>')
 
@@ -54,12 +54,12 @@ sed 's|^#data = "data"$|data = "/var/lib/warren"|' deploy/warren.toml >"$work/et
 grep -q '^data = ' "$work/etc/warren/warren.toml"
 "$warren" config check "$work/etc/warren/warren.toml" >/dev/null
 
-# It puts the package beside the folder.
+# The packages are written to the parent directory.
 (cd "$work" && debian/rules binary) >"$parent/log" 2>&1 || {
     cat "$parent/log" >&2
     exit 1
 }
 for package in "$parent"/warren_*.deb "$parent"/warren-rabbitmq_*.deb; do
-    mv "$package" "$folder"
-    echo "$folder/${package##*/}"
+    mv "$package" "$directory"
+    echo "$directory/${package##*/}"
 done

@@ -42,9 +42,9 @@ impl Core {
         let (mut changes, lease_end) =
             (self.liveness.changes(), self.liveness.last_leader_contact() + timing.raft_lease);
         let has_crashed = timeout_at(lease_end, changes.wait_for(|()| self.liveness.has_crashed(leader))).await.is_ok();
-        let patience =
+        let max_silence =
             if self.liveness.live_process(leader).is_some() { timing.silence / 2 } else { timing.raft_lease };
-        has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= patience
+        has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= max_silence
     }
 
     /// The voter that should lead the catalog instead of this node.

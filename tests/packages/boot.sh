@@ -1,12 +1,12 @@
 #!/bin/bash
-# The first process of a machine: lays its file system out and becomes systemd. Whoever runs it
-# has made the machine's namespaces. Usage: boot.sh BASE FOLDER NAME
+# PID 1 of a test machine: mounts its file systems and executes systemd. The caller creates the namespaces. Usage:
+# boot.sh BASE DIRECTORY NAME
 set -euo pipefail
 
-base=$1 folder=$2 name=$3
-root=$folder/root
-mkdir "$root" "$folder/changes" "$folder/work"
-mount -t overlay -o "lowerdir=$base,upperdir=$folder/changes,workdir=$folder/work" overlay "$root"
+base=$1 directory=$2 name=$3
+root=$directory/root
+mkdir "$root" "$directory/changes" "$directory/work"
+mount -t overlay -o "lowerdir=$base,upperdir=$directory/changes,workdir=$directory/work" overlay "$root"
 cd "$root"
 echo "$name" >etc/hostname
 # As Debian's installer does.
@@ -16,7 +16,7 @@ mount -t proc proc proc
 mount --bind proc/sys proc/sys
 mount -o remount,bind,ro proc/sys
 mount -t sysfs -o ro sysfs sys
-# Not the root of the real machine's, but what is below this machine's own group.
+# Expose only this machine's cgroup subtree, not the host's root.
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 mount -t tmpfs tmpfs run
 mount -t tmpfs -o mode=755 tmpfs dev

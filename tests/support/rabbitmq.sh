@@ -27,7 +27,7 @@ rabbitmq_second_listener='127.0.0.2:$(RABBITMQ_NODE_PORT)'
 rabbitmq_install() {
     if [[ ! -x $rabbitmq_bin/rabbitmq-server ]]; then
         "$(dirname "${BASH_SOURCE[0]}")/../../deploy/prerequisites.sh" rabbitmq
-        # Debian starts a service at once; it is not what is tested, nor wanted.
+        # Debian's package starts a service, which the tests do not use.
         if [[ -d /run/systemd/system ]]; then
             echo "stopping and disabling the rabbitmq-server service that came with the package"
             systemctl disable --now rabbitmq-server

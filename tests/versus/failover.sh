@@ -31,7 +31,7 @@ for fault in "$@"; do
 done
 
 echo
-echo "three nodes, 500 messages a second; the queue's leader is killed, or frozen for 20 s; clients are on another node"
+echo "three nodes, 500 messages per second; the queue's leader is killed, or frozen for 20 s; clients are on another node"
 echo "the second consumer is on the leader's node"
 printf '%-24s %-7s %12s %12s %6s %10s %12s\n' broker fault 'confirm gap' 'delivery gap' lost duplicates 'connections'
 cat "$table"

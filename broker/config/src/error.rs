@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, and where each value came from.
+//! Configuration errors, and the origin of each value.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use super::source::{Place, SourceError};
 pub struct Problem {
     /// The key's path, with indices into arrays as decimal numbers.
     pub path: Vec<String>,
-    /// What is wrong and what was expected.
+    /// The problem, and the expected value.
     pub reason: String,
 }
 

@@ -53,7 +53,7 @@ pub enum SourceError {
     Text {
         /// The first place that is not text.
         place: Place,
-        /// What is there, and what to do about it.
+        /// The problem, and how to fix it.
         reason: String,
     },
     /// The file is not TOML.
@@ -61,7 +61,7 @@ pub enum SourceError {
     Syntax {
         /// The place of the mistake.
         place: Place,
-        /// What the parser reports.
+        /// The parser's error.
         reason: String,
     },
 }

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_says_what_a_file_is() {
+    fn a_byte_order_mark_determines_the_encoding() {
         let text = "# größe\n";
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
         assert_eq!(decode(text.as_bytes()).unwrap(), text);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_named_with_what_to_do() {
+    fn unsupported_encodings_are_reported_with_advice() {
         let error = decode(b"a = 1\n# gr\xf6\xdfe\n").unwrap_err();
         assert_eq!(error.before, "a = 1\n# gr");
         assert_eq!(error.reason, "the byte 0xf6 ('ö' in Latin-1) is not UTF-8; save the file as UTF-8");

@@ -208,7 +208,7 @@ as_text!(Period);
 as_text!(Size);
 as_text!(Share);
 
-/// What the error for a wrong value says was expected.
+/// Describes the expected syntax for error messages.
 trait Written: FromStr<Err = UnitError> {
     const EXPECTED: &'static str;
 }

@@ -13,11 +13,11 @@ use flate2::write::GzEncoder;
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=page");
-    // Cargo runs this in the crate's folder.
-    let folder = Path::new("page");
+    // Cargo runs this in the crate's directory.
+    let directory = Path::new("page");
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
     let mut files = Vec::new();
-    find(folder, &mut files)?;
+    find(directory, &mut files)?;
     files.sort();
     let mut contents = files.iter().map(fs::read).collect::<io::Result<Vec<_>>>()?;
     let mut version = DefaultHasher::new();
@@ -32,13 +32,13 @@ fn main() -> io::Result<()> {
         }
         let mut zipped = GzEncoder::new(Vec::new(), Compression::best());
         zipped.write_all(plain)?;
-        // Builds of several checkouts may share one target folder, so the list names files beside it.
+        // Builds of several checkouts may share one target directory, so the list names files beside it.
         let (plain_at, zipped_at) = (format!("{nth}.plain"), format!("{nth}.gz"));
         fs::write(out.join(&plain_at), &*plain)?;
         fs::write(out.join(&zipped_at), zipped.finish()?)?;
         let mut tag = DefaultHasher::new();
         plain.hash(&mut tag);
-        let path = format!("/page/{}", file.strip_prefix(folder).map_err(io::Error::other)?.display());
+        let path = format!("/page/{}", file.strip_prefix(directory).map_err(io::Error::other)?.display());
         let (tag, media) = (format!("\"{:016x}\"", tag.finish()), media(file)?);
         writeln!(
             list,
@@ -50,8 +50,8 @@ fn main() -> io::Result<()> {
     fs::write(out.join("page.rs"), list)
 }
 
-fn find(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn find(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         match path.is_dir() {
             true => find(&path, files)?,

@@ -94,51 +94,54 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 Ok(trial.overwritten.into_iter().filter(|_| is_accepted).map(Item::new).collect())
             })?;
             let path = format!("{}?skip_mistakes={skip_mistakes}", path(from.vhost.as_ref()));
-            let told: Imported = client.post_text(&path, text).map_err(|error| match error {
+            let imported: Imported = client.post_text(&path, text).map_err(|error| match error {
                 ClientError::Refused { status: 400, reason } => {
                     let of_file = |line| format!("{}:{line}", from.file.display());
                     CliError::Failed(reason.lines().map(of_file).collect::<Vec<_>>().join("\n"))
                 }
                 other => other.into(),
             })?;
-            let done = match told.changes {
+            let done = match imported.changes {
                 0 => "no changes: all definitions already exist".to_owned(),
                 changes => format!("imported: {}", plural(changes, "change")),
             };
-            show(&from.file, told, "overwrote", &done)
+            show(&from.file, imported, "overwrote", &done)
         }
         Action::Check { from } => {
             let path = format!("{}?check=true", path(from.vhost.as_ref()));
-            let told: Imported = client.post_text(&path, read(&from.file)?)?;
-            let sound = match told.mistakes.len() {
+            let imported: Imported = client.post_text(&path, read(&from.file)?)?;
+            let sound = match imported.mistakes.len() {
                 0 => "the file is valid and can be imported".to_owned(),
                 mistakes => format!("{}: the file cannot be imported", plural(mistakes, "error")),
             };
-            show(&from.file, told, "would overwrite", &sound)
+            show(&from.file, imported, "would overwrite", &sound)
         }
     }
 }
 
 /// Shows the result for a file: one mistake per line, as compilers do.
-fn show(file: &Path, told: Imported, verb: &str, at_last: &str) -> Result<ExitCode, CliError> {
-    let code = if told.mistakes.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
-    output::show(told, |told| {
-        told.mistakes.iter().try_for_each(|mistake| output::say(&format!("{}:{mistake}", file.display())))?;
-        told.warnings.iter().for_each(|warning| output::complain(&format!("warning: {}:{warning}", file.display())));
-        say_notes(&told.notes)?;
-        told.overwritten.iter().try_for_each(|name| output::say(&format!("{verb} {}", text::line(name))))?;
-        output::say(at_last)
+fn show(file: &Path, imported: Imported, verb: &str, footer: &str) -> Result<ExitCode, CliError> {
+    let code = if imported.mistakes.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    output::show(imported, |imported| {
+        imported.mistakes.iter().try_for_each(|mistake| output::say(&format!("{}:{mistake}", file.display())))?;
+        imported
+            .warnings
+            .iter()
+            .for_each(|warning| output::complain(&format!("warning: {}:{warning}", file.display())));
+        print_notes(&imported.notes)?;
+        imported.overwritten.iter().try_for_each(|name| output::say(&format!("{verb} {}", text::line(name))))?;
+        output::say(footer)
     })?;
     Ok(code)
 }
 
 /// Shows notes. If the same one applies to many things, it is shown once.
-pub(super) fn say_notes(notes: &[Remark]) -> Result<(), CliError> {
-    const NAMED: usize = 3;
+pub(super) fn print_notes(notes: &[Remark]) -> Result<(), CliError> {
+    const MAX_LISTED: usize = 3;
     let mut by_text: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     notes.iter().for_each(|note| by_text.entry(&note.says).or_default().push(&note.path));
     by_text.into_iter().try_for_each(|(says, of)| {
-        let more = if of.len() > NAMED { format!(" and {} more", of.len() - NAMED) } else { String::new() };
-        output::say(&format!("note: {}{more}: {says}", of[..of.len().min(NAMED)].join(", ")))
+        let more = if of.len() > MAX_LISTED { format!(" and {} more", of.len() - MAX_LISTED) } else { String::new() };
+        output::say(&format!("note: {}{more}: {says}", of[..of.len().min(MAX_LISTED)].join(", ")))
     })
 }

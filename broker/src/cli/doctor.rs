@@ -17,12 +17,12 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let findings = doctor::examine(&args.settings.load()?);
-    let is_well = findings.iter().all(|finding| finding.grade < Grade::Problem);
-    output::show(&findings, |findings| findings.iter().try_for_each(tell))?;
-    Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let is_healthy = findings.iter().all(|finding| finding.grade < Grade::Problem);
+    output::show(&findings, |findings| findings.iter().try_for_each(print_finding))?;
+    Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn tell(Finding { about, grade, says, advice }: &Finding) -> Result<(), CliError> {
+fn print_finding(Finding { about, grade, says, advice }: &Finding) -> Result<(), CliError> {
     let grade = match grade {
         Grade::Ok => "ok",
         Grade::Warning => "warning",

@@ -55,7 +55,7 @@ pub enum CliError {
     /// Something could not be done with a file or a program.
     #[error("cannot {action} {}: {error}", path.display())]
     File {
-        /// What could not be done.
+        /// The action that failed.
         action: &'static str,
         /// The path of the file.
         path: PathBuf,
@@ -65,7 +65,7 @@ pub enum CliError {
     /// There is no backup, or nothing of it comes back.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// A migration cannot go on.
+    /// A migration cannot continue.
     #[error(transparent)]
     Migrate(#[from] warren_migrate::MigrateError),
     /// The arguments do not fit together, or are not what was expected.

@@ -19,7 +19,7 @@ use warren_migrate::{
 use warren_replication::plural;
 
 use super::client::{Client, Target, text_or_file, uri};
-use super::definitions::say_notes;
+use super::definitions::print_notes;
 use super::removal::{Consent, Item};
 use super::{CliError, migrate_kafka, output};
 
@@ -124,7 +124,7 @@ fn from_rabbitmq(args: &Args) -> Result<ExitCode, CliError> {
         output::overwrote(imported.overwritten)?;
         notes.extend(imported.notes);
     }
-    say_notes(&notes)?;
+    print_notes(&notes)?;
     write_policies(args, &policy_text)?;
     [problems, policy_problems].iter().try_for_each(print_problems)?;
     output::say("definitions are imported")?;

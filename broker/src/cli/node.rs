@@ -14,7 +14,7 @@ use super::removal::{Consent, Item};
 use super::{CliError, decommission, output};
 
 /// How often the progress of a drain is checked.
-const GLANCE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What to do with a node.
 pub(super) type Args = Ask<Action>;
@@ -101,17 +101,17 @@ fn path(name: &str) -> String {
 fn drain(client: &Client, name: &str, timeout: Duration) -> Result<ExitCode, CliError> {
     let deadline = Instant::now() + timeout;
     let mut view: DrainView = client.put(&path(name), &())?;
-    let mut said = None;
+    let mut last_printed = None;
     while view.moving + view.waiting > 0 && Instant::now() < deadline {
         let now = (view.moving, view.waiting);
-        if said.replace(now) != Some(now) {
+        if last_printed.replace(now) != Some(now) {
             let (moving, waiting) = now;
             output::say(&format!(
                 "transferring {}; {waiting} waiting for a mirror to catch up",
                 plural(moving, "queue")
             ))?;
         }
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
         view = client.get(&path(name), &[])?;
     }
     let drained = view.moving + view.waiting == 0 && view.stuck.is_empty();
@@ -147,8 +147,8 @@ mod tests {
         let mut view = DrainView { node: "node-1".to_owned(), drained: true, ..DrainView::default() };
         assert_eq!(outcome(&view), ["node-1 is drained"]);
         view.stuck.push("orders in /".to_owned());
-        let told = outcome(&view);
-        assert_eq!(told[0], "orders in / cannot be moved: no other running node has a replica");
-        assert!(told[1].starts_with("node-1 is NOT drained: 1 queue will be unavailable"), "{told:?}");
+        let sentences = outcome(&view);
+        assert_eq!(sentences[0], "orders in / cannot be moved: no other running node has a replica");
+        assert!(sentences[1].starts_with("node-1 is NOT drained: 1 queue will be unavailable"), "{sentences:?}");
     }
 }

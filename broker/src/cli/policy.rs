@@ -21,9 +21,9 @@ use super::removal::{Consent, Item, Question};
 use super::{CliError, output};
 
 /// How long a check may wait for the cluster, and how often queues are checked.
-const GLANCE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many of the queues that are not ready are named.
-const SHOWN: usize = 10;
+const MAX_LISTED: usize = 10;
 /// Paths of the API for policy files.
 const APPLY: &str = "/api/policies";
 const DIFF: &str = "/api/policies/diff";
@@ -209,7 +209,7 @@ impl Checked {
         let PolicyFile { policies, mut notes } = policy::read(file)?;
         notes.extend(policy::ties(&policies));
         // Without a cluster, the warnings about its nodes are left out; that is no error.
-        let cluster = Client::with_timeout(target, GLANCE).get::<ClusterView>("/api/nodes", &[]).ok();
+        let cluster = Client::with_timeout(target, POLL_INTERVAL).get::<ClusterView>("/api/nodes", &[]).ok();
         let nodes = cluster.map(|it| Nodes::new(it.nodes.iter().map(|node| (node.name.as_str(), node.zone.as_str()))));
         let warnings = policy::warnings(&policies, nodes.as_ref());
         Ok(Self { policies: policies.len(), warnings, notes })
@@ -301,12 +301,12 @@ fn settle(client: &Client, wait: Duration) -> Result<ExitCode, CliError> {
         }
         if Instant::now() >= deadline {
             output::complain(&format!("still moving {} of {}:", moving.len(), plural(queues.len(), "queue")));
-            for queue in moving.iter().take(SHOWN) {
+            for queue in moving.iter().take(MAX_LISTED) {
                 output::complain(&format!("  {} in vhost {}: {}", queue.name, queue.vhost, queue.why));
             }
             return Ok(ExitCode::FAILURE);
         }
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -14,7 +14,7 @@ use super::server::Settings;
 use super::{CliError, output};
 
 /// How many of the queues that are in sync are named. The others lose messages, so all of them are named.
-const NAMED: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// On which node's data, with the node stopped.
 #[derive(Debug, clap::Args)]
@@ -51,7 +51,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         (Copy::Nothing, "No replica on this node; will be empty"),
     ] {
         let of: Vec<&Kept> = recovery.queues.iter().filter(|queue| queue.copy == copy).collect();
-        let limit = if copy == Copy::InSync { NAMED } else { usize::MAX };
+        let limit = if copy == Copy::InSync { MAX_LISTED } else { usize::MAX };
         if !of.is_empty() {
             output::say(&format!("{says} ({}): {}", plural(of.len(), "queue"), names(&of, limit)))?;
         }

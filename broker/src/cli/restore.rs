@@ -39,10 +39,10 @@ pub(super) struct Args {
     target: Target,
 }
 
-/// What came of it.
+/// The result of a restore.
 #[derive(Debug, Default, Serialize)]
-struct Told {
-    /// What is to be said of definitions.
+struct Summary {
+    /// Notes from the import of definitions.
     definitions: Vec<String>,
     queues: Vec<QueueOutcome>,
     /// The partitions of the selected topic that the cluster has not lost.
@@ -60,28 +60,28 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let client = (!args.check).then(|| Client::new(&args.target));
     let number = if args.again { rand::random() } else { manifest.number };
     let mut restore = Restore { source: &source, client: client.as_ref(), number, originals: Originals::default() };
-    let mut told = Told { skipped: restore.select(&mut manifest.queues, &scope)?, ..Told::default() };
-    told.unread = restore.select_unread(manifest.unread, &scope);
-    if scope.queue.is_some() && manifest.queues.is_empty() && told.skipped.is_empty() && told.unread.is_empty() {
+    let mut summary = Summary { skipped: restore.select(&mut manifest.queues, &scope)?, ..Summary::default() };
+    summary.unread = restore.select_unread(manifest.unread, &scope);
+    if scope.queue.is_some() && manifest.queues.is_empty() && summary.skipped.is_empty() && summary.unread.is_empty() {
         return Err(CliError::Failed(format!("{} does not contain {scope}", args.from.display())));
     }
     if !args.again {
         restore.find_originals(&manifest.queues, &scope)?;
     }
     if let Some(client) = client.as_ref().filter(|_| !args.messages_only) {
-        told.definitions = restore.restore_definitions(client, &scope)?;
+        summary.definitions = restore.restore_definitions(client, &scope)?;
     }
     let bar = bar();
-    told.queues = restore.run(&manifest.queues, args.jobs, &|messages| bar.inc(messages));
+    summary.queues = restore.run(&manifest.queues, args.jobs, &|messages| bar.inc(messages));
     bar.finish_and_clear();
-    let is_whole =
-        told.queues.iter().all(|back| back.problem().is_none()) && told.unread.iter().all(|it| it.earlier.is_some());
-    output::show(&told, |told| {
-        told.definitions.iter().try_for_each(|says| output::say(says))?;
-        if !told.skipped.is_empty() {
-            output::say(&format!("these streams still exist and are left unchanged: {}", told.skipped.join(", ")))?;
+    let is_whole = summary.queues.iter().all(|back| back.problem().is_none())
+        && summary.unread.iter().all(|it| it.earlier.is_some());
+    output::show(&summary, |summary| {
+        summary.definitions.iter().try_for_each(|says| output::say(says))?;
+        if !summary.skipped.is_empty() {
+            output::say(&format!("these streams still exist and are left unchanged: {}", summary.skipped.join(", ")))?;
         }
-        for Unread { vhost, name, why, earlier } in &told.unread {
+        for Unread { vhost, name, why, earlier } in &summary.unread {
             let lack = earlier.map_or_else(
                 || "the backup lacks messages of it".to_owned(),
                 |time| format!("the backup has its messages from {}", moment(time)),
@@ -90,14 +90,14 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 "queue '{name}' in vhost '{vhost}': {lack}, because it was not read completely: {why}"
             ))?;
         }
-        tell(args, &told.queues)
+        print_outcomes(args, &summary.queues)
     })?;
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn tell(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
+fn print_outcomes(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
     let header = ["vhost", "queue", "in the backup", "restored", "already restored", "backup ends at"];
-    // Queues that were never used say nothing.
+    // Unused queues are omitted.
     let used = done.iter().filter(|back| back.next > 0 || back.problem().is_some());
     let rows = used.map(|back| {
         let QueueOutcome { vhost, name, messages, restored, known, next, time, .. } = back;

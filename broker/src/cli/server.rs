@@ -1,4 +1,4 @@
-//! `warren server`: runs a node until it is told to stop.
+//! `warren server`: runs a node until it is stopped.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,7 +17,7 @@ use crate::telemetry;
 
 /// Pause before a node restarts itself, so that a lasting shortage does not make it restart in a
 /// busy loop.
-const BREATH: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// The variable that makes the re-executed program a stopped process. It holds a [`Stopped`] as JSON.
 const STOPPED: &str = "WARREN_STOPPED";
@@ -69,7 +69,7 @@ pub(super) fn parse_setting(text: &str) -> Result<(String, String), ValueError> 
     }
 }
 
-/// Runs until SIGTERM or SIGINT and a clean stop, or until the node cannot go on.
+/// Runs until SIGTERM or SIGINT and a clean stop, or until a fatal error.
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if args.settings.rabbitmq {
         return rabbitmq_server::run(&args.settings, false);
@@ -147,7 +147,7 @@ pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>
         match warren_node::run(config, log, on_serving, Box::pin(stop)).await {
             Err(error) if error.is_restartable() => {
                 tracing::warn!("restarting the node: {error}");
-                tokio::time::sleep(BREATH).await;
+                tokio::time::sleep(RESTART_DELAY).await;
                 if restart::is_stop_requested() {
                     return Ok(());
                 }
@@ -184,8 +184,8 @@ struct PidFile(PathBuf);
 
 impl PidFile {
     fn write(path: PathBuf) -> Result<Self, CliError> {
-        if let Some(folder) = path.parent().filter(|folder| *folder != Path::new("")) {
-            std::fs::create_dir_all(folder).map_err(CliError::file("create the directory", folder))?;
+        if let Some(directory) = path.parent().filter(|directory| *directory != Path::new("")) {
+            std::fs::create_dir_all(directory).map_err(CliError::file("create the directory", directory))?;
         }
         write_pid_file(&path, std::process::id()).map_err(CliError::file("write", &path))?;
         Ok(Self(path))

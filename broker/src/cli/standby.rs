@@ -96,11 +96,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         }
         Action::Status => {
             let view: StandbyView = client.get(STANDBY, &[])?;
-            let is_well = view.problems.is_empty()
+            let is_healthy = view.problems.is_empty()
                 && view.role != Role::SteppedDown
                 && view.lag.is_none_or(|lag| lag.unknown == 0);
             output::show(view, status)?;
-            return Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            return Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         Action::TakeOver { force } => {
             let lag: Option<StandbyLag> = client.post("/api/standby/take-over", &json!({"force": force}))?;

@@ -22,7 +22,7 @@ pub(super) struct Args {
 }
 
 /// An imbalance above this fraction comes with the advice to rebalance.
-const NOTABLE: f64 = 0.2;
+const IMBALANCE_THRESHOLD: f64 = 0.2;
 
 /// The most broken links that are named.
 const MAX_LINKS: usize = 10;
@@ -105,7 +105,7 @@ fn balance_lines(balance: &BalanceView) -> Vec<String> {
     let measures = [("replicas", replicas), ("leaders", leaders), ("disk", disk), ("traffic", traffic)];
     let running = balance.rebalance.as_ref().filter(|rebalance| rebalance.state == RebalanceState::Running);
     let is_idle = running.is_none() && balance.decommissions.is_empty();
-    let is_notable = measures.iter().any(|(_, value)| *value > NOTABLE);
+    let is_notable = measures.iter().any(|(_, value)| *value > IMBALANCE_THRESHOLD);
     let advice = if is_notable && is_idle { "; see `warren queues rebalance --dry-run`" } else { "" };
     let measures = measures.map(|(name, value)| format!("{name} {:.0}%", value * 100.0));
     let mut lines = vec![format!("imbalance: {}{advice}", measures.join(", "))];

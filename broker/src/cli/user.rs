@@ -76,8 +76,8 @@ pub(super) struct NewPassword {
 impl NewPassword {
     fn get(&self) -> Result<Secret, CliError> {
         let unreadable = |error| CliError::Failed(format!("cannot read the password: {error}"));
-        let said = self.new_password_file.as_ref().or(self.new_password.as_ref());
-        let password = match said.map(Secret::expose) {
+        let source = self.new_password_file.as_ref().or(self.new_password.as_ref());
+        let password = match source.map(Secret::expose) {
             None if stdin().is_terminal() => {
                 let ask = |prompt| rpassword::prompt_password(prompt).map_err(unreadable);
                 let first = ask("New password: ")?;

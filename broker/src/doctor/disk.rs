@@ -1,5 +1,4 @@
-//! The data directory and its disk: who can read it, how much is free, how quick a sync is, and whether it can
-//! be true that something is on the disk after one.
+//! Checks the data directory: permissions, free space, and whether the fsync latency is acceptable and plausible.
 
 use std::fs::File;
 use std::io::Write;
@@ -16,17 +15,17 @@ const DATA: &str = "data";
 const SPACE: &str = "space";
 const DISK: &str = "disk";
 
-/// What one sync writes: about as much as a small group commit.
+/// The write before each sync, about the size of a small group commit.
 const BLOCK: usize = 4 << 10;
-/// How many syncs are timed at most, and for how long.
+/// Limits on the number and the total duration of the timed syncs.
 const SYNCS: usize = 200;
-const LONGEST: Duration = Duration::from_secs(2);
-/// No disk needs less than this for a write that it really keeps: it takes as long to ask the fastest one.
+const MAX_SYNC_TEST_TIME: Duration = Duration::from_secs(2);
+/// A faster sync cannot have reached the disk.
 const TOO_QUICK: Duration = Duration::from_micros(8);
 /// Every confirm waits for one sync on each node.
-const SLOW: Duration = Duration::from_millis(20);
+const SLOW_SYNC: Duration = Duration::from_millis(20);
 
-/// File systems that no data directory should be on, by the numbers that Linux gives them.
+/// Unsuitable file systems, by their Linux magic numbers.
 const UNFIT: [(i64, &str); 4] = [
     (0x0102_1994, "tmpfs: its contents are lost on reboot"),
     (0x6969, "NFS: its locking and fsync semantics are not safe for the store"),
@@ -34,20 +33,20 @@ const UNFIT: [(i64, &str); 4] = [
     (0xfe53_4d42, "SMB: its locking and fsync semantics are not safe for the store"),
 ];
 
-pub(super) fn look(config: &Config) -> Vec<Finding> {
+pub(super) fn check(config: &Config) -> Vec<Finding> {
     let data = &config.node.data;
-    // Before the first start it is made in the nearest directory that is there.
-    let Some(folder) = data
+    // Before the first start, the nearest existing ancestor stands in for the data directory.
+    let Some(directory) = data
         .ancestors()
-        .map(|folder| if folder.as_os_str().is_empty() { Path::new(".") } else { folder })
-        .find(|folder| folder.exists())
+        .map(|directory| if directory.as_os_str().is_empty() { Path::new(".") } else { directory })
+        .find(|directory| directory.exists())
     else {
         return Vec::new();
     };
-    let file = match tempfile::tempfile_in(folder) {
+    let file = match tempfile::tempfile_in(directory) {
         Ok(file) => file,
         Err(error) => {
-            let says = format!("{} is not writable: {error}", folder.display());
+            let says = format!("{} is not writable: {error}", directory.display());
             return vec![Finding::problem(
                 DATA,
                 says,
@@ -55,26 +54,26 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
             )];
         }
     };
-    vec![permissions(data, folder), space(config, folder), kind(folder), sync(file, folder)]
+    vec![permissions(data, directory), space(config, directory), kind(directory), sync(file, directory)]
 }
 
-fn permissions(data: &Path, folder: &Path) -> Finding {
-    if data != folder {
+fn permissions(data: &Path, directory: &Path) -> Finding {
+    if data != directory {
         return Finding::ok(DATA, format!("{} will be created at the first start", data.display()));
     }
-    let mode = folder.metadata().map_or(0, |folder| folder.permissions().mode());
+    let mode = directory.metadata().map_or(0, |directory| directory.permissions().mode());
     match mode & 0o007 {
-        0 => Finding::ok(DATA, format!("{} is not accessible to other users", folder.display())),
+        0 => Finding::ok(DATA, format!("{} is not accessible to other users", directory.display())),
         _ => {
-            let says = format!("{} contains messages and is accessible to all local users", folder.display());
-            Finding::warning(DATA, says, format!("chmod o= {}", folder.display()))
+            let says = format!("{} contains messages and is accessible to all local users", directory.display());
+            Finding::warning(DATA, says, format!("chmod o= {}", directory.display()))
         }
     }
 }
 
-fn space(config: &Config, folder: &Path) -> Finding {
+fn space(config: &Config, directory: &Path) -> Finding {
     let (free, limit) =
-        (warren_node::free(folder).unwrap_or(u64::MAX), config.alarms.min_disk_free(warren_node::memory("self")));
+        (warren_node::free(directory).unwrap_or(u64::MAX), config.alarms.min_disk_free(warren_node::memory("self")));
     let says = format!("{} free; publishers are blocked below {}", bytes(free), bytes(limit));
     let advice = "free up disk space, or lower alarms.disk-free-limit";
     match free {
@@ -84,24 +83,24 @@ fn space(config: &Config, folder: &Path) -> Finding {
     }
 }
 
-fn kind(folder: &Path) -> Finding {
-    let kind = rustix::fs::statfs(folder).map_or(0, |system| system.f_type);
+fn kind(directory: &Path) -> Finding {
+    let kind = rustix::fs::statfs(directory).map_or(0, |system| system.f_type);
     match UNFIT.iter().find(|(unfit, _)| *unfit == kind) {
         Some((_, what)) => {
-            let says = format!("{} is on {what}", folder.display());
+            let says = format!("{} is on {what}", directory.display());
             Finding::problem(DISK, says, "set node.data to a directory on a local disk")
         }
-        None => Finding::ok(DISK, format!("{} is on a local disk", folder.display())),
+        None => Finding::ok(DISK, format!("{} is on a local disk", directory.display())),
     }
 }
 
 /// Times syncs of a file.
-fn sync(mut file: File, folder: &Path) -> Finding {
+fn sync(mut file: File, directory: &Path) -> Finding {
     let (begun, mut took) = (Instant::now(), Vec::with_capacity(SYNCS));
-    while took.len() < SYNCS && begun.elapsed() < LONGEST {
+    while took.len() < SYNCS && begun.elapsed() < MAX_SYNC_TEST_TIME {
         let started = Instant::now();
         if let Err(error) = file.write_all(&[0x77; BLOCK]).and_then(|()| file.sync_data()) {
-            let says = format!("a write to {} failed: {error}", folder.display());
+            let says = format!("a write to {} failed: {error}", directory.display());
             return Finding::problem(DISK, says, "see the kernel's log (dmesg)");
         }
         took.push(started.elapsed());
@@ -120,7 +119,7 @@ fn judge(took: &mut [Duration]) -> Finding {
          (`cache=unsafe`), libeatmydata, or a file system without barriers";
         return Finding::problem(DISK, says, advice);
     }
-    match median > SLOW {
+    match median > SLOW_SYNC {
         true => Finding::warning(DISK, says, "every confirm waits for an fsync: use a disk with lower write latency"),
         false => Finding::ok(DISK, says),
     }
@@ -133,18 +132,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sync_is_neither_slower_nor_quicker_than_a_disk() {
+    fn slow_and_implausibly_fast_syncs_are_reported() {
         let judged = |micros: u64| judge(&mut [Duration::from_micros(micros); 10]).grade;
         assert_eq!([2, 90, 30_000].map(judged), [Grade::Problem, Grade::Ok, Grade::Warning]);
     }
 
     #[test]
-    fn a_data_folder_is_for_its_owner_and_leaves_nothing_behind() {
-        let folder = tempfile::tempdir().unwrap();
+    fn the_data_directory_must_be_private_and_the_check_leaves_no_files() {
+        let directory = tempfile::tempdir().unwrap();
         let mut config = Config::default();
-        config.node.data = folder.path().join("to/come");
+        config.node.data = directory.path().join("to/come");
         let about = |config: &Config| {
-            let found = look(config);
+            let found = check(config);
             found.into_iter().find(|finding| finding.about == DATA).unwrap()
         };
         assert!(about(&config).says.ends_with("will be created at the first start"));
@@ -155,6 +154,6 @@ mod tests {
         }
         assert_eq!(std::fs::read_dir(&config.node.data).unwrap().count(), 0);
         config.alarms.disk_free_limit = warren_config::Size::bytes(u64::MAX);
-        assert!(look(&config).iter().any(|finding| finding.about == SPACE && finding.grade == Grade::Problem));
+        assert!(check(&config).iter().any(|finding| finding.about == SPACE && finding.grade == Grade::Problem));
     }
 }

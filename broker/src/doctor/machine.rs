@@ -1,4 +1,4 @@
-//! What the machine gives the node: open files and memory.
+//! Checks the limits on open files and memory.
 
 use procfs::process::{LimitValue, Process};
 use warren_broker::process::descriptors::{self, Shares};
@@ -10,11 +10,11 @@ use crate::cli::bytes;
 
 const FILES: &str = "files";
 const MEMORY: &str = "memory";
-/// A node with less memory than this until publishers are blocked soon blocks them.
-const LITTLE: u64 = 256 << 20;
+/// A lower memory limit blocks publishers too early.
+const MIN_MEMORY: u64 = 256 << 20;
 
-/// If the node runs, as this process, its own limits count.
-pub(super) fn look(config: &Config, process: Option<i32>) -> Vec<Finding> {
+/// Uses the limits of the node's `process` if it is running.
+pub(super) fn check(config: &Config, process: Option<i32>) -> Vec<Finding> {
     vec![files(config, process), memory(config, process)]
 }
 
@@ -41,7 +41,7 @@ fn room(who: &str, limit: usize, wanted: usize) -> Finding {
     Finding::warning(FILES, says, advice)
 }
 
-/// The power of two that is a sufficient limit for so many clients.
+/// The power of two that is a sufficient limit for this many clients.
 fn enough(clients: usize) -> usize {
     let mut limit = 1_024;
     while Shares::of(limit).clients < clients && limit < 1 << 20 {
@@ -62,7 +62,7 @@ fn memory(config: &Config, process: Option<i32>) -> Finding {
             let advice = "lower alarms.memory-high-watermark: the node would be killed before reaching it";
             Finding::problem(MEMORY, says, advice)
         }
-        _ if limit < LITTLE => Finding::warning(MEMORY, says, "add memory, or raise alarms.memory-high-watermark"),
+        _ if limit < MIN_MEMORY => Finding::warning(MEMORY, says, "add memory, or raise alarms.memory-high-watermark"),
         _ => Finding::ok(MEMORY, says),
     }
 }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_files_are_told_with_how_many_are_enough() {
+    fn a_low_file_limit_is_reported_with_a_sufficient_value() {
         assert_eq!(room("it", 65_536, 10_000).grade, Grade::Ok);
         let few = room("it", 1_024, 10_000);
         assert_eq!(
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_above_all_memory_is_none() {
+    fn a_limit_above_physical_memory_is_reported() {
         let mut config = Config::default();
         assert!(memory(&config, None).grade < Grade::Problem);
         config.alarms.memory_high_watermark = Share::Size(warren_config::Size::bytes(u64::MAX));

@@ -15,28 +15,28 @@ mod secrets;
 use serde::Serialize;
 use warren_config::Config;
 
-/// How good something is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Grade {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// The node can work, and somebody should know this.
+    /// The node can run, but needs attention.
     Warning,
-    /// The node cannot work, or cannot keep what it promises.
+    /// The node cannot run, or cannot keep its guarantees.
     Problem,
 }
 
-/// Something that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// What it is about, in a word.
+    /// The subject, in one word.
     pub about: &'static str,
-    /// How good it is.
+    /// The severity.
     pub grade: Grade,
-    /// What was found.
+    /// The description.
     pub says: String,
-    /// What to do about it.
+    /// The recommended fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
@@ -55,9 +55,9 @@ impl Finding {
     }
 }
 
-/// Looks at everything that a node with this configuration needs.
+/// Runs all checks for a node with this configuration.
 #[must_use]
 pub fn examine(config: &Config) -> Vec<Finding> {
-    let (ports, process) = ports::look(config);
-    [ports, peers::look(config), machine::look(config, process), disk::look(config), secrets::look(config)].concat()
+    let (ports, process) = ports::check(config);
+    [ports, peers::check(config), machine::check(config, process), disk::check(config), secrets::check(config)].concat()
 }

@@ -1,5 +1,4 @@
-//! The other nodes, as far as the configuration names them: whether their names resolve, whether they can
-//! be reached and let this node in, and what time it is there.
+//! Checks the configured peers: name resolution, reachability, authentication and clock skew.
 
 use std::io::{Error, ErrorKind};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
@@ -18,9 +17,9 @@ const CLOCK: &str = "clock";
 /// How long a connection may take.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Clocks may differ by this many milliseconds.
-const APART: u64 = 1_000;
+const MAX_CLOCK_SKEW_MS: u64 = 1_000;
 
-pub(super) fn look(config: &Config) -> Vec<Finding> {
+pub(super) fn check(config: &Config) -> Vec<Finding> {
     let trust = match warren_node::trust(config) {
         Ok(trust) => trust,
         Err(error) => {
@@ -55,7 +54,7 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
         return findings;
     }
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => others.iter().for_each(|other| findings.extend(meet(config, &trust, *other, &runtime))),
+        Ok(runtime) => others.iter().for_each(|other| findings.extend(check_peer(config, &trust, *other, &runtime))),
         Err(error) => findings.push(Finding::problem(PEERS, format!("not checked: {error}"), "try again")),
     }
     findings
@@ -93,8 +92,8 @@ fn is_own(address: SocketAddr, own: &[SocketAddr]) -> bool {
     own.contains(&address) || !address.ip().is_loopback() && UdpSocket::bind((address.ip(), 0)).is_ok()
 }
 
-/// What there is to say of another node.
-fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime::Runtime) -> Vec<Finding> {
+/// Probes a peer.
+fn check_peer(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime::Runtime) -> Vec<Finding> {
     if let Err(error) = TcpStream::connect_timeout(&at, TIMEOUT) {
         return vec![unreachable(at, &error, "cluster.seeds")];
     }
@@ -109,7 +108,7 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
             return vec![Finding::problem(PEERS, format!("the node at {at} rejects this node: {why}"), advice)];
         }
     };
-    // Nodes write their own addresses so.
+    // Nodes advertise their addresses in this form.
     let reached = peer.parse().map_or(Ok(()), |peer: SocketAddr| {
         let reached = TcpStream::connect_timeout(&peer, TIMEOUT).map(drop);
         reached.map_err(|error| unreachable(peer, &error, &format!("peer.listen of {name}")))
@@ -129,7 +128,7 @@ fn meet(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::runtime
 
 fn unreachable(at: SocketAddr, error: &Error, option: &str) -> Finding {
     match error.kind() {
-        // Its machine answers.
+        // The host is reachable.
         ErrorKind::ConnectionRefused => {
             let says = format!("connection refused at {at} ({option})");
             Finding::warning(PEERS, says, "start that node, unless it is meant to join later")
@@ -144,7 +143,7 @@ fn unreachable(at: SocketAddr, error: &Error, option: &str) -> Finding {
 fn clock(name: &str, ahead: i64) -> Finding {
     let (seconds, direction) = (ahead.unsigned_abs() as f64 / 1_000.0, if ahead > 0 { "ahead" } else { "behind" });
     let says = format!("the clock of {name} is {seconds:.3} s {direction}");
-    match ahead.unsigned_abs() > APART {
+    match ahead.unsigned_abs() > MAX_CLOCK_SKEW_MS {
         true => {
             let advice = "synchronize all clocks with NTP (chrony, systemd-timesyncd): message expiry depends on them";
             Finding::warning(CLOCK, says, advice)
@@ -172,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_not_there_yet_is_no_problem_and_a_wrong_name_is() {
-        let nobody = TcpListener::bind("127.0.0.9:0").unwrap().local_addr().unwrap().to_string();
+    fn an_unresolvable_seed_is_a_problem_but_a_stopped_one_is_not() {
+        let closed_port = TcpListener::bind("127.0.0.9:0").unwrap().local_addr().unwrap().to_string();
         let own = Config::default().membership.listen.to_string();
-        let found = look(&config(&[own, nobody]));
+        let found = check(&config(&[own, closed_port]));
         assert_eq!(grades(&found), [(NAMES, Grade::Ok), (PEERS, Grade::Warning)], "{found:?}");
         // This top-level domain exists nowhere (RFC 2606).
-        let found = look(&config(&["nobody.invalid:7200".to_owned()]));
+        let found = check(&config(&["nobody.invalid:7200".to_owned()]));
         assert_eq!(found[0].grade, Grade::Problem, "{found:?}");
         assert!(found[0].says.starts_with("cluster.seeds: nobody.invalid:7200 does not resolve"), "{found:?}");
     }

@@ -1,4 +1,4 @@
-//! The ports that the node listens on. If it runs, it has them.
+//! Checks that the node's ports are free, or held by the node itself.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +15,7 @@ use warren_sockets::{bind_tcp, bind_udp};
 use super::Finding;
 
 const ABOUT: &str = "ports";
-/// How long the node may take to say that it runs.
+/// The timeout for detecting a running node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The addresses, with the options that set them and whether they are for UDP, too.
@@ -39,7 +39,7 @@ fn listeners(config: &Config) -> Vec<(String, SocketAddr, bool)> {
 }
 
 /// Also returns the node's process, if it runs and can be seen.
-pub(super) fn look(config: &Config) -> (Vec<Finding>, Option<i32>) {
+pub(super) fn check(config: &Config) -> (Vec<Finding>, Option<i32>) {
     let mut findings = Vec::new();
     let (mut free, mut own) = (0, Vec::new());
     let serving = serving(config);
@@ -131,18 +131,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_that_is_taken_is_told_with_who_has_it() {
+    fn a_port_in_use_is_reported_with_its_owner() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
         let mut config = Config::default();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         (config.http.listen, config.peer.listen, config.membership.listen) = (any, any, any);
         config.amqp.listen = any;
-        assert_eq!(look(&config).0, [Finding::ok("ports", "all 4 ports are free")]);
+        assert_eq!(check(&config).0, [Finding::ok("ports", "all 4 ports are free")]);
         config.amqp.listen = address;
         // No machine has an address of this range, which is for documentation.
         config.peer.listen = SocketAddr::from(([192, 0, 2, 1], 7100));
-        let (found, process) = look(&config);
+        let (found, process) = check(&config);
         assert_eq!((found.len(), process), (2, None), "{found:?}");
         let expected = format!("(process {})", std::process::id());
         assert!(found[0].says.starts_with(&format!("amqp.listen = {address} is in use by ")), "{found:?}");

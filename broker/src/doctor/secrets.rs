@@ -14,9 +14,9 @@ const SECRET: &str = "secret";
 const CERTIFICATE: &str = "certificate";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Certificates should be renewed when they have no more days than this.
-const SOON: u64 = 21;
+const RENEWAL_DAYS: u64 = 21;
 
-pub(super) fn look(config: &Config) -> Vec<Finding> {
+pub(super) fn check(config: &Config) -> Vec<Finding> {
     // A weak secret is not reported as good for its permissions.
     let weak = strength(config);
     let stored = secret(config).filter(|finding| weak.is_none() || finding.grade != Grade::Ok);
@@ -75,13 +75,13 @@ fn certificates(listener: TlsConfig) -> Vec<Finding> {
     expiry.earliest().map(|(file, time)| left(file, time.duration_since(SystemTime::now()).ok())).collect()
 }
 
-/// What there is to say of a certificate that ends after so long, or has ended.
+/// Grades a certificate by its remaining validity.
 fn left(file: &Path, left: Option<Duration>) -> Finding {
     let file = file.display();
     let advice = "renew it: the node reloads the file within seconds";
     match left.map(|left| left.as_secs() / DAY.as_secs()) {
         None => Finding::problem(CERTIFICATE, format!("{file} has expired: handshakes that need it fail"), advice),
-        Some(days) if days <= SOON => {
+        Some(days) if days <= RENEWAL_DAYS => {
             Finding::warning(CERTIFICATE, format!("{file} expires in {}", plural(days, "day")), advice)
         }
         Some(days) => Finding::ok(CERTIFICATE, format!("{file} expires in {}", plural(days, "day"))),
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_for_the_nodes_user() {
+    fn the_secret_file_must_be_private() {
         let mut config = Config::default();
         let grade = |config: &Config| secret(config).unwrap().grade;
         assert_eq!(grade(&config), Grade::Ok);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_told_before_they_end() {
+    fn certificates_are_reported_before_they_expire() {
         let grade = |days: Option<u32>| left(Path::new("c"), days.map(|days| DAY * days)).grade;
         assert_eq!([Some(90), Some(7), None].map(grade), [Grade::Ok, Grade::Warning, Grade::Problem]);
         let mut config = Config::default();

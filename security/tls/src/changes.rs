@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// How often to look whether the files have changed.
-const LOOK: Duration = Duration::from_secs(5);
+/// How often the files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Files whose changes are of interest.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Changes {
             if now != seen {
                 return;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -63,9 +63,9 @@ mod tests {
         let file = folder.path().join("a");
         let changes = Changes::of([file.clone()]);
         std::fs::write(&file, "x").unwrap();
-        tokio::time::timeout(LOOK / 2, changes.next()).await.unwrap();
-        tokio::time::timeout(LOOK * 3, changes.next()).await.unwrap_err();
+        tokio::time::timeout(POLL_INTERVAL / 2, changes.next()).await.unwrap();
+        tokio::time::timeout(POLL_INTERVAL * 3, changes.next()).await.unwrap_err();
         std::fs::remove_file(&file).unwrap();
-        tokio::time::timeout(LOOK * 2, changes.next()).await.unwrap();
+        tokio::time::timeout(POLL_INTERVAL * 2, changes.next()).await.unwrap();
     }
 }

@@ -27,7 +27,7 @@ const MARK: [u8; 2] = [b'W', 1];
 const REFUSAL: [u8; 3] = [b'W', 1, 0];
 
 const HEAD: usize = 2 + 16 + 8;
-const NOBODY: Session = [0; 16];
+const NO_SESSION: Session = [0; 16];
 /// Larger payloads travel in two parts, because a UDP datagram holds 65,507 bytes.
 const PART: usize = 60_000;
 /// How many sent datagrams are remembered with their destinations.
@@ -126,11 +126,11 @@ impl Datagrams {
             // It is not known yet whether the peer has the secret.
             let mut both = vec![payload.clone()];
             if self.tries(to) {
-                both.extend(self.parts(&keys, to, NOBODY, payload));
+                both.extend(self.parts(&keys, to, NO_SESSION, payload));
             }
             return both;
         }
-        self.parts(&keys, to, partner.unwrap_or(NOBODY), payload)
+        self.parts(&keys, to, partner.unwrap_or(NO_SESSION), payload)
     }
 
     fn tries(&mut self, to: SocketAddr) -> bool {
@@ -151,7 +151,7 @@ impl Datagrams {
         if self.sent.len() == REMEMBERED {
             self.sent.pop_front();
         }
-        let held = (partner == NOBODY).then_some(payload);
+        let held = (partner == NO_SESSION).then_some(payload);
         self.sent.push_back(Sent { numbers: first..=self.number, to, held });
         datagrams
     }
@@ -299,7 +299,7 @@ fn nonce(number: u64) -> Nonce {
 }
 
 fn draw() -> Session {
-    let mut session = NOBODY;
+    let mut session = NO_SESSION;
     // Without random numbers from the system, no process of this kind would have started.
     let drawn = SystemRandom::new().fill(&mut session);
     assert!(drawn.is_ok(), "invariant violated: session IDs are random");

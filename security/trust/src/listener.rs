@@ -19,16 +19,15 @@ use crate::{AuthFailure, Keys, Stream, Trust};
 /// How long to wait when the system has no sockets left.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 /// The timeout of the TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent handshakes. The oldest one is evicted for a new one, so that idle
 /// unauthenticated connections cannot lock nodes out.
-const HANDSHAKES: usize = 256;
+const MAX_HANDSHAKES: usize = 256;
 /// The first byte of a TLS connection: a handshake record.
 const TLS: u8 = 22;
 
-/// The connections of trusted nodes that a listener accepts, until the server ends. They send answers
-/// at once (TCP_NODELAY). If the system has no sockets left, this waits until it has, because an
-/// error would end the server.
+/// Accepts connections from trusted nodes, with TCP_NODELAY, until the server stops. It retries when file descriptors
+/// run out, because an error would stop the server.
 #[must_use]
 pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Result<Stream>> {
     let (taken, connections) = mpsc::channel(1);
@@ -51,12 +50,12 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
                 tracing::debug!(%from, %error, "cannot set TCP_NODELAY");
             }
             let Some(keys) = trust.keys() else {
-                // If the server has ended, nobody needs the connection.
+                // The connection is dropped if the server has stopped.
                 let _ = taken.send(Ok(Stream::Plain(stream))).await;
                 continue;
             };
             handshakes.retain(|handshake| !handshake.is_finished());
-            if handshakes.len() >= HANDSHAKES
+            if handshakes.len() >= MAX_HANDSHAKES
                 && let Some(slowest) = handshakes.pop_front()
             {
                 slowest.abort();
@@ -65,7 +64,7 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
             }
             let (taken, trust) = (taken.clone(), trust.clone());
             handshakes.push_back(tokio::spawn(async move {
-                if let Ok(Some(stream)) = timeout(HANDSHAKE, meet(stream, from, &keys, &trust)).await {
+                if let Ok(Some(stream)) = timeout(HANDSHAKE_TIMEOUT, authenticate(stream, from, &keys, &trust)).await {
                     let _ = taken.send(Ok(stream)).await;
                 }
             }));
@@ -75,7 +74,7 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
 }
 
 /// Finds out whether a trusted node has connected.
-async fn meet(stream: TcpStream, from: SocketAddr, keys: &Arc<Keys>, trust: &Trust) -> Option<Stream> {
+async fn authenticate(stream: TcpStream, from: SocketAddr, keys: &Arc<Keys>, trust: &Trust) -> Option<Stream> {
     let mut first = [0];
     // Nodes also connect without sending anything, to check that this one still runs.
     if stream.peek(&mut first).await.ok()? == 0 {
@@ -123,7 +122,7 @@ mod tests {
         let uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
         let mut connections = connections(listener, ours.clone());
         let caller = dialer(theirs).oneshot(uri);
-        let says = async {
+        let sending = async {
             let mut stream = caller.await.ok()?.into_inner();
             stream.write_all(b"hello").await.ok()?;
             stream.flush().await.ok()?;
@@ -131,7 +130,7 @@ mod tests {
             let _ = stream.read_u8().await;
             Some(())
         };
-        let hears = async {
+        let receiving = async {
             loop {
                 let mut stream = connections.next().await?.ok()?;
                 let mut word = [0; 5];
@@ -143,8 +142,8 @@ mod tests {
             }
         };
         tokio::select! {
-            heard = hears => heard,
-            _ = async { says.await; tokio::time::sleep(wait).await } => None,
+            received = receiving => received,
+            _ = async { sending.await; tokio::time::sleep(wait).await } => None,
         }
     }
 
@@ -152,7 +151,7 @@ mod tests {
     async fn only_trusted_nodes_are_let_in() {
         let none = Trust::everybody();
         let (a, b, a_or_none) = (trust("a", false), trust("b", false), trust("a", true));
-        for (ours, theirs, heard) in [
+        for (ours, theirs, received) in [
             (&none, &none, Some(false)),
             (&a, &a, Some(true)),
             (&a, &b, None),
@@ -163,8 +162,8 @@ mod tests {
             (&a_or_none, &a_or_none, Some(true)),
             (&a_or_none, &b, None),
         ] {
-            let wait = if heard.is_some() { Duration::from_secs(60) } else { Duration::from_millis(50) };
-            assert_eq!(reaches(ours, theirs, wait).await, heard, "{ours:?} and {theirs:?}");
+            let wait = if received.is_some() { Duration::from_secs(60) } else { Duration::from_millis(50) };
+            assert_eq!(reaches(ours, theirs, wait).await, received, "{ours:?} and {theirs:?}");
         }
         assert!(a.failures.contains([127, 0, 0, 1].into(), AuthFailure::DifferentSecret));
         assert!(a.failures.contains([127, 0, 0, 1].into(), AuthFailure::NoSecret));
@@ -196,7 +195,7 @@ mod tests {
         let ours = trust("a", false);
         TcpStream::connect(address).await.unwrap().write_all(&[TLS]).await.unwrap();
         let (stream, from) = listener.accept().await.unwrap();
-        assert!(meet(stream, from, &ours.keys().unwrap(), &ours).await.is_none());
+        assert!(authenticate(stream, from, &ours.keys().unwrap(), &ours).await.is_none());
         assert_eq!(logged(&ours), None);
     }
 
@@ -209,15 +208,15 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let mut connections = connections(listener, ours.clone());
         let mut idle = Vec::new();
-        for _ in 0..HANDSHAKES + 10 {
+        for _ in 0..MAX_HANDSHAKES + 10 {
             idle.push(TcpStream::connect(&address).await.unwrap());
         }
-        let _node = timeout(HANDSHAKE / 2, crate::dial(&address, &ours)).await.unwrap().unwrap();
+        let _node = timeout(HANDSHAKE_TIMEOUT / 2, crate::dial(&address, &ours)).await.unwrap().unwrap();
         assert!(matches!(connections.next().await, Some(Ok(Stream::Sealed(_)))));
     }
 
     #[tokio::test]
-    async fn answers_do_not_wait_for_more() {
+    async fn accepted_connections_use_tcp_nodelay() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut connections = connections(listener, Trust::everybody());

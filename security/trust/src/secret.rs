@@ -13,10 +13,10 @@ use ring::rand::{SecureRandom, SystemRandom};
 use crate::strength::is_guessable;
 
 /// The minimum length of a secret, in characters.
-const SHORTEST: usize = 32;
+const MIN_LENGTH: usize = 32;
 /// How many secrets a file may have. Two are needed while one replaces the other.
-const MOST: usize = 4;
-/// Makes keys of Warren differ from what others derive from the same secret.
+const MAX_SECRETS: usize = 4;
+/// Separates Warren's keys from other uses of the same secret.
 const SALT: &[u8] = b"warren cluster secret 1";
 /// The prefix of a secret whose key is stretched. Others cannot be, because releases up to 0.4.0 must derive the same keys.
 const STRETCHED: &str = "pbkdf2:";
@@ -64,25 +64,25 @@ pub(crate) fn read(file: &Path) -> io::Result<Vec<Secret>> {
     let named = |reason: String| io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {reason}", file.display()));
     let text = std::fs::read_to_string(file).map_err(|error| named(error.to_string()))?;
     let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line.trim()));
-    let said: Vec<(usize, &str)> = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).collect();
-    if said.is_empty() {
+    let entries: Vec<(usize, &str)> = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).collect();
+    if entries.is_empty() {
         return Err(named("the file contains no secret; generate one with `warren secret`".to_owned()));
     }
-    if said.len() > MOST {
-        return Err(named(format!("the file contains {} secrets, expected at most {MOST}", said.len())));
+    if entries.len() > MAX_SECRETS {
+        return Err(named(format!("the file contains {} secrets, expected at most {MAX_SECRETS}", entries.len())));
     }
     let mut lengths =
-        said.iter().map(|(line, secret)| (line, secret.strip_prefix(STRETCHED).unwrap_or(secret).chars().count()));
-    if let Some((line, found)) = lengths.find(|(_, length)| *length < SHORTEST) {
+        entries.iter().map(|(line, secret)| (line, secret.strip_prefix(STRETCHED).unwrap_or(secret).chars().count()));
+    if let Some((line, found)) = lengths.find(|(_, length)| *length < MIN_LENGTH) {
         return Err(named(format!(
-            "line {line} has {found} characters, expected a random secret of at least {SHORTEST}; generate \
+            "line {line} has {found} characters, expected a random secret of at least {MIN_LENGTH}; generate \
              one with `warren secret`"
         )));
     }
     if std::fs::metadata(file).is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {
         tracing::warn!(file = %file.display(), "the cluster secret is readable by other local users");
     }
-    Ok(said.into_iter().map(|(_, text)| Secret::new(text)).collect())
+    Ok(entries.into_iter().map(|(_, text)| Secret::new(text)).collect())
 }
 
 /// Makes a new random secret of 64 characters.
@@ -94,7 +94,7 @@ pub fn draw() -> io::Result<String> {
     SystemRandom::new()
         .fill(&mut random)
         .map_err(|_| io::Error::other("the system's random number generator failed"))?;
-    Ok(random.iter().map(|octet| format!("{octet:02x}")).collect())
+    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Writes a secret to a new file that only its owner and the group of `group_of` can read, so that a

@@ -97,12 +97,12 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, octets: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write(context, octets),
+            Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Self::Sealed(stream) => {
                 stream.revocation.check()?;
-                Pin::new(&mut stream.tls).poll_write(context, octets)
+                Pin::new(&mut stream.tls).poll_write(context, bytes)
             }
         }
     }
@@ -124,13 +124,13 @@ impl AsyncWrite for Stream {
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        octets: &[io::IoSlice<'_>],
+        bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, octets),
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, bytes),
             Self::Sealed(stream) => {
                 stream.revocation.check()?;
-                Pin::new(&mut stream.tls).poll_write_vectored(context, octets)
+                Pin::new(&mut stream.tls).poll_write_vectored(context, bytes)
             }
         }
     }

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_lacking_is_made() {
+    fn only_missing_objects_are_created() {
         let user = |name: &str, hash: &str| json!({"name": name, "password_hash": hash});
         let queue = |vhost: &str| json!({"name": "q", "vhost": vhost, "durable": true});
         let saved =

@@ -66,8 +66,8 @@ impl Scope {
 
     /// Whether it covers a queue, other than as a partition.
     pub(super) fn has(&self, vhost: &str, queue: &str) -> bool {
-        let is_meant = |said: &Option<String>, name: &str| said.as_ref().is_none_or(|said| said == name);
-        is_meant(&self.vhost, vhost) && is_meant(&self.queue, queue)
+        let is_selected = |filter: &Option<String>, name: &str| filter.as_ref().is_none_or(|filter| filter == name);
+        is_selected(&self.vhost, vhost) && is_selected(&self.queue, queue)
     }
 }
 

@@ -126,7 +126,7 @@ mod tests {
             if part.ends_before(*number, *size) {
                 files.extend(std::mem::take(&mut part).file(1));
             }
-            // What is in them is not looked at.
+            // Their contents are not inspected.
             part.add(*number..number + 1, &number.to_le_bytes());
         }
         files.extend(part.file(1));
@@ -138,7 +138,7 @@ mod tests {
 
         /// Messages that leave or come change only the files that they are in, and the one before.
         #[test]
-        fn files_stay_as_they_are_where_nothing_has_changed(
+        fn unchanged_files_are_reused(
             first in any::<u32>(), size in 1_000usize..2_000_000, gone in 0usize..3_000, new in 0usize..100,
         ) {
             let all: Vec<(u64, usize)> = (u64::from(first)..).take(3_000 + new).map(|number| (number, size)).collect();

@@ -153,13 +153,13 @@ fn store_state(target: &mut Target, queue: u64, records: &[u8]) -> Result<Option
 
 /// Formats offsets, such as `3 messages (7, 10–11)`.
 pub(super) fn numbers(ranges: &[(u64, u64)]) -> String {
-    const NAMED: usize = 20;
+    const MAX_LISTED: usize = 20;
     let count: u64 = ranges.iter().map(|(first, last)| last - first + 1).sum();
-    let named = ranges.iter().take(NAMED).map(|(first, last)| match first == last {
+    let named = ranges.iter().take(MAX_LISTED).map(|(first, last)| match first == last {
         true => first.to_string(),
         false => format!("{first}–{last}"),
     });
-    let more = if ranges.len() > NAMED { ", …" } else { "" };
+    let more = if ranges.len() > MAX_LISTED { ", …" } else { "" };
     format!("{} ({}{more})", plural(count, "message"), named.collect::<Vec<_>>().join(", "))
 }
 

@@ -11,7 +11,7 @@ use warren_http_client::model::{DrillRecord, DrillRun, Mark, Watch};
 use super::{DrillError, Plan, Report};
 
 /// How many records are kept.
-const KEPT: usize = 20;
+const MAX_RECORDS: usize = 20;
 
 /// The record of one drill.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Journal {
             std::fs::read_dir(&directory)?.map(|file| Ok(file?.path())).collect::<std::io::Result<_>>()?;
         known.retain(|file| file.extension().is_some_and(|extension| extension == "json"));
         known.sort();
-        for old in known.iter().rev().skip(KEPT - 1) {
+        for old in known.iter().rev().skip(MAX_RECORDS - 1) {
             std::fs::remove_file(old)?;
         }
         let id = now();
@@ -110,12 +110,12 @@ mod tests {
         let cluster = tempfile::tempdir().unwrap();
         let directory = cluster.path().join(DRILLS);
         std::fs::create_dir(&directory).unwrap();
-        for old in 100..100 + KEPT {
+        for old in 100..100 + MAX_RECORDS {
             std::fs::write(directory.join(format!("{old}.json")), "{}").unwrap();
         }
         let plan = Plan::catalogue().unwrap().remove(0);
         let journal = Journal::begin(cluster.path(), &plan).unwrap();
-        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), KEPT);
+        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), MAX_RECORDS);
         assert!(!directory.join("100.json").exists() && directory.join("101.json").exists());
         let read = || serde_json::from_slice::<DrillRecord>(&std::fs::read(&journal.file).unwrap()).unwrap();
         assert_eq!((read().run.state.as_str(), read().run.drill), ("running", plan.name.clone()));

@@ -13,7 +13,7 @@ use super::{ClusterError, process};
 pub(super) struct Protocol {
     section: &'static str,
     scheme: &'static str,
-    usual_port: u16,
+    default_port: u16,
     /// The path in its URIs.
     path: fn(&Config) -> &str,
     pub(super) listen: Listen,
@@ -26,12 +26,12 @@ pub(super) struct Protocol {
 type Listen = fn(&Config) -> Option<SocketAddr>;
 
 impl Protocol {
-    const fn tcp(section: &'static str, scheme: &'static str, usual_port: u16, listen: Listen) -> Self {
-        Self { section, scheme, usual_port, path: |_| "", listen, has_login: true, options: &[] }
+    const fn tcp(section: &'static str, scheme: &'static str, default_port: u16, listen: Listen) -> Self {
+        Self { section, scheme, default_port, path: |_| "", listen, has_login: true, options: &[] }
     }
 
-    const fn websocket(section: &'static str, usual_port: u16, listen: Listen, path: fn(&Config) -> &str) -> Self {
-        Self { path, has_login: false, ..Self::tcp(section, "ws", usual_port, listen) }
+    const fn websocket(section: &'static str, default_port: u16, listen: Listen, path: fn(&Config) -> &str) -> Self {
+        Self { path, has_login: false, ..Self::tcp(section, "ws", default_port, listen) }
     }
 }
 
@@ -76,7 +76,7 @@ impl Layout {
     ///
     /// # Errors
     /// A node that lacks a listener is running, no port is free, or a file cannot be written.
-    pub fn enable_all_protocols(&mut self, usual_ports: bool) -> Result<(), ClusterError> {
+    pub fn enable_all_protocols(&mut self, default_ports: bool) -> Result<(), ClusterError> {
         let missing =
             |node: &Node| PROTOCOLS.iter().filter(|it| (it.listen)(&node.config).is_none()).collect::<Vec<_>>();
         if let Some(node) = self.nodes.iter().find(|node| !missing(node).is_empty() && process::running(node).is_some())
@@ -86,9 +86,9 @@ impl Layout {
         let mut ports = Ports::new(self.nodes.iter().chain(&self.removed))?;
         for node in self.nodes.iter_mut().filter(|node| !missing(node).is_empty()) {
             let (path, mut file) = (node.config_file(), node.document()?);
-            let offset = u16::try_from(node.number - 1).ok().filter(|_| usual_ports);
-            for Protocol { section, usual_port, options, .. } in missing(node) {
-                let usual = offset.and_then(|offset| ports.take(usual_port.checked_add(offset)?));
+            let offset = u16::try_from(node.number - 1).ok().filter(|_| default_ports);
+            for Protocol { section, default_port, options, .. } in missing(node) {
+                let usual = offset.and_then(|offset| ports.take(default_port.checked_add(offset)?));
                 let listen = usual.map_or_else(|| ports.free(), Ok)?;
                 set_option(&mut file, &format!("{section}.listen"), value(listen.to_string()));
                 for (key, text) in *options {

@@ -202,13 +202,13 @@ impl Layers {
 
 /// Makes the paths in a file relative to the file's directory. Other paths are relative to the
 /// working directory.
-fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
-    let folder = file.parent().unwrap_or(Path::new(""));
-    if said_here("node.data") {
-        config.node.data = folder.join(&config.node.data);
+fn beside(file: &Path, config: &mut Config, is_set_here: impl Fn(&str) -> bool) {
+    let directory = file.parent().unwrap_or(Path::new(""));
+    if is_set_here("node.data") {
+        config.node.data = directory.join(&config.node.data);
     }
-    if said_here("oauth.signing-keys") {
-        config.oauth.signing_keys.values_mut().for_each(|path| *path = folder.join(&*path));
+    if is_set_here("oauth.signing-keys") {
+        config.oauth.signing_keys.values_mut().for_each(|path| *path = directory.join(&*path));
     }
     for (key, path) in [
         ("node.pid-file", &mut config.node.pid_file),
@@ -251,8 +251,8 @@ fn beside(file: &Path, config: &mut Config, said_here: impl Fn(&str) -> bool) {
         ("oauth.jwks-file", &mut config.oauth.jwks_file),
         ("oauth.authorities", &mut config.oauth.authorities),
     ] {
-        if let Some(path) = path.as_mut().filter(|_| said_here(key)) {
-            *path = folder.join(&*path);
+        if let Some(path) = path.as_mut().filter(|_| is_set_here(key)) {
+            *path = directory.join(&*path);
         }
     }
 }

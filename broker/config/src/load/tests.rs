@@ -37,13 +37,13 @@ fn later_layers_override_earlier_ones() {
 }
 
 #[test]
-fn a_files_paths_are_seen_from_its_folder() {
+fn paths_are_relative_to_the_configuration_file() {
     let file = file("[node]\ndata = \"d\"\npid-file = \"p\"\n[cluster]\ndefinitions = \"e\"\n");
-    let folder = file.path().parent().unwrap();
+    let directory = file.path().parent().unwrap();
     let config = load(Some(file.path()), pairs(&[("WARREN_POLICY__FILE", "q")]), &pairs(&[("node.pid-file", "x")]));
     let config = config.unwrap();
-    assert_eq!(config.node.data, folder.join("d"));
-    assert_eq!(config.cluster.definitions.unwrap(), folder.join("e"));
+    assert_eq!(config.node.data, directory.join("d"));
+    assert_eq!(config.cluster.definitions.unwrap(), directory.join("e"));
     assert_eq!(config.node.pid_file.unwrap(), Path::new("x"));
     assert_eq!(config.policy.file.unwrap(), Path::new("q"));
 }
@@ -80,7 +80,7 @@ fn https_takes_a_certificate_and_its_key() {
 }
 
 #[test]
-fn keys_for_tokens_come_from_one_place_over_https() {
+fn token_keys_need_a_single_source_and_https() {
     for (text, expected) in [
         ("jwks-url = \"http://a/keys\"", "FILE:2:1: oauth.jwks-url: expected an https:// URL"),
         ("issuer = \"a\"", "FILE:2:1: oauth.issuer: expected an https:// URL"),
@@ -104,7 +104,7 @@ fn module_levels_are_added_to_the_quiet_ones() {
 }
 
 #[test]
-fn mistakes_name_file_line_column_key_and_what_was_expected() {
+fn errors_name_the_location_the_key_and_the_expected_value() {
     for (text, expected) in [
         (
             "[amqp]\n\nheartbeat = \"6x\"\n",
@@ -142,7 +142,7 @@ fn mistakes_name_file_line_column_key_and_what_was_expected() {
 }
 
 #[test]
-fn all_mistakes_are_told_at_once() {
+fn all_errors_are_reported_together() {
     let text = "[amqp]\nheartbeat = \"6x\"\nframe-max = 12\nchanel-max = 1\n[cluster]\nseeds = 5\nexpected-size = 3\n";
     let found = complaint(text, &[("WARREN_AMQP__CHANNEL_MAX", "none")], &[]);
     let mut keys: Vec<&str> = found.lines().filter_map(|line| line.split(": ").nth(1)).collect();

@@ -1,4 +1,4 @@
-//! Reads what a token says about its user.
+//! Extracts the user, tags and scopes from a token's claims.
 
 use std::time::SystemTime;
 
@@ -12,7 +12,7 @@ const UNKNOWN: &str = "unknown";
 /// The claims that always hold scopes. Keycloak's authorization services issue the second.
 const SCOPE_CLAIMS: [&str; 2] = ["scope", "authorization.permissions.scopes"];
 /// More scopes than these would make each check of a permission slow.
-const MOST: usize = 2048;
+const MAX_SCOPES: usize = 2048;
 
 pub(crate) fn read(settings: &Settings, claims: &Map<String, Value>, until: SystemTime) -> Result<Grants, TokenError> {
     let text = |claim: &String| claims.get(claim).and_then(Value::as_str).filter(|text| !text.is_empty());
@@ -32,8 +32,8 @@ pub(crate) fn read(settings: &Settings, claims: &Map<String, Value>, until: Syst
     let aliased = named.iter().filter_map(|scope| settings.scope_aliases.get(scope)).flatten().cloned();
     let aliased: Vec<String> = aliased.collect();
     named.extend(aliased);
-    if named.len() > MOST {
-        return Err(TokenError::Invalid(format!("it has {} scopes, expected at most {MOST}", named.len())));
+    if named.len() > MAX_SCOPES {
+        return Err(TokenError::Invalid(format!("it has {} scopes, expected at most {MAX_SCOPES}", named.len())));
     }
     let own: Vec<&str> = named.iter().filter_map(|scope| scope.strip_prefix(settings.scope_prefix.as_str())).collect();
     let tags = own.iter().filter_map(|scope| scope.strip_prefix("tag:")).map(str::to_owned).collect();
@@ -82,7 +82,7 @@ impl Grants {
         self.scopes.iter().any(|scope| scope.allows_key(permission, vhost, exchange, routing_key))
     }
 
-    /// Whether the token has ended.
+    /// Whether the token has expired.
     #[must_use]
     pub fn is_over(&self) -> bool {
         SystemTime::now() >= self.until

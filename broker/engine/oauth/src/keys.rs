@@ -167,8 +167,7 @@ impl Keys {
         }
     }
 
-    /// Fetches the keys, unless that was tried less than `pause` ago. Returns how the last attempt
-    /// result.
+    /// Fetches the keys, unless the last attempt was less than `pause` ago. Returns the result of the last attempt.
     async fn fetch(&self, web: &Web, pause: Duration) -> Result<(), KeysError> {
         let mut fetched = self.fetched.lock().await;
         if let Some((at, result)) = &*fetched
@@ -241,7 +240,7 @@ fn parse_public(text: &str) -> Result<Vec<Key>, KeysError> {
     if keys.is_empty() { Err(KeysError::OnlyHmacKeys) } else { Ok(keys) }
 }
 
-/// The keys of a set that can check signatures. Others are for other uses.
+/// Parses a key set, and keeps the keys that can verify signatures.
 fn parse(text: &str) -> Result<Vec<Key>, KeysError> {
     #[derive(Deserialize)]
     struct Set {

@@ -27,14 +27,14 @@ pub use scopes::{Permission, Scope};
 use keys::Keys;
 
 /// How much the issuer's clock may be ahead of this one's.
-const AHEAD: f64 = 60.0;
+const MAX_CLOCK_SKEW_SECONDS: f64 = 60.0;
 
 /// Where the keys come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A file with a JWK set.
     File(PathBuf),
-    /// The address of one.
+    /// The URL of a JWK set.
     Url(String),
     /// The address of a document that names the address of the keys (OpenID Connect Discovery).
     Discovery(String),
@@ -57,20 +57,19 @@ pub struct Settings {
     pub signing_keys: BTreeMap<String, PathBuf>,
     /// The names of the accepted signature algorithms; empty accepts all.
     pub algorithms: Vec<String>,
-    /// The file with the authorities that the server of the keys may be signed by; `None` means those
-    /// of the system.
+    /// The CA certificates for the key server; `None` uses those of the system.
     pub authorities: Option<PathBuf>,
-    /// The name by which tokens mean this cluster.
+    /// The ID of this cluster in tokens.
     pub resource_server_id: String,
     /// Whether only tokens whose audience (`aud`) has that name are accepted.
     pub verify_audience: bool,
     /// The accepted issuers (`iss`); empty accepts any.
     pub issuers: Vec<String>,
-    /// What the scopes for this cluster begin with.
+    /// The prefix of this cluster's scopes.
     pub scope_prefix: String,
     /// Claims with further scopes, besides `scope`; a dot leads into an object.
     pub additional_scopes: Vec<String>,
-    /// Other names of scopes.
+    /// Scope aliases.
     pub scope_aliases: BTreeMap<String, Vec<String>>,
     /// The claims that may hold the user's name, the first one that is there counts.
     pub username_claims: Vec<String>,
@@ -83,7 +82,7 @@ pub struct Grants {
     pub user: String,
     /// The user's tags: `administrator`, `monitoring`, …
     pub tags: BTreeSet<String>,
-    /// When the token ends.
+    /// The expiry time.
     pub until: SystemTime,
     scopes: Vec<Scope>,
 }
@@ -94,22 +93,22 @@ pub enum TokenError {
     /// The keys were not fetched or read yet.
     #[error("the token signing keys are unavailable: {0}")]
     NoKeys(String),
-    /// None of the keys fits.
+    /// No key matches the token.
     #[error("the token is signed with an unknown key")]
     UnknownKey,
-    /// It has ended.
+    /// The token has expired.
     #[error("the token has expired")]
     Expired,
-    /// It begins later.
+    /// The token is not valid yet.
     #[error("the token is not valid yet (nbf): check the clocks")]
     Early,
-    /// It is for others.
+    /// The audience does not match.
     #[error("the token's audience (aud) does not include '{0}'")]
     Audience(String),
-    /// Somebody else has issued it.
+    /// The issuer is not accepted.
     #[error("the token's issuer (iss) is not '{0}': to accept another, list it in oauth.additional-issuers")]
     Issuer(String),
-    /// It is wrong in another way.
+    /// The token is invalid for another reason.
     #[error("the token is not valid: {0}")]
     Invalid(String),
 }
@@ -117,7 +116,7 @@ pub enum TokenError {
 /// Whether a password is a token: it has three parts, and the first one is a JSON object in base64.
 #[must_use]
 pub fn is_token(password: &[u8]) -> bool {
-    password.starts_with(b"eyJ") && password.iter().filter(|octet| **octet == b'.').count() == 2
+    password.starts_with(b"eyJ") && password.iter().filter(|byte| **byte == b'.').count() == 2
 }
 
 /// Checks tokens.
@@ -132,14 +131,14 @@ impl Tokens {
     /// [`Tokens::follow`].
     ///
     /// # Errors
-    /// A file cannot be read, or does not have what it should.
+    /// A file is unreadable or invalid.
     pub fn new(settings: Settings) -> io::Result<Self> {
         signatures::install();
         let keys = Keys::new(&settings)?;
         Ok(Self { settings, keys })
     }
 
-    /// Fetches or reads the keys again from time to time.
+    /// Reloads the keys periodically.
     pub async fn follow(&self) {
         self.keys.follow().await;
     }
@@ -173,14 +172,14 @@ impl Tokens {
         let until = claims.get("exp").and_then(Value::as_f64).and_then(|until| Duration::try_from_secs_f64(until).ok());
         let until = until.and_then(|until| UNIX_EPOCH.checked_add(until));
         let until = until.ok_or_else(|| TokenError::Invalid("it has no expiry time (exp)".to_owned()))?;
-        // The library compares whole seconds, and so takes a token for a while after its end.
+        // The library compares whole seconds, so it accepts a token briefly after its expiry.
         if until <= SystemTime::now() {
             return Err(TokenError::Expired);
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         match claims.get("nbf") {
             None | Some(Value::Null) => {}
-            Some(from) if from.as_f64().is_some_and(|from| from <= now + AHEAD) => {}
+            Some(from) if from.as_f64().is_some_and(|from| from <= now + MAX_CLOCK_SKEW_SECONDS) => {}
             Some(_) => return Err(TokenError::Early),
         }
         claims::read(&self.settings, &claims, until)
@@ -199,13 +198,13 @@ impl Tokens {
                 Ok(token) => return Ok(token.claims),
                 // Another key may fit.
                 Err(wrong) if matches!(wrong.kind(), ErrorKind::InvalidSignature) => {}
-                Err(wrong) => error = self.told(&wrong),
+                Err(wrong) => error = self.token_error(&wrong),
             }
         }
         Err(error)
     }
 
-    fn told(&self, error: &jsonwebtoken::errors::Error) -> TokenError {
+    fn token_error(&self, error: &jsonwebtoken::errors::Error) -> TokenError {
         let Settings { resource_server_id, issuers, .. } = &self.settings;
         match error.kind() {
             ErrorKind::ExpiredSignature => TokenError::Expired,

@@ -7,7 +7,7 @@ use warren_amqp::uri::percent_decode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// What scopes give permission for.
+/// The permission that a scope grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Permission {
     /// Create and delete.
@@ -35,7 +35,7 @@ struct Pattern(Vec<Vec<Part>>);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Part {
     Text(String),
-    /// The virtual host that access is wanted to.
+    /// The virtual host being accessed.
     Vhost,
 }
 
@@ -116,7 +116,7 @@ fn parts(text: &str, claims: &Map<String, Value>) -> Option<Vec<Part>> {
         parts.push(Part::Text(percent_decode(before)?));
         parts.push(match variable {
             "vhost" => Part::Vhost,
-            // A claim's text stands for itself, whatever characters it has.
+            // A claim is matched literally, even if it contains wildcards.
             claim => Part::Text(claims.get(claim)?.as_str()?.to_owned()),
         });
         rest = after;
@@ -204,7 +204,7 @@ mod tests {
         }
 
         #[test]
-        fn no_scope_is_too_strange(text in "(read|write):[a*/%{}2F]{0,12}", found in ".{0,8}") {
+        fn arbitrary_scopes_do_not_panic(text in "(read|write):[a*/%{}2F]{0,12}", found in ".{0,8}") {
             if let Some(scope) = scope(&text) {
                 let _ = scope.allows_key(Permission::Read, &found, &found, &found);
             }

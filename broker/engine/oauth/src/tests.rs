@@ -13,11 +13,11 @@ use serde_json::json;
 
 use super::*;
 
-fn b64(octets: impl AsRef<[u8]>) -> String {
-    URL_SAFE_NO_PAD.encode(octets)
+fn b64(bytes: impl AsRef<[u8]>) -> String {
+    URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Somebody who issues tokens.
+/// A token issuer.
 struct Issuer {
     id: &'static str,
     key: Ed25519KeyPair,
@@ -71,7 +71,7 @@ fn in_seconds(seconds: i64) -> i64 {
     i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()).unwrap() + seconds
 }
 
-/// Claims of a good token, with some others instead; `null` takes one away.
+/// The claims of a valid token, with overrides; `null` removes a claim.
 fn claims(others: &Value) -> Value {
     let mut claims = json!({
         "aud": ["rabbitmq", "other"], "exp": in_seconds(60), "sub": "shop", "scope": "rabbitmq.read:*/* openid",
@@ -84,7 +84,7 @@ fn claims(others: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_token_says_who_its_user_is_and_what_it_may_do() {
+async fn a_token_carries_its_user_and_permissions() {
     let issuer = Issuer::new("one");
     let tokens = tokens(&[issuer.jwk()], |settings| {
         settings.additional_scopes = vec!["roles".to_owned(), "access.of".to_owned(), "https://a.b/c".to_owned()];
@@ -108,7 +108,7 @@ async fn a_token_says_who_its_user_is_and_what_it_may_do() {
 
 #[tokio::test]
 async fn only_valid_tokens_of_known_issuers_are_accepted() {
-    let (issuer, stranger) = (Issuer::new("one"), Issuer::new("one"));
+    let (issuer, untrusted) = (Issuer::new("one"), Issuer::new("one"));
     let tokens = tokens(&[issuer.jwk()], |settings| settings.issuers = vec!["me".to_owned()]);
     let good = |others: Value| {
         issuer.token(&claims(&{
@@ -140,7 +140,7 @@ async fn only_valid_tokens_of_known_issuers_are_accepted() {
             good(json!({"iss": "you"})),
             "the token's issuer (iss) is not 'me': to accept another, list it in oauth.additional-issuers",
         ),
-        (stranger.token(&claims(&json!({"iss": "me"}))), "the token is signed with an unknown key"),
+        (untrusted.token(&claims(&json!({"iss": "me"}))), "the token is signed with an unknown key"),
         (Issuer::new("two").token(&claims(&json!({"iss": "me"}))), "the token is signed with an unknown key"),
         (confused, "the token is signed with an unknown key"),
     ] {
@@ -153,7 +153,7 @@ async fn only_valid_tokens_of_known_issuers_are_accepted() {
 }
 
 #[tokio::test]
-async fn usual_algorithms_are_understood() {
+async fn common_algorithms_are_supported() {
     let random = SystemRandom::new();
     let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random).unwrap();
     let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key.as_ref(), &random).unwrap();
@@ -226,7 +226,7 @@ async fn new_keys_of_the_issuer_are_fetched_when_they_are_used() {
     tokens.verify(&one.token(&claims(&json!({})))).await.unwrap();
     assert_eq!(asked.load(Relaxed), 1);
     keys.lock().unwrap().push(two.jwk());
-    // Strangers cannot make the node ask all the time.
+    // Unauthenticated clients cannot trigger unlimited fetches.
     assert_eq!(tokens.verify(&two.token(&claims(&json!({})))).await, Err(TokenError::UnknownKey));
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(11)).await;
@@ -236,7 +236,7 @@ async fn new_keys_of_the_issuer_are_fetched_when_they_are_used() {
 }
 
 #[tokio::test]
-async fn keys_that_cannot_be_had_are_told() {
+async fn unavailable_keys_are_reported() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let tokens = Tokens::new(settings(Source::Url(format!("http://{free}/keys")))).unwrap();
     let error = tokens.verify(&Issuer::new("one").token(&claims(&json!({})))).await.unwrap_err().to_string();

@@ -52,30 +52,31 @@ const ROUTES: [(&str, &str); 30] = [
 #[derive(Clone, Copy)]
 pub(crate) struct FirstDialect;
 
-fn says(headers: &HeaderMap, name: HeaderName, part: &str) -> bool {
+fn header_contains(headers: &HeaderMap, name: HeaderName, part: &str) -> bool {
     let value = headers.get(name).and_then(|value| value.to_str().ok());
     value.is_some_and(|value| value.to_ascii_lowercase().contains(part))
 }
 
 /// Whether the client asks for responses in Warren's own form.
 pub(crate) fn wants_warrens(headers: &HeaderMap) -> bool {
-    says(headers, header::ACCEPT, WARREN_JSON)
+    header_contains(headers, header::ACCEPT, WARREN_JSON)
 }
 
 /// Whether the client expects an object where RabbitMQ has a list. The commands of 0.1.0 and scripts
 /// with Python's own HTTP client do in either dialect. No tool for RabbitMQ that requests these lists
 /// has their user agents.
 pub(crate) fn wants_objects(headers: &HeaderMap) -> bool {
-    let is_of_then = ["ureq/", "python-urllib/"].iter().any(|name| says(headers, header::USER_AGENT, name));
-    wants_warrens(headers) || is_of_then && !says(headers, header::ACCEPT, "application/json")
+    let is_legacy_agent =
+        ["ureq/", "python-urllib/"].iter().any(|name| header_contains(headers, header::USER_AGENT, name));
+    wants_warrens(headers) || is_legacy_agent && !header_contains(headers, header::ACCEPT, "application/json")
 }
 
 /// The route of 0.1.0 that is asked for, unless the request shows that its program is a later one.
 fn route(request: &Request) -> Option<&'static str> {
     let (headers, query) = (request.headers(), Query::parse(request.uri().query()));
     let is_later = wants_warrens(headers)
-        || !says(headers, header::AUTHORIZATION, "basic ")
-        || says(headers, header::USER_AGENT, "rabbit")
+        || !header_contains(headers, header::AUTHORIZATION, "basic ")
+        || header_contains(headers, header::USER_AGENT, "rabbit")
         || ["columns", "page", "sort"].iter().any(|name| query.raw(name).is_some());
     let path = request.uri().path().strip_prefix("/api/").filter(|_| !is_later)?;
     let fits = |(methods, route): &(&str, &str)| {

@@ -34,8 +34,8 @@ pub(crate) const PAGES: &[Field] = &[
 ];
 
 /// The largest page size.
-const MOST: u64 = 500;
-const USUAL: u64 = 100;
+const MAX_PAGE_SIZE: u64 = 500;
+const DEFAULT_PAGE_SIZE: u64 = 100;
 
 /// How a request wants its list.
 #[derive(Clone, Debug, Default)]
@@ -215,7 +215,7 @@ impl Page {
         let invalid = || ApiError::bad_request("Pagination parameters are invalid");
         let Some(number) = query.number("page").map_err(|()| invalid())? else { return Ok(None) };
         let size = query.number("page_size").map_err(|()| invalid())?;
-        if number == 0 || size.is_some_and(|size| size == 0 || size > MOST) {
+        if number == 0 || size.is_some_and(|size| size == 0 || size > MAX_PAGE_SIZE) {
             let size = size.map_or_else(|| "undefined".to_owned(), |size| size.to_string());
             let reason = format!("Invalid pagination parameters: page number {number}, page size {size}");
             return Err(ApiError::new(StatusCode::BAD_REQUEST, "invalid_pagination_parameters", reason));
@@ -225,7 +225,7 @@ impl Page {
             false => format!("(?i){}", Pattern::escape(name)),
         });
         pattern.as_deref().map(Pattern::check).transpose().map_err(|_| invalid())?;
-        Ok(Some(Self { number, size: size.unwrap_or(USUAL), name: pattern.map(Pattern::new) }))
+        Ok(Some(Self { number, size: size.unwrap_or(DEFAULT_PAGE_SIZE), name: pattern.map(Pattern::new) }))
     }
 
     /// Whether the page's filter matches this row. Consumers are found by their tag and their queue.

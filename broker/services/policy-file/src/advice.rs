@@ -31,7 +31,7 @@ impl Nodes {
     /// Warns of policies that name unknown nodes, or need more nodes than there are.
     #[must_use]
     pub fn warnings(&self, policies: &[Policy]) -> Vec<String> {
-        let mut warnings = strangers(policies, &self.names.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut warnings = unknown_nodes(policies, &self.names.iter().map(String::as_str).collect::<Vec<_>>());
         warnings.extend(policies.iter().filter_map(|policy| self.shortage(policy)));
         warnings
     }
@@ -127,7 +127,7 @@ fn open_passwords(policy: &Policy) -> Vec<String> {
 }
 
 /// Warns of policies that name nodes which are not among `nodes`.
-fn strangers(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
+fn unknown_nodes(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
     let mut warnings = Vec::new();
     for policy in policies {
         let names = match &policy.mode {
@@ -316,11 +316,11 @@ mod tests {
     #[test]
     fn nodes_that_are_not_there_are_named() {
         let named = policies(GOOD);
-        assert!(strangers(&named, &["a", "b", "c"]).is_empty());
-        assert!(strangers(&named, &["rabbit@a", "rabbit@b"]).is_empty());
-        let warnings = strangers(&named, &["a", "c"]);
+        assert!(unknown_nodes(&named, &["a", "b", "c"]).is_empty());
+        assert!(unknown_nodes(&named, &["rabbit@a", "rabbit@b"]).is_empty());
+        let warnings = unknown_nodes(&named, &["a", "c"]);
         assert!(warnings[0].contains("no node b, so other nodes substitute"), "{warnings:?}");
-        let warnings = strangers(&named, &["c"]);
+        let warnings = unknown_nodes(&named, &["c"]);
         assert!(warnings[0].contains("no node a, b, so other nodes substitute"), "{warnings:?}");
     }
 

@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_sent_as_what_they_look_like() {
+    fn argument_types_are_inferred() {
         assert_eq!(argument("x-max-length=10").unwrap(), ("x-max-length".to_owned(), Value::I64(10)));
         assert_eq!(argument("x-single-active-consumer=true").unwrap().1, Value::Bool(true));
         assert_eq!(argument("x-overflow=reject-publish").unwrap().1.as_str(), Some("reject-publish"));

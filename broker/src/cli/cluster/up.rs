@@ -111,8 +111,8 @@ fn warn_of_policies(layout: &Layout) {
 /// Shows how to connect, how to see the status and how to stop.
 fn show_addresses(layout: &Layout, detached: bool) -> Result<(), CliError> {
     let program = program_as_typed()?;
-    let folder = layout.directory.display();
-    let mut lines = vec![String::new(), format!("{} running, data in {folder}", plural(layout.nodes.len(), "node"))];
+    let directory = layout.directory.display();
+    let mut lines = vec![String::new(), format!("{} running, data in {directory}", plural(layout.nodes.len(), "node"))];
     for node in &layout.nodes {
         let uris: Vec<String> = node.uris().into_iter().map(|(_, uri)| uri).collect();
         lines.push(format!("  {}  {}", node.name, uris.join("  ")));
@@ -121,9 +121,9 @@ fn show_addresses(layout: &Layout, detached: bool) -> Result<(), CliError> {
     let first = layout.nodes.first().map_or_else(String::new, Node::url);
     lines.push(format!("nodes and queues:  {program} status --node {first}"));
     lines.push(format!("                   {program} queues --node {first}"));
-    lines.push(format!("processes:         {program} cluster status --data {folder}"));
+    lines.push(format!("processes:         {program} cluster status --data {directory}"));
     lines.push(if detached {
-        format!("stop:              {program} cluster down --data {folder}")
+        format!("stop:              {program} cluster down --data {directory}")
     } else {
         "stop:              Ctrl-C (the data is kept for the next start)".to_owned()
     });
@@ -136,7 +136,8 @@ fn show_addresses(layout: &Layout, detached: bool) -> Result<(), CliError> {
 fn program_as_typed() -> Result<String, CliError> {
     let program = process::program()?;
     let on_path = std::env::var_os("PATH").is_some_and(|path| {
-        std::env::split_paths(&path).any(|folder| folder.join("warren").canonicalize().is_ok_and(|p| p == program))
+        std::env::split_paths(&path)
+            .any(|directory| directory.join("warren").canonicalize().is_ok_and(|p| p == program))
     });
     Ok(if on_path { "warren".to_owned() } else { program.display().to_string() })
 }

@@ -258,7 +258,7 @@ fn repeat(
     let drill = drill(plan, args, interrupts);
     let create = || Local::create(&drill, args.policy.as_deref(), args.witness, output::complain);
     let mut cluster = match &args.data {
-        Some(folder) => Local::open(&drill, folder, output::complain)?,
+        Some(directory) => Local::open(&drill, directory, output::complain)?,
         None => create()?,
     };
     output::complain(&format!("{}: {}", plan.name, plan.about));
@@ -272,8 +272,8 @@ fn repeat(
             cluster = create()?;
         }
         // A cluster that stays has a management page, which shows its drills.
-        let journal = args.data.as_deref().map(|folder| {
-            Journal::begin(folder, plan).map(Arc::new).map_err(CliError::file("write the drill log in", folder))
+        let journal = args.data.as_deref().map(|directory| {
+            Journal::begin(directory, plan).map(Arc::new).map_err(CliError::file("write the drill log in", directory))
         });
         let journal = journal.transpose()?;
         let say = |text: &str| {

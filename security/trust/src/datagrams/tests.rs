@@ -44,7 +44,7 @@ impl Net {
 }
 
 #[test]
-fn nodes_with_the_secret_hear_each_other_from_the_first_datagram_on() {
+fn the_first_datagram_between_trusted_nodes_is_delivered() {
     let mut net = Net::new(vec![trust(&["a"], false), trust(&["a"], false)]);
     for (from, to, payload) in [(0, 1, "one"), (1, 0, "two"), (0, 1, "three"), (1, 0, "")] {
         assert_eq!(net.send(from, to, payload.as_bytes()), [payload.as_bytes()]);
@@ -63,7 +63,7 @@ fn the_largest_payload_arrives_whole() {
 }
 
 #[test]
-fn what_was_recorded_is_worth_nothing_later() {
+fn replayed_datagrams_are_rejected() {
     let mut net = Net::new(vec![trust(&["a"], false), trust(&["a"], false)]);
     for payload in 0..100_u8 {
         assert_eq!(net.send(0, 1, &[payload]).len(), 1);
@@ -73,7 +73,7 @@ fn what_was_recorded_is_worth_nothing_later() {
         for (from, _, datagram) in &recorded {
             assert_eq!(net.nodes[1].open(at(*from), datagram).payload, None, "round {round}");
         }
-        // The receiver starts anew, and knows nothing of what it got before.
+        // The receiver restarts, and forgets which datagrams it has seen.
         net.nodes[1] = Datagrams::new(trust(&["a"], false));
     }
     assert_eq!(net.send(0, 1, b"lost, but tells the new session").len(), 0);
@@ -91,9 +91,9 @@ fn peers_without_the_secret_are_rejected_and_logged() {
         let mut net = Net::new(vec![ours, theirs]);
         assert!(net.send(1, 0, b"hello").is_empty());
         assert!(us.contains(at(1).ip(), reason));
-        let heard =
+        let received =
             if reason == AuthFailure::NoSecret { AuthFailure::SecretRequired } else { AuthFailure::SecretRejected };
-        assert!(them.contains(at(0).ip(), heard), "{reason:?}");
+        assert!(them.contains(at(0).ip(), received), "{reason:?}");
     }
 }
 
@@ -139,10 +139,10 @@ proptest! {
     }
 
     #[test]
-    fn anything_may_arrive(octets: Vec<u8>, marked: bool) {
-        let octets = if marked { [&MARK[..], &octets].concat() } else { octets };
+    fn arbitrary_input_does_not_panic(bytes: Vec<u8>, marked: bool) {
+        let bytes = if marked { [&MARK[..], &bytes].concat() } else { bytes };
         let mut node = Datagrams::new(trust(&["a"], false));
-        let opened = node.open(at(1), &octets);
+        let opened = node.open(at(1), &bytes);
         prop_assert_eq!(opened.payload, None);
         prop_assert!(opened.answers.iter().all(|(_, answer)| answer.len() <= REFUSAL.len()));
     }

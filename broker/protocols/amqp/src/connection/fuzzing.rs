@@ -103,8 +103,8 @@ async fn session(seed: u64, commands: &[Vec<Vec<u8>>]) {
 
 #[test]
 fn valid_and_corrupt_commands_leak_nothing() {
-    let said = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let seconds = Duration::from_secs(said("WARREN_FUZZ").unwrap_or(5));
+    let from_env = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
+    let seconds = Duration::from_secs(from_env("WARREN_FUZZ").unwrap_or(5));
     let commands: Vec<_> = (0..4).map(commands).collect();
     let run = |seed: u64| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
@@ -113,7 +113,7 @@ fn valid_and_corrupt_commands_leak_nothing() {
         }));
         assert!(done.is_ok(), "run it again with WARREN_SEED={seed}");
     };
-    if let Some(seed) = said("WARREN_SEED") {
+    if let Some(seed) = from_env("WARREN_SEED") {
         return run(seed);
     }
     let (until, first) = (Instant::now() + seconds, rand::rng().random::<u32>().into());

@@ -84,8 +84,8 @@ pub(crate) async fn log_in(parts: &Parts, api: &Api, name: &str, password: Strin
 
 /// A node that has not read the catalog yet knows no user and no session.
 fn check_ready(api: &Api) -> ApiResult<()> {
-    let nobody_is = api.cluster.catalog().users().len() == 0;
-    match api.cluster.outage().filter(|_| nobody_is) {
+    let has_no_users = api.cluster.catalog().users().len() == 0;
+    match api.cluster.outage().filter(|_| has_no_users) {
         Some(why) => Err(ApiError::unavailable(format!("no user is known here yet: {why}"))),
         None => Ok(()),
     }

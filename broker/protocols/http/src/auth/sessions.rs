@@ -41,12 +41,12 @@ const PAGE: &str = "x-warren-page";
 /// this scheme instead of basic authentication, for which browsers would open their own dialog.
 const SCHEME: &str = "Warren-Session";
 
-/// A session ends after so many seconds without a request, and so many after the login.
-const IDLE: u64 = 30 * 60;
-const LONGEST: u64 = 12 * 60 * 60;
+/// The idle timeout and the maximum lifetime of a session.
+const IDLE_TIMEOUT_SECONDS: u64 = 30 * 60;
+const MAX_LIFETIME_SECONDS: u64 = 12 * 60 * 60;
 
-/// The cookie is renewed when it is so many seconds old.
-const RENEWED: u64 = 60;
+/// The age at which the cookie is renewed.
+const RENEW_AFTER_SECONDS: u64 = 60;
 
 /// The cookie to set in the response, if there is one.
 #[derive(Clone, Debug, Default)]
@@ -135,7 +135,7 @@ impl Session {
         let user = String::from_utf8(URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
         let session = Self { user, id, since, seen, sealed: parts.next().map(str::to_owned) };
         hmac::verify(secret, &session.signed(catalog, text)?, &URL_SAFE_NO_PAD.decode(tag).ok()?).ok()?;
-        let is_over = now() >= (seen + IDLE).min(since + LONGEST)
+        let is_over = now() >= (seen + IDLE_TIMEOUT_SECONDS).min(since + MAX_LIFETIME_SECONDS)
             || catalog.parameters().get(&key(&format!("ended {}", session.id))).is_some();
         (!is_over).then_some(session)
     }
@@ -164,7 +164,7 @@ pub(crate) fn of_page(api: &Api, parts: &Parts) -> Option<(Session, String)> {
     let (_, token) = cookies.find(|(known, _)| *known == name)?;
     let timeout = api.settings.session_timeout.as_secs();
     let session = Session::read(&catalog, &secret, token).filter(|session| now() < session.since + timeout)?;
-    if now() >= session.seen + RENEWED {
+    if now() >= session.seen + RENEW_AFTER_SECONDS {
         let renewed = Session { seen: now(), ..session.clone() };
         let cookie = cookie(&name, &renewed.sign(&catalog, &secret)?, &parts.headers);
         if let (Some(slot), Some(cookie)) = (parts.extensions.get::<Cookie>(), cookie) {
@@ -232,7 +232,7 @@ pub(crate) async fn end(api: Api, parts: Parts) -> ApiResult {
         // Another node may have removed it.
         let _ = api.cluster.propose("", Command::ClearParameter { key }).await;
     }
-    let (key, value) = (key(&format!("ended {}", session.id)), (session.since + LONGEST).to_string());
+    let (key, value) = (key(&format!("ended {}", session.id)), (session.since + MAX_LIFETIME_SECONDS).to_string());
     api.cluster.propose("", Command::SetParameter { key, value }).await?;
     let cookie = name.and_then(|name| cookie(&name, "; Max-Age=0", &parts.headers));
     Ok((StatusCode::NO_CONTENT, cookie.map(|cookie| [(header::SET_COOKIE, cookie)]), ()).into_response())
@@ -286,8 +286,12 @@ mod tests {
             }
             Session::read(&catalog(), &secret, &token) == Some(session)
         };
-        assert!(is_valid(0, 0, false) && is_valid(LONGEST - 5, 10, false));
-        assert!(!is_valid(0, 0, true) && !is_valid(IDLE, IDLE, false) && !is_valid(LONGEST, 0, false));
+        assert!(is_valid(0, 0, false) && is_valid(MAX_LIFETIME_SECONDS - 5, 10, false));
+        assert!(
+            !is_valid(0, 0, true)
+                && !is_valid(IDLE_TIMEOUT_SECONDS, IDLE_TIMEOUT_SECONDS, false)
+                && !is_valid(MAX_LIFETIME_SECONDS, 0, false)
+        );
         let session = Session { user: "me".to_owned(), id: "2".to_owned(), since: now(), seen: now(), sealed: None };
         let token = session.sign(&catalog(), &secret).unwrap();
         assert_eq!(Session::read(&catalog(), &hmac::Key::new(hmac::HMAC_SHA256, b"y"), &token), None);

@@ -16,7 +16,7 @@ use crate::handlers::queues::reports;
 use crate::state::Api;
 
 /// How many queues of each kind are named.
-const NAMED: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// The queues and links that need attention.
 #[derive(Debug, Default, Serialize)]
@@ -58,7 +58,7 @@ struct Named {
 impl Queues {
     fn add(&mut self, queue: &Queue) {
         self.count += 1;
-        if self.queues.len() < NAMED {
+        if self.queues.len() < MAX_LISTED {
             self.queues.push(Named { name: queue.name.clone(), vhost: queue.vhost.clone() });
         }
     }

@@ -1,7 +1,6 @@
-//! Drills from the management page. They are for test clusters on this machine, which `warren cluster
-//! up` has made: a drill kills and freezes their nodes. `warren drill` carries it out, as a process
-//! of its own, because the node that was asked may be the first to go. Its record is a file in the
-//! cluster's directory, so all nodes show the same.
+//! Drills from the management page, for local test clusters that `warren cluster up` has created. `warren drill` runs
+//! as a separate process, because it may kill the node that received the request. Its journal is in the cluster's
+//! directory, so every node can serve it.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -25,7 +24,7 @@ fn directory(api: &Api) -> Option<PathBuf> {
 
 /// How long a drill may take to begin.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const GLANCE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn failed(what: &str) -> impl Fn(std::io::Error) -> ApiError {
     move |error| ApiError::unavailable(format!("cannot {what}: {error}"))
@@ -40,9 +39,9 @@ fn command(cluster: &Path) -> ApiResult<Command> {
 
 /// The drills that can run on this cluster.
 async fn catalogue(cluster: &Path) -> ApiResult<Vec<DrillRow>> {
-    let told = command(cluster)?.args(["--list", "--json"]).output().await.map_err(failed("run the program"))?;
+    let output = command(cluster)?.args(["--list", "--json"]).output().await.map_err(failed("run the program"))?;
     let unknown = |error| ApiError::unavailable(format!("cannot list the drills: {error}"));
-    serde_json::from_slice(&told.stdout).map_err(unknown)
+    serde_json::from_slice(&output.stdout).map_err(unknown)
 }
 
 fn read(file: &Path) -> Option<DrillRecord> {
@@ -53,7 +52,7 @@ fn read(file: &Path) -> Option<DrillRecord> {
     Some(record)
 }
 
-/// Whether this process carries out a drill. A number may belong to another process by now.
+/// Whether a process is a drill. Its pid may have been reused.
 fn is_drill(process: u32) -> bool {
     let line = std::fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
     line.split(|byte| *byte == 0).any(|argument| argument == b"drill")
@@ -97,28 +96,28 @@ pub(crate) async fn start(api: Api, Named(name): Named<String>) -> ApiResult<(St
     }
     let log = cluster.join(DRILLS).join("log");
     std::fs::create_dir_all(cluster.join(DRILLS)).map_err(failed("keep records"))?;
-    let said = File::create(&log).map_err(failed("keep records"))?;
+    let stderr = File::create(&log).map_err(failed("keep records"))?;
     // A group of its own, so that it outlives the node.
-    let child = command(&cluster)?.arg(&name).stdout(Stdio::null()).stderr(said).process_group(0).spawn();
-    let run = begun(child.map_err(failed("run the program"))?, &cluster, &log).await?;
+    let child = command(&cluster)?.arg(&name).stdout(Stdio::null()).stderr(stderr).process_group(0).spawn();
+    let run = await_start(child.map_err(failed("run the program"))?, &cluster, &log).await?;
     Ok((StatusCode::CREATED, Json(run)))
 }
 
 /// Waits until the drill has begun its record.
-async fn begun(mut child: Child, cluster: &Path, log: &PathBuf) -> ApiResult<DrillRun> {
+async fn await_start(mut child: Child, cluster: &Path, log: &PathBuf) -> ApiResult<DrillRun> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(run) = runs(cluster).into_iter().find(|run| Some(run.process) == child.id()) {
-            // Somebody has to take note of its end.
+            // Reap the process when it exits.
             tokio::spawn(async move { child.wait().await });
             return Ok(run);
         }
         let ended = child.try_wait().map_err(failed("watch the drill"))?;
         if ended.is_some() || Instant::now() > deadline {
-            let said = std::fs::read_to_string(log).unwrap_or_default();
-            return Err(ApiError::unavailable(format!("the drill did not start: {}", said.trim())));
+            let stderr = std::fs::read_to_string(log).unwrap_or_default();
+            return Err(ApiError::unavailable(format!("the drill did not start: {}", stderr.trim())));
         }
-        sleep(GLANCE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -71,29 +71,29 @@ fn link(node: &str, plan: &LinkPlan, state: &Snapshot) -> LinkRow {
 /// The source and the target of a link, with the names of RabbitMQ's shovel status.
 fn ends(plan: &LinkPlan) -> BTreeMap<String, String> {
     let mut ends = BTreeMap::new();
-    let mut tell = |key: &str, value: &str| ends.insert(key.to_owned(), value.to_owned());
+    let mut insert = |key: &str, value: &str| ends.insert(key.to_owned(), value.to_owned());
     // URIs are written without their passwords.
     let joined = |uris: &[Uri]| uris.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-    tell("src_uri", &joined(&plan.source.uris));
-    tell("dest_uri", &joined(&plan.target.uris));
+    insert("src_uri", &joined(&plan.source.uris));
+    insert("dest_uri", &joined(&plan.target.uris));
     match (&plan.source.address, &plan.source.from) {
-        (Some(address), _) => drop(tell("src_address", address)),
-        (None, From::Queue(queue)) => drop(tell("src_queue", &queue.name)),
+        (Some(address), _) => drop(insert("src_address", address)),
+        (None, From::Queue(queue)) => drop(insert("src_queue", &queue.name)),
         (None, From::Exchange { name, key }) => {
-            tell("src_exchange", name);
-            tell("src_exchange_key", key);
+            insert("src_exchange", name);
+            insert("src_exchange_key", key);
         }
         (None, From::Federated(warren_links::Federated { exchange, queue, .. })) => {
-            tell("src_exchange", exchange);
-            tell("src_queue", &queue.name);
+            insert("src_exchange", exchange);
+            insert("src_queue", &queue.name);
         }
     }
     match (&plan.target.address, &plan.target.to) {
-        (Some(address), _) => drop(tell("dest_address", address)),
-        (None, To::Queue(queue)) => drop(tell("dest_queue", &queue.name)),
+        (Some(address), _) => drop(insert("dest_address", address)),
+        (None, To::Queue(queue)) => drop(insert("dest_queue", &queue.name)),
         (None, To::Exchange { name, key }) => {
-            name.as_ref().map(|name| tell("dest_exchange", name));
-            key.as_ref().map(|key| tell("dest_exchange_key", key));
+            name.as_ref().map(|name| insert("dest_exchange", name));
+            key.as_ref().map(|key| insert("dest_exchange_key", key));
         }
     }
     ends

@@ -23,8 +23,8 @@ pub(crate) const REDRIVE: &[Field] = &[
 
 /// A request takes no more messages after this time, so that its client gets an answer.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How much longer the messages under way may take. A publish without an answer fails before.
-const REST: Duration = Duration::from_secs(35);
+/// The additional time for messages in flight. An unconfirmed publish times out earlier.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(crate) async fn redrive(
     user: User,
@@ -63,7 +63,7 @@ pub(crate) async fn redrive(
             "timed out waiting for a queue, which may have no leader; the remaining messages were not moved",
         )
     };
-    let done = tokio::time::timeout(TIMEOUT + REST, run(api.cluster.clone(), &redrive)).await.map_err(late)?;
+    let done = tokio::time::timeout(TIMEOUT + DRAIN_TIMEOUT, run(api.cluster.clone(), &redrive)).await.map_err(late)?;
     let Redriven { moved, left, more } = done?;
     Ok(Json(RedriveRow { moved, left, more }))
 }

@@ -38,8 +38,8 @@ pub(crate) const MOVE: &[Field] = &[
     optional("at", Kind::Number, "milliseconds since 1970, instead of `delay`"),
 ];
 
-const USUAL: usize = 100;
-const MOST: usize = 1_000;
+const DEFAULT_COUNT: usize = 100;
+const MAX_COUNT: usize = 1_000;
 
 type Named = Path<(String, String)>;
 type Single = Path<(String, String, String)>;
@@ -80,7 +80,8 @@ impl Page {
             }
         };
         let count = query.number("count").map_err(|()| ApiError::bad_request("not_integer: `count`"))?;
-        let count = count.map_or(USUAL, |count| usize::try_from(count).unwrap_or(MOST)).clamp(1, MOST);
+        let count =
+            count.map_or(DEFAULT_COUNT, |count| usize::try_from(count).unwrap_or(MAX_COUNT)).clamp(1, MAX_COUNT);
         Ok(Self { after, count })
     }
 }

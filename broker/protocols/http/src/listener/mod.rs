@@ -38,7 +38,7 @@ use crate::error::ApiError;
 pub(crate) const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
 /// How long a client may take for the TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection: a handshake record.
 const TLS: u8 = 22;
 
@@ -65,15 +65,21 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Somebody without TLS.
+    /// A client without TLS.
     pub(crate) fn plain(address: SocketAddr) -> Self {
         Self { address, is_exposed: false, is_encrypted: false, is_node: false }
     }
 }
 
 /// Accepts at most `most` connections at a time.
-pub(crate) fn connections(listener: TcpListener, most: usize, encryption: Option<Encryption>) -> Bounded {
-    Bounded { listener, limit: most, places: Arc::new(Semaphore::new(most)), encryption, arriving: JoinSet::new() }
+pub(crate) fn connections(listener: TcpListener, max_connections: usize, encryption: Option<Encryption>) -> Bounded {
+    Bounded {
+        listener,
+        limit: max_connections,
+        places: Arc::new(Semaphore::new(max_connections)),
+        encryption,
+        arriving: JoinSet::new(),
+    }
 }
 
 pub(crate) struct Bounded {
@@ -120,7 +126,7 @@ impl Listener for Bounded {
                         return (Connection::new(Stream::Plain(stream), place), Caller::plain(from));
                     };
                     self.arriving.spawn(async move {
-                        let met = timeout(HANDSHAKE, meet(stream, from, &encryption)).await.ok().flatten();
+                        let met = timeout(HANDSHAKE_TIMEOUT, meet(stream, from, &encryption)).await.ok().flatten();
                         met.map(|(stream, caller)| (Connection::new(stream, place), caller))
                     });
                 }
@@ -322,7 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_says_nothing_for_long_is_let_go() {
+    async fn idle_connections_are_closed() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut taken, _) = connections(listener, 1, None).accept().await;

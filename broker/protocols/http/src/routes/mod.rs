@@ -56,7 +56,7 @@ pub(crate) fn router(api: Api) -> Router {
         .layer(from_fn_with_state(api.clone(), dialect::translate))
         .layer(from_fn(sessions::keep))
         // A route layer, because it needs to know which route matched.
-        .route_layer(from_fn(move |request, next| Allowed::say(allowed.clone(), request, next)))
+        .route_layer(from_fn(move |request, next| Allowed::advertise(allowed.clone(), request, next)))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(from_fn(admit))
         .layer(map_response(head))

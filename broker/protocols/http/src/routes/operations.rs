@@ -202,7 +202,7 @@ impl Allowed {
 
     /// Answers `OPTIONS`, which needs no login, and adds the header `Allow` to successful responses
     /// and to refusals of a method.
-    pub(crate) async fn say(allowed: Arc<Self>, request: Request, next: Next) -> Response {
+    pub(crate) async fn advertise(allowed: Arc<Self>, request: Request, next: Next) -> Response {
         let path = request.extensions().get::<MatchedPath>().map(|path| path.as_str().to_owned());
         let list = path.and_then(|path| allowed.list(&path)).and_then(|list| HeaderValue::from_str(&list).ok());
         let mut response = match (&list, request.method()) {

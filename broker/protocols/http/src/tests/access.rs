@@ -154,7 +154,7 @@ async fn the_page_has_sessions_and_others_basic_authentication() {
 
 /// The same port serves TLS and plain connections.
 #[tokio::test]
-async fn the_api_is_encrypted_for_those_who_want_it() {
+async fn the_api_offers_optional_tls() {
     let directory = tempfile::tempdir().unwrap();
     let (certificate, key) = (directory.path().join("certificate"), directory.path().join("key"));
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -179,7 +179,7 @@ async fn the_api_is_encrypted_for_those_who_want_it() {
 }
 
 #[tokio::test]
-async fn other_machines_get_what_does_no_harm_without_tls() {
+async fn remote_clients_without_tls_reach_only_harmless_endpoints() {
     use axum::extract::{ConnectInfo, Request};
     use axum::http::header::{HOST, LOCATION};
     use tower::ServiceExt;

@@ -30,8 +30,8 @@ async fn messages_are_delivered_whole_in_order_and_settled() {
         let (_, Method::BasicDeliver(deliver)) = client.method().await else { panic!("no delivery") };
         assert_eq!((deliver.consumer_tag.as_str(), deliver.delivery_tag, deliver.redelivered), ("c", tag, false));
         assert_eq!((deliver.exchange.as_str(), deliver.routing_key.as_str()), ("", "q"));
-        let (told, content) = client.content().await;
-        assert_eq!(told, properties);
+        let (reported, content) = client.content().await;
+        assert_eq!(reported, properties);
         assert_eq!(content, body);
     }
     client.ack(2, true).await;
@@ -56,15 +56,15 @@ async fn written_deliveries_are_reported_once_each() {
     for tag in 1..=50 {
         assert_eq!(client.delivery().await.0, tag);
     }
-    let told = |broker: &FakeBroker| -> u32 {
+    let reported = |broker: &FakeBroker| -> u32 {
         broker
             .requests()
             .iter()
             .map(|(_, request)| if let Local::Written(_, messages) = request { *messages } else { 0 })
             .sum()
     };
-    node.broker.until("all are told", |broker| told(broker) >= 50).await;
-    assert_eq!(told(&node.broker), 50);
+    node.broker.until("50 deliveries are reported", |broker| reported(broker) >= 50).await;
+    assert_eq!(reported(&node.broker), 50);
     assert_eq!(node.broker.counts("q"), (0, 0));
     client.ack(1, false).await;
     client.expect_channel_close(1, 406, "PRECONDITION_FAILED - unknown delivery tag 1").await;

@@ -38,16 +38,16 @@ async fn the_broker_introduces_itself_as_clients_expect() {
 #[tokio::test]
 async fn links_of_the_first_release_see_warren_when_they_reconnect() {
     let node = Node::new();
-    for (last, link, told_later) in [
+    for (last, link, reported_later) in [
         (2, vec![("product", "warren link")], "Warren"),
         (3, vec![("product", "warren link"), ("version", "0.2.0")], "RabbitMQ"),
         (4, vec![("product", "another client")], "RabbitMQ"),
     ] {
-        for told in ["RabbitMQ", told_later] {
+        for reported in ["RabbitMQ", reported_later] {
             let mut client = node.raw_from(IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)));
             client.send_raw(&PROTOCOL_HEADER).await;
             let (_, Method::ConnectionStart(start)) = client.method().await else { panic!("no start") };
-            assert_eq!(start.server_properties.get("product"), Some(Value::from(told)), "{link:?}");
+            assert_eq!(start.server_properties.get("product"), Some(Value::from(reported)), "{link:?}");
             let start_ok = connection::StartOk {
                 client_properties: link.iter().map(|(name, value)| (short(name), Value::from(*value))).collect(),
                 response: "\0guest\0guest".into(),

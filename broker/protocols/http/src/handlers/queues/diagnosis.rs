@@ -7,7 +7,7 @@ use warren_replication::plural;
 use super::forecast::duration;
 
 /// The most clients that an explanation names.
-const NAMED: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// Fills in the cause, the explanation and the remedies, and marks the consumers concerned.
 pub(super) fn complete(diagnosis: &mut Diagnosis, row: &QueueRow, report: &LocalQueue) {
@@ -55,12 +55,12 @@ fn clients(diagnosis: &Diagnosis, unknown: &str) -> String {
         diagnosis.consumers.iter().filter(|it| it.is_concerned).map(|it| it.client_name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
-    let quoted: Vec<String> = names.iter().take(NAMED).map(|name| format!("'{name}'")).collect();
+    let quoted: Vec<String> = names.iter().take(MAX_LISTED).map(|name| format!("'{name}'")).collect();
     match names.len() {
         0 => unknown.to_owned(),
         1 => format!("client {}", quoted[0]),
-        2..=NAMED => format!("clients {}", quoted.join(", ")),
-        all => format!("clients {} and {} more", quoted.join(", "), all - NAMED),
+        2..=MAX_LISTED => format!("clients {}", quoted.join(", ")),
+        all => format!("clients {} and {} more", quoted.join(", "), all - MAX_LISTED),
     }
 }
 

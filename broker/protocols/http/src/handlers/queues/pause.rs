@@ -63,7 +63,7 @@ async fn set(api: &Api, user: &User, vhost: &str, name: &str, is_paused: bool) -
     let (commands, partitions) = user.resolve(|| plan(api, user, vhost, name, is_paused)).await?;
     for command in commands {
         match api.cluster.propose(&user.name, command).await {
-            // Somebody else has resumed the queue at the same time.
+            // A concurrent request has resumed the queue.
             Ok(_) | Err(ProposalError::Refused(Refusal::UnknownParameter(_))) => {}
             Err(error) => return Err(error.into()),
         }

@@ -22,43 +22,43 @@ pub(crate) fn declared(
 ) -> Map<String, Value> {
     let kind = queue.kind();
     let mut map = Map::new();
-    let mut say = |key: &str, value: Value| drop(map.insert(key.to_owned(), value));
-    say("type", kind.name().into());
-    say("durable", queue.durable.into());
-    say("auto_delete", queue.auto_delete.into());
-    say("exclusive", queue.exclusive.is_some().into());
-    say("arguments", to_json(&queue.arguments));
+    let mut insert = |key: &str, value: Value| drop(map.insert(key.to_owned(), value));
+    insert("type", kind.name().into());
+    insert("durable", queue.durable.into());
+    insert("auto_delete", queue.auto_delete.into());
+    insert("exclusive", queue.exclusive.is_some().into());
+    insert("arguments", to_json(&queue.arguments));
     // Without a leader, the node on which clients would look for the queue.
     let home = row.leader.as_ref().or(row.in_sync.first()).or(row.mirrors.first());
-    say("node", home.map_or(Value::Null, |node| node.as_str().into()));
+    insert("node", home.map_or(Value::Null, |node| node.as_str().into()));
     let policy = policies.of_queue(catalog, queue);
-    say("policy", policy.name.into());
-    say("operator_policy", policy.operator.into());
-    say("effective_policy_definition", Value::Object(policy.definition));
+    insert("policy", policy.name.into());
+    insert("operator_policy", policy.operator.into());
+    insert("effective_policy_definition", Value::Object(policy.definition));
     if let Some(key) = catalog.message_groups(QueueId(row.id)) {
-        say("message_group_key", key.to_string().into());
+        insert("message_group_key", key.to_string().into());
     }
     if let Some(super_stream) = catalog.super_stream_of(QueueId(row.id)) {
-        say("super_stream", super_stream.into());
+        insert("super_stream", super_stream.into());
     }
     if kind == QueueType::Classic {
         if !matches!(queue.plan.placement, Placement::Local) {
             let synchronised: Vec<&String> = row.mirrors.iter().filter(|node| row.in_sync.contains(node)).collect();
-            say("slave_nodes", json!(row.mirrors));
-            say("synchronised_slave_nodes", json!(synchronised));
+            insert("slave_nodes", json!(row.mirrors));
+            insert("synchronised_slave_nodes", json!(synchronised));
         }
     } else {
-        say("leader", json!(row.leader));
+        insert("leader", json!(row.leader));
         let is_up = |node: &NodeId| live.iter().any(|process| process.node == *node);
         let name = |node: &NodeId| catalog.node(*node).map(|node| node.name.clone());
         let replicas = &queue.assignment.replicas;
-        say("members", json!(replicas.iter().filter_map(name).collect::<Vec<_>>()));
-        say("online", json!(replicas.iter().filter(|node| is_up(node)).filter_map(name).collect::<Vec<_>>()));
+        insert("members", json!(replicas.iter().filter_map(name).collect::<Vec<_>>()));
+        insert("online", json!(replicas.iter().filter(|node| is_up(node)).filter_map(name).collect::<Vec<_>>()));
         if kind == QueueType::Quorum {
             let argument = queue.arguments.get("x-delivery-limit").and_then(|limit| limit.as_integer());
             let by_policy = queue.plan.limits.delivery_limit.map(i64::from);
             let limit = argument.filter(|limit| *limit >= 0).into_iter().chain(by_policy).min();
-            say("delivery_limit", limit.map_or_else(|| "unlimited".into(), Value::from));
+            insert("delivery_limit", limit.map_or_else(|| "unlimited".into(), Value::from));
         }
     }
     map

@@ -52,7 +52,7 @@ pub(crate) async fn local(api: Api, uri: Uri) -> Response {
 }
 
 /// The status of all copies on this node, or of the copies of these queues. For several queues, as
-/// on a page, the last sample is used if they are too busy to answer at once.
+/// on a page, the last sample is used if they are too busy to respond.
 pub(crate) async fn statuses(api: &Api, only: Option<&[QueueId]>) -> Vec<QueueStatus> {
     let Some(queues) = only else { return api.queues.statuses().await };
     let asked: Vec<_> = queues.iter().map(|queue| api.queues.status(*queue)).collect();
