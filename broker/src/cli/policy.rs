@@ -20,7 +20,8 @@ use super::client::{Client, ClientError, Target, encode};
 use super::removal::{Consent, Item, Question};
 use super::{CliError, output};
 
-/// How long a check may wait for the cluster, and how often queues are checked.
+/// How long a check may wait for the cluster.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many of the queues that are not ready are named.
 const MAX_LISTED: usize = 10;
@@ -209,7 +210,7 @@ impl Checked {
         let PolicyFile { policies, mut notes } = policy::read(file)?;
         notes.extend(policy::ties(&policies));
         // Without a cluster, the warnings about its nodes are left out; that is no error.
-        let cluster = Client::with_timeout(target, POLL_INTERVAL).get::<ClusterView>("/api/nodes", &[]).ok();
+        let cluster = Client::with_timeout(target, CHECK_TIMEOUT).get::<ClusterView>("/api/nodes", &[]).ok();
         let nodes = cluster.map(|it| Nodes::new(it.nodes.iter().map(|node| (node.name.as_str(), node.zone.as_str()))));
         let warnings = policy::warnings(&policies, nodes.as_ref());
         Ok(Self { policies: policies.len(), warnings, notes })

@@ -16,9 +16,9 @@ use super::removal::{Consent, Item, field, message_count};
 use super::{CliError, backlog, output, rebalance, verify};
 
 /// How often to check whether queues are in sync.
-const GLANCE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How many queues are named together with a reason that they share.
-const NAMED: usize = 5;
+const MAX_LISTED: usize = 5;
 
 /// Which queues to show, or what to do with them.
 #[derive(Debug, clap::Args)]
@@ -279,7 +279,7 @@ fn list(queues: Vec<QueueRow>) -> Result<(), CliError> {
         reasons.entry(&queue.why).or_default().push(format!("{} in {}", queue.name, queue.vhost));
     }
     for (why, queues) in reasons {
-        let (named, more) = queues.split_at(queues.len().min(NAMED));
+        let (named, more) = queues.split_at(queues.len().min(MAX_LISTED));
         let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
         output::say(&format!("{}{more}: {why}", named.join(", ")))?;
     }
@@ -370,7 +370,7 @@ fn sync(client: &Client, queue: &Queue<'_>, wait: Option<Duration>) -> Result<Ex
             output::say(&format!("{} is not in sync yet: {}", queue.queue, left.join("; ")))?;
             return Ok(ExitCode::FAILURE);
         }
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
