@@ -14,10 +14,10 @@ import time
 from tests.support.cluster import TIMEOUT, Cluster, NotYet, eventually, in_sync
 
 QUEUE = "kept"
-SIZE = 10_000
-# Less than 32 MiB is not worth a pass: at the end of the log, nor of what passes have left.
-# The active segment takes as much again.
-LEFT = 3 * 32 << 20
+SIZE = 20_000
+# Compaction leaves up to 32 MiB at the end of the log, and as much in the part that it has scanned. Their segments may
+# be only half full. The active segment adds 32 MiB, and the tables a few more.
+LEFT = (2 * (32 + 32) + 32 + 4) << 20
 
 
 def tables(node):
@@ -55,6 +55,7 @@ def run(cluster, messages):
     others = cluster.others(leader)
     eventually("all there", lambda: others[0].queue(QUEUE)["ready"] == messages + 1)
     published = messages * SIZE
+    assert published > LEFT, "too few messages to show that space is reclaimed"
     holder = others[0].connect()
     got, _, body = holder.channel().basic_get(QUEUE)
     assert got and body == first
