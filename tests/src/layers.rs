@@ -8,6 +8,7 @@ use toml_edit::{DocumentMut, Item};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
+    Codec,
     Foundation,
     Engine,
     Client,
@@ -20,11 +21,11 @@ enum Layer {
 }
 
 /// The crates in `proto/` and `replication/` that do IO. All others there are pure.
-const IO_CRATES: [&str; 2] = ["proto/peer", "replication/store"];
+const IO_CRATES: [&str; 2] = ["replication/peer", "replication/store"];
 /// The pure crates in other directories.
 const OTHER_PURE_CRATES: [&str; 3] = ["membership/catalog", "broker/engine/queue", "broker/engine/shard"];
 /// The crates in `proto/` that belong to no wire protocol.
-const NEUTRAL_CRATES: [&str; 4] = ["proto/fields", "proto/message", "proto/queue-messages", "proto/selector"];
+const NEUTRAL_CRATES: [&str; 3] = ["proto/fields", "proto/message", "proto/selector"];
 /// The crates of the engine that handle the messages of all protocols, through `proto/convert`.
 const SHARED_BY_PROTOCOLS: [&str; 2] = ["broker/engine/broker", "broker/engine/client-layer"];
 /// The permitted uses of a foreign codec. The HTTP API defines its messages as AMQP 0-9-1 properties, and the broker
@@ -37,7 +38,8 @@ const SERVER_LIBRARIES: [&str; 4] = ["chitchat", "openraft", "rocksdb", "tonic"]
 impl Layer {
     fn of(directory: &str) -> Option<Self> {
         Some(match directory.split('/').collect::<Vec<_>>()[..] {
-            ["proto" | "security", _] | ["replication" | "membership", ..] | ["broker", "allocator" | "config"] => {
+            ["proto", _] => Self::Codec,
+            ["security", _] | ["replication" | "membership", ..] | ["broker", "allocator" | "config"] => {
                 Self::Foundation
             }
             ["client", ..] => Self::Client,
@@ -54,7 +56,7 @@ impl Layer {
 
     fn may_use(self, other: Self) -> bool {
         match self {
-            Self::Client => matches!(other, Self::Foundation | Self::Client),
+            Self::Client => other <= Self::Foundation || other == Self::Client,
             Self::Protocol => other <= Self::Service,
             Self::Tool => other <= Self::Service || other == Self::Tool,
             _ => other <= self,
@@ -203,6 +205,7 @@ fn each_rule_detects_a_violation() {
         ("broker/protocols/http", "proto/kafka", "broker/protocols/http uses the codec proto/kafka"),
         ("broker/engine/client-layer", "proto/amqp10", "broker/engine/client-layer uses the codec proto/amqp10"),
         ("broker/engine/broker", "proto/amqp", "broker/engine/broker uses the codec proto/amqp"),
+        ("proto/message", "replication", "proto/message (Codec) depends on replication (Foundation)"),
         ("broker/node", "tools/load", "broker/node (Node) depends on tools/load (Tool)"),
         ("tools/load", "broker/node", "tools/load (Tool) depends on broker/node (Node)"),
         ("client", "replication/store", "client is a client library, but depends on rocksdb"),
