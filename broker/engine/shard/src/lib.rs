@@ -29,7 +29,6 @@ mod dedup_keys;
 mod formats;
 mod handover;
 mod leader;
-mod leading;
 mod local_queue;
 mod pages;
 mod partitioned;
@@ -42,7 +41,6 @@ mod sleeper;
 pub mod standby;
 mod status;
 pub mod step;
-mod stream;
 mod timers;
 mod wakeup;
 

@@ -13,7 +13,7 @@ use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Index, Offset, Position, Process, QueueId};
 
 use crate::dedup_keys;
-use crate::leading::{Log, copies};
+use crate::leader::{Log, copies};
 
 /// The committed contents of a queue on its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,11 +7,11 @@ use warren_replication::replica::{MirrorState, MirrorStatus, Replica};
 use warren_replication::types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster::Cluster;
-use crate::leader::{Backlog, Blocker};
+use crate::leader::queue::{Backlog, Blocker};
+use crate::leader::stream::Stream;
 use crate::local_queue::{LocalQueue, LocalReplica};
 use crate::sleeper::Sleeper;
 use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
-use crate::stream::Stream;
 
 /// The part of a status that changes only in a turn. A sleeping queue caches it, because all queues are polled every
 /// few seconds.

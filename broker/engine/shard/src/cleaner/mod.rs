@@ -13,9 +13,9 @@ use warren_queue_messages::Bounds;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Clock, Index, Moment, Offset, Position};
 
-use crate::leading::Log;
+use crate::leader::Log;
+use crate::leader::stream::bounds;
 use crate::settings::Settings;
-use crate::stream::bounds;
 use pass::{Outcome, Pass, Progress};
 
 /// A log with few changes waits this much longer for its next pass per clean byte: about 16 s per MiB.

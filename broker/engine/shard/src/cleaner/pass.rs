@@ -17,8 +17,8 @@ use warren_replication::types::{Index, Offset};
 
 use super::{Clean, is_fully_replicated};
 use crate::dedup_keys::hash;
-use crate::leading::Log;
-use crate::stream::bounds;
+use crate::leader::Log;
+use crate::leader::stream::bounds;
 
 /// The state of a pass after a read.
 #[derive(Debug, Default)]

@@ -9,11 +9,11 @@ use warren_replication::types::{Damage, Index, Process};
 
 use super::{LocalQueue, Reader, Turn, needs_lease};
 use crate::formats;
-use crate::leader::Leader;
-use crate::leading::{Common, Leading};
+use crate::leader::queue::Leader;
+use crate::leader::stream::Stream;
+use crate::leader::{Common, LeaderSide};
 use crate::sleeper::Sleeper;
 use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, ReadRequest, Totals};
-use crate::stream::Stream;
 
 /// A list of actions with a larger capacity is not reused.
 const MAX_REUSED_ACTIONS: usize = 256;
@@ -38,7 +38,7 @@ impl LocalQueue {
         match action {
             Action::Write(write) => {
                 copy.written += 1;
-                turn.effects.expects_reads |= matches!(self.leading, Some(Leading::Stream(_)));
+                turn.effects.expects_reads |= matches!(self.leading, Some(LeaderSide::Stream(_)));
                 turn.effects.writes.push((self.queue, Some(write)));
             }
             Action::Send { to, message } => {
@@ -71,11 +71,11 @@ impl LocalQueue {
                     let (replica, rules) = (&*copy.replica, &self.rules);
                     let common = Common::new(assignment.epoch, Totals::of(replica));
                     self.leading = Some(if let Kind::Stream { max_age } = rules.kind {
-                        Leading::Stream(Box::new(Stream::new(common, replica.last().index, rules, max_age)))
+                        LeaderSide::Stream(Box::new(Stream::new(common, replica.last().index, rules, max_age)))
                     } else {
                         let mut leader = Leader::new(common, assignment, rules, replica, turn.cluster);
                         leader.assigned(assignment, self.generation);
-                        Leading::Queue(Sleeper::new(leader))
+                        LeaderSide::Queue(Sleeper::new(leader))
                     });
                 }
                 self.attach(turn);
@@ -162,7 +162,7 @@ impl LocalQueue {
 
     /// Passes the leader's transfers to the mover.
     pub(super) fn send_transfers(&mut self, turn: &mut Turn<'_>) {
-        let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
+        let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let transfers = leader.take_transfers(turn.cluster.me, copy.replica.queue_state(), turn.cluster.settings.codec);
         for mut transfers in transfers {
             formats::to_mover(&mut transfers, &self.rules);

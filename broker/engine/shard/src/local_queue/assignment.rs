@@ -10,7 +10,7 @@ use warren_replication::types::NodeId;
 
 use super::{LocalQueue, Turn};
 use crate::handover::{Handover, HandoverRequest};
-use crate::leading::{Leading, Log};
+use crate::leader::{LeaderSide, Log};
 use crate::step::{CatalogRequest, QueueInfo, Transfers};
 
 impl LocalQueue {
@@ -53,12 +53,12 @@ impl LocalQueue {
         }
         self.step(Event::Assigned(Arc::clone(&assignment)), turn);
         match (&mut self.leading, &mut self.copy) {
-            (Some(Leading::Queue(leader)), Some(copy)) => {
+            (Some(LeaderSide::Queue(leader)), Some(copy)) => {
                 leader.assigned(&assignment, generation);
                 let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
                 leader.adopt(&self.rules, &mut log);
             }
-            (Some(Leading::Stream(stream)), _) => stream.adopt(&self.rules),
+            (Some(LeaderSide::Stream(stream)), _) => stream.adopt(&self.rules),
             _ => {}
         }
         self.plan_handover(handover, turn);
@@ -101,7 +101,7 @@ impl LocalQueue {
             return;
         };
         let free = match &self.leading {
-            Some(Leading::Queue(leader)) => leader.is_alone(turn.cluster.now),
+            Some(LeaderSide::Queue(leader)) => leader.is_alone(turn.cluster.now),
             _ => true,
         };
         let request = match handover.step(turn.cluster.now, free, &copy.replica, &turn.cluster.settings) {
@@ -109,7 +109,7 @@ impl LocalQueue {
             Some(HandoverRequest::KeepLeading) => CatalogRequest::KeepLeading(Arc::clone(assignment)),
             None => return,
         };
-        if let Some(Leading::Queue(leader)) = &mut self.leading {
+        if let Some(LeaderSide::Queue(leader)) = &mut self.leading {
             leader.set_released(handover.released());
         }
         turn.effects.requests.push((self.queue, request));

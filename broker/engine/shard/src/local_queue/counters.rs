@@ -4,7 +4,7 @@
 use warren_replication::step::Proposal;
 
 use super::{LocalQueue, Turn};
-use crate::leading::Leading;
+use crate::leader::LeaderSide;
 use crate::step::Totals;
 
 /// The microseconds after which changed counters get an entry of their own.
@@ -20,7 +20,7 @@ impl LocalQueue {
         copy.replica.count(totals.to_log());
         let Some(noted) = copy.replica.counters().map(|(_, noted)| noted.engine) else { return };
         // In a stream that is only read, these entries would count against its retention.
-        if !self.rules.format_3 || noted == totals.to_log() || matches!(leading, Leading::Stream(_)) {
+        if !self.rules.format_3 || noted == totals.to_log() || matches!(leading, LeaderSide::Stream(_)) {
             self.counters_due = None;
             return;
         }

@@ -10,7 +10,7 @@
 use warren_replication::types::{Moment, NodeId, Process};
 
 use super::{LocalQueue, Turn};
-use crate::leading::Leading;
+use crate::leader::LeaderSide;
 use crate::sleeper::Sleeper;
 
 /// When a queue is notified of a lost node. Waking all queues would delay those that fail over.
@@ -37,7 +37,7 @@ impl LocalQueue {
     /// Puts the parts of an idle queue to sleep until they are used.
     pub(crate) fn sleep(&mut self, me: Process, now: Moment) {
         let may_sleep_through = match (&self.leading, &self.copy) {
-            (Some(Leading::Queue(leader)), Some(copy)) => {
+            (Some(LeaderSide::Queue(leader)), Some(copy)) => {
                 leader.serves_only(me) && copy.replica.mirrors(now).iter().all(|mirror| mirror.in_sync)
             }
             (leading, _) => leading.is_none(),
@@ -51,7 +51,7 @@ impl LocalQueue {
             Some(copy) => copy.replica.shrink(),
             None => {}
         }
-        if let Some(Leading::Queue(leader)) = &mut self.leading {
+        if let Some(LeaderSide::Queue(leader)) = &mut self.leading {
             leader.sleep();
         }
     }
@@ -78,7 +78,7 @@ impl LocalQueue {
         if let Some(copy) = &mut self.copy {
             copy.replica.sleep_if_unchanged();
         }
-        if let Some(Leading::Queue(leader)) = &mut self.leading {
+        if let Some(LeaderSide::Queue(leader)) = &mut self.leading {
             leader.sleep_if_unchanged();
         }
     }
@@ -88,6 +88,6 @@ impl LocalQueue {
         self.used.is_none()
             && self.client.iter().all(Sleeper::is_asleep)
             && self.copy.iter().all(|copy| copy.replica.is_asleep() || self.leading.is_none())
-            && !matches!(&self.leading, Some(Leading::Queue(leader)) if !leader.is_asleep())
+            && !matches!(&self.leading, Some(LeaderSide::Queue(leader)) if !leader.is_asleep())
     }
 }

@@ -28,13 +28,13 @@ use crate::client::{ClientRequest, QueueClient};
 use crate::cluster::Cluster;
 use crate::formats;
 use crate::handover::Handover;
-use crate::leader::Leader;
-use crate::leading::{Disconnect, Leading, Log};
+use crate::leader::queue::Leader;
+use crate::leader::stream::Stream;
+use crate::leader::{Disconnect, LeaderSide, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Summary;
 use crate::step::{AlarmKind, Deferral, Effects, Local, ToChannel};
-use crate::stream::Stream;
 use crate::wakeup::Wakeup;
 pub(crate) use idle::Notify;
 pub(crate) use reads::{Reader, Reads};
@@ -77,7 +77,7 @@ pub(crate) struct LocalQueue {
     /// The damage to the copy as last reported to the catalog (§5.4).
     damage: Option<Damage>,
     /// The leader side, while this process leads.
-    leading: Option<Leading>,
+    leading: Option<LeaderSide>,
     /// Set on the leader while another node is to take over (§6.5).
     handover: Option<Handover>,
     /// When changed counters get an entry of their own.
@@ -133,7 +133,7 @@ impl LocalQueue {
     /// The leader side, unless the queue is a stream.
     pub(crate) fn leader(&self) -> Option<&Leader> {
         match &self.leading {
-            Some(Leading::Queue(leader)) => Some(leader),
+            Some(LeaderSide::Queue(leader)) => Some(leader),
             _ => None,
         }
     }
@@ -141,7 +141,7 @@ impl LocalQueue {
     /// Like [`Self::leader`], without waking it.
     pub(crate) fn peek_leader<R>(&self, read: impl FnOnce(&Leader) -> R) -> Option<R> {
         match &self.leading {
-            Some(Leading::Queue(leader)) => Some(leader.peek(read)),
+            Some(LeaderSide::Queue(leader)) => Some(leader.peek(read)),
             _ => None,
         }
     }
@@ -165,7 +165,7 @@ impl LocalQueue {
 
     pub(crate) fn leader_mut(&mut self) -> Option<&mut Leader> {
         match &mut self.leading {
-            Some(Leading::Queue(leader)) => Some(leader),
+            Some(LeaderSide::Queue(leader)) => Some(leader),
             _ => None,
         }
     }
@@ -185,7 +185,7 @@ impl LocalQueue {
     /// The leader side, if the queue is a stream.
     pub(crate) fn stream(&self) -> Option<&Stream> {
         match &self.leading {
-            Some(Leading::Stream(stream)) => Some(stream),
+            Some(LeaderSide::Stream(stream)) => Some(stream),
             _ => None,
         }
     }
@@ -430,7 +430,7 @@ impl LocalQueue {
         dropped: Option<Exit>,
         turn: &mut Turn<'_>,
     ) {
-        if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
+        if let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
             && leader.common().epoch == epoch
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
@@ -440,7 +440,7 @@ impl LocalQueue {
 
     /// The mover could not complete these transfers.
     pub(crate) fn deferred(&mut self, epoch: Epoch, deferrals: Vec<Deferral>, turn: &mut Turn<'_>) {
-        if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
+        if let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
             && leader.common().epoch == epoch
         {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
@@ -450,7 +450,7 @@ impl LocalQueue {
 
     /// An operator deletes these messages, or has moved them.
     pub(crate) fn remove(&mut self, offsets: Vec<Offset>, exit: Exit, turn: &mut Turn<'_>) {
-        if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy) {
+        if let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy) {
             let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
             leader.remove(offsets, exit, &mut log, turn.cluster);
         }
@@ -462,7 +462,7 @@ impl LocalQueue {
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
         update.messages.iter_mut().for_each(|(.., message)| formats::from_site(message, turn.cluster.settings.codec));
         update.propose(turn.cluster.me, &self.rules, &mut log);
-        if let Leading::Queue(leader) = leading {
+        if let LeaderSide::Queue(leader) = leading {
             leader.followed(&mut log);
         }
     }
@@ -484,11 +484,11 @@ impl LocalQueue {
             if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
                 let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
                 match leading {
-                    Leading::Queue(leader) => {
+                    LeaderSide::Queue(leader) => {
                         let request = leader.pump(&mut log, turn.budget, turn.cluster, self.auto_delete);
                         turn.effects.requests.extend(request.map(|request| (self.queue, request)));
                     }
-                    Leading::Stream(stream) => {
+                    LeaderSide::Stream(stream) => {
                         stream.pump(&mut log, turn.budget, turn.cluster);
                         let notice = stream.eviction_notice(log.replica);
                         turn.effects.alarms.extend(notice.map(|text| (self.queue, AlarmKind::Evicted, text)));
@@ -498,7 +498,7 @@ impl LocalQueue {
             self.note_counters(turn);
             if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
                 copy.replica.seal(turn.cluster.clock(), turn.actions);
-                if let Leading::Queue(leader) = leading {
+                if let LeaderSide::Queue(leader) = leading {
                     let traces = leader.sealed(copy.replica.last_awaited());
                     turn.effects.traces.extend(traces.map(|trace| (self.queue, trace)));
                 }

@@ -10,7 +10,7 @@ use warren_replication::types::{Index, NodeId, Offset, QueueId};
 use super::{LocalQueue, LocalReplica, Turn};
 use crate::cleaner::CleanerSlot;
 use crate::formats;
-use crate::leading::{Leading, Log};
+use crate::leader::{LeaderSide, Log};
 use crate::seek::ReadTarget;
 use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
 
@@ -146,12 +146,12 @@ impl LocalQueue {
                 }
             }
             Reader::Intake | Reader::Bodies | Reader::Scan | Reader::Statistics => {
-                if let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) {
+                if let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) {
                     leader.read((reader, request), &entries, &copy.replica, turn.budget, &turn.cluster.settings);
                 }
             }
             Reader::Readers => {
-                if let (Some(Leading::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
+                if let (Some(LeaderSide::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
                     stream.on_read(request, &entries, &copy.replica, turn.budget, &turn.cluster.settings);
                 }
             }
@@ -166,7 +166,7 @@ impl LocalQueue {
             return;
         };
         let (cleaner, settings) = (copy.cleaner.get_or_insert_default(), &turn.cluster.settings);
-        if let (true, Some(Leading::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
+        if let (true, Some(LeaderSide::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
             stream.compacted(turn.budget);
         }
         cleaner.format_4 = self.rules.format_4;
@@ -181,7 +181,7 @@ impl LocalQueue {
     }
 
     pub(super) fn read_ahead(&mut self, turn: &mut Turn<'_>) {
-        if let (Some(Leading::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
+        if let (Some(LeaderSide::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
             let (queue, reads, pending) = (self.queue, &mut *turn.reads, &mut turn.effects.reads);
             stream.read_log(&copy.replica, |first, max_bytes| {
                 let read = reads.start((queue, copy.life, &copy.replica), Reader::Readers, first, max_bytes);
@@ -190,7 +190,7 @@ impl LocalQueue {
                 request
             });
         }
-        let (Some(Leading::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
+        let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let of = (self.queue, copy.life, &*copy.replica);
         for reader in [Reader::Intake, Reader::Bodies, Reader::Scan, Reader::Statistics] {
             let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, turn.cluster) else {

@@ -1,0 +1,56 @@
+//! Records deferred dead letters in the log, so that the next leader can restore them (§6.10).
+
+use std::collections::BTreeMap;
+
+use warren_queue::{Reason, Rules};
+use warren_ranges::RangeSet;
+use warren_replication::notes::{Note, REFUSED};
+use warren_replication::step::Proposal;
+
+use super::Retirement;
+use crate::leader::Log;
+use crate::step::Deferral;
+
+/// The reasons for which a message is removed. A reason's position here is its code in the log.
+const LEAVING: [Reason; 6] =
+    [Reason::Rejected, Reason::Expired, Reason::MaxLength, Reason::DeliveryLimit, Reason::Acknowledged, Reason::Purged];
+
+const _: () = assert!(matches!(LEAVING[REFUSED as usize], Reason::MaxLength));
+
+/// The reason that a code in the log stands for.
+pub(crate) fn leaving_reason(code: u8) -> Option<Reason> {
+    LEAVING.get(usize::from(code)).copied()
+}
+
+impl Retirement {
+    /// The mover could not complete these transfers. They may wait indefinitely, so they are noted.
+    pub(crate) fn deferred(&mut self, deferrals: Vec<Deferral>, rules: &Rules, log: &mut Log<'_>) {
+        let defer = |deferral: Deferral| Some((deferral.offset.0, self.transfers.defer(deferral)?));
+        let deferred: Vec<_> = deferrals.into_iter().filter_map(defer).collect();
+        note_leaving(deferred, rules, log);
+    }
+
+    /// The site has stepped down, so its transfers wait. The site that takes over learns of them from the notes.
+    pub(crate) fn note_transfers(&self, rules: &Rules, log: &mut Log<'_>) {
+        // An uncommitted entry may have the notes already, and its commit causes another turn.
+        if !log.replica.has_uncommitted() {
+            note_leaving(self.transfers.in_transit(), rules, log);
+        }
+    }
+}
+
+fn note_leaving(messages: impl IntoIterator<Item = (u64, Reason)>, rules: &Rules, log: &mut Log<'_>) {
+    let (mut leaving, state) = (BTreeMap::<u8, RangeSet>::new(), log.queue_state());
+    for (offset, reason) in messages.into_iter().filter(|_| rules.format_3) {
+        let mut noted = state.notes().into_iter().flat_map(|notes| notes.leaving());
+        if let Some(code) = LEAVING.iter().position(|listed| *listed == reason)
+            && state.live().contains(offset)
+            && !noted.any(|(_, offsets)| offsets.contains(offset))
+        {
+            leaving.entry(code as u8).or_default().insert_one(offset);
+        }
+    }
+    for (reason, offsets) in leaving {
+        log.propose(Proposal::Note(Note::Leaving { reason, offsets }));
+    }
+}

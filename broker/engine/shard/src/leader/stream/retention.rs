@@ -1,0 +1,163 @@
+//! Removes the oldest messages of a stream that exceed its limits (§3), by RabbitMQ's rules or by Kafka's.
+
+use std::collections::VecDeque;
+
+use warren_queue::stream::{Excess, Retention, Span, keep_at_least};
+use warren_queue_messages::Bounds;
+use warren_replication::exit::Exit;
+use warren_replication::replica::Replica;
+use warren_replication::step::Proposal;
+use warren_replication::types::{Moment, Offset};
+
+use super::searches::{Searcher, Target};
+use super::{Stream, bounds, first};
+use crate::cluster::Cluster;
+use crate::leader::Log;
+
+/// How often retention is checked, in microseconds.
+pub(super) const RETENTION_INTERVAL: u64 = 1_000_000;
+/// Under RabbitMQ's rules, it is also checked when the log has grown by an eighth of its size limit, and by at least this
+/// many bytes. Each removal takes a log entry.
+const MIN_GROWTH: u64 = 256 << 10;
+/// How long a record stays if its timestamp is too old on arrival, in microseconds. Kafka checks only every few minutes,
+/// and consumers that follow a replay of old records rely on that.
+const GRACE: u64 = 10_000_000;
+/// The pause between two searches is 1 % of the age limit, and at most this many microseconds.
+const MAX_SEARCH_PAUSE: u64 = 60_000_000;
+
+/// Finds the messages that are too old by their producers' timestamps. Memory holds only the highest timestamp of the
+/// whole log, so the first message that is young enough has to be searched for.
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// The ends of the stream at the checks within the grace period.
+    recent: VecDeque<(Moment, u64)>,
+    /// The grace period of all messages before this offset is over.
+    mature: u64,
+    /// All messages before this offset are too old.
+    expired: u64,
+    /// The timestamp of the first message from `expired` on, if it is known. No search is needed until it expires.
+    survivor: Option<u64>,
+    searched_at: Option<Moment>,
+    is_searching: bool,
+    /// Set while the search looks for the oldest message: the stream's first offset when it began.
+    probed_from: Option<u64>,
+}
+
+impl Expiry {
+    /// Returns the offset before which all messages may be removed. `oldest` is the lowest timestamp to keep.
+    fn advance(&mut self, now: Moment, max_age: u64, oldest: u64, bounds: Bounds) -> u64 {
+        if self.recent.back().map_or(self.mature, |(_, end)| *end) < bounds.end.0 {
+            self.recent.push_back((now, bounds.end.0));
+        }
+        let grace = max_age.saturating_mul(1_000).min(GRACE);
+        while let Some((_, end)) = self.recent.pop_front_if(|(at, _)| now.micros_since(*at) >= grace) {
+            self.mature = end;
+        }
+        if bounds.max_timestamp < oldest {
+            (self.expired, self.survivor) = (bounds.end.0, None);
+        }
+        self.expired.min(self.mature)
+    }
+
+    /// The timestamp to search for, if a search is to start now. It must end with [`Self::found`].
+    ///
+    /// The stream may begin with offsets that compaction or an import has left empty, and readers may be positioned there.
+    /// These offsets expire only with a message, so the oldest message is looked up first.
+    fn begins_search(&mut self, now: Moment, max_age: u64, oldest: u64, first: u64) -> Option<u64> {
+        let survivor = self.survivor.filter(|_| self.expired >= first);
+        let is_blocked = survivor.is_some_and(|timestamp| timestamp >= oldest);
+        let pause = max_age.saturating_mul(10).min(MAX_SEARCH_PAUSE);
+        let is_paused = self.searched_at.is_some_and(|at| now.micros_since(at) < pause);
+        if self.is_searching || is_blocked || is_paused || self.expired.max(first) >= self.mature {
+            return None;
+        }
+        self.is_searching = true;
+        self.probed_from = survivor.is_none().then_some(first);
+        self.searched_at = Some(now);
+        Some(if survivor.is_none() { 0 } else { oldest })
+    }
+
+    /// The search has ended at a message with this timestamp, or at the end of the stream.
+    pub(super) fn found(&mut self, offset: u64, timestamp: Option<u64>) {
+        self.is_searching = false;
+        if let Some(first) = self.probed_from.take() {
+            (self.expired, self.survivor) = (self.expired.max(first), timestamp);
+            // The search for an unexpired message may follow without a pause.
+            self.searched_at = self.searched_at.filter(|_| timestamp.is_none());
+        } else if offset >= self.expired {
+            (self.expired, self.survivor) = (offset, timestamp);
+        }
+    }
+
+    /// Key compaction may have removed the message that kept the later ones.
+    pub(super) fn compacted(&mut self) {
+        self.survivor = None;
+    }
+}
+
+/// The parts of the log from `from` on that begin with a committed message.
+fn spans(replica: &Replica, from: u64) -> impl Iterator<Item = Span> {
+    let end = replica.queue_state().next_offset();
+    let parts = replica.parts(Offset(from)).take_while(move |(first, ..)| *first < end);
+    parts.map(|(first, bytes, time)| Span { first: first.0, bytes, time })
+}
+
+impl Stream {
+    /// Removes the oldest parts of the log that are too old or exceed the size limit, as one range.
+    pub(super) fn retain(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
+        let is_recently_checked =
+            self.retention_checked_at.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_INTERVAL);
+        let has_max_age = self.retention.max_age.is_some();
+        let has_burst = !self.rules.kafka_retention
+            && self.retention.max_bytes.is_some_and(|limit| self.growth >= (limit / 8).max(MIN_GROWTH));
+        if !self.is_bounded() || (is_recently_checked && !has_burst) || !(self.grown || has_max_age) {
+            return;
+        }
+        self.retention_checked_at = Some(cluster.now);
+        (self.grown, self.growth) = (false, 0);
+        let (from, end) = (first(log.queue_state()), log.queue_state().next_offset());
+        if let Some(length) = self.rules.history_length {
+            let excess = from.max(self.kept_from)..end.0.saturating_sub(length);
+            if !excess.is_empty() {
+                self.kept_from = excess.end;
+                log.propose(Proposal::SettleRanges { ranges: vec![excess], exit: Exit::Obsolete });
+            }
+            return;
+        }
+        let size = || (0, log.replica.parts(Offset(from)).next().map_or(0, |(_, bytes, _)| bytes));
+        let (_, max_bytes) = self.common.limits.current(&self.rules, log.queue_state(), end.0, size);
+        let retention = Retention { max_bytes, ..self.retention };
+        let excess = match self.rules.kafka_retention {
+            true => Some(self.excess_of_topic(retention, log.replica, cluster)),
+            false => retention.excess(cluster.wall, spans(log.replica, from)),
+        };
+        let Some(Excess { keep_from: keep, too_large }) = excess else { return };
+        let from = from.max(self.kept_from);
+        if from < keep {
+            self.kept_from = keep;
+            let exit = if too_large { Exit::MaxLength } else { Exit::Expired };
+            log.propose(Proposal::SettleRanges { ranges: std::iter::once(from..keep).collect(), exit });
+        }
+    }
+
+    /// Applies Kafka's rules. Messages from the oldest open transaction on stay, so that it cannot commit in part.
+    fn excess_of_topic(&mut self, retention: Retention, replica: &Replica, cluster: &Cluster) -> Excess {
+        let bounds = bounds(replica.queue_state());
+        let by_size = retention.max_bytes.map_or(0, |limit| {
+            // Uncommitted entries may still be lost, so they must not displace committed ones.
+            let uncommitted = spans(replica, 0).next().map_or(0, |all| all.bytes.saturating_sub(replica.log_bytes()));
+            let committed = |span: Span| Span { bytes: span.bytes.saturating_sub(uncommitted), ..span };
+            keep_at_least(limit, spans(replica, bounds.first.0).map(committed), bounds.end.0)
+        });
+        let by_age = retention.max_age.map_or(0, |max_age| {
+            let (expiry, oldest) = (self.expiry.get_or_insert_default(), cluster.wall.saturating_sub(max_age));
+            let expired = expiry.advance(cluster.now, max_age, oldest, bounds);
+            if let Some(timestamp) = expiry.begins_search(cluster.now, max_age, oldest, bounds.first.0) {
+                let bytes = cluster.settings.read_bytes;
+                self.searches.start(Searcher::Retention, Target::Timestamp(timestamp), bytes, &self.pages, replica);
+            }
+            expired
+        });
+        Excess { keep_from: by_size.max(by_age).min(bounds.stable.0), too_large: by_size > by_age }
+    }
+}
