@@ -169,9 +169,9 @@ impl EntryBuilder {
         self.records.push(Record::Arrived { queue, floor, runs: vec![run] });
     }
 
-    pub(crate) fn keys(&mut self, keys: Vec<(Key, u64)>, most: u32) {
+    pub(crate) fn keys(&mut self, keys: Vec<(Key, u64)>, max_keys: u32) {
         self.bytes += keys.len() * 24;
-        self.records.push(Record::Keys { keys, most });
+        self.records.push(Record::Keys { keys, max_keys });
     }
 
     pub(crate) fn settle(&mut self, offsets: Vec<Offset>, cause: SettleReason) {

@@ -219,10 +219,10 @@ impl Leader {
             }
             Proposal::Reclaim { offsets } => self.builder.reclaim(&offsets),
             Proposal::Note(note) => self.note(note),
-            Proposal::Keys { mut keys, most } => {
+            Proposal::Keys { mut keys, max_keys } => {
                 // The proposer sees only committed keys, and must not end one that a new message has just renewed.
                 keys.retain(|(key, until)| *until > 0 || !self.keys.contains(*key));
-                self.builder.keys(keys, most);
+                self.builder.keys(keys, max_keys);
             }
             // The watermark never decreases, so this record has no effect.
             Proposal::Flush => self.builder.flush(),

@@ -41,7 +41,7 @@ pub enum MirrorMessage {
         checkpoint: Bytes,
         /// Set if an unclean election came after the last entry that both logs share. The mirror then drops even
         /// applied entries, and sets them aside (§5.2).
-        anew: Option<Anew>,
+        reset: Option<UncleanReset>,
     },
     /// From mirror to leader: everything up to this index matches the leader's log and survives a
     /// power loss (§1, durable index).
@@ -93,7 +93,7 @@ pub enum MirrorMessage {
 
 /// The unclean election because of which a mirror drops even applied entries (§5.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Anew {
+pub struct UncleanReset {
     /// The last epoch start in the leader's log that is marked unclean.
     pub unclean: Position,
     /// The last entry that both logs share.

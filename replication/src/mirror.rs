@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::checkpoint::Checkpoint;
 use crate::conflict::{Evidence, Resolution};
 use crate::log::position_in;
-use crate::message::{Anew, MirrorMessage};
+use crate::message::{MirrorMessage, UncleanReset};
 use crate::mutation::{self, Mutation};
 use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
@@ -213,7 +213,7 @@ impl Mirror {
         state: &mut ReplicaState,
         now: Moment,
         from: NodeId,
-        (bytes, anew): (Bytes, Option<Anew>),
+        (bytes, reset): (Bytes, Option<UncleanReset>),
         out: &mut Vec<Action>,
     ) {
         self.leader = Some(from);
@@ -224,7 +224,7 @@ impl Mirror {
         let base = checkpoint.base;
         let ignores_membership = mutation::on(Mutation::InstallInSync);
         let again = mutation::on(Mutation::InstallTwice);
-        let left_behind = anew.is_some_and(|anew| self.left_behind || is_left_behind(state, anew.unclean));
+        let left_behind = reset.is_some_and(|reset| self.left_behind || is_left_behind(state, reset.unclean));
         if state.log.holds(base) && !left_behind && !ignores_membership && !again {
             state.store_epoch(now, out);
             self.matched = self.matched.max(base.index);
@@ -236,7 +236,7 @@ impl Mirror {
         if counted && !ignores_membership {
             return;
         }
-        let mut aside = anew.map(|anew| anew.common.next());
+        let mut aside = reset.map(|reset| reset.common.next());
         let divergence = state.log.last_common_index(&checkpoint.history, base).next();
         if divergence <= base.index && !self.left_behind {
             // A leader releases only committed entries.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint;
-use crate::message::{Anew, MirrorMessage};
+use crate::message::{MirrorMessage, UncleanReset};
 use crate::mutation::{self, Mutation};
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
@@ -381,8 +381,8 @@ impl Progress {
         let checkpoint = checkpoint::encode_base(state.queue, state.known, &state.log, &state.queue_state);
         let (unclean, common) = (state.log.last_unclean(), self.common);
         // Set if the mirror asked for it, or if its entries after `common` may have been confirmed.
-        let anew = (self.left_behind || unclean.index > common).then_some(Anew { unclean, common });
-        let message = MirrorMessage::Install { epoch: state.known, version: self.version(state), checkpoint, anew };
+        let reset = (self.left_behind || unclean.index > common).then_some(UncleanReset { unclean, common });
+        let message = MirrorMessage::Install { epoch: state.known, version: self.version(state), checkpoint, reset };
         out.push(Action::Send { to: self.node, message });
     }
 

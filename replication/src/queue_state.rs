@@ -188,7 +188,7 @@ impl QueueState {
                     }
                 }
                 Record::Arrived { queue, floor, runs } => self.sessions.arrived(*queue, *floor, runs),
-                Record::Keys { keys, most } => self.keys.apply(keys, entry.time, *most as usize),
+                Record::Keys { keys, max_keys } => self.keys.apply(keys, entry.time, *max_keys as usize),
                 Record::Settle { ranges, .. } => {
                     for &(first, last) in ranges {
                         self.settle(first, last, effects.as_deref_mut());

@@ -249,9 +249,9 @@ impl Replica {
                     mirror.on_append(state, now, from.node, append, out);
                 });
             }
-            MirrorMessage::Install { epoch, version, checkpoint, anew } => {
+            MirrorMessage::Install { epoch, version, checkpoint, reset } => {
                 self.on_leader_message(now, from, (epoch, version), out, |mirror, state, out| {
-                    mirror.on_install(state, now, from.node, (checkpoint, anew), out);
+                    mirror.on_install(state, now, from.node, (checkpoint, reset), out);
                 });
             }
             MirrorMessage::Durable { epoch, version, index, received } => {

@@ -102,10 +102,10 @@ impl SavedState {
         })
     }
 
-    /// The proposals that give a standby site's copy exactly this state. `copy` is its committed state, and `most_keys`
+    /// The proposals that give a standby site's copy exactly this state. `copy` is its committed state, and `max_keys`
     /// the maximum number of keys under its rules.
     #[must_use]
-    pub fn replace(self, copy: &QueueState, most_keys: u32) -> Vec<Proposal> {
+    pub fn replace(self, copy: &QueueState, max_keys: u32) -> Vec<Proposal> {
         let Self { messages: mut own, keys: own_keys, .. } = Self::of(copy);
         let mut changed: Vec<_> =
             self.messages.into_iter().filter(|(offset, state)| own.remove(offset).as_ref() != Some(state)).collect();
@@ -115,9 +115,9 @@ impl SavedState {
         let is_new = |&(key, until): &(_, u64)| until > copy.time() && own_keys.until(key) != until;
         let keys: Vec<_> = removed.chain(self.keys.iter().filter(is_new)).collect();
         // The rules may lag behind those of the active site.
-        let most = most_keys.max(self.keys.len().try_into().unwrap_or(u32::MAX));
+        let max_keys = max_keys.max(self.keys.len().try_into().unwrap_or(u32::MAX));
         let notes = changed.chunks(PER_RECORD).map(|states| Proposal::Note(Note::Copied(states.to_vec())));
-        notes.chain(keys.chunks(PER_RECORD).map(|keys| Proposal::Keys { keys: keys.to_vec(), most })).collect()
+        notes.chain(keys.chunks(PER_RECORD).map(|keys| Proposal::Keys { keys: keys.to_vec(), max_keys })).collect()
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
         let records = vec![
             Record::Publish { session, floor: 1, runs: vec![(1, 5)] },
             Record::Refuse { session, floor: 1, runs: vec![(6, 6)], kept: true },
-            Record::Keys { keys: vec![(7, 700), (8, 800)], most: 9 },
+            Record::Keys { keys: vec![(7, 700), (8, 800)], max_keys: 9 },
             Record::Return { offsets: vec![(Offset(0), 1), (Offset(1), 1), (Offset(2), 1)] },
             Record::Note(Note::Paused(vec![(0, 500)])),
             Record::Note(Note::MovedBack(vec![2, 1])),
@@ -160,12 +160,12 @@ mod tests {
         let outdated = vec![
             Record::Return { offsets: vec![(Offset(4), 1)] },
             Record::Note(Note::Paused(vec![(1, 9), (4, 9)])),
-            Record::Keys { keys: vec![(6, 600), (7, 999)], most: 9 },
+            Record::Keys { keys: vec![(6, 600), (7, 999)], max_keys: 9 },
         ];
         apply(&mut copy, 6, outdated);
         let records = SavedState::of(&original).replace(&copy, 0).into_iter().filter_map(|proposal| match proposal {
             Proposal::Note(note) => Some(Record::Note(note)),
-            Proposal::Keys { keys, most } => Some(Record::Keys { keys, most }),
+            Proposal::Keys { keys, max_keys } => Some(Record::Keys { keys, max_keys }),
             _ => None,
         });
         apply(&mut copy, 0, records.collect());

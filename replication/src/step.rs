@@ -133,7 +133,7 @@ pub enum Proposal {
         /// Each key with its expiry time, in milliseconds since 1970.
         keys: Vec<(Key, u64)>,
         /// The maximum number of keys that the queue remembers.
-        most: u32,
+        max_keys: u32,
     },
     /// Writes an entry even if nothing else is proposed. It carries the counters, and its commit shows that
     /// this process still leads.
@@ -169,7 +169,7 @@ pub struct Terms {
     /// duplicate while it is uncommitted or in this set.
     pub queued: Option<BTreeSet<Key>>,
     /// The maximum number of keys that the queue remembers.
-    pub most_keys: u32,
+    pub max_keys: u32,
     /// For each message, its origin and its named producer. A message that was accepted before under one of
     /// them is confirmed without being stored again. Empty if no message has either.
     pub senders: Vec<Sender>,
@@ -180,7 +180,7 @@ pub struct Terms {
     /// The positions of the messages that are confirmed without being stored, because the queue's selector rejects them.
     pub unwanted: BTreeSet<usize>,
     /// Whether the messages are copied from another stream. They keep their offsets and times, unless the log already has
-    /// later ones. No other terms apply than `keys`, `most_keys`, `senders` and `unwanted`.
+    /// later ones. No other terms apply than `keys`, `max_keys`, `senders` and `unwanted`.
     pub copies_stream: bool,
 }
 

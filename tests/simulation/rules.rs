@@ -5,7 +5,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_history::Rng;
 use warren_message::{GROUP_HEADER, GroupKey, Message};
-use warren_queue::{DeadLetter, Deduplicate, Kind, Overflow, Retry, Rules};
+use warren_queue::{DeadLetter, DedupCache, Kind, Overflow, Retry, Rules};
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 
@@ -43,7 +43,7 @@ pub(crate) fn any(rng: &mut Rng) -> Rules {
     }
     rules.single_active = rng.percent(15);
     if rng.percent(20) {
-        rules.deduplicate = Some(Deduplicate { window: rng.between(100, 2_000), values: 1_000 });
+        rules.deduplicate = Some(DedupCache { window: rng.between(100, 2_000), values: 1_000 });
     }
     if rng.percent(20) {
         rules.retry = Some(Retry { min: rng.between(0, 300), max: Some(1_000), multiplier: rng.pick(&[1, 2, 3]) });

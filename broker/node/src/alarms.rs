@@ -53,7 +53,7 @@ pub(super) async fn watch(
     blocked: watch::Sender<Option<Arc<str>>>,
     measured: watch::Sender<Resources>,
 ) {
-    let mut told: Vec<String> = Vec::new();
+    let mut reported: Vec<String> = Vec::new();
     let mut own: Vec<String> = Vec::new();
     loop {
         let mut resources = measure(&limits.borrow_and_update().clone(), &data);
@@ -72,9 +72,9 @@ pub(super) async fn watch(
         }
         // These alarms block no publishers, or only those of some queues, by other means.
         let all: Vec<String> = own.iter().cloned().chain(others.iter().filter_map(|it| it.borrow().clone())).collect();
-        if all != told {
+        if all != reported {
             membership.set_alarms(all.clone());
-            told = all;
+            reported = all;
         }
         let reason = reason(&membership, &own);
         blocked.send_if_modified(|blocked| {

@@ -10,10 +10,10 @@ use warren_config::Config;
 use warren_store::{Database, Options, StoreError, is_shortage};
 
 /// How often opening is retried.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Opens the data directory, with at most `files` of its files open at a time. `waits` is told what
-/// the node waits for.
+/// Opens the data directory, with at most `files` of its files open at a time. `waits` receives the
+/// reason for a delay.
 ///
 /// # Errors
 /// Errors that waiting does not solve.
@@ -34,6 +34,6 @@ pub(super) async fn open(
             warn!("waiting until the data directory can be opened: {why}");
         }
         waits.send_replace(Some(why));
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

@@ -17,7 +17,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Warns at the start if there is room for fewer clients than configured, and watches until the
 /// task is dropped.
-pub(super) async fn watch(config: Config, clients: Arc<Clients>, told: watch::Sender<Option<String>>) {
+pub(super) async fn watch(config: Config, clients: Arc<Clients>, raised: watch::Sender<Option<String>>) {
     let (limit, room, wanted) = (descriptors::limit(), clients.settings().max_connections, config.amqp.max_connections);
     if room < wanted {
         warn!(
@@ -47,6 +47,6 @@ pub(super) async fn watch(config: Config, clients: Arc<Clients>, told: watch::Se
             Some(text) => warn!(alarm = text, "refusing new connections; raise `ulimit -n` or systemd's LimitNOFILE"),
             None => info!("file descriptor alarm cleared; accepting connections again"),
         }
-        told.send_replace(text);
+        raised.send_replace(text);
     }
 }

@@ -25,7 +25,7 @@ const LIFTED_AFTER: u32 = 5;
 const NAME: &str = "max-lag";
 
 /// Watches the queues until the task is dropped.
-pub(super) async fn watch(membership: Membership, shards: Shards, told: watch::Sender<Option<String>>) {
+pub(super) async fn watch(membership: Membership, shards: Shards, raised: watch::Sender<Option<String>>) {
     let mut alarm = Alarm::default();
     loop {
         clock::tick(LOOK).await;
@@ -43,9 +43,9 @@ pub(super) async fn watch(membership: Membership, shards: Shards, told: watch::S
             (None, true) => info!("backups are within max-lag again"),
             _ => {}
         }
-        told.send_if_modified(|told| {
-            let changed = *told != alarm.raised;
-            told.clone_from(&alarm.raised);
+        raised.send_if_modified(|raised| {
+            let changed = *raised != alarm.raised;
+            raised.clone_from(&alarm.raised);
             changed
         });
     }
@@ -66,8 +66,8 @@ fn held(catalog: &State, statuses: &[QueueStatus]) -> Option<(usize, Backup, Str
     let mut worst: Option<(Backup, String)> = None;
     for status in statuses.iter().filter(|status| status.leading) {
         let Some(queue) = catalog.queue(status.queue) else { continue };
-        let Some(most) = &queue.assignment.max_lag else { continue };
-        let at_limit = status.lags.iter().filter(|(_, lag)| lag.is_near(most));
+        let Some(max_lag) = &queue.assignment.max_lag else { continue };
+        let at_limit = status.lags.iter().filter(|(_, lag)| lag.is_near(max_lag));
         let behind = at_limit.map(|(_, lag)| Backup::Behind(lag.messages)).max();
         if let Some(backup) = behind.or(queue.assignment.lacks_backup().then_some(Backup::Missing)) {
             count += 1;

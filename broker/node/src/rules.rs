@@ -7,7 +7,7 @@ use warren_broker::operations::queue_selector;
 use warren_catalog::{Arguments, Queue, State, Value, history, mqtt, retention, standby, streams};
 use warren_policy::{DelayedRetry, Limits, RetryType};
 use warren_queue::partition::Partition;
-use warren_queue::{DeadLetter, Deduplicate, KeyCompaction, Kind, Once, Overflow, Retry, Returns, Rules};
+use warren_queue::{DeadLetter, DedupCache, ExchangeDedup, KeyCompaction, Kind, Overflow, Retry, Returns, Rules};
 use warren_replication::types::QueueId;
 
 /// By default, how many values de-duplication remembers.
@@ -47,9 +47,9 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         return Arc::new(Rules { kind: Kind::Delayed, reschedules: state.reschedules(), ..common });
     }
     let text = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-    let once = state.once(queue).into_iter().map(|once| {
-        let known = Deduplicate { window: once.ttl.unwrap_or(FOREVER), values: once.size };
-        Once { exchange: text(once.exchange), by: text(once.by), known }
+    let dedup = state.exchange_dedups(queue).into_iter().map(|dedup| {
+        let cache = DedupCache { window: dedup.ttl.unwrap_or(FOREVER), values: dedup.size };
+        ExchangeDedup { exchange: text(dedup.exchange), via: text(dedup.via), cache }
     });
     let mut rules = compile(&queue.arguments, &queue.plan.limits, state.policies().max_age(queue));
     if let Some(dead_letter) = rules.dead_letter.as_mut().filter(|_| !queue.arguments.contains_key(STRATEGY)) {
@@ -77,7 +77,7 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         rules = as_in_4_3(rules, &delays);
     }
     Arc::new(Rules {
-        once: once.collect(),
+        exchange_dedups: dedup.collect(),
         format_3: common.format_3,
         format_4: common.format_4,
         keeps_backlog_unmarked: queue.name.starts_with(mqtt::GROUP_PREFIX),
@@ -129,8 +129,8 @@ fn partition(state: &State, id: QueueId) -> Partition {
     Partition { index, count: partitions.count(), wanted, is_clearing: partitions.is_clearing(index) }
 }
 
-fn retry(said: &DelayedRetry) -> Option<Retry> {
-    said.first().map(|min| Retry { min, max: said.max, multiplier: said.multiplier })
+fn retry(delays: &DelayedRetry) -> Option<Retry> {
+    delays.first().map(|min| Retry { min, max: delays.max, multiplier: delays.multiplier })
 }
 
 /// Combines arguments and policy as RabbitMQ does: the lower of two numbers applies, and for
@@ -177,7 +177,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         delivery_limit,
         max_returns_in_place: (quorum && delivery_limit.is_none()).then_some(RETURNS_IN_PLACE),
         counted: quorum || delivery_limit.is_some(),
-        deduplicate: flag("x-message-deduplication").then(|| Deduplicate {
+        deduplicate: flag("x-message-deduplication").then(|| DedupCache {
             window: number("x-cache-ttl").unwrap_or(FOREVER),
             values: number("x-cache-size").and_then(|n| u32::try_from(n).ok()).unwrap_or(VALUES),
         }),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_lowers_numbers_and_says_what_the_arguments_do_not() {
+    fn a_policy_lowers_numbers_and_fills_in_missing_arguments() {
         let policy = Limits {
             message_ttl: Some(9),
             max_length: Some(3),

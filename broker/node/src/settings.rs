@@ -48,21 +48,21 @@ fn latency_tolerance(config: &Config) -> Duration {
 
 /// The settings of shards.
 pub(super) fn shard(config: &Config) -> warren_shard::Settings {
-    let told = &config.replication;
+    let configured = &config.replication;
     warren_shard::Settings {
         replica: warren_replication::settings::Settings {
-            window_bytes: told.window.as_usize(),
-            tail_bytes: told.tail.as_usize(),
-            mirror_timeout: told.mirror_timeout.micros(),
-            disk_stall_timeout: told.disk_stall_timeout.micros(),
-            checkpoint_bytes: told.checkpoint.get(),
+            window_bytes: configured.window.as_usize(),
+            tail_bytes: configured.tail.as_usize(),
+            mirror_timeout: configured.mirror_timeout.micros(),
+            disk_stall_timeout: configured.disk_stall_timeout.micros(),
+            checkpoint_bytes: configured.checkpoint.get(),
             ..warren_replication::settings::Settings::default()
         },
         has_jobs: true,
         lease: config.cluster.lease.micros(),
-        drain_timeout: told.drain_timeout.micros(),
-        reattach_grace: told.reattach_grace.micros(),
-        confirm_timeout: told.confirm_timeout.micros(),
+        drain_timeout: configured.drain_timeout.micros(),
+        reattach_grace: configured.reattach_grace.micros(),
+        confirm_timeout: configured.confirm_timeout.micros(),
         absence_grace: warren_membership::clock::micros(absence_grace(config)),
         moved_retention: config.balancing.retain_moved.micros(),
         ..warren_shard::Settings::new(warren_convert::CODEC)
@@ -169,29 +169,29 @@ pub(super) fn tls_servers(
 
 /// The checker of access tokens, if the configuration says where their keys are.
 pub(super) fn tokens(config: &Config) -> io::Result<Option<Arc<Tokens>>> {
-    let told = config.oauth.clone();
-    let keys = match (told.jwks_file, told.jwks_url, told.discovery_url, &told.issuer) {
+    let oauth = config.oauth.clone();
+    let keys = match (oauth.jwks_file, oauth.jwks_url, oauth.discovery_url, &oauth.issuer) {
         (Some(file), ..) => Some(Source::File(file)),
         (None, Some(address), ..) => Some(Source::Url(address)),
         (None, None, Some(address), _) => Some(Source::Discovery(address)),
         (None, None, None, issuer) => issuer.as_deref().map(Source::of_issuer),
     };
-    if keys.is_none() && told.signing_keys.is_empty() {
+    if keys.is_none() && oauth.signing_keys.is_empty() {
         return Ok(None);
     }
-    let usual = ["sub", "client_id"].map(str::to_owned);
+    let default_claims = ["sub", "client_id"].map(str::to_owned);
     let tokens = Tokens::new(warren_oauth::Settings {
         keys,
-        authorities: told.authorities,
-        scope_prefix: told.scope_prefix.unwrap_or_else(|| format!("{}.", told.resource_server_id)),
-        resource_server_id: told.resource_server_id,
-        verify_audience: told.verify_aud,
-        issuers: told.issuer.into_iter().chain(told.additional_issuers).filter(|_| told.verify_issuer).collect(),
-        signing_keys: told.signing_keys,
-        algorithms: told.algorithms,
-        additional_scopes: told.additional_scopes_key.split_whitespace().map(str::to_owned).collect(),
-        scope_aliases: told.scope_aliases,
-        username_claims: told.preferred_username_claims.into_iter().chain(usual).collect(),
+        authorities: oauth.authorities,
+        scope_prefix: oauth.scope_prefix.unwrap_or_else(|| format!("{}.", oauth.resource_server_id)),
+        resource_server_id: oauth.resource_server_id,
+        verify_audience: oauth.verify_aud,
+        issuers: oauth.issuer.into_iter().chain(oauth.additional_issuers).filter(|_| oauth.verify_issuer).collect(),
+        signing_keys: oauth.signing_keys,
+        algorithms: oauth.algorithms,
+        additional_scopes: oauth.additional_scopes_key.split_whitespace().map(str::to_owned).collect(),
+        scope_aliases: oauth.scope_aliases,
+        username_claims: oauth.preferred_username_claims.into_iter().chain(default_claims).collect(),
     })?;
     Ok(Some(Arc::new(tokens)))
 }
@@ -339,8 +339,8 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_configuration_tells_replicas_nothing_new() {
-        let told = shard(&Config::default()).replica;
-        assert_eq!(told, warren_replication::settings::Settings::default());
+    fn an_empty_configuration_yields_the_default_replica_settings() {
+        let settings = shard(&Config::default()).replica;
+        assert_eq!(settings, warren_replication::settings::Settings::default());
     }
 }

@@ -21,11 +21,11 @@ const PERSISTENCE: &str = "x-cache-persistence";
 
 /// Messages that are published to one exchange and reach a queue through a de-duplicating exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Once<'a> {
+pub struct ExchangeDedup<'a> {
     /// The exchange that they are published to.
     pub exchange: &'a str,
     /// The de-duplicating exchange that they pass.
-    pub by: &'a str,
+    pub via: &'a str,
     /// How many values the queue has to remember.
     pub size: u32,
     /// For how many milliseconds it has to remember a value; `None` = without a limit.
@@ -114,7 +114,7 @@ impl State {
     /// The exchanges whose messages the queue has to de-duplicate, each with the de-duplicating
     /// exchange that demands it.
     #[must_use]
-    pub fn once<'a>(&'a self, queue: &'a Queue) -> Vec<Once<'a>> {
+    pub fn exchange_dedups<'a>(&'a self, queue: &'a Queue) -> Vec<ExchangeDedup<'a>> {
         let Ok(vhost) = self.vhost(&queue.vhost) else { return Vec::new() };
         if vhost.deduplicating.is_empty() {
             return Vec::new();
@@ -122,12 +122,12 @@ impl State {
         let graph = RoutingGraph { state: self, name: &queue.vhost, vhost };
         let bound = vhost.exchanges.keys().map(String::as_str).filter(|name| queue.bound_to.contains(*name));
         let mut all = Vec::new();
-        for by in graph.sources_of(bound) {
-            let Some(exchange) = vhost.exchanges.get(by).filter(|exchange| exchange.deduplicates()) else { continue };
+        for via in graph.sources_of(bound) {
+            let Some(exchange) = vhost.exchanges.get(via).filter(|exchange| exchange.deduplicates()) else { continue };
             let number = |key: &str| exchange.arguments.get(key).and_then(positive);
             let size = number(SIZE).and_then(|size| u32::try_from(size).ok()).unwrap_or(u32::MAX);
-            let sources = graph.sources_of([by]).into_iter();
-            all.extend(sources.map(|exchange| Once { exchange, by, size, ttl: number(TTL) }));
+            let sources = graph.sources_of([via]).into_iter();
+            all.extend(sources.map(|exchange| ExchangeDedup { exchange, via, size, ttl: number(TTL) }));
         }
         all
     }

@@ -102,7 +102,7 @@ pub use arguments::queue_type;
 pub use assigned::Reassignment;
 pub use command::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, Owner};
 pub use conditional::Subject;
-pub use deduplication::Once;
+pub use deduplication::ExchangeDedup;
 pub use deprecated::DeprecatedFeature;
 pub use handover::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
 pub use invariants::Violation;

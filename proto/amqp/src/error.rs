@@ -25,7 +25,7 @@ pub enum ErrorKind {
     #[error("unknown frame type {0}")]
     UnknownType(u8),
     /// The frame is longer than agreed. None of it was buffered.
-    #[error("frame of {size} octets is larger than the agreed {max}")]
+    #[error("frame of {size} bytes exceeds the negotiated maximum of {max}")]
     TooLarge {
         /// Payload and the eight bytes around it.
         size: u64,

@@ -135,10 +135,10 @@ impl OutBuffer {
         self.buffer.tail.put_u64(body.len() as u64);
         self.buffer.tail.put_slice(properties);
         self.buffer.tail.put_u8(FRAME_END);
-        let most = most_body(frame_max);
+        let max_size = max_body_size(frame_max);
         let mut begin = 0;
         while begin < body.len() {
-            let end = body.len().min(begin.saturating_add(most));
+            let end = body.len().min(begin.saturating_add(max_size));
             frame_head(&mut self.buffer.tail, FRAME_BODY, channel, end - begin);
             if body.len() >= SHARE_FROM {
                 self.buffer.share(body.slice(begin..end));
@@ -181,7 +181,7 @@ pub struct Delivery<'a> {
 
 /// How many bytes of body fit into a frame; a `frame_max` of 0 means no limit.
 #[inline]
-fn most_body(frame_max: u32) -> usize {
+fn max_body_size(frame_max: u32) -> usize {
     match usize::try_from(frame_max) {
         Ok(0) | Err(_) => usize::try_from(u32::MAX).unwrap_or(usize::MAX),
         Ok(max) => max.saturating_sub(FRAME_OVERHEAD).max(1),

@@ -22,7 +22,7 @@ pub struct Sequence {
 /// The header is not a valid [`Sequence`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid message: '{}' must be 32 octets: session, number and floor, with 1 <= floor <= number < 2^63",
+    "invalid message: '{}' must be 32 bytes: session, number and floor, with 1 <= floor <= number < 2^63",
     Sequence::HEADER
 )]
 pub struct BadSequence;

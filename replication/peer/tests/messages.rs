@@ -13,7 +13,7 @@ use warren_queue_messages::{
     Flow, NamedAnswer, NamedRequest, QueueMessage, ReadFrom, Reading, Share, Standing, Start, Stored, StreamFilter,
     Subscriber, ToEntry, ToLeader,
 };
-use warren_replication::message::{Anew, MirrorMessage, SettleReason};
+use warren_replication::message::{MirrorMessage, SettleReason, UncleanReset};
 use warren_replication::reserved::Reservation;
 use warren_replication::types::{
     Boot, Confirm, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session, SessionKind, Version,
@@ -195,9 +195,9 @@ fn mirror() -> impl Strategy<Value = MirrorMessage> {
             }
         ),
         (epoch(), any::<u64>(), bytes(50), prop::option::of((position(), index()))).prop_map(
-            |(epoch, version, checkpoint, anew)| {
-                let anew = anew.map(|(unclean, common)| Anew { unclean, common });
-                MirrorMessage::Install { epoch, version: Version(version), checkpoint, anew }
+            |(epoch, version, checkpoint, reset)| {
+                let reset = reset.map(|(unclean, common)| UncleanReset { unclean, common });
+                MirrorMessage::Install { epoch, version: Version(version), checkpoint, reset }
             }
         ),
         (epoch(), any::<u64>(), index(), any::<bool>()).prop_map(|(epoch, version, index, received)| {

@@ -53,7 +53,7 @@ impl Leader {
             self.skip_to(Offset(start.unwrap_or(0)), state, now, out);
             let keeps_offsets = start == Some(self.next_offset(state).0);
             let (mut run, mut end, mut last) = (Vec::new(), start, prev);
-            let mut of_run = Terms { most_keys: terms.most_keys, ..Terms::default() };
+            let mut of_run = Terms { max_keys: terms.max_keys, ..Terms::default() };
             while let Some((nth, (((sequence, message), sender), keys))) =
                 rest.next_if(|(_, ((_, sender), _))| (offset_of(sender), time_of(sender)) == (end, time))
             {

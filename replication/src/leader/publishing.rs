@@ -230,7 +230,7 @@ impl Leader {
             self.builder.arrived(queue, floor, (sequence, last));
         }
         if !keys.is_empty() {
-            self.builder.keys(keys, terms.most_keys);
+            self.builder.keys(keys, terms.max_keys);
         }
         for name in producers {
             let state = self.producers.get(&name).cloned();

@@ -63,7 +63,7 @@ pub enum Record {
         /// Each key with its expiry time, in milliseconds since 1970.
         keys: Vec<(Key, u64)>,
         /// The maximum number of keys that the queue remembers.
-        most: u32,
+        max_keys: u32,
     },
     /// These messages are settled permanently.
     Settle {
@@ -154,9 +154,9 @@ impl Record {
                 out.put_varint(*floor);
                 put_runs(out, runs);
             }
-            Self::Keys { keys, most } => {
+            Self::Keys { keys, max_keys } => {
                 out.put_u8(KEYS);
-                out.put_varint(u64::from(*most));
+                out.put_varint(u64::from(*max_keys));
                 out.put_varint(keys.len() as u64);
                 for (key, until) in keys {
                     out.put_varint(*until);
@@ -232,14 +232,14 @@ impl Record {
                 runs: runs(from)?,
             },
             KEYS => {
-                let most = u32::try_from(from.varint()?).map_err(|_| Malformed("count too large"))?;
+                let max_keys = u32::try_from(from.varint()?).map_err(|_| Malformed("count too large"))?;
                 let count = from.count(17)?;
                 let mut keys = Vec::with_capacity(count);
                 for _ in 0..count {
                     let until = from.varint()?;
                     keys.push((from.u128()?, until));
                 }
-                Self::Keys { keys, most }
+                Self::Keys { keys, max_keys }
             }
             SETTLE => Self::Settle { reason: reason(from.u8()?)?, ranges: runs(from)? },
             RETURN => {

@@ -38,7 +38,7 @@ fn sample() -> (Vec<Record>, Vec<Message>, Bytes) {
         Record::Duplicate { offset: None, session: session(2), floor: 3, runs: vec![(10, 10)] },
         Record::Duplicate { offset: Some(Offset(0)), session: session(2), floor: 3, runs: vec![(11, 11)] },
         Record::Arrived { queue: REMOTE, floor: 3, runs: vec![(10, 12)] },
-        Record::Keys { keys: vec![(u128::MAX - 1, 12), (7, 1_700_000_000_000)], most: 9 },
+        Record::Keys { keys: vec![(u128::MAX - 1, 12), (7, 1_700_000_000_000)], max_keys: 9 },
         Record::Settle { reason: SettleReason::Purged, ranges: vec![(0, 99), (120, 120)] },
         Record::Return { offsets: vec![(Offset(100), 1), (Offset(101), 7)] },
         Record::Reserve { site: Bytes::from_static(b"paris"), first: 1 << 40, runs: vec![(102, 104), (101, 101)] },

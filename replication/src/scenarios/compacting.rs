@@ -263,7 +263,7 @@ fn proposal(node: &mut Node, (what, at, count): (u8, u64, u64)) -> Proposal {
                 room: (count == 0).then_some((0, 0)),
                 keep: at % 2 == 0,
                 keys: if at % 7 == 0 { keys } else { Vec::new() },
-                most_keys: 3,
+                max_keys: 3,
                 ..Terms::default()
             };
             let messages = vec![long(sequence)];

@@ -39,7 +39,7 @@ fn small_entries_wait_for_the_one_before_them() {
     assert!(appended(&harness.propose(publish(1, 3, &many))), "large enough on its own");
     assert!(!appended(&harness.propose(publish(1, 4_000, &[4_001]))));
     let Proposal::Publish { session, floor, prev, messages, .. } = publish(1, 4_001, &[4_002]) else { return };
-    let terms = Some(Box::new(Terms { keys: vec![vec![(7, 500)]], most_keys: 9, ..Terms::default() }));
+    let terms = Some(Box::new(Terms { keys: vec![vec![(7, 500)]], max_keys: 9, ..Terms::default() }));
     let keyed = Proposal::Publish { session, floor, prev, messages, terms };
     assert!(appended(&harness.propose(keyed)), "its key counts from the time of its entry on");
     assert!(!appended(&harness.propose(publish(1, 4_002, &[4_003]))));

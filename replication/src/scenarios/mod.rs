@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::exit::Exit;
-use crate::message::{Anew, MirrorMessage, SettleReason};
+use crate::message::{MirrorMessage, SettleReason, UncleanReset};
 use crate::record::{self, Entry, Layout, Record, push_run};
 use crate::replica::MirrorState;
 use crate::step::{Action, Committed, Conflict, Event, Proposal, Terms, Write};
@@ -237,7 +237,7 @@ fn invalid_event((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
             epoch,
             version: Version(number(c)),
             checkpoint: Bytes::from(vec![kind; 40]),
-            anew: (a > b).then(|| Anew { unclean: at(b, c), common: Index(number(c)) }),
+            reset: (a > b).then(|| UncleanReset { unclean: at(b, c), common: Index(number(c)) }),
         },
         4 => return Event::LogRead { reader: NodeId(b % 4), first: index, entries: vec![entry(a, c, 0, &[1])] },
         5 => MirrorMessage::Fetch { first: at(a, number(b)), last: Index(number(c)) },

@@ -150,7 +150,7 @@ fn a_duplicate_key_is_confirmed_but_not_stored() {
     let mut sequence = 0;
     let mut publish_key = |leader: &mut Harness, key: u128| {
         sequence += 1;
-        let terms = Terms { keys: vec![vec![(key, 500)]], most_keys: 9, ..Terms::default() };
+        let terms = Terms { keys: vec![vec![(key, 500)]], max_keys: 9, ..Terms::default() };
         leader.propose(Proposal::Publish {
             session: session(),
             floor: 1,
@@ -241,7 +241,7 @@ fn a_session_is_removed_only_by_its_committed_record() {
 fn restored_messages_are_accepted_regardless_of_their_keys() {
     let mut leader = Harness::leader(&[A], 1);
     let mut publish_key = |kind: SessionKind, sequence: u64| {
-        let terms = Terms { keys: vec![vec![(7, 500)]], most_keys: 9, ..Terms::default() };
+        let terms = Terms { keys: vec![vec![(7, 500)]], max_keys: 9, ..Terms::default() };
         leader.propose(Proposal::Publish {
             session: Session { kind, ..session() },
             floor: 1,

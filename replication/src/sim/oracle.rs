@@ -164,7 +164,7 @@ impl Oracle {
             if entry.messages > 0 && entry.first_offset < allowed.kept {
                 return Err(violation!(
                     ExcessLoss,
-                    "{} is lost, kept is said to be all below {}",
+                    "{} is lost, although everything below {} was reported as kept",
                     entry.first_offset,
                     allowed.kept
                 ));

@@ -420,8 +420,8 @@ fn brief(message: &MirrorMessage) -> String {
         MirrorMessage::Append { epoch, prev, commit, entries, .. } => {
             format!("append epoch {epoch} prev {}/{} commit {commit} entries {}", prev.epoch, prev.index, entries.len())
         }
-        MirrorMessage::Install { epoch, checkpoint, anew, .. } => {
-            format!("install epoch {epoch}, {} bytes, {anew:?}", checkpoint.len())
+        MirrorMessage::Install { epoch, checkpoint, reset, .. } => {
+            format!("install epoch {epoch}, {} bytes, {reset:?}", checkpoint.len())
         }
         other => format!("{other:?}"),
     }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use warren_history::Rng;
 use warren_message::GroupKey;
-use warren_queue::{DeadLetter, Deduplicate, Overflow, Retry, Rules};
+use warren_queue::{DeadLetter, DedupCache, Overflow, Retry, Rules};
 
 /// The length of a step, in milliseconds. Its operation starts at 0.
 pub(super) const STEP: u64 = 60_000;
@@ -206,7 +206,7 @@ impl Declaration {
         if rng.percent(25) {
             rules.releases_keys = rng.percent(50);
             let window = if rules.releases_keys { 1_000 * STEP } else { message_ttl(rng) };
-            rules.deduplicate = Some(Deduplicate { window, values: 1_000 });
+            rules.deduplicate = Some(DedupCache { window, values: 1_000 });
         }
         Self { auto_delete: rng.percent(15), rotates: !rules.single_active && rng.percent(20), rules }
     }

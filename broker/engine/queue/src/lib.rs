@@ -29,6 +29,6 @@ pub use groups::Membership;
 pub use queue::{Arrival, Contender, Counts, Delivered, GroupSummary, Holder, Leave, Queue, TopGroups, Violation};
 pub use retry::Retry;
 pub use returns::{Cause, Returns};
-pub use rules::{DeadLetter, Deduplicate, KeyCompaction, Kind, Once, Overflow, Reason, Rules};
+pub use rules::{DeadLetter, DedupCache, ExchangeDedup, KeyCompaction, Kind, Overflow, Reason, Rules};
 pub use selections::SelectionId;
 pub use timetable::MAX_DUE;

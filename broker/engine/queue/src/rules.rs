@@ -70,7 +70,7 @@ pub struct Rules {
     /// delivery limit.
     pub counted: bool,
     /// `x-message-deduplication`: a message is dropped if its `x-deduplication-header` equals that of an earlier one.
-    pub deduplicate: Option<Deduplicate>,
+    pub deduplicate: Option<DedupCache>,
     /// The keys of `deduplicate` hold only while their message is in the queue. Set if the queue has no `x-cache-ttl`.
     pub releases_keys: bool,
     /// For a delay queue: all nodes support schedule commands, which are publishes with the header `x-scheduled`.
@@ -93,7 +93,7 @@ pub struct Rules {
     /// The events of each message are traced.
     pub traced: bool,
     /// The same as `deduplicate` for messages that come through a deduplicating exchange. Empty for most queues.
-    pub once: Vec<Once>,
+    pub exchange_dedups: Vec<ExchangeDedup>,
 }
 
 impl Rules {
@@ -129,18 +129,18 @@ impl Rules {
 
 /// Deduplication of messages that are published to one exchange and come through a deduplicating one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Once {
+pub struct ExchangeDedup {
     /// The exchange to which they are published.
     pub exchange: Bytes,
     /// The deduplicating exchange. Each such exchange remembers values separately.
-    pub by: Bytes,
+    pub via: Bytes,
     /// The limits of that exchange's cache.
-    pub known: Deduplicate,
+    pub cache: DedupCache,
 }
 
 /// The limits of a deduplication cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deduplicate {
+pub struct DedupCache {
     /// `x-cache-ttl`, in milliseconds.
     pub window: u64,
     /// `x-cache-size`.

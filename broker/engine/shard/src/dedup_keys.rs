@@ -3,33 +3,40 @@
 //! so their computation must never change.
 
 use warren_message::{Annotations, Message};
-use warren_queue::{Deduplicate, Rules};
+use warren_queue::{DedupCache, Rules};
 use warren_replication::keys::Key;
 use warren_replication::step::Terms;
 
 /// Whether these rules deduplicate messages.
 pub(crate) fn is_enabled(rules: &Rules) -> bool {
-    rules.deduplicate.is_some() || !rules.once.is_empty()
+    rules.deduplicate.is_some() || !rules.exchange_dedups.is_empty()
 }
 
 /// Adds the keys of sealed messages to their terms.
 pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Terms) {
     let annotations = |message: &Message| message.envelope.decode().unwrap_or_default().annotations;
     terms.keys = messages.iter().map(|(_, message)| keys(rules, &message.exchange, &annotations(message))).collect();
-    terms.most_keys = max_keys(rules);
+    terms.max_keys = max_keys(rules);
 }
 
 /// The maximum number of keys that a queue remembers.
 pub(crate) fn max_keys(rules: &Rules) -> u32 {
-    let exchanges = rules.once.iter().map(|once| (&once.by, once.known.values));
+    let exchanges = rules.exchange_dedups.iter().map(|dedup| (&dedup.via, dedup.cache.values));
     let exchanges: std::collections::BTreeMap<_, _> = exchanges.collect();
-    let own = rules.deduplicate.map(|known| known.values);
+    let own = rules.deduplicate.map(|cache| cache.values);
     exchanges.into_values().chain(own).fold(0, u32::saturating_add)
 }
 
 /// The longest time for which these rules keep a key, in milliseconds.
 pub(crate) fn max_window(rules: &Rules) -> u64 {
-    rules.once.iter().map(|once| once.known).chain(rules.deduplicate).map(|known| known.window).max().unwrap_or(0)
+    rules
+        .exchange_dedups
+        .iter()
+        .map(|dedup| dedup.cache)
+        .chain(rules.deduplicate)
+        .map(|cache| cache.window)
+        .max()
+        .unwrap_or(0)
 }
 
 /// The message's key for the queue itself, if the queue deduplicates.
@@ -43,10 +50,10 @@ fn keys(rules: &Rules, exchange: &[u8], annotations: &Annotations) -> Vec<(Key, 
     // A key that leaves with its message needs no time, but a leader of an earlier release relies on it.
     let is_timed = !(rules.releases_keys && rules.format_4);
     let own =
-        rules.deduplicate.map(|Deduplicate { window, .. }| (hash(value.iter()), if is_timed { window } else { 0 }));
-    let exchanges = rules.once.iter().filter(|once| once.exchange == exchange).map(|once| {
-        let scoped = b"x".iter().chain(&once.by).chain(&[0]).chain(value);
-        (hash(scoped), annotations.deduplication_ttl.unwrap_or(once.known.window))
+        rules.deduplicate.map(|DedupCache { window, .. }| (hash(value.iter()), if is_timed { window } else { 0 }));
+    let exchanges = rules.exchange_dedups.iter().filter(|dedup| dedup.exchange == exchange).map(|dedup| {
+        let scoped = b"x".iter().chain(&dedup.via).chain(&[0]).chain(value);
+        (hash(scoped), annotations.deduplication_ttl.unwrap_or(dedup.cache.window))
     });
     own.into_iter().chain(exchanges).collect()
 }
@@ -64,7 +71,7 @@ mod tests {
     use bytes::Bytes;
     use warren_amqp::{PropertiesBuilder, Value};
     use warren_convert::CODEC;
-    use warren_queue::Once;
+    use warren_queue::ExchangeDedup;
 
     use super::*;
 
@@ -75,17 +82,17 @@ mod tests {
         Message { exchange, envelope: CODEC.bare_envelope(&properties).encode(), properties, ..Message::default() }
     }
 
-    fn once(exchange: &'static str, by: &'static str) -> Once {
-        let known = Deduplicate { window: 50, values: 5 };
-        Once { exchange: exchange.into(), by: by.into(), known }
+    fn dedup(exchange: &'static str, via: &'static str) -> ExchangeDedup {
+        let cache = DedupCache { window: 50, values: 5 };
+        ExchangeDedup { exchange: exchange.into(), via: via.into(), cache }
     }
 
     #[test]
     fn the_queue_and_each_exchange_have_separate_keys() {
         let value = || ("x-deduplication-header", Value::from("v"));
         let rules = Rules {
-            deduplicate: Some(Deduplicate { window: 9, values: 7 }),
-            once: vec![once("a", "a"), once("b", "a"), once("a", "c")],
+            deduplicate: Some(DedupCache { window: 9, values: 7 }),
+            exchange_dedups: vec![dedup("a", "a"), dedup("b", "a"), dedup("a", "c")],
             ..Rules::default()
         };
         let of = |message: &Message| keys(&rules, &message.exchange, &CODEC.envelope_of(message).annotations);
@@ -100,7 +107,7 @@ mod tests {
         assert_eq!(of(&message("a", &[])), []);
         let mut of_two = Terms::default();
         terms(&rules, &[(1, message("a", &[value()])), (2, message("a", &[]))], &mut of_two);
-        assert_eq!((of_two.keys[0].len(), of_two.keys[1].len(), of_two.most_keys), (3, 0, 17));
+        assert_eq!((of_two.keys[0].len(), of_two.keys[1].len(), of_two.max_keys), (3, 0, 17));
         assert!(is_enabled(&rules) && !is_enabled(&Rules::default()));
     }
 }

@@ -94,8 +94,9 @@ mod tests {
         let log =
             [&delayed, &delayed, &delayed, &command(ScheduleCommand::Move(9), 1), &command(ScheduleCommand::Cancel, 2)];
         log.iter().zip(100..).for_each(|(message, time)| due.learn(time, message));
-        let told: Vec<_> = log.iter().zip(0..).map(|(message, offset)| due.of(offset, 100 + offset, message)).collect();
-        assert_eq!(told, [Some(150), Some(112), None, None, None]);
+        let due_times: Vec<_> =
+            log.iter().zip(0..).map(|(message, offset)| due.of(offset, 100 + offset, message)).collect();
+        assert_eq!(due_times, [Some(150), Some(112), None, None, None]);
         assert_eq!(due.of(9, 100, &Message::default()), Some(100));
     }
 }

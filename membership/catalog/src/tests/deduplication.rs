@@ -8,7 +8,7 @@ fn exchange(name: &str, kind: ExchangeKind, arguments: &[(&str, Value)]) -> Decl
     DeclareExchange { arguments, ..super::exchange(name, kind) }
 }
 
-fn once(name: &str) -> DeclareExchange {
+fn dedup(name: &str) -> DeclareExchange {
     exchange(name, ExchangeKind::Deduplicating, &[("x-cache-size", Value::I32(10)), ("x-cache-ttl", Value::text("50"))])
 }
 
@@ -20,8 +20,8 @@ impl World {
     /// The exchanges whose messages the queue de-duplicates, each followed by the de-duplicating
     /// exchange.
     fn deduplicated_sources(&self, id: QueueId) -> Vec<String> {
-        let taken = self.state.once(self.queue(id));
-        taken.iter().map(|once| format!("{} {}", once.exchange, once.by)).collect()
+        let taken = self.state.exchange_dedups(self.queue(id));
+        taken.iter().map(|dedup| format!("{} {}", dedup.exchange, dedup.via)).collect()
     }
 
     /// Whether the last command reported the queue as changed.
@@ -47,7 +47,7 @@ fn arguments_are_those_of_the_plugin() {
         let text = world.refused(Command::DeclareExchange(declare));
         assert_eq!(text, format!("PRECONDITION_FAILED - Invalid argument, '{key}' {must}"));
     }
-    world.ok(Command::DeclareExchange(once("x")));
+    world.ok(Command::DeclareExchange(dedup("x")));
 }
 
 #[test]
@@ -58,11 +58,11 @@ fn a_queue_deduplicates_all_routes_through_a_deduplicating_exchange() {
     world.ok(Command::DeclareExchange(exchange("plain", ExchangeKind::Fanout, &[])));
     world.ok(Command::Bind(to_queue("plain", "far")));
     assert!(!world.was_reported(far), "no exchange de-duplicates yet");
-    world.ok(Command::DeclareExchange(once("x")));
+    world.ok(Command::DeclareExchange(dedup("x")));
     world.ok(Command::Bind(to_queue("x", "near")));
     assert!(world.was_reported(near) && !world.was_reported(other));
-    let [found] = world.state.once(world.queue(near)).try_into().unwrap();
-    assert_eq!((found.exchange, found.by, found.size, found.ttl), ("x", "x", 10, Some(50)));
+    let [found] = world.state.exchange_dedups(world.queue(near)).try_into().unwrap();
+    assert_eq!((found.exchange, found.via, found.size, found.ttl), ("x", "x", 10, Some(50)));
 
     // Add exchanges in front of `x` and behind it, connected by bindings and as an alternate
     // exchange.

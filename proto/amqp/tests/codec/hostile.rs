@@ -15,9 +15,9 @@ use crate::support;
 
 /// Does everything that a broker does with input. What it allocates is bounded by the frame
 /// limit.
-fn read(octets: &[u8], frame_max: u32) -> Option<FrameError> {
+fn read(bytes: &[u8], frame_max: u32) -> Option<FrameError> {
     let mut reader = FrameReader::new(frame_max);
-    reader.buffer().put_slice(octets);
+    reader.buffer().put_slice(bytes);
     loop {
         match reader.next_frame() {
             Ok(Some(frame)) => match frame.payload {
@@ -34,8 +34,8 @@ fn read(octets: &[u8], frame_max: u32) -> Option<FrameError> {
     }
 }
 
-fn code(octets: &[u8]) -> ReplyCode {
-    read(octets, 131_072).unwrap().reply_code()
+fn code(bytes: &[u8]) -> ReplyCode {
+    read(bytes, 131_072).unwrap().reply_code()
 }
 
 #[test]
@@ -79,11 +79,11 @@ fn exchanges_and_routing_keys_need_not_be_utf8() {
 
 #[test]
 fn frames_before_an_error_are_returned() {
-    let mut octets = support::frame(8, 0, b"");
-    octets.extend(support::frame(3, 2, b"body"));
-    octets.push(99);
+    let mut bytes = support::frame(8, 0, b"");
+    bytes.extend(support::frame(3, 2, b"body"));
+    bytes.push(99);
     let mut reader = FrameReader::new(0);
-    reader.buffer().put_slice(&octets);
+    reader.buffer().put_slice(&bytes);
     assert_eq!(reader.next_frame().unwrap().unwrap().payload, Payload::Heartbeat);
     assert_eq!(reader.next_frame().unwrap().unwrap().payload, Payload::Body(Bytes::from_static(b"body")));
     assert_eq!(reader.next_frame(), Err(FrameError { channel: 0, kind: ErrorKind::UnknownType(99) }));
@@ -91,9 +91,9 @@ fn frames_before_an_error_are_returned() {
 
 #[test]
 fn the_error_does_not_depend_on_read_boundaries() {
-    for octets in [&[16, 1, 0][..], &[16, 1, 0, 0, 0, 0, 1, 7, 206]] {
+    for bytes in [&[16, 1, 0][..], &[16, 1, 0, 0, 0, 0, 1, 7, 206]] {
         let error = FrameError { channel: 0, kind: ErrorKind::UnknownType(16) };
-        assert_eq!(read(octets, 4096), Some(error));
+        assert_eq!(read(bytes, 4096), Some(error));
     }
 }
 
@@ -131,7 +131,7 @@ fn the_nesting_of_tables_is_limited() {
 
 #[test]
 fn protocol_headers() {
-    let answer = |octets: &[u8]| decode_protocol_header(&mut BytesMut::from(octets));
+    let answer = |bytes: &[u8]| decode_protocol_header(&mut BytesMut::from(bytes));
     assert_eq!(answer(&PROTOCOL_HEADER), Ok(Some(())));
     assert_eq!(answer(b"AMQP\x01\x01\x00\x09"), Ok(Some(())));
     assert_eq!(answer(b"AMQP\x00"), Ok(None));
@@ -147,12 +147,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn arbitrary_bytes_do_not_panic(octets in vec(any::<u8>(), 0..600)) {
-        read(&octets, 4096);
-        let octets = Bytes::from(octets);
-        drop(Method::decode(&octets));
-        drop(Properties::parse(&octets));
-        if let Ok(table) = FieldTable::from_bytes(octets) {
+    fn arbitrary_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..600)) {
+        read(&bytes, 4096);
+        let bytes = Bytes::from(bytes);
+        drop(Method::decode(&bytes));
+        drop(Properties::parse(&bytes));
+        if let Ok(table) = FieldTable::from_bytes(bytes) {
             prop_assert_eq!(table.iter().collect::<FieldTable>().iter().count(), table.iter().count());
         }
     }

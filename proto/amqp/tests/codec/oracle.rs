@@ -31,8 +31,8 @@ fn ours(method: &Method) -> Vec<u8> {
     out.copy_to_bytes(out.remaining()).to_vec()
 }
 
-fn theirs(octets: &[u8]) -> AMQPFrame {
-    let (rest, frame) = parse_frame(octets).unwrap();
+fn theirs(bytes: &[u8]) -> AMQPFrame {
+    let (rest, frame) = parse_frame(bytes).unwrap();
     assert!(rest.is_empty());
     frame
 }

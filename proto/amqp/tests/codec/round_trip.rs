@@ -15,10 +15,10 @@ fn drain(mut out: OutBuffer) -> Vec<u8> {
     out.copy_to_bytes(out.remaining()).to_vec()
 }
 
-fn read_all(octets: &[u8], frame_max: u32, cut: usize) -> Vec<Frame> {
+fn read_all(bytes: &[u8], frame_max: u32, cut: usize) -> Vec<Frame> {
     let mut reader = FrameReader::new(frame_max);
     let mut frames = Vec::new();
-    for part in octets.chunks(cut) {
+    for part in bytes.chunks(cut) {
         reader.buffer().put_slice(part);
         while let Some(frame) = reader.next_frame().unwrap() {
             frames.push(frame);

@@ -86,14 +86,14 @@ pub(crate) fn payload_of(shape: Shape) -> impl Strategy<Value = Bytes> {
             }
             match field {
                 Field::Bit(set) => bits = Some((u8::from(set), 1)),
-                Field::Octets(octets) => to.put_slice(&octets),
-                Field::Short(octets) => {
-                    to.put_u8(u8::try_from(octets.len()).unwrap());
-                    to.put_slice(&octets);
+                Field::Octets(bytes) => to.put_slice(&bytes),
+                Field::Short(bytes) => {
+                    to.put_u8(u8::try_from(bytes.len()).unwrap());
+                    to.put_slice(&bytes);
                 }
-                Field::Long(octets) => {
-                    to.put_u32(u32::try_from(octets.len()).unwrap());
-                    to.put_slice(&octets);
+                Field::Long(bytes) => {
+                    to.put_u32(u32::try_from(bytes.len()).unwrap());
+                    to.put_slice(&bytes);
                 }
             }
         }
@@ -131,8 +131,8 @@ pub(crate) fn value(depth: u32) -> BoxedStrategy<Value> {
         any::<f32>().prop_filter("NaN is not itself", |n| !n.is_nan()).prop_map(Value::F32),
         any::<f64>().prop_filter("NaN is not itself", |n| !n.is_nan()).prop_map(Value::F64),
         (any::<u8>(), any::<u32>()).prop_map(|(scale, value)| Value::Decimal { scale, value }),
-        vec(any::<u8>(), 0..40).prop_map(|octets| Value::LongStr(octets.into())),
-        vec(any::<u8>(), 0..40).prop_map(|octets| Value::Octets(octets.into())),
+        vec(any::<u8>(), 0..40).prop_map(|bytes| Value::LongStr(bytes.into())),
+        vec(any::<u8>(), 0..40).prop_map(|bytes| Value::Octets(bytes.into())),
         any::<u64>().prop_map(Value::Timestamp),
         Just(Value::Void),
     ];

@@ -1,6 +1,6 @@
 //! The messages between replicas.
 
-use warren_replication::message::{Anew, MirrorMessage};
+use warren_replication::message::{MirrorMessage, UncleanReset};
 use warren_replication::types::{Epoch, Index, Position, Version};
 
 use super::MessageError;
@@ -21,13 +21,13 @@ pub(super) fn encode_mirror(message: MirrorMessage) -> (Epoch, Kind) {
             };
             (epoch, Kind::Append(append))
         }
-        MirrorMessage::Install { epoch, version, checkpoint, anew } => {
-            let anew = anew.map(|anew| wire::Anew {
-                unclean_epoch: anew.unclean.epoch.0,
-                unclean_index: anew.unclean.index.0,
-                common: anew.common.0,
+        MirrorMessage::Install { epoch, version, checkpoint, reset } => {
+            let reset = reset.map(|reset| wire::UncleanReset {
+                unclean_epoch: reset.unclean.epoch.0,
+                unclean_index: reset.unclean.index.0,
+                common: reset.common.0,
             });
-            (epoch, Kind::Install(wire::Install { checkpoint, version: version.0, anew }))
+            (epoch, Kind::Install(wire::Install { checkpoint, version: version.0, reset }))
         }
         MirrorMessage::Durable { epoch, version, index, received } => {
             (epoch, Kind::Durable(wire::Durable { version: version.0, index: index.0, received }))
@@ -68,9 +68,9 @@ pub(super) fn decode_mirror(epoch: Epoch, kind: Kind) -> Result<MirrorMessage, M
             epoch,
             version: Version(install.version),
             checkpoint: install.checkpoint,
-            anew: install.anew.map(|anew| Anew {
-                unclean: position(anew.unclean_epoch, anew.unclean_index),
-                common: Index(anew.common),
+            reset: install.reset.map(|reset| UncleanReset {
+                unclean: position(reset.unclean_epoch, reset.unclean_index),
+                common: Index(reset.common),
             }),
         },
         Kind::Durable(wire::Durable { version, index, received }) => {

@@ -47,7 +47,7 @@ fn large(number: u8, bytes: usize) -> (QueueId, QueueMessage) {
     let checkpoint = Bytes::from(vec![number; bytes]);
     (
         QueueId(1),
-        QueueMessage::Mirror(MirrorMessage::Install { epoch: Epoch(1), version: Version(1), checkpoint, anew: None }),
+        QueueMessage::Mirror(MirrorMessage::Install { epoch: Epoch(1), version: Version(1), checkpoint, reset: None }),
     )
 }
 

@@ -201,7 +201,7 @@ fn restore(state: &[u8], log: &mut Log<'_>) -> NamedAnswer {
 /// Adds the keys of a backup. The queue may be in use, so no key expires earlier than before.
 fn restore_keys(mut keys: Vec<(Key, u64)>, rules: &Rules, log: &Log<'_>) -> Proposal {
     keys.retain(|(key, until)| *until > log.queue_state().keys().until(*key).max(log.clock.wall));
-    if keys.is_empty() { Proposal::Flush } else { Proposal::Keys { keys, most: dedup_keys::max_keys(rules) } }
+    if keys.is_empty() { Proposal::Flush } else { Proposal::Keys { keys, max_keys: dedup_keys::max_keys(rules) } }
 }
 
 fn truncate(before: Offset, state: &QueueState) -> Proposal {

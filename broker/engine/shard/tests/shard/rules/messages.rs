@@ -179,7 +179,7 @@ fn kept_dead_letters_count_against_the_length_limits() {
 
 #[test]
 fn discarded_messages_are_counted_by_reason() {
-    let deduplicate = Some(Deduplicate { window: 9_000, values: 9 });
+    let deduplicate = Some(DedupCache { window: 9_000, values: 9 });
     let rules = Rules { max_length: Some(3), delivery_limit: Some(0), deduplicate, ..Rules::default() };
     let die = |node: &mut Node| {
         node.publish_all(&["too many", "too many", "rejected", "returned"]);

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 use warren_convert::view::mark;
 use warren_message::Message;
-use warren_queue::{DeadLetter, Deduplicate, Kind, Once, Overflow, Reason, Rules};
+use warren_queue::{DeadLetter, DedupCache, ExchangeDedup, Kind, Overflow, Reason, Rules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Share};
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;

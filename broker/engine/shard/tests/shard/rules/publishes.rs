@@ -56,8 +56,8 @@ fn refused_publishes_are_dead_lettered_with_reject_publish_dlx() {
 
 #[test]
 fn a_duplicate_is_confirmed_but_not_stored() {
-    let known = Deduplicate { window: 1_000, values: 100 };
-    let mut node = Node::new(Rules { deduplicate: Some(known), ..Rules::default() });
+    let cache = DedupCache { window: 1_000, values: 100 };
+    let mut node = Node::new(Rules { deduplicate: Some(cache), ..Rules::default() });
     for (body, properties) in [("a", keyed("1")), ("b", keyed("2")), ("c", keyed("1")), ("d", plain()), ("e", plain())]
     {
         assert!(!refused(&node.publish(body, &properties)));
@@ -74,7 +74,7 @@ fn a_duplicate_is_confirmed_but_not_stored() {
 }
 
 fn releasing_keys() -> Node {
-    let deduplicate = Some(Deduplicate { window: u64::MAX / 2, values: 100 });
+    let deduplicate = Some(DedupCache { window: u64::MAX / 2, values: 100 });
     Node::dead_lettering(Rules { deduplicate, releases_keys: true, ..Rules::default() })
 }
 
@@ -121,9 +121,9 @@ fn publishes_during_a_takeover_are_compared_with_the_queued_messages_only() {
 /// Values of a deduplicating exchange are compared in the queues behind it.
 #[test]
 fn a_deduplicating_exchange_stores_each_value_once() {
-    let known = Deduplicate { window: 1_000, values: 10 };
-    let once = |exchange: &'static str| Once { exchange: exchange.into(), by: "x".into(), known };
-    let mut node = Node::new(Rules { once: vec![once("x"), once("before")], ..Rules::default() });
+    let cache = DedupCache { window: 1_000, values: 10 };
+    let dedup = |exchange: &'static str| ExchangeDedup { exchange: exchange.into(), via: "x".into(), cache };
+    let mut node = Node::new(Rules { exchange_dedups: vec![dedup("x"), dedup("before")], ..Rules::default() });
     let value = |ttl: Option<i32>| {
         let ttl = ttl.map(|ttl| ("x-cache-ttl", Value::from(ttl)));
         let headers = [("x-deduplication-header", Value::from("1"))].into_iter().chain(ttl);

@@ -32,7 +32,7 @@ impl KeyExpiry {
         self.end_postdated(rules, log);
         self.due = self.due_in(log.queue_state());
         if self.due.take_if(|due| *due <= wall).is_some() {
-            self.proposed = log.propose(Proposal::Keys { keys: Vec::new(), most: dedup_keys::max_keys(rules) });
+            self.proposed = log.propose(Proposal::Keys { keys: Vec::new(), max_keys: dedup_keys::max_keys(rules) });
         }
     }
 
@@ -47,7 +47,7 @@ impl KeyExpiry {
             state.keys().latest_first().take_while(|(_, until)| is_postdated(*until, window, now, state.time()));
         let keys: Vec<_> = postdated.take(MAX_ENDED).map(|(key, _)| (key, 0)).collect();
         if !keys.is_empty() {
-            self.proposed = log.propose(Proposal::Keys { keys, most: dedup_keys::max_keys(rules) });
+            self.proposed = log.propose(Proposal::Keys { keys, max_keys: dedup_keys::max_keys(rules) });
         }
     }
 
