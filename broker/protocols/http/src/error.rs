@@ -14,7 +14,6 @@ use warren_catalog::Refusal;
 use warren_backup::BackupError;
 use warren_client_layer::ChannelError;
 use warren_client_layer::streams::StreamError;
-use warren_consumer_groups::GroupError;
 use warren_definitions::policies::ChangeError;
 use warren_definitions::{ImportError, InputError};
 use warren_http_client::model::ErrorBody;
@@ -22,6 +21,8 @@ use warren_mqtt_state::StateError;
 use warren_records::SearchError;
 use warren_service::NotServing;
 use warren_standby::StandbyError;
+
+use crate::consumer_groups::GroupError;
 
 /// The result of a handler, or of one of its steps.
 pub(crate) type ApiResult<T = Response> = Result<T, ApiError>;

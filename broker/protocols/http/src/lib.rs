@@ -17,9 +17,11 @@
 //! - `state`: the services and settings that handlers use
 //! - `peers`: requests to other nodes; `listener`: connections, TLS, proxies and body limits
 //! - `request`, `error`, `coalesce`, `rates`: parsing, error responses, and two caches
+//! - `consumer_groups`: lists consumer groups, and resets their offsets
 
 mod auth;
 mod coalesce;
+mod consumer_groups;
 mod control;
 mod dialect;
 mod error;

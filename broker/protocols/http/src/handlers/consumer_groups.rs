@@ -8,13 +8,13 @@ use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
 use serde_json::json;
 use warren_client_layer::streams::Streams;
-use warren_consumer_groups::{self as groups, Filter, Report};
 use warren_definitions::fields::{Field, Kind, optional, required};
 use warren_http_client::model::{ConsumerGroup, GroupReset, OffsetChange};
 use warren_metrics::GroupTopics;
 use warren_service::{PeerError, node_name};
 
 use crate::auth::User;
+use crate::consumer_groups::{self as groups, Filter, Report};
 use crate::error::{ApiError, ApiResult};
 use crate::listing::Listing;
 use crate::peers::Responses;

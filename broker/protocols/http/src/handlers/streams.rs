@@ -117,8 +117,8 @@ impl Reports {
         let (queues, responses) =
             tokio::join!(Shown::of(api, user, streams), consumer_groups::ask(api, user, vhost, None));
         let reports: Vec<_> = responses.into_values().flatten().collect();
-        let bounds = warren_consumer_groups::bounds(&reports);
-        let groups = warren_consumer_groups::assemble(&api.cluster.catalog(), &reports);
+        let bounds = crate::consumer_groups::bounds(&reports);
+        let groups = crate::consumer_groups::assemble(&api.cluster.catalog(), &reports);
         Self { queues, bounds, groups: by_topic(&groups) }
     }
 

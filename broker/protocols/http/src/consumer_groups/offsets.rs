@@ -8,11 +8,11 @@ use warren_http_client::model::{ConsumerGroup, OffsetChange, ResetTarget};
 use warren_replication::plural;
 use warren_replication::types::Offset;
 
-use crate::report::partitions;
+use super::report::partitions;
 
 /// Why a group's offsets were not changed.
 #[derive(Debug, thiserror::Error)]
-pub enum GroupError {
+pub(crate) enum GroupError {
     /// The named group has no offset in the selected streams.
     #[error("consumer group '{0}' has no stored offsets in the selected streams")]
     NoOffsets(String),
@@ -56,7 +56,7 @@ pub enum GroupError {
 ///
 /// # Errors
 /// The topic or the partition does not exist.
-pub fn select(
+pub(crate) fn select(
     catalog: &State,
     group: &ConsumerGroup,
     topic: Option<&str>,
@@ -88,7 +88,7 @@ pub fn select(
 ///
 /// # Errors
 /// The user may not read one of the streams, the group has members, or a stream is unavailable.
-pub async fn reset(
+pub(crate) async fn reset(
     access: &Streams,
     group: &ConsumerGroup,
     selected: &[String],
@@ -116,7 +116,7 @@ pub async fn reset(
 ///
 /// # Errors
 /// As for [`reset`], or the group has no offset in these streams.
-pub async fn delete(access: &Streams, group: &ConsumerGroup, selected: &[String]) -> Result<(), GroupError> {
+pub(crate) async fn delete(access: &Streams, group: &ConsumerGroup, selected: &[String]) -> Result<(), GroupError> {
     let streams = open(access, selected).await?;
     let by = authorize(access, &streams, group, Verb::Configure).await?;
     check_inactive(group)?;

@@ -7,5 +7,5 @@
 mod offsets;
 mod report;
 
-pub use offsets::{GroupError, delete, reset, select};
-pub use report::{Filter, Report, assemble, bounds};
+pub(crate) use offsets::{GroupError, delete, reset, select};
+pub(crate) use report::{Filter, Report, assemble, bounds};

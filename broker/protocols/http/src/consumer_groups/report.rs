@@ -18,11 +18,11 @@ const STREAM: &str = "stream";
 
 /// The groups that a listing is about.
 #[derive(Clone, Debug, Default)]
-pub struct Filter {
+pub(crate) struct Filter {
     /// The virtual hosts.
-    pub vhosts: BTreeSet<String>,
+    pub(crate) vhosts: BTreeSet<String>,
     /// Only the group with this name.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
 }
 
 impl Filter {
@@ -33,7 +33,7 @@ impl Filter {
 
 /// One node's part of a listing.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Report {
+pub(crate) struct Report {
     streams: Vec<StreamReport>,
     /// With the virtual host and the name of their groups.
     members: Vec<(String, String, GroupMember)>,
@@ -57,7 +57,12 @@ struct StoredOffset {
 impl Report {
     /// Reports this node's stream consumers, and the streams that it leads. Mirrors stand in for a leader that is down, because lag matters most
     /// during an outage.
-    pub async fn local(cluster: &dyn Cluster, queues: &dyn Queues, registry: &Registry, filter: &Filter) -> Self {
+    pub(crate) async fn local(
+        cluster: &dyn Cluster,
+        queues: &dyn Queues,
+        registry: &Registry,
+        filter: &Filter,
+    ) -> Self {
         let connections = registry.reports(&|it| it.protocol.name == STREAM && filter.vhosts.contains(&it.vhost));
         let (me, live) = (cluster.process(), cluster.live());
         let is_reported = |queue: &Queue| {
@@ -82,7 +87,7 @@ impl Report {
 
     /// The virtual host, topic and group for each topic in which a group has an offset or an assigned partition.
     #[must_use]
-    pub fn topics(&self, catalog: &State) -> BTreeSet<(String, String, String)> {
+    pub(crate) fn topics(&self, catalog: &State) -> BTreeSet<(String, String, String)> {
         let stored = self.streams.iter().flat_map(|it| it.offsets.keys().map(|group| (it.stream, group)));
         let assigned = self.members.iter().flat_map(|(vhost, group, member)| {
             member.streams.iter().filter_map(move |stream| Some((catalog.queue_named(vhost, stream).ok()?.0, group)))
@@ -134,7 +139,7 @@ impl Report {
 }
 
 /// The partitions of a topic by number, or else the stream of this name.
-pub(crate) fn partitions<'a>(catalog: &'a State, vhost: &str, topic: &str) -> Vec<Option<(QueueId, &'a Queue)>> {
+pub(super) fn partitions<'a>(catalog: &'a State, vhost: &str, topic: &str) -> Vec<Option<(QueueId, &'a Queue)>> {
     let partitions = catalog.topic(vhost, topic);
     if !partitions.is_empty() {
         return partitions;
@@ -162,13 +167,13 @@ fn best(reports: &[Report]) -> BTreeMap<QueueId, &StreamReport> {
 
 /// The retained offsets of each stream that a node has reported.
 #[must_use]
-pub fn bounds(reports: &[Report]) -> BTreeMap<QueueId, Range<u64>> {
+pub(crate) fn bounds(reports: &[Report]) -> BTreeMap<QueueId, Range<u64>> {
     best(reports).into_iter().map(|(id, stream)| (id, stream.start..stream.end)).collect()
 }
 
 /// Merges the reports of all nodes into groups, ordered by virtual host and name.
 #[must_use]
-pub fn assemble(catalog: &State, reports: &[Report]) -> Vec<ConsumerGroup> {
+pub(crate) fn assemble(catalog: &State, reports: &[Report]) -> Vec<ConsumerGroup> {
     let streams = best(reports);
     let mut groups = BTreeMap::<(String, String), Found>::new();
     for report in reports {
