@@ -27,7 +27,7 @@ use crate::replica_state::ReplicaState;
 use crate::session::SessionTable;
 use crate::step::{Action, Proposal};
 use crate::trail::Trail;
-use crate::types::{Assignment, Epoch, Index, Lag, Member, Moment, NodeId, Offset, Position, Process, Version};
+use crate::types::{Assignment, Epoch, Index, Member, Moment, NodeId, Offset, Position, Process, Version};
 
 /// The leader of one epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -431,25 +431,31 @@ impl Leader {
         Ok(())
     }
 
-    /// §1: commits up to the lowest durable index in the maximal in-sync set, but only while the
-    /// applied in-sync set is large enough.
+    /// The commit rule (§1): the lowest durable index in the maximal in-sync set, and at most `max-lag` ahead of any
+    /// trailing member. Nothing commits while the applied in-sync set is too small.
+    fn commit_index(&self, state: &ReplicaState, assignment: &Assignment) -> Option<Index> {
+        (!assignment.is_short()).then(|| self.in_sync_limit(state, assignment).min(self.trailing_limit(assignment)))
+    }
+
+    /// The highest index that the leader and the maximal in-sync set have on disk.
+    fn in_sync_limit(&self, state: &ReplicaState, assignment: &Assignment) -> Index {
+        let mirrors = self.in_sync.maximal(assignment).filter(|member| *member != state.me.member());
+        mirrors.map(|member| self.durable_of(member)).fold(state.disk.durable(), Index::min)
+    }
+
+    /// The highest index that the trailing members allow to commit (§4.2). Without `max-lag` they are joining the
+    /// in-sync set, so commits must not run ahead of them.
+    fn trailing_limit(&self, assignment: &Assignment) -> Index {
+        let reach = |durable| assignment.max_lag.as_ref().map_or(durable, |max_lag| self.trail.reach(durable, max_lag));
+        let members = self.in_sync.maximal_trailing(assignment);
+        members.map(|member| reach(self.durable_of(member))).fold(Index(u64::MAX), Index::min)
+    }
+
+    /// Applies the entries up to the commit index, and releases the state that only they needed.
     fn commit(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.clone() else { return };
-        if assignment.is_short() && !mutation::on(Mutation::IgnoreMinInSync) {
-            return;
-        }
-        let unsynced = mutation::on(Mutation::CommitUnsynced);
-        let mut commit = if unsynced { state.log.last().index } else { state.disk.durable() };
-        if !unsynced && !mutation::on(Mutation::ConfirmBeforeSlowestMirror) {
-            for member in self.in_sync.maximal(&assignment) {
-                if member != state.me.member() {
-                    commit = commit.min(self.durable_of(member));
-                }
-            }
-            for member in self.in_sync.maximal_trailing(&assignment) {
-                commit = commit.min(self.reach_of(member, assignment.max_lag.as_ref()));
-            }
-        }
+        let commit = self.commit_index(state, &assignment);
+        let Some(commit) = self.mutate_commit(commit, state, &assignment) else { return };
         if commit > state.queue_state.applied().index {
             if !self.keys.is_empty() {
                 // Committed keys are in the queue state, so they are dropped here.
@@ -478,14 +484,18 @@ impl Leader {
         state.checkpoint(now, release_limit.unwrap_or(Index(u64::MAX)), out);
     }
 
-    /// The highest index that this trailing member allows to commit (§4.2). Without `max-lag` the member is joining the
-    /// in-sync set, so commits must not run ahead of it.
-    fn reach_of(&self, member: Member, max_lag: Option<&Lag>) -> Index {
-        let durable = self.durable_of(member);
-        match max_lag {
-            Some(_) if mutation::on(Mutation::IgnoreLag) => Index(u64::MAX),
-            Some(max_lag) => self.trail.reach(durable, max_lag),
-            None => durable,
+    /// Returns `correct`, unless a mutation test breaks the commit rule.
+    fn mutate_commit(&self, correct: Option<Index>, state: &ReplicaState, assignment: &Assignment) -> Option<Index> {
+        if mutation::on(Mutation::IgnoreMinInSync) {
+            Some(self.in_sync_limit(state, assignment).min(self.trailing_limit(assignment)))
+        } else if mutation::on(Mutation::CommitUnsynced) {
+            correct.map(|_| state.log.last().index)
+        } else if mutation::on(Mutation::ConfirmBeforeSlowestMirror) {
+            correct.map(|_| state.disk.durable())
+        } else if mutation::on(Mutation::IgnoreLag) && assignment.max_lag.is_some() {
+            correct.map(|_| self.in_sync_limit(state, assignment))
+        } else {
+            correct
         }
     }
 
