@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 use tokio::time::{Instant, timeout};
-use warren_catalog::Command;
 use warren_catalog::balance::{Balance, Conditions, Planner, Round, Scope, Weights, next_steps};
+use warren_catalog::{Capability, Command};
 use warren_replication::types::{NodeId, Process};
 
 use crate::clock;
@@ -86,7 +86,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         // A node that has just started may not have received gossip from the others yet.
         let is_informed = core.leading().is_some() && core.since.elapsed() >= core.config.timing.detector();
         let mut is_busy = false;
-        if is_informed && !core.is_stopping() && core.catalog.state().moves_replicas() {
+        if is_informed && !core.is_stopping() && core.catalog.state().supports(Capability::ReplicaMoves) {
             if let Err(error) = act(&core, &conditions).await {
                 tracing::debug!(%error, "cannot advance the moves of replicas yet");
             }

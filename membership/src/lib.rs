@@ -71,7 +71,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use warren_catalog::balance::Conditions;
 use warren_catalog::health::Report;
-use warren_catalog::{Change, Command, Led, Outcome, Refusal, State};
+use warren_catalog::{Capability, Change, Command, Led, Outcome, Refusal, State};
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_store::{ClusterId, Database};
 
@@ -283,9 +283,9 @@ impl Membership {
             Command::DeclareExchange(declare) if declare.kind.version() > version => {
                 Err(ProposeError::Refused(Refusal::UnknownExchangeType(declare.kind.name().to_owned())))
             }
-            Command::SuperStream(_) if !self.state().has_super_stream_commands() => Err(ProposeError::Unavailable(
-                "super streams cannot be changed until all nodes are upgraded".to_owned(),
-            )),
+            Command::SuperStream(_) if !self.state().supports(Capability::SuperStreamCommands) => Err(
+                ProposeError::Unavailable("super streams cannot be changed until all nodes are upgraded".to_owned()),
+            ),
             Command::ApplyPolicies { revision, policies } => {
                 let policies = policies.into_iter().map(|policy| policy.for_version(version)).collect();
                 self.with_readable_policies(Command::ApplyPolicies { revision, policies })

@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
-use warren_catalog::{Command, Outcome, ProposalId, Refusal};
+use warren_catalog::{Capability, Command, Outcome, ProposalId, Refusal};
 use warren_peer::catalog::ForgetRequest;
 use warren_replication::types::NodeId;
 
@@ -112,7 +112,7 @@ pub(crate) async fn forward(core: Arc<Core>, mut inbox: mpsc::Receiver<Proposal>
 /// Proposes a batch and sends each outcome to its caller. The commands get consecutive IDs from `first` on.
 async fn submit_batch(core: &Core, batch: Vec<Proposal>, first: ProposalId) {
     let Some(deadline) = batch.iter().map(|proposal| proposal.deadline).max() else { return };
-    let has_ids = core.catalog.state().identifies_proposals();
+    let has_ids = core.catalog.state().supports(Capability::ProposalIds);
     let identified = |(number, proposal): (u64, &Proposal)| match proposal.command.clone() {
         command if has_ids => Command::Identified { id: ProposalId { number, ..first }, command: Box::new(command) },
         command => command,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_history::Rng;
 use warren_message::{GROUP_HEADER, GroupKey, Message};
-use warren_queue::{DeadLetter, DedupCache, Kind, Overflow, Retry, Rules};
+use warren_queue::{DeadLetter, DedupCache, FORMAT_3, FORMAT_4, Kind, Overflow, Retry, Rules};
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 
@@ -17,9 +17,9 @@ pub(crate) fn any(rng: &mut Rng) -> Rules {
         return Rules::default();
     }
     if rng.percent(15) {
-        return Rules { kind: Kind::Delayed, format_3: true, format_4: true, ..Rules::default() };
+        return Rules { kind: Kind::Delayed, cluster_version: FORMAT_4, ..Rules::default() };
     }
-    let mut rules = Rules { format_3: true, format_4: true, ..Rules::default() };
+    let mut rules = Rules { cluster_version: FORMAT_4, ..Rules::default() };
     if rng.percent(40) {
         rules.max_priority = rng.between(1, 4) as u8;
     }
@@ -58,7 +58,7 @@ pub(crate) fn with_groups(rules: Rules, rng: &mut Rng) -> Rules {
         return rules;
     }
     let key = if rng.percent(70) { GroupKey::Id } else { GroupKey::Header(TENANT.to_owned()) };
-    Rules { groups: Some(key), format_3: true, ..rules }
+    Rules { groups: Some(key), cluster_version: rules.cluster_version.max(FORMAT_3), ..rules }
 }
 
 /// The header that names the group of a message, if the queue has groups.

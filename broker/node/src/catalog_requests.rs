@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use tracing::debug;
 use warren_broker::monitoring::events::{self, Events};
 use warren_broker::shard::CatalogRequests;
-use warren_catalog::{Command, PartitionCommand};
+use warren_catalog::{Capability, Command, PartitionCommand};
 use warren_membership::Membership;
 use warren_replication::types::{Epoch, Process, QueueId};
 use warren_shard::step::CatalogRequest;
@@ -123,7 +123,7 @@ impl Proposals {
     }
 
     fn awaits_verdict(&self) -> bool {
-        self.membership.may_be_cut_off() && self.membership.state().records_impairments()
+        self.membership.may_be_cut_off() && self.membership.state().supports(Capability::Impairments)
     }
 
     /// The command for a request; `None` if it must wait, or this node's catalog shows that it would be refused.

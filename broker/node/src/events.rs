@@ -16,7 +16,7 @@ use warren_broker::peer::{LinkEvents, LinkHandle};
 use warren_broker::routing::Routes;
 use warren_broker::shard::Shards;
 use warren_broker::sites;
-use warren_catalog::{Change, State, standby};
+use warren_catalog::{Capability, Change, State, standby};
 use warren_http_client::model::Resources;
 use warren_membership::{Membership, Observer};
 use warren_peer::direct::DirectMessage;
@@ -70,10 +70,10 @@ impl CatalogEvents {
     fn queue(&self, state: &State, queue: QueueId) {
         let Some(record) = state.queue(queue) else { return };
         self.known.lock().insert(queue);
-        if state.reads_format_3() {
+        if state.supports(Capability::Envelopes) {
             self.shards.allow_format_3();
         }
-        if state.reads_format_4() {
+        if state.supports(Capability::Fingerprints) {
             self.shards.allow_format_4();
         }
         self.shards.catalog(Input::Queue(QueueInfo {

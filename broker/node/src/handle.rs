@@ -24,7 +24,7 @@ use warren_broker::storage::backup::{self, Wanted};
 use warren_broker::storage::integrity::{Inspector, Scrubber};
 use warren_catalog::balance::{Conditions, Weights};
 use warren_catalog::health::{Path, Report};
-use warren_catalog::{Command, Outcome, Refusal, State};
+use warren_catalog::{Capability, Command, Outcome, Refusal, State};
 use warren_client_layer::Registry;
 use warren_config::Config;
 use warren_http_client::model::{NodeRow, Resources};
@@ -441,14 +441,16 @@ impl QueueStore for Node {
         let wanted = {
             let state = self.membership.state();
             let is_delay_queue = |queue| state.queue(queue).is_some_and(|queue| queue.is_delay_queue());
-            let has_state = |queue| state.reads_format_3() && state.queue(queue).is_some_and(|queue| queue.is_stream());
+            let has_state = |queue| {
+                state.supports(Capability::StreamState) && state.queue(queue).is_some_and(|queue| queue.is_stream())
+            };
             queues
                 .into_iter()
                 .map(|queue| Wanted {
                     queue,
                     is_delay_queue: is_delay_queue(queue),
                     has_state: has_state(queue),
-                    has_saved_state: state.reads_format_4(),
+                    has_saved_state: state.supports(Capability::SavedState),
                 })
                 .collect::<Vec<_>>()
         };

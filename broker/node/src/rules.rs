@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::operations::queue_selector;
-use warren_catalog::{Arguments, Queue, State, Value, history, mqtt, retention, standby, streams};
+use warren_catalog::{Arguments, Capability, Queue, State, Value, history, mqtt, retention, standby, streams};
 use warren_policy::{DelayedRetry, Limits, RetryType};
 use warren_queue::partition::Partition;
 use warren_queue::{DeadLetter, DedupCache, ExchangeDedup, KeyCompaction, Kind, Overflow, Retry, Returns, Rules};
@@ -27,12 +27,8 @@ const STRATEGY: &str = "x-dead-letter-strategy";
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
 pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
-    let common = Rules {
-        standby: standby::is_passive(state),
-        format_3: state.reads_format_3(),
-        format_4: state.reads_format_4(),
-        ..Rules::default()
-    };
+    let common =
+        Rules { standby: standby::is_passive(state), cluster_version: state.rules_version(), ..Rules::default() };
     if queue.is_mqtt_state_stream() {
         // No policy may limit its age or size.
         let compaction =
@@ -44,7 +40,7 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         return Arc::new(Rules { kind: Kind::Stream { max_age: None }, history_length, ..common });
     }
     if queue.is_delay_queue() {
-        return Arc::new(Rules { kind: Kind::Delayed, reschedules: state.reschedules(), ..common });
+        return Arc::new(Rules { kind: Kind::Delayed, ..common });
     }
     let text = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     let dedup = state.exchange_dedups(queue).into_iter().map(|dedup| {
@@ -58,14 +54,13 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     rules.paused = state.pause(queue).is_some();
     if queue.is_link_buffer() {
         // Only a link that reconnects returns messages, and they must keep their order.
-        let Rules { standby, format_3, format_4, .. } = common;
+        let Rules { standby, cluster_version, .. } = common;
         let (traced, max_returns_in_place) = (state.policies().traces(queue), None);
         let partition = partition(state, id);
         return Arc::new(Rules {
             is_link_buffer: true,
             standby,
-            format_3,
-            format_4,
+            cluster_version,
             traced,
             max_returns_in_place,
             partition,
@@ -78,13 +73,12 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     }
     Arc::new(Rules {
         exchange_dedups: dedup.collect(),
-        format_3: common.format_3,
-        format_4: common.format_4,
+        cluster_version: common.cluster_version,
         keeps_backlog_unmarked: queue.name.starts_with(mqtt::GROUP_PREFIX),
         standby: common.standby,
-        compaction: rules.compaction.filter(|_| common.format_3),
+        compaction: rules.compaction.filter(|_| common.supports(Capability::KeyCompaction)),
         groups: state.message_groups(id),
-        selector: queue_selector(&queue.arguments).filter(|_| common.format_3),
+        selector: queue_selector(&queue.arguments).filter(|_| common.supports(Capability::Selectors)),
         hold_groups: state.partitioning(id).holds_groups(id.partition()),
         partition: partition(state, id),
         // Every use of the queue reaches partition 0, which deletes all partitions.

@@ -19,7 +19,7 @@ use warren_replication::types::{NodeId, QueueId};
 use super::arguments::group_size;
 use super::balance::current_replicas;
 use super::streams::{self, CLUSTER_SIZE};
-use super::{Arguments, Change, DeclareQueue, Node, Outcome, Queue, Refusal, Resource, State, Value};
+use super::{Arguments, Capability, Change, DeclareQueue, Node, Outcome, Queue, Refusal, Resource, State, Value};
 
 /// A reassignment in progress, with the state that cancelling it restores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +127,9 @@ impl State {
 
     fn check_minimum(&self, plan: &Plan, stream: &Resource, arguments: &Arguments) -> Result<(), Refusal> {
         let needed = plan.min_in_sync.of(self.replica_count(plan));
-        match streams::min_in_sync(arguments).filter(|wanted| *wanted < needed && self.assigns_replicas()) {
+        match streams::min_in_sync(arguments)
+            .filter(|wanted| *wanted < needed && self.supports(Capability::AssignedReplicas))
+        {
             Some(wanted) => Err(self.refused_by_policy(
                 stream,
                 QueueType::Stream,
@@ -155,7 +157,7 @@ impl State {
         replicas: &[NodeId],
     ) -> Result<Arc<Plan>, Refusal> {
         let refuse = |why: &str| Err(Refusal::Node(format!("cannot assign the replicas of {stream}: {why}")));
-        if !self.assigns_replicas() {
+        if !self.supports(Capability::AssignedReplicas) {
             return refuse("some nodes have not been upgraded");
         }
         if replicas.is_empty() {
@@ -216,7 +218,9 @@ impl State {
 
     /// Adds drained nodes to the target of a new stream that would otherwise have fewer replicas than it asks for.
     pub(super) fn add_drained_hosts(&self, declare: &DeclareQueue, plan: &Plan, target: &mut Vec<NodeId>) {
-        let applies = self.assigns_replicas() && streams::is_stream(&declare.arguments) && is_assignable(plan);
+        let applies = self.supports(Capability::AssignedReplicas)
+            && streams::is_stream(&declare.arguments)
+            && is_assignable(plan);
         let Some(size) = group_size(&declare.arguments).filter(|_| applies) else { return };
         let missing = self.replica_count(plan).min(size as usize).saturating_sub(target.len());
         let drained = self.hosts().filter(|node| node.drained && !target.contains(&node.id()));
@@ -291,7 +295,7 @@ impl State {
         if kind != QueueType::Quorum {
             return Err(Refusal::Argument(format!("{resource} is not a quorum queue")));
         }
-        if !self.assigns_replicas() {
+        if !self.supports(Capability::AssignedReplicas) {
             return Err(Refusal::Node("some nodes have not been upgraded".to_owned()));
         }
         let replicas = replicas.map(u32::from);

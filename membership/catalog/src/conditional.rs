@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::arguments::group_size;
 use super::command::Command;
 use super::outcome::{Change, Outcome};
 use super::parameters::ParameterKey;
 use super::refusal::Refusal;
+use super::{Capability, State};
 
 /// The part of the catalog that a command is computed from. Its absence counts as a value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl State {
     /// some nodes do not support that, the command is returned unchanged.
     #[must_use]
     pub fn if_unchanged(&self, subject: &Subject, command: Command) -> Command {
-        if !self.has_atomic_updates() {
+        if !self.supports(Capability::AtomicUpdates) {
             return command;
         }
         Command::Conditional { subject: subject.clone(), expected: self.value_of(subject), command: Box::new(command) }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_replication::types::{NodeId, Process, QueueId};
 
 use crate::health::Impairment;
-use crate::{Command, State, next_handovers, next_moves_within_reach, next_reconfiguration, unclean_elections};
+use crate::{
+    Capability, Command, State, next_handovers, next_moves_within_reach, next_reconfiguration, unclean_elections,
+};
 
 /// The maximum number of reconfiguration steps in one batch of commands.
 const MAX_STEPS: usize = 256;
@@ -78,5 +80,5 @@ fn impairments(state: &State, view: &View) -> BTreeMap<Process, Impairment> {
         (false, true) => Some((process, *view.impaired.get(&process)?)),
         (false, false) => Some((process, state.impairment(process.node)?)),
     };
-    state.nodes().filter(|_| state.records_impairments()).filter_map(|node| of(node.process)).collect()
+    state.nodes().filter(|_| state.supports(Capability::Impairments)).filter_map(|node| of(node.process)).collect()
 }

@@ -2,10 +2,10 @@
 
 use warren_replication::types::QueueId;
 
-use super::State;
 use super::command::Command;
 use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
+use super::{Capability, State};
 
 /// The longest name that is recorded, in bytes. The names in access tokens have no limit of their own.
 const MAX_NAME: usize = 255;
@@ -15,7 +15,7 @@ impl State {
     #[must_use]
     pub fn attributed(&self, user: &str, command: Command) -> Command {
         let may_create = matches!(command, Command::DeclareQueue(_) | Command::SuperStream(_));
-        match may_create && self.version >= 10 && user.len() <= MAX_NAME {
+        match may_create && self.supports(Capability::QueueCreators) && user.len() <= MAX_NAME {
             true => Command::Attributed { user: user.to_owned(), command: Box::new(command) },
             false => command,
         }

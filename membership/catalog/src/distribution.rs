@@ -1,15 +1,15 @@
 //! The queue arguments `x-message-groups` and `x-partitions`, and the policy keys that go with them. They
-//! have an effect since version 8 of the catalog ([`State::distributes_messages`]).
+//! have an effect since version 8 of the catalog ([`Capability::GroupsAndPartitions`]).
 
 use warren_policy::{Distribution, GroupKey, Link, PARTITIONS, QueueType};
 
-use super::State;
 use super::arguments::{non_negative, queue_type, unacceptable};
 use super::command::DeclareQueue;
 use super::policies::Policies;
 use super::queues::Queue;
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
+use super::{Capability, State};
 
 const GROUPS: &str = "x-message-groups";
 const PARTITION_COUNT: &str = "x-partitions";
@@ -60,7 +60,7 @@ impl State {
     pub fn check_distribution_support(&self, declare: &DeclareQueue) -> Result<(), Refusal> {
         let is_new = || self.check_declare_queue(declare) == Ok(None);
         match ARGUMENTS.iter().find(|key| declare.arguments.contains_key(**key)) {
-            Some(key) if !self.distributes_messages() && is_new() => {
+            Some(key) if !self.supports(Capability::GroupsAndPartitions) && is_new() => {
                 let resource = Resource::queue(&declare.vhost, &declare.name);
                 Err(Refusal::Argument(format!("invalid arg '{key}' for {resource}: not all nodes are upgraded")))
             }

@@ -10,7 +10,6 @@ use serde::Serialize;
 use warren_policy::Placement;
 use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
-use super::State;
 use super::balance::{Conditions, Planner, Scope, Weights};
 use super::command::Command;
 use super::health::Impairment;
@@ -20,6 +19,7 @@ use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
 use super::replication::Compared;
+use super::{Capability, State};
 
 /// A planned change of a queue's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -236,7 +236,7 @@ impl State {
         if known.drained == drained || (was_decommissioned && known.only_votes()) {
             return Ok(Outcome::Done);
         }
-        if self.version >= 5 && known.only_votes() {
+        if Capability::WitnessNodes.is_in(self.version) && known.only_votes() {
             return Err(Refusal::Node(format!("node '{}' is a witness (node.votes-only)", known.name)));
         }
         known.drained = drained;

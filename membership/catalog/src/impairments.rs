@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use warren_policy::{Group, Plan};
 use warren_replication::types::{Assignment, NodeId, Process, QueueId};
 
-use super::State;
 use super::command::Command;
 use super::health::Impairment;
 use super::nodes::Node;
@@ -14,6 +13,7 @@ use super::outcome::{Change, Outcome};
 use super::policies::Policies;
 use super::queues::Queue;
 use super::replication::set_isr;
+use super::{Capability, State};
 
 /// The part of the state that exists since cluster version 10. It names only registered processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +140,7 @@ impl State {
     }
 
     pub(super) fn count_drop(&mut self, process: Process) {
-        if self.records_impairments() && self.is_registered(&process) {
+        if self.supports(Capability::Impairments) && self.is_registered(&process) {
             let drops = self.impairments.drops.entry(process).or_default();
             *drops = drops.wrapping_add(1);
         }

@@ -126,6 +126,7 @@ pub use unclean::{Takeover, unclean_elections};
 pub use users::{InvalidTopicPermission, Permissions, TopicPermissions, User, Verb};
 pub use value::{Arguments, Value};
 pub use version::VERSION;
+pub use warren_replication::capability::Capability;
 
 /// Debug builds check the invariants after each command while there are at most this many queues.
 const CHECKED_QUEUES: usize = 50;

@@ -6,12 +6,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::command::{Bind, Command, DeclareExchange};
 use super::outcome::{Change, Outcome};
 use super::refusal::{Refusal, Resource};
 use super::standby::is_passive;
 use super::topology::is_reserved;
+use super::{Capability, State};
 
 /// The owner of a quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -195,7 +195,7 @@ impl State {
     /// # Errors
     /// It limits something, and a node runs a release that cannot decode the command.
     pub fn check_quota(&self, quota: Quota) -> Result<(), Refusal> {
-        if quota.is_unlimited() || self.has_quotas() {
+        if quota.is_unlimited() || self.supports(Capability::Quotas) {
             return Ok(());
         }
         Err(Refusal::Argument("quotas can be set once all nodes are upgraded".to_owned()))

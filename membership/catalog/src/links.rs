@@ -11,7 +11,6 @@ use std::sync::Arc;
 use warren_policy::{Limits, Link, Overflow, Policy, QueueType};
 use warren_replication::types::QueueId;
 
-use super::State;
 use super::arguments;
 use super::command::DeclareQueue;
 use super::kinds::ExchangeKind;
@@ -21,6 +20,7 @@ use super::policies::Policies;
 use super::queues::Queue;
 use super::topology::Exchange;
 use super::value::{Arguments, Value};
+use super::{Capability, State};
 
 /// The argument that marks a buffer, and its value. RabbitMQ's federation uses the same.
 pub const PURPOSE: (&str, &str) = ("x-internal-purpose", "federation");
@@ -161,12 +161,6 @@ impl Policies {
 }
 
 impl State {
-    /// Whether every node that could run a link finds buffers by RabbitMQ's names, and continues at a shovel's position.
-    #[must_use]
-    pub const fn resumes_links(&self) -> bool {
-        self.version >= 10
-    }
-
     /// The existing objects that conflict with their links under these policies.
     #[must_use]
     pub fn link_conflicts(&self, policies: &Policies) -> Vec<LinkConflict> {
@@ -188,7 +182,7 @@ impl State {
     /// Updates an existing buffer with the arguments of the link that declares it, which may have replaced another
     /// link. Returns `None` if the declaration does not name such a buffer.
     pub(super) fn take_over_buffer(&mut self, declare: &DeclareQueue, changes: &mut Vec<Change>) -> Option<QueueId> {
-        buffered_exchange(&declare.name, &declare.arguments).filter(|_| self.version >= 9)?;
+        buffered_exchange(&declare.name, &declare.arguments).filter(|_| self.supports(Capability::LinkBuffers))?;
         let (id, buffer) = self.queue_named(&declare.vhost, &declare.name).ok()?;
         if !buffer.is_link_buffer() || buffer.exclusive.is_some() || arguments::check_queue(declare).is_err() {
             return None;

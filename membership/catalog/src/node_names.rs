@@ -1,6 +1,6 @@
 //! Node names as users write them, with or without RabbitMQ's prefix `rabbit@`.
 
-use crate::{Node, State};
+use crate::{Capability, Node, State};
 
 /// Resolves a node name from a user or a tool. Tools for RabbitMQ add `rabbit@` to a host's name, so `rabbit@NAME` and
 /// `NAME` are equivalent unless the cluster has both.
@@ -22,7 +22,7 @@ impl State {
     #[must_use]
     pub fn listed_node(&self, list: &[String], entry: &str) -> Option<&Node> {
         let resolved = || self.node_named(resolve_listed(self.nodes().map(|node| node.name.as_str()), list, entry)?);
-        self.node_named(entry).or_else(|| self.resolves_listed_nodes().then(resolved).flatten())
+        self.node_named(entry).or_else(|| self.supports(Capability::ShortNodeNames).then(resolved).flatten())
     }
 
     /// The existing nodes of a policy's node list, in its order.

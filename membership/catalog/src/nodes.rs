@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use warren_replication::plural;
 use warren_replication::types::{Assignment, Damage, Member, NodeId, Process, QueueId};
 
-use super::State;
 use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
 use super::replication::{Electable, set_isr};
+use super::{Capability, State};
 
 /// A node's zone and the addresses on which it listens. Each address is a `host:port` that other
 /// nodes and clients can use.
@@ -122,7 +122,7 @@ impl State {
                 )));
             }
         }
-        let only_votes = |node: &Node| self.version >= 5 && node.only_votes();
+        let only_votes = |node: &Node| self.supports(Capability::WitnessNodes) && node.only_votes();
         let drained = only_votes(&node)
             || known.is_some_and(|known| known.drained && !only_votes(known))
             || self.balancing.decommissions().contains_key(&process.node);
@@ -132,7 +132,7 @@ impl State {
         let process = *process;
         node.drained = drained;
         self.nodes.insert(process.node, node);
-        let is_new = joins && self.moves_replicas() && !self.queues.is_empty();
+        let is_new = joins && self.supports(Capability::ReplicaMoves) && !self.queues.is_empty();
         let was_lost = self.balancing.registered(process.node, is_new);
         if let Some(before) = before {
             self.impairments.remove(&before);

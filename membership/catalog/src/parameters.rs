@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
+use super::{Capability, State};
 use super::{links, pause};
 
 /// The key of a parameter.
@@ -72,7 +72,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
         // Since version 2, parameters of the whole cluster have an empty vhost.
-        if self.version < 2 || !key.vhost.is_empty() {
+        if !self.supports(Capability::GlobalParameters) || !key.vhost.is_empty() {
             self.vhost(&key.vhost)?;
         }
         let paused = self.paused_by(key)?;
@@ -99,7 +99,7 @@ impl State {
         if self.parameters.values.remove(key).is_none() {
             return Err(Refusal::UnknownParameter(Box::new(key.clone())));
         }
-        if key.component == links::SHOVEL && self.resumes_links() {
+        if key.component == links::SHOVEL && self.supports(Capability::ResumedLinks) {
             let position = ParameterKey { component: links::SHOVEL_POSITION.to_owned(), ..key.clone() };
             self.parameters.values.remove(&position);
         }
@@ -114,7 +114,7 @@ impl State {
 
     /// Ends the pause of a queue that is being deleted, so that a later queue of that name is not paused.
     pub(super) fn clear_pause(&mut self, vhost: &str, queue: &str, changes: &mut Vec<Change>) {
-        if self.supports_pauses() && self.parameters.values.remove(&pause::key(vhost, queue)).is_some() {
+        if self.supports(Capability::Pauses) && self.parameters.values.remove(&pause::key(vhost, queue)).is_some() {
             self.parameters.changed(changes);
         }
     }

@@ -11,7 +11,7 @@ use super::command::{DeclareQueue, Owner};
 use super::outcome::{Change, Outcome};
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
-use super::{Queue, State, arguments, standby};
+use super::{Capability, Queue, State, arguments, standby};
 
 /// A change to the partitions of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,7 +135,8 @@ impl State {
     /// The key of a queue's message groups, if it has groups. Partitions enable them unless they are disabled.
     #[must_use]
     pub fn message_groups(&self, id: QueueId) -> Option<GroupKey> {
-        let distribution = self.policies.distribution(self.queue(id).filter(|_| self.distributes_messages())?);
+        let distribution =
+            self.policies.distribution(self.queue(id).filter(|_| self.supports(Capability::GroupsAndPartitions))?);
         let is_enabled = distribution.message_groups.unwrap_or(self.partitioning(id).count > 1);
         is_enabled.then(|| distribution.group_key.unwrap_or_default())
     }
@@ -155,8 +156,9 @@ impl State {
     /// # Errors
     /// The queue cannot be partitioned further.
     pub fn requested_partitions(&self, id: QueueId) -> Result<Option<u16>, Obstacle> {
-        let is_partitionable =
-            |queue: &&Queue| self.distributes_messages() && !self.is_exempt(&queue.name, &queue.arguments);
+        let is_partitionable = |queue: &&Queue| {
+            self.supports(Capability::GroupsAndPartitions) && !self.is_exempt(&queue.name, &queue.arguments)
+        };
         let Some(queue) = self.queue(id).filter(is_partitionable) else { return Ok(None) };
         let count = self.partitioning(id).count;
         let wanted = self.policies.distribution(queue).partitions.map(|wanted| wanted as u16);
@@ -180,7 +182,7 @@ impl State {
 
     /// A link's buffer is never partitioned, because its messages must keep their order.
     fn is_exempt(&self, name: &str, arguments: &Arguments) -> bool {
-        self.serves_links() && crate::links::buffered_exchange(name, arguments).is_some()
+        self.supports(Capability::Taps) && crate::links::buffered_exchange(name, arguments).is_some()
     }
 
     fn check_partitionable(
@@ -221,7 +223,7 @@ impl State {
             return Ok(1);
         }
         let wanted = self.policies.distribution_for(vhost, name, arguments).partitions.unwrap_or(1) as u16;
-        if wanted == 1 || !self.distributes_messages() || standby::is_passive(self) {
+        if wanted == 1 || !self.supports(Capability::GroupsAndPartitions) || standby::is_passive(self) {
             return Ok(1);
         }
         let is_permanent = declare.durable && !declare.exclusive && !declare.auto_delete;

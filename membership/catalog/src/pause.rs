@@ -8,7 +8,7 @@ use super::outcome::Change;
 use super::parameters::ParameterKey;
 use super::queues::Queue;
 use super::refusal::Refusal;
-use super::{Destination, State};
+use super::{Capability, Destination, State};
 
 /// The component of the parameters.
 pub const COMPONENT: &str = "paused-queue";
@@ -39,16 +39,10 @@ impl Pause {
 }
 
 impl State {
-    /// Whether all nodes honor pauses, and can remove chosen messages.
-    #[must_use]
-    pub const fn supports_pauses(&self) -> bool {
-        self.version >= 10
-    }
-
     /// The pause of a queue, if it is paused.
     #[must_use]
     pub fn pause(&self, queue: &Queue) -> Option<Pause> {
-        let is_possible = self.supports_pauses() && queue.hidden_queue_of.is_none();
+        let is_possible = self.supports(Capability::Pauses) && queue.hidden_queue_of.is_none();
         let value = is_possible.then(|| self.parameters.get(&key(&queue.vhost, &queue.name)))??;
         Some(serde_json::from_str(value).unwrap_or_default())
     }
@@ -71,7 +65,7 @@ impl State {
     /// # Errors
     /// The parameter is a pause, and its queue does not exist.
     pub(super) fn paused_by(&self, key: &ParameterKey) -> Result<Vec<Change>, Refusal> {
-        if key.component != COMPONENT || !self.supports_pauses() {
+        if key.component != COMPONENT || !self.supports(Capability::Pauses) {
             return Ok(Vec::new());
         }
         let (id, _) = self.queue_named(&key.vhost, &key.name)?;

@@ -10,7 +10,6 @@ use warren_policy::{
 };
 use warren_replication::types::{NodeId, Process, QueueId};
 
-use super::State;
 use super::arguments;
 use super::assigned::is_assignable;
 use super::command::DeclareQueue;
@@ -24,6 +23,7 @@ use super::shortlist::Shortlist;
 use super::streams;
 use super::topology::Exchange;
 use super::value::Arguments;
+use super::{Capability, State};
 use crate::placement::{self, Candidate};
 
 /// The component of the parameters that hold individually set policies as they were written. A policy
@@ -208,7 +208,7 @@ impl State {
     /// The plan of a new queue: from its policy, or the default plan.
     pub(super) fn first_plan(&self, declare: &DeclareQueue) -> Arc<Plan> {
         let DeclareQueue { vhost, name, durable, exclusive, arguments, .. } = declare;
-        let size = arguments::group_size(arguments).filter(|_| self.has_group_sizes());
+        let size = arguments::group_size(arguments).filter(|_| self.supports(Capability::GroupSizes));
         let plan = plan(&self.policies, self.version, (vhost, name), *durable, *exclusive, arguments, size);
         Arc::new(self.with_rules(plan, &self.policies, (vhost, name), arguments))
     }
@@ -247,14 +247,20 @@ impl State {
     /// The plan that a queue would have with these arguments. A change of its group size takes effect.
     pub(super) fn plan_with(&self, queue: &Queue, arguments: &Arguments) -> Plan {
         let size = arguments::group_size(arguments);
-        let is_changed = self.assigns_replicas() && size != arguments::group_size(&queue.arguments);
+        let is_changed = self.supports(Capability::AssignedReplicas) && size != arguments::group_size(&queue.arguments);
         let size = queue.assigned_size().map(u32::from).or(size.filter(|size| is_changed || has_size(queue, *size)));
         self.plan_of_size(queue, arguments, size)
     }
 
     /// The plan that a queue would have with these arguments and this group size in effect.
     pub(super) fn plan_of_size(&self, queue: &Queue, arguments: &Arguments, size: Option<u32>) -> Plan {
-        let plan = next_plan(&self.policies, self.version, queue, arguments, size.filter(|_| self.has_group_sizes()));
+        let plan = next_plan(
+            &self.policies,
+            self.version,
+            queue,
+            arguments,
+            size.filter(|_| self.supports(Capability::GroupSizes)),
+        );
         self.with_rules(plan, &self.policies, (&queue.vhost, &queue.name), arguments)
     }
 
@@ -492,19 +498,22 @@ fn plan(
     }
     let policy = || policies.matching(vhost, name, kind).next();
     if (arguments::is_quorum(arguments) || streams::is_stream(arguments))
-        && !(version >= 9 && policy().is_some_and(Policy::decides_min_in_sync))
+        && !(Capability::QuorumOverrides.is_in(version) && policy().is_some_and(Policy::decides_min_in_sync))
     {
-        let is_free =
-            |_: &u32| version >= 9 && !policies.operators(vhost, name, kind).is_some_and(Policy::decides_min_in_sync);
+        let is_free = |_: &u32| {
+            Capability::QuorumOverrides.is_in(version)
+                && !policies.operators(vhost, name, kind).is_some_and(Policy::decides_min_in_sync)
+        };
         plan.min_in_sync =
             streams::min_in_sync(arguments).filter(is_free).map_or(MinInSync::Majority, MinInSync::MajorityUpTo);
     }
-    if let Some(exchange) = links::buffered_exchange(name, arguments).filter(|_| version >= 9) {
+    if let Some(exchange) = links::buffered_exchange(name, arguments).filter(|_| Capability::LinkBuffers.is_in(version))
+    {
         let [own, operators] = [policy(), policies.operators(vhost, name, kind)]
             .map(|policy| policy.map(|policy| links::buffer_limits(policy, exchange)).unwrap_or_default());
         plan.limits = own.under(&operators);
     }
-    if let Some(after) = streams::unclean_after(arguments).filter(|_| version >= 9)
+    if let Some(after) = streams::unclean_after(arguments).filter(|_| Capability::QuorumOverrides.is_in(version))
         && policy().into_iter().chain(policies.operators(vhost, name, kind)).all(|policy| policy.mode.is_none())
     {
         (plan.unclean_after, plan.unclean_after_stop) = (Some(after), Some(after));

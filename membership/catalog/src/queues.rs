@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use warren_policy::{Leaders, Placement, Plan, QueueType, Replicas, Synchronization};
 use warren_replication::types::{Assignment, Epoch, Member, NodeId, Process, QueueId, Version};
 
-use super::State;
 use super::arguments;
 use super::command::{DeclareExchange, DeclareQueue, Owner};
 use super::outcome::{Change, Outcome};
@@ -19,6 +18,7 @@ use super::streams;
 use super::topology::is_reserved;
 use super::unclean::Takeover;
 use super::value::Arguments;
+use super::{Capability, State};
 use crate::placement;
 
 /// A queue.
@@ -282,10 +282,10 @@ impl State {
         let Some((id, queue)) = found.and_then(|id| Some((*id, self.queue(*id)?))) else {
             self.check_room(&declare.vhost, &declare.name)?;
             arguments::check_queue(declare)?;
-            if self.checks_retries() {
+            if self.supports(Capability::RetryDelays) {
                 retries::check(declare)?;
             }
-            if self.distributes_messages() {
+            if self.supports(Capability::GroupsAndPartitions) {
                 crate::distribution::check(declare, &self.policies)?;
                 self.first_partitions(declare)?;
             }
@@ -301,14 +301,14 @@ impl State {
         }
         arguments::check_same_property(resource, "auto_delete", declare.auto_delete, queue.auto_delete)?;
         // A reassignment changes a stream's size, and its clients must still be able to declare it.
-        let may_be_resized = self.assigns_replicas() && queue.is_stream();
+        let may_be_resized = self.supports(Capability::AssignedReplicas) && queue.is_stream();
         for keys in arguments::QUEUE_ARGUMENTS.split(|key| may_be_resized && *key == streams::CLUSTER_SIZE) {
             arguments::check_same_arguments(resource, keys, &declare.arguments, &queue.arguments)?;
         }
-        if self.checks_retries() {
+        if self.supports(Capability::RetryDelays) {
             arguments::check_same_arguments(resource, retries::ARGUMENTS, &declare.arguments, &queue.arguments)?;
         }
-        if self.distributes_messages() {
+        if self.supports(Capability::GroupsAndPartitions) {
             arguments::check_same_arguments(
                 resource,
                 crate::distribution::ARGUMENTS,
@@ -451,11 +451,12 @@ impl State {
     /// Chooses the nodes for a new queue. Drained nodes are used only if the plan needs them.
     fn first_target(&self, id: QueueId, plan: &Plan, live: &[Process], local: NodeId) -> Vec<NodeId> {
         let mut candidates = self.candidates(live);
-        if self.moves_replicas() {
+        if self.supports(Capability::ReplicaMoves) {
             self.rank_for(id, &mut candidates);
         }
         let plan = &self.with_stand_ins(plan, &candidates, &[]);
-        let near = (self.version >= 6).then(|| placement::near_client(plan, &candidates, local)).flatten();
+        let near =
+            self.supports(Capability::LocalLeaders).then(|| placement::near_client(plan, &candidates, local)).flatten();
         let mut plan = near.map_or(Cow::Borrowed(&**plan), Cow::Owned);
         if id != id.base() && plan.leaders == Leaders::ClientLocal {
             // Only the first partition is led by the client's node.
@@ -530,7 +531,7 @@ impl State {
         candidates: &[placement::Candidate<'_>],
         current: &[NodeId],
     ) -> Cow<'a, Plan> {
-        if self.version() == 0 {
+        if !self.supports(Capability::StandIns) {
             return Cow::Borrowed(plan);
         }
         if let Placement::Mirrored(Replicas::Nodes(list)) = &plan.placement {
@@ -546,7 +547,8 @@ impl State {
 
     /// The nodes as candidates for placement.
     pub(super) fn candidates(&self, live: &[Process]) -> Vec<placement::Candidate<'_>> {
-        let with_queues = self.nodes.values().filter(|node| self.version < 5 || !node.only_votes());
+        let with_queues =
+            self.nodes.values().filter(|node| !self.supports(Capability::WitnessNodes) || !node.only_votes());
         let mut live = live.to_vec();
         live.sort_unstable();
         let candidates =

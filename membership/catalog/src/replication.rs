@@ -7,10 +7,10 @@ use std::sync::Arc;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version};
 
-use super::State;
 use super::outcome::{Change, Outcome};
 use super::queues::{IndexedFields, Queue};
 use super::refusal::Refusal;
+use super::{Capability, State};
 use super::{synchronization, unclean};
 
 /// The processes that can be elected, by node: live, registered and not excluded.
@@ -56,8 +56,8 @@ impl State {
         changes: &mut Vec<Change>,
         change: impl FnOnce(&mut Queue, &mut Assignment),
     ) {
-        let has_notes = self.reads_format_3();
-        let drops_lost = self.drops_lost_witnesses() && !mutation::on(Mutation::KeepLostWitness);
+        let has_notes = self.supports(Capability::Notes);
+        let drops_lost = self.supports(Capability::LostWitnesses) && !mutation::on(Mutation::KeepLostWitness);
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let before = IndexedFields::from(&**queue);
         let current = queue.assignment.epoch;

@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 use warren_policy::{Leaders, Placement, Plan, QueueType, Replicas};
 
-use super::State;
 use super::arguments::queue_type;
 use super::command::{Command, DeclareQueue};
 use super::limits::VhostLimits;
@@ -14,6 +13,7 @@ use super::policies::POLICY_COMPONENT;
 use super::refusal::Refusal;
 use super::semantics::Semantics;
 use super::standby::is_passive;
+use super::{Capability, State};
 
 /// The parameter's name. All versions hide its component, in which policies always have a vhost.
 const NAME: &str = "topology rules";
@@ -89,12 +89,12 @@ fn key() -> ParameterKey {
 impl State {
     /// The rules in effect.
     pub(super) fn topology_rules(&self) -> TopologyRules {
-        if self.version >= 9 { TopologyRules::stored(self) } else { TopologyRules::default() }
+        if self.supports(Capability::TopologyRules) { TopologyRules::stored(self) } else { TopologyRules::default() }
     }
 
     /// Whether a change of this parameter changes the rules in effect.
     pub(super) fn affects_rules(&self, changed: &ParameterKey) -> bool {
-        self.version >= 9 && changed.name == NAME && *changed == key()
+        self.supports(Capability::TopologyRules) && changed.name == NAME && *changed == key()
     }
 
     /// Checks that the cluster has room for another vhost, and returns the limits that the vhost starts with.

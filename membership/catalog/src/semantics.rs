@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use warren_policy::{DelayedRetry, QueueType};
 
-use super::State;
 use super::outcome::Change;
 use super::queues::Queue;
+use super::{Capability, State};
 
 /// The choice between the behaviours of two releases of RabbitMQ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl State {
     /// Whether the cluster follows RabbitMQ 4.3. It reads the stored rules, so keep it off the path of a message.
     #[must_use]
     pub fn follows_4_3(&self) -> bool {
-        self.version >= 10 && self.topology_rules().semantics == Semantics::RabbitMq43
+        self.supports(Capability::RabbitMq43) && self.topology_rules().semantics == Semantics::RabbitMq43
     }
 
     /// Whether a queue behaves like a quorum queue of RabbitMQ 4.3. The buffer of a link never does, because the link

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{NodeId, QueueId};
 
-use super::State;
 use super::command::{Bind, DeclareExchange, DeclareQueue, DestinationName};
 use super::kinds::ExchangeKind;
 use super::outcome::{Change, Outcome};
@@ -21,6 +20,7 @@ use super::refusal::{Refusal, Resource};
 use super::streams;
 use super::topology::{Binding, Destination, Exchange};
 use super::value::{Arguments, Value};
+use super::{Capability, State};
 
 /// The binding argument that orders the partitions of a super stream.
 pub const PARTITION_ORDER: &str = "x-stream-partition-order";
@@ -141,12 +141,16 @@ impl State {
     }
 
     fn missing_orders(&self, vhost: &str, name: &str) -> BTreeSet<i64> {
-        self.exchange(vhost, name).ok().filter(|_| self.keeps_partition_numbers()).map(missing).unwrap_or_default()
+        self.exchange(vhost, name)
+            .ok()
+            .filter(|_| self.supports(Capability::MissingPartitions))
+            .map(missing)
+            .unwrap_or_default()
     }
 
     /// Updates the missing partitions of a direct exchange, after a binding to a stream was added or removed.
     pub(super) fn note_partition(&mut self, vhost: &str, name: &str, binding: &Binding, is_bound: bool) {
-        let Some(order) = order(binding).filter(|_| self.keeps_partition_numbers()) else { return };
+        let Some(order) = order(binding).filter(|_| self.supports(Capability::MissingPartitions)) else { return };
         let mut orders = self.missing_orders(vhost, name);
         // A binding can be replaced by adding the new one first.
         let is_replaced =

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_replication::types::QueueId;
 
-use super::State;
 use super::arguments;
 use super::command::DeclareExchange;
 use super::history;
@@ -14,6 +13,7 @@ use super::limits::VhostLimits;
 use super::outcome::{Change, Outcome};
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
+use super::{Capability, State};
 
 /// A vhost and its contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,8 +159,13 @@ impl State {
 
     /// Creates the exchanges for the broker's events and log if they are missing.
     pub(super) fn create_event_exchanges(&mut self, changes: &mut Vec<Change>) {
+        if !self.supports(Capability::EventExchanges) {
+            return;
+        }
         for (vhost, name) in [(self.event_vhost(), EVENT_EXCHANGE), (DEFAULT_VHOST.to_owned(), LOG_EXCHANGE)] {
-            let Some(found) = self.vhosts.get_mut(&vhost).filter(|_| self.version >= 3) else { continue };
+            let Some(found) = self.vhosts.get_mut(&vhost) else {
+                continue;
+            };
             found.exchanges.entry(name.to_owned()).or_insert_with(|| {
                 changes.push(Change::Exchange { vhost, name: name.to_owned() });
                 Exchange { internal: true, ..Exchange::new(ExchangeKind::Topic) }
@@ -177,11 +182,11 @@ impl State {
         for exchange in exchanges {
             self.remove_exchange(name, &exchange, changes);
         }
-        if self.deletes_policies_with_vhost() {
+        if self.supports(Capability::VhostCleanup) {
             self.remove_policies_of(name, changes);
         }
         // The empty name also marks the parameters of the whole cluster. Earlier versions deleted them.
-        if !name.is_empty() || self.version < 8 {
+        if !name.is_empty() || !self.supports(Capability::VhostCleanup) {
             self.clear_parameters_of(name, changes);
         }
         self.balancing.forget_vhost(name);

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use warren_policy::Group;
 use warren_replication::types::{Assignment, Epoch, Lag, LogEnd, Member, NodeId, Offset, Process, QueueId};
 
-use super::State;
 use super::command::Command;
 use super::nodes::Node;
 use super::outcome::{Change, Outcome};
 use super::queues::Queue;
 use super::refusal::Refusal;
 use super::replication::{Compared, set_isr};
+use super::{Capability, State};
 
 /// A takeover by a replica that may have lacked confirmed messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -307,7 +307,7 @@ impl State {
             let former = old.predecessor.map(|process| process.node);
             let (predecessor, predecessor_released) = self.fence(old, Some(leader), false);
             self.unclean += 1;
-            let knows_witnesses = self.version() > 0;
+            let knows_witnesses = self.supports(Capability::ForcedElections);
             self.amend(*id, changes, |queue, assignment| {
                 let mut witnesses: BTreeSet<Member> = assignment.isr.union(&assignment.eligible).copied().collect();
                 witnesses.remove(&leader.member());

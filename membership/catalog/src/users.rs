@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::limits::UserLimits;
 use super::outcome::{Change, Outcome};
 use super::pattern::{Pattern, PatternError};
 use super::refusal::Refusal;
+use super::{Capability, State};
 
 /// A user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +130,7 @@ impl State {
     /// version 10, some nodes read them as a set, and all nodes must reach the same state.
     #[must_use]
     pub fn stored_tags(&self, mut tags: Vec<String>) -> Vec<String> {
-        if self.version < 10 {
+        if !self.supports(Capability::OrderedTags) {
             tags.sort();
             tags.dedup();
         }

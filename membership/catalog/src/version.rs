@@ -6,47 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_policy::Policy;
+use warren_replication::capability::{FORMAT_3, FORMAT_4};
 use warren_replication::types::{Epoch, Member, QueueId};
 
-use super::State;
 use super::balance::Balancing;
 use super::command::Command;
 use super::outcome::{Change, Outcome};
 use super::partitions::Partitions;
 use super::queues::Queue;
 use super::unclean::Takeover;
+use super::{Capability, State};
 
-/// The highest cluster version that this program supports.
-///
-/// | Version | Adds |
-/// | --- | --- |
-/// | 0 | The features of release 0.1.0 |
-/// | 1 | Forced elections, acknowledgements of takeovers, and stand-ins for unknown nodes in policies |
-/// | 2 | Parameters that belong to no vhost |
-/// | 3 | The exchanges for the broker's events and log; policies that trace messages |
-/// | 4 | Retry delays; schedule commands for delayed-message exchanges |
-/// | 5 | Witness nodes, which only vote |
-/// | 6 | Standby sites; leaders near the declaring client |
-/// | 7 | Sessions that publishers resume |
-///
-/// Version 8 adds the owners of shovels and federation upstreams, and deletes policies with their vhost. It also adds
-/// three exchange types, the policy key `dead-letter-strategy`, initial group sizes, message groups and partitions,
-/// moves of replicas between nodes, patterns in PCRE syntax, commands for super streams, and the optional prefix
-/// `rabbit@` in the node lists of policies.
-///
-/// Version 9 adds storage format 4, conditional commands, quotas, taps, separate limits for the buffers of links,
-/// `min-in-sync` for quorum queues and streams, replicas that clients assign, the exchange type `x-jms-topic`,
-/// ActiveMQ's addresses, IDs of proposals, missing partitions of topics, and topology rules.
-///
-/// Version 10 adds impaired nodes, the policy keys `slow-replicas` and `consumer-disconnected-timeout`, paused queues, the
-/// semantics of RabbitMQ 4.3, the order of a user's tags, the creators of queues, RabbitMQ's names for the buffers of links,
-/// and the positions of shovels in streams. A data directory with such a catalog has storage format 5.
+/// The highest cluster version that this program supports. [`Capability`] lists the additions of each version.
 pub const VERSION: u32 = 10;
-
-/// The first version whose nodes can read storage format 4.
-pub const FORMAT_4: u32 = 9;
-/// The first version whose nodes can read storage format 5.
-pub const FORMAT_5: u32 = 10;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
 /// layout of version 0 stays the same.
@@ -80,6 +52,20 @@ impl State {
         self.version
     }
 
+    /// Whether all nodes have this capability.
+    #[inline]
+    #[must_use]
+    pub const fn supports(&self, capability: Capability) -> bool {
+        capability.is_in(self.version)
+    }
+
+    /// The version for the rules of queues. Later versions add nothing that a shard asks for, so reaching them does not
+    /// report the queues as changed.
+    #[must_use]
+    pub fn rules_version(&self) -> u32 {
+        self.version.min(FORMAT_4)
+    }
+
     /// Whether every node can read the policies in a command. A node that cannot would stop following the log.
     #[must_use]
     pub fn reads_policies_of(&self, command: &Command) -> bool {
@@ -92,147 +78,20 @@ impl State {
         }
     }
 
-    /// Whether every node that could lead a delay queue supports schedule commands.
-    #[must_use]
-    pub const fn reschedules(&self) -> bool {
-        self.version >= 4
-    }
-
-    /// Whether every node that could lead a queue knows the sessions that publishers resume.
-    #[must_use]
-    pub const fn resumes_sessions(&self) -> bool {
-        self.version >= 7
-    }
-
-    /// Whether every node can read link parameters that record their owner.
-    #[must_use]
-    pub const fn records_link_owners(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether every node can read queue logs of storage format 3, with envelopes and notes.
-    #[must_use]
-    pub const fn reads_format_3(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether every node can read storage format 4.
-    #[must_use]
-    pub const fn reads_format_4(&self) -> bool {
-        self.version >= FORMAT_4
-    }
-
-    /// Whether the arguments and policy keys for message groups and partitions have an effect.
-    #[must_use]
-    pub const fn distributes_messages(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether deleting a vhost deletes its policies.
-    #[must_use]
-    pub const fn deletes_policies_with_vhost(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether every node knows the commands that move replicas, and the rules for partitions and ties
-    /// in the placement of new queues.
-    #[must_use]
-    pub const fn moves_replicas(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether every node knows [`crate::Command::SuperStream`].
-    #[must_use]
-    pub const fn has_super_stream_commands(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether every node knows [`crate::Command::Conditional`] and [`crate::Command::ChangePolicies`].
-    #[must_use]
-    pub const fn has_atomic_updates(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether every node supports the assignment of a stream's replicas, and its own minimum of in-sync replicas.
-    #[must_use]
-    pub const fn assigns_replicas(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether every node understands ActiveMQ's addresses. Until then, they are ordinary names on all nodes.
-    #[must_use]
-    pub const fn has_activemq_addresses(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether every node knows [`crate::Command::Identified`].
-    #[must_use]
-    pub const fn identifies_proposals(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether a partition of a topic keeps its number while others are [missing](crate::topics::MISSING_PARTITIONS).
-    #[must_use]
-    pub const fn keeps_partition_numbers(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether every node knows [`crate::Command::SetImpairments`].
-    #[must_use]
-    pub const fn records_impairments(&self) -> bool {
-        self.version >= FORMAT_5
-    }
-
-    /// Whether every node knows the commands with [quotas](crate::Quota).
-    pub(crate) const fn has_quotas(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether a replica that has lost entries stops being a witness of unclean elections (§6.3).
-    pub(crate) const fn drops_lost_witnesses(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether every node routes to [taps](crate::links) and delivers messages to links in their stored form.
-    #[must_use]
-    pub const fn serves_links(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether the prefix `rabbit@` is optional in the node lists of policies.
-    pub(super) const fn resolves_listed_nodes(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether every node translates patterns in PCRE syntax.
-    pub(super) const fn translates_patterns(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether `x-quorum-initial-group-size` and `x-initial-cluster-size` have an effect.
-    pub(super) const fn has_group_sizes(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether the arguments about retries are checked.
-    pub(super) const fn checks_retries(&self) -> bool {
-        self.version >= 4
-    }
-
     pub(super) fn raise_version(&mut self, to: u32, changes: &mut Vec<Change>) -> Outcome {
         if to > self.version {
             // Version 0 is a new cluster or release 0.1.0. Both have policies from files only.
-            let may_have_orphans = self.version > 0 && !self.deletes_policies_with_vhost();
-            let reaches_eight = self.version < 8 && to >= 8;
-            let changes_format = reaches_eight || (self.version < 9 && to >= 9);
-            if self.version < 9 && to >= 9 {
+            let may_have_orphans = self.version > 0 && !self.supports(Capability::VhostCleanup);
+            let reaches_eight = self.version < FORMAT_3 && to >= FORMAT_3;
+            let changes_format = reaches_eight || (self.version < FORMAT_4 && to >= FORMAT_4);
+            if self.version < FORMAT_4 && to >= FORMAT_4 {
                 self.remove_unchecked_taps();
                 self.bind_prefixed_subscriptions(changes);
             }
             let followed_4_3 = self.follows_4_3();
             self.version = to;
             self.report_semantics(followed_4_3, changes);
-            if may_have_orphans && self.deletes_policies_with_vhost() {
+            if may_have_orphans && self.supports(Capability::VhostCleanup) {
                 self.remove_orphaned_policies(changes);
             }
             if reaches_eight {
@@ -240,7 +99,7 @@ impl State {
                 self.regroup(changes);
             }
             self.create_event_exchanges(changes);
-            if to >= 5 {
+            if self.supports(Capability::WitnessNodes) {
                 self.drain_witnesses();
             }
             // The routes and rules of delayed-message exchanges depend on the version, and the storage format concerns all queues.

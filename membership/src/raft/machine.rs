@@ -10,8 +10,8 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, RaftTypeConfig, 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use warren_catalog::startup::{Registration, Update};
-use warren_catalog::version::FORMAT_5;
 use warren_catalog::{Change, State};
+use warren_replication::capability::FORMAT_5;
 use warren_replication::types::Process;
 
 use super::history::History;

@@ -3,6 +3,7 @@
 //! version cannot decode. A node of that version then waits for its upgrade, and never misreads a policy.
 
 use serde::{Deserialize, Serialize};
+use warren_replication::capability::Capability;
 
 use super::{ApplyTo, DelayedRetry, Distribution, Limits, Link, Mode, Policy, Prepared, Sites};
 
@@ -140,8 +141,8 @@ impl Policy {
     #[must_use]
     pub fn for_version(self, version: u32) -> Self {
         Self {
-            keeps_dead_letters: self.keeps_dead_letters && version >= 8,
-            allows_single_copy: self.allows_single_copy && version >= 9,
+            keeps_dead_letters: self.keeps_dead_letters && Capability::DeadLetterStrategy.is_in(version),
+            allows_single_copy: self.allows_single_copy && Capability::QuorumOverrides.is_in(version),
             ..self
         }
     }

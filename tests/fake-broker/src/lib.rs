@@ -22,7 +22,7 @@ use warren_broker::delivery::direct::Direct;
 use warren_broker::monitoring::counters::ExchangeStats;
 use warren_broker::ports::{Broker, CatalogAccess, Events, Proposal, ProposalError, QueueAccess, Routing};
 use warren_broker::routing::Routes;
-use warren_catalog::{Addresses, Command, Outcome, Permissions, State};
+use warren_catalog::{Addresses, Capability, Command, Outcome, Permissions, State};
 use warren_membership::Usage;
 use warren_message::Message;
 use warren_oauth::Tokens;
@@ -130,7 +130,7 @@ impl FakeBroker {
             }
         }
         for (id, queue) in state.queues() {
-            if queue.is_stream() && state.reads_format_3() && !queues.streams.contains(id) {
+            if queue.is_stream() && state.supports(Capability::StreamState) && !queues.streams.contains(id) {
                 queues.streams.declare(id);
             }
             queues.queues.entry(id).or_default();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_queue::{Kind, Rules};
+use warren_queue::{FORMAT_3, Kind, Rules};
 use warren_replication::step::Write;
 use warren_replication::types::{Assignment, Clock, Epoch, Moment, QueueId, Version};
 use warren_shard::step::{Effects, Input, QueueInfo, ReadRequest, ToChannel};
@@ -50,7 +50,8 @@ impl Streams {
             min_in_sync: 1,
             ..Assignment::default()
         });
-        let rules = Arc::new(Rules { kind: Kind::Stream { max_age: None }, format_3: true, ..Rules::default() });
+        let rules =
+            Arc::new(Rules { kind: Kind::Stream { max_age: None }, cluster_version: FORMAT_3, ..Rules::default() });
         let witnesses = BTreeMap::new();
         let info = QueueInfo {
             queue,

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use warren_history::Rng;
 use warren_message::GroupKey;
-use warren_queue::{DeadLetter, DedupCache, Overflow, Retry, Rules};
+use warren_queue::{DeadLetter, DedupCache, FORMAT_3, Overflow, Retry, Rules};
 
 /// The length of a step, in milliseconds. Its operation starts at 0.
 pub(super) const STEP: u64 = 60_000;
@@ -192,7 +192,7 @@ impl Setting {
 
 impl Declaration {
     fn any(rng: &mut Rng) -> Self {
-        let mut rules = Rules { counted: true, format_3: true, ..Rules::default() };
+        let mut rules = Rules { counted: true, cluster_version: FORMAT_3, ..Rules::default() };
         for kind in 0..Setting::KINDS {
             Setting::any(kind, rng.percent(if kind == 4 || kind == 5 { 50 } else { 25 }), rng).apply(&mut rules);
         }

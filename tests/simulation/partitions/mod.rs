@@ -9,7 +9,7 @@ mod proof;
 
 use warren_history::violation;
 use warren_message::GroupKey;
-use warren_queue::Rules;
+use warren_queue::{FORMAT_3, Rules};
 
 use crate::cluster::{Cluster, MS, NODES, QUEUE};
 use crate::runner::Seeds;
@@ -45,7 +45,7 @@ enum Kind {
 }
 
 fn run(history: &History) -> Result<Coverage, Violation> {
-    let rules = Rules { groups: Some(GroupKey::Id), format_3: true, ..Rules::default() };
+    let rules = Rules { groups: Some(GroupKey::Id), cluster_version: FORMAT_3, ..Rules::default() };
     let mut cluster = Cluster::new(history.jitter, true, rules, false, Clients::new(history.jitter));
     let (mut coverage, mut count) = (Coverage::default(), 1);
     for &(step, pause) in &history.steps {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use warren_history::violation;
+use warren_queue::Capability;
 use warren_queue_messages::ReadFrom;
 use warren_replication::replica::Replica;
 use warren_replication::types::QueueId;
@@ -99,7 +100,7 @@ impl World {
             }
             let rules = &self.catalog.rules[queue];
             // Before storage format 3, each leader counts from zero.
-            if let Some((counters, _)) = leader.counters().filter(|_| rules.format_3) {
+            if let Some((counters, _)) = leader.counters().filter(|_| rules.supports(Capability::Notes)) {
                 let removed: u64 = counters.exits.taken().filter(|(exit, _)| exit.was_stored()).map(|it| it.1).sum();
                 if removed != counters.stored || counters.exits.taken().any(|(exit, _)| !rules::authorize(rules, exit))
                 {

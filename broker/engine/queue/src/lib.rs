@@ -32,3 +32,4 @@ pub use returns::{Cause, Returns};
 pub use rules::{DeadLetter, DedupCache, ExchangeDedup, KeyCompaction, Kind, Overflow, Reason, Rules};
 pub use selections::SelectionId;
 pub use timetable::MAX_DUE;
+pub use warren_replication::capability::{Capability, FORMAT_3, FORMAT_4};

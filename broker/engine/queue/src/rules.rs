@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::{Codec, GroupKey, Message};
+use warren_replication::capability::Capability;
 use warren_selector::Selector;
 
 use crate::partition::Partition;
@@ -73,15 +74,10 @@ pub struct Rules {
     pub deduplicate: Option<DedupCache>,
     /// The keys of `deduplicate` hold only while their message is in the queue. Set if the queue has no `x-cache-ttl`.
     pub releases_keys: bool,
-    /// For a delay queue: all nodes support schedule commands, which are publishes with the header `x-scheduled`.
-    pub reschedules: bool,
-    /// All nodes can read storage format 3: envelopes, and the notes in which a leader records decisions for
-    /// its successor.
-    pub format_3: bool,
+    /// The cluster version, as far as it concerns queues. See [`Self::supports`].
+    pub cluster_version: u32,
     /// The queue buffers messages for a link of another cluster, which recognizes them by their offsets.
     pub is_link_buffer: bool,
-    /// All nodes can read storage format 4.
-    pub format_4: bool,
     /// Consumers drop messages that may have been delivered, so a backlog must stay unmarked even if the queue has been
     /// below `min-in-sync`. In return, it gets no first consumer there (§6.8).
     pub keeps_backlog_unmarked: bool,
@@ -97,6 +93,13 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// Whether all nodes have this capability.
+    #[inline]
+    #[must_use]
+    pub const fn supports(&self, capability: Capability) -> bool {
+        capability.is_in(self.cluster_version)
+    }
+
     /// The hash of a message's group; `None` if the message or the queue has none.
     #[must_use]
     pub fn group_of(&self, codec: &dyn Codec, message: &Message) -> Option<u64> {

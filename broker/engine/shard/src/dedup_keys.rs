@@ -3,7 +3,7 @@
 //! so their computation must never change.
 
 use warren_message::{Annotations, Message};
-use warren_queue::{DedupCache, Rules};
+use warren_queue::{Capability, DedupCache, Rules};
 use warren_replication::keys::Key;
 use warren_replication::step::Terms;
 
@@ -48,7 +48,7 @@ pub(crate) fn queue_key(rules: &Rules, annotations: &Annotations) -> Option<Key>
 fn keys(rules: &Rules, exchange: &[u8], annotations: &Annotations) -> Vec<(Key, u64)> {
     let Some(value) = &annotations.deduplication_value else { return Vec::new() };
     // A key that leaves with its message needs no time, but a leader of an earlier release relies on it.
-    let is_timed = !(rules.releases_keys && rules.format_4);
+    let is_timed = !(rules.releases_keys && rules.supports(Capability::UntimedKeys));
     let own =
         rules.deduplicate.map(|DedupCache { window, .. }| (hash(value.iter()), if is_timed { window } else { 0 }));
     let exchanges = rules.exchange_dedups.iter().filter(|dedup| dedup.exchange == exchange).map(|dedup| {

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use warren_message::{Codec, EncodedEnvelope, Message};
-use warren_queue::Rules;
+use warren_queue::{Capability, Rules};
 use warren_queue_messages::{ToEntry, ToLeader};
 use warren_replication::record;
 use warren_replication::types::{Session, SessionKind};
@@ -13,7 +13,7 @@ use crate::step::Transfers;
 
 /// Gives a client's publishes their envelopes on its own node, if all leaders can read them.
 pub(crate) fn from_client(session: Session, messages: &mut [(u64, Message)], rules: &Rules, codec: &dyn Codec) {
-    if rules.format_3 {
+    if rules.supports(Capability::Envelopes) {
         codec.seal(messages, session.kind != SessionKind::Client);
     }
 }
@@ -45,7 +45,7 @@ pub(crate) fn from_log<'a>(entries: impl IntoIterator<Item = &'a mut Bytes>, cod
 /// Removes the envelopes from a leader's message, unless all entry nodes can read them.
 pub(crate) fn to_entry_node(message: &mut ToEntry, rules: &Rules) {
     match message {
-        _ if rules.format_3 => {}
+        _ if rules.supports(Capability::Envelopes) => {}
         ToEntry::Deliver { deliveries, .. } => deliveries.iter_mut().for_each(|it| strip(&mut it.message)),
         ToEntry::Got { delivery, .. } => strip(&mut delivery.message),
         ToEntry::Read { messages, .. } => messages.iter_mut().for_each(|(_, message)| strip(message)),
@@ -56,7 +56,7 @@ pub(crate) fn to_entry_node(message: &mut ToEntry, rules: &Rules) {
 
 /// Removes the envelopes from messages that move to other queues, unless all leaders can read them.
 pub(crate) fn to_mover(transfers: &mut Transfers, rules: &Rules) {
-    if let (Transfers::Move(_, batch), false) = (transfers, rules.format_3) {
+    if let (Transfers::Move(_, batch), false) = (transfers, rules.supports(Capability::Envelopes)) {
         batch.iter_mut().for_each(|transfer| strip(&mut transfer.message));
     }
 }
@@ -109,9 +109,9 @@ mod tests {
         let mut sealed = bare("a");
         from_site(&mut sealed, CODEC);
         assert_ne!(sealed, bare("a"));
-        for (format_3, expected) in [(false, bare("a")), (true, sealed.clone())] {
+        for (cluster_version, expected) in [(0, bare("a")), (Capability::Envelopes.since(), sealed.clone())] {
             let mut message = read(sealed.clone());
-            to_entry_node(&mut message, &Rules { format_3, ..Rules::default() });
+            to_entry_node(&mut message, &Rules { cluster_version, ..Rules::default() });
             assert_eq!(message, read(expected));
         }
     }

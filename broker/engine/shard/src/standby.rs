@@ -2,7 +2,7 @@
 //! Two sets of offsets therefore describe all that the copy lacks, and the active site keeps nothing for its standby.
 
 use warren_message::{Message, RemoteQueue};
-use warren_queue::Rules;
+use warren_queue::{Capability, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::exit::Exit;
 use warren_replication::queue_state::QueueState;
@@ -116,12 +116,12 @@ impl Update {
             // The origins let a site that returns after a takeover hand over only the messages that the copy never had.
             copies::propose_run((me, source, None), run, rules, log);
         }
-        if let Some(saved) = saved.filter(|_| rules.format_4) {
+        if let Some(saved) = saved.filter(|_| rules.supports(Capability::SavedState)) {
             for proposal in saved.replace(log.queue_state(), dedup_keys::max_keys(rules)) {
                 log.propose(proposal);
             }
         }
-        let state = state.filter(|_| rules.format_3);
+        let state = state.filter(|_| rules.supports(Capability::StreamState));
         for proposal in state.map(|state| state.replace(log.replica)).unwrap_or_default() {
             log.propose(proposal);
         }

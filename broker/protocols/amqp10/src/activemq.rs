@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use warren_amqp10::condition;
 use warren_catalog::jms::{TOPIC_EXCHANGE, strip_topic_prefix};
-use warren_catalog::{Arguments, Binding, State};
+use warren_catalog::{Arguments, Binding, Capability, State};
 use warren_fields::ShortStr;
 
 use crate::address::{Address, short};
@@ -56,7 +56,7 @@ impl Resolver<'_> {
         let qualified = name.split_once("::").filter(|_| !is_path);
         if (name != text || unsupported.is_some() || qualified.is_some())
             && let Ok(address) = jms::address(text, marked)
-            && (!self.catalog.has_activemq_addresses() || self.is_existing_queue(&address))
+            && (!self.catalog.supports(Capability::ActiveMqAddresses) || self.is_existing_queue(&address))
         {
             return Ok(Destination { is_literal: true, ..Destination::new(address, marked) });
         }

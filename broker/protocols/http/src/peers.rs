@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
+use warren_catalog::Capability;
 use warren_http_client::IDLE_TIMEOUT;
 use warren_replication::types::NodeId;
 use warren_service::{Cluster, PeerError};
@@ -320,5 +321,7 @@ pub(crate) struct FromPeer;
 /// two of these routes at the HTTP address, so that is accepted until all of them are upgraded.
 pub(crate) fn is_from_node(cluster: &dyn Cluster, route: &str, parts: &Parts) -> bool {
     parts.extensions.get::<FromPeer>().is_some()
-        || parts.method.is_safe() && [LINKS, QUEUES].contains(&route) && cluster.catalog().version() == 0
+        || parts.method.is_safe()
+            && [LINKS, QUEUES].contains(&route)
+            && !cluster.catalog().supports(Capability::PeerApi)
 }

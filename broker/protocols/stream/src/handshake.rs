@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tracing::{debug, info};
 use warren_broker::auth::{Credentials, Proof};
+use warren_catalog::Capability;
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{AuthenticationError, Handshake, Open, OpenError};
@@ -104,7 +105,7 @@ async fn negotiate(
                 let login = login.ok_or_else(End::unexpected)?;
                 let opened = handshake.open(login, Open { vhost: &vhost, properties, tuning, visitor: None }).await;
                 let connection = opened.map_err(|error| reject(open_code(&error)))?;
-                if !connection.context.broker().catalog().reads_format_3() {
+                if !connection.context.broker().catalog().supports(Capability::StreamState) {
                     let reason = "the stream protocol is unavailable until all nodes are upgraded";
                     connection.close(Vec::new(), Vec::new());
                     return Err(End::Fault(Code::PreconditionFailed, reason.to_owned()));

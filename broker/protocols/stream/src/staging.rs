@@ -38,9 +38,9 @@ pub(crate) struct Staging {
 
 impl Staging {
     /// The stream rejects stored messages of more than `max_message_size` bytes.
-    pub(crate) fn new(stream: &str, reference: &str, max_message_size: usize, has_format_4: bool) -> Self {
+    pub(crate) fn new(stream: &str, reference: &str, max_message_size: usize, has_named_batches: bool) -> Self {
         let [stream, reference] = [stream, reference].map(|name| Bytes::copy_from_slice(name.as_bytes()));
-        let keeps_separate = !reference.is_empty() && !has_format_4;
+        let keeps_separate = !reference.is_empty() && !has_named_batches;
         Self { stream, reference, keeps_separate, max_batch: MAX_BATCH.min(max_message_size), ..Self::default() }
     }
 
@@ -133,8 +133,8 @@ mod tests {
     const SUB_BATCH: &[u8] = b"\x90\0\x05\0\0\0\x40\0\0\0\x01z";
 
     /// The span, the size and the sequence number of each stored message.
-    fn stage(reference: &str, has_format_4: bool, published: &[(&[u8], &str)]) -> Vec<(u64, usize, Option<u64>)> {
-        let mut staging = Staging::new("s", reference, 3 * MESSAGE.len(), has_format_4);
+    fn stage(reference: &str, has_named_batches: bool, published: &[(&[u8], &str)]) -> Vec<(u64, usize, Option<u64>)> {
+        let mut staging = Staging::new("s", reference, 3 * MESSAGE.len(), has_named_batches);
         for (publishing_id, (encoded, filter_value)) in (10..).zip(published) {
             let entry = entries(encoded).next().unwrap().unwrap();
             staging.add(Published { publishing_id, filter_value: filter_value.as_bytes(), entry });

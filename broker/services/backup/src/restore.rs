@@ -13,7 +13,7 @@ use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::storage::backup::{Record, Saved, decode, take};
 use warren_broker::transfer::local_channel::LocalChannel;
 use warren_catalog::mqtt::STATE_STREAM;
-use warren_catalog::{Command, State};
+use warren_catalog::{Capability, Command, State};
 use warren_convert::CODEC;
 use warren_convert::view::{delay, mark, origin};
 use warren_http_client::model::Restored;
@@ -86,7 +86,7 @@ impl RestoreRequest {
         let found = find_queue(catalog, vhost, name).and_then(|id| Some((id, catalog.queue(id)?)));
         let (queue, found) =
             found.ok_or_else(|| BackupError::UnknownQueue { vhost: vhost.clone(), name: name.clone() })?;
-        let has_history = catalog.reads_format_4() && !found.is_mqtt_state_stream();
+        let has_history = catalog.supports(Capability::MessageHistory) && !found.is_mqtt_state_stream();
         let keys = Some(queue.with_partition(self.queue.partition())).filter(|id| catalog.queue(*id).is_some());
         let keys = keys.unwrap_or(queue);
         Ok(Target { queue, is_stream: found.is_stream(), is_room: found.is_delay_queue(), has_history, keys })
@@ -118,7 +118,7 @@ impl Backups {
     /// The queue does not exist, or its leader is unavailable.
     pub async fn restore(&self, request: &RestoreRequest, peers: &dyn Peers) -> Result<Restore, BackupError> {
         let name = || request.name.clone();
-        if request.name == STATE_STREAM && self.cluster.catalog().reads_format_3() {
+        if request.name == STATE_STREAM && self.cluster.catalog().supports(Capability::StreamState) {
             // Definitions do not contain it.
             let (vhost, process, live) = (request.vhost.clone(), self.cluster.process(), self.cluster.live());
             let declared =
@@ -226,7 +226,7 @@ impl Restore {
 
     /// Takes the state that belongs to the following messages.
     fn adopt(&mut self, mut saved: SavedState) -> Result<(), BackupError> {
-        if !self.broker.catalog().reads_format_4() {
+        if !self.broker.catalog().supports(Capability::SavedState) {
             return Err(BackupError::NotUpgraded);
         }
         if !(self.target.is_stream && self.target.has_history) {
@@ -290,7 +290,7 @@ impl Restore {
         }
         self.has_stream_state = true;
         // Leaders of earlier releases would never answer.
-        let is_supported = self.target.is_stream && self.broker.catalog().reads_format_3();
+        let is_supported = self.target.is_stream && self.broker.catalog().supports(Capability::StreamState);
         match is_supported && self.channel.restore_state(self.target.queue, state).await {
             true => Ok(()),
             false => Err(BackupError::StateRefused),

@@ -13,7 +13,7 @@ use tracing::warn;
 use warren_amqp::{FieldTable, Method, ShortStr, queue};
 use warren_amqp_client::{Client, ClientError, Uri};
 use warren_broker::sites::supports_links;
-use warren_catalog::State;
+use warren_catalog::{Capability, State};
 
 use super::connector::Connector;
 use super::endpoints::{INEQUIVALENT, NOT_FOUND, has_exchange, try_call};
@@ -39,9 +39,9 @@ pub(super) fn plan(
     let former = if here.vhost == "/" { name(renamed) } else { name(&[&[here.vhost][..], renamed].concat()) };
     let is_same_vhost = uris.first().is_none_or(|uri| uri.vhost == here.vhost);
     let current = if is_same_vhost { name(renamed) } else { name(&[here.vhost, ours]) };
-    let (name, naming) = if current == former || former.len() > MAX_NAME && catalog.resumes_links() {
+    let (name, naming) = if current == former || former.len() > MAX_NAME && catalog.supports(Capability::ResumedLinks) {
         (current, Naming::Current)
-    } else if current.len() > MAX_NAME || !catalog.resumes_links() {
+    } else if current.len() > MAX_NAME || !catalog.supports(Capability::ResumedLinks) {
         (former, Naming::Former)
     } else {
         (current, Naming::Undecided(former))

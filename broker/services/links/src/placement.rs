@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 
 use rustc_hash::FxHasher;
 use warren_amqp::uri::Uri;
-use warren_catalog::{Node, State};
+use warren_catalog::{Capability, Node, State};
 use warren_replication::types::{NodeId, Process};
 
 use super::plan::{Extent, From, LinkKey, LinkPlan, To};
@@ -38,7 +38,8 @@ fn homes<'a>(plan: &'a LinkPlan, catalog: &State) -> impl Iterator<Item = (&'a s
     };
     // A shovel may declare its destination. If it then moved to that queue's leader, it would count from zero again.
     // Earlier releases do move it, and all nodes must agree.
-    let is_counted = matches!(plan.extent, Extent::Messages(_) | Extent::QueueLength) && catalog.reads_format_3();
+    let is_counted =
+        matches!(plan.extent, Extent::Messages(_) | Extent::QueueLength) && catalog.supports(Capability::PinnedShovels);
     source.into_iter().chain(target.filter(|_| !is_counted))
 }
 

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use warren_amqp_client::Uri;
 use warren_catalog::links::SHOVEL_POSITION;
-use warren_catalog::{Command, ParameterKey, State, Subject};
+use warren_catalog::{Capability, Command, ParameterKey, State, Subject};
 use warren_membership::Membership;
 
 use super::connector::Connector;
@@ -160,7 +160,10 @@ impl Bookmark {
     async fn store(&self, position: Position) -> Result<(), LinkError> {
         let command = {
             let catalog = self.membership.state();
-            if !catalog.resumes_links() || self.is_deleted(&catalog) || self.load(&catalog) == Some(position) {
+            if !catalog.supports(Capability::ResumedLinks)
+                || self.is_deleted(&catalog)
+                || self.load(&catalog) == Some(position)
+            {
                 return Ok(());
             }
             let stored = Stored { source: self.source.clone(), position, is_amqp10: self.is_amqp10 };

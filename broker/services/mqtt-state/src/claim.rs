@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use warren_broker::authorization::Principal;
 use warren_broker::operations::Access;
-use warren_catalog::Verb;
+use warren_catalog::{Capability, Verb};
 use warren_client_layer::streams::{Offset, QueueId, StreamError};
 use warren_convert::mqtt::Publication;
 use warren_membership::clock;
@@ -363,7 +363,7 @@ impl ClaimState {
         // A connection that leaves nothing behind does not need the sweeper.
         let is_finished =
             self.epoch.is_some() && session_expiry == 0 && !(publishes_will && self.has_will) && self.queue().is_none();
-        let is_storable = self.follower.node.broker.catalog().reads_format_4();
+        let is_storable = self.follower.node.broker.catalog().supports(Capability::UnmarkedBacklogs);
         let unsent = self.final_unsent.filter(|_| is_storable && session_expiry > 0);
         let unsent = unsent.and_then(|from| Some(Unsent { queue: self.queue()?, from: from.0 }));
         self.follower.record_end(match is_finished {

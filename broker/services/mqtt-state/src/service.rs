@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use warren_broker::monitoring::events;
 use warren_broker::ports::Broker;
-use warren_catalog::{Command, State, standby};
+use warren_catalog::{Capability, Command, State, standby};
 use warren_client_layer::Clients;
 use warren_membership::clock;
 use warren_replication::types::QueueId;
@@ -162,7 +162,7 @@ impl MqttState {
         let broker = &self.node().broker;
         let is_supported = {
             let catalog = broker.catalog();
-            catalog.reads_format_3() && !standby::is_passive(&catalog)
+            catalog.supports(Capability::StreamState) && !standby::is_passive(&catalog)
         };
         if !is_supported {
             return Err(StateError::unavailable("a node runs an earlier release, or this site is a standby"));

@@ -22,7 +22,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use warren_broker::monitoring::events;
 use warren_broker::ports::CatalogAccess;
-use warren_catalog::State;
+use warren_catalog::{Capability, State};
 use warren_config::{SourceError, read_text};
 use warren_policy::Policy;
 
@@ -159,7 +159,7 @@ impl Watcher {
 
     async fn apply_if_changed(&mut self, cluster: &dyn CatalogAccess, file: &PolicyFile, hash: u64) {
         let path = self.path.display().to_string();
-        let is_upgraded = cluster.catalog().deletes_policies_with_vhost();
+        let is_upgraded = cluster.catalog().supports(Capability::VhostCleanup);
         let version = cluster.catalog().version();
         let may_restore = is_upgraded && self.checked_version != version && self.handled == Some(hash);
         let (handled, reload_requested) = (self.handled, self.reload_requested);

@@ -12,8 +12,8 @@ use warren_catalog::kinds::ExchangeKind;
 use warren_catalog::streams::is_stream;
 use warren_catalog::topics::{MISSING_PARTITIONS, SuperStreamCommand};
 use warren_catalog::{
-    Bind, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, PartitionCommand, Queue, State,
-    standby,
+    Bind, Capability, Command, DeclareExchange, DeclareQueue, Destination, DestinationName, Owner, PartitionCommand,
+    Queue, State, standby,
 };
 use warren_definitions::{policies, refresh};
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
@@ -218,13 +218,15 @@ fn must_replace(own: &Command, wanted: &Command) -> bool {
 fn alteration(catalog: &State, own: &Command, wanted: &Command) -> Option<Command> {
     let command = match (own, wanted) {
         (Command::DeclareQueue(own), Command::DeclareQueue(wanted))
-            if catalog.has_super_stream_commands() && is_stream(&own.arguments) && is_stream(&wanted.arguments) =>
+            if catalog.supports(Capability::SuperStreamCommands)
+                && is_stream(&own.arguments)
+                && is_stream(&wanted.arguments) =>
         {
             let streams = vec![(wanted.name.clone(), wanted.arguments.clone())];
             SuperStreamCommand::SetArguments { vhost: wanted.vhost.clone(), streams }
         }
         (Command::DeclareExchange(own), Command::DeclareExchange(wanted))
-            if catalog.keeps_partition_numbers() && wanted.kind == ExchangeKind::Direct =>
+            if catalog.supports(Capability::MissingPartitions) && wanted.kind == ExchangeKind::Direct =>
         {
             let (mut own, mut wanted) = (own.clone(), wanted.clone());
             own.arguments.remove(MISSING_PARTITIONS);

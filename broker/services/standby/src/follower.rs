@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use warren_broker::storage::backup::{Record, decode, take};
-use warren_catalog::Queue;
+use warren_catalog::{Capability, Queue};
 use warren_message::{Message, RemoteQueue};
 use warren_replication::ranges::RangeSet;
 use warren_replication::types::{Offset, QueueId};
@@ -70,7 +70,9 @@ impl Round<'_> {
         let Pair { service, other, remote, .. } = self.pair;
         let asked: Vec<_> = {
             let catalog = service.cluster.catalog();
-            let has_state = |id: QueueId| catalog.reads_format_3() && catalog.queue(id).is_some_and(Queue::is_stream);
+            let has_state = |id: QueueId| {
+                catalog.supports(Capability::StreamState) && catalog.queue(id).is_some_and(Queue::is_stream)
+            };
             let query = |&queue| Query { queue, from: 0, wants_stream_state: has_state(queue), saved_version: None };
             queues.iter().map(query).collect()
         };
@@ -93,9 +95,9 @@ impl Round<'_> {
         }
         let states = own.iter().enumerate().filter_map(|(nth, (_, own))| Some((nth, own.state.as_ref()?)));
         let digests: Digests = states.map(|(nth, state)| (nth, snapshot::digest(state))).collect();
-        let (now, format_4) = (Instant::now(), service.cluster.catalog().reads_format_4());
+        let (now, has_saved_state) = (Instant::now(), service.cluster.catalog().supports(Capability::SavedState));
         let known = own.iter().map(|(queue, own)| self.versions.known(*queue, own.contents.version.epoch, now));
-        let known: KnownStates = known.enumerate().filter(|_| format_4).collect();
+        let known: KnownStates = known.enumerate().filter(|_| has_saved_state).collect();
         let originals: Vec<Option<Original>> = remote.ask(paths::CHANGES, &(&request, digests, known)).await?;
         let (mut updated, mut replaced) = (Vec::new(), Vec::new());
         for (((queue, Snapshot { contents, .. }), copy), original) in
@@ -146,7 +148,10 @@ impl Round<'_> {
         {
             let catalog = self.pair.service.cluster.catalog();
             // MQTT's sessions expire by the times of their records, and must not do so before their clients can reconnect.
-            match catalog.queue(queue).filter(|known| catalog.reads_format_4() && !known.is_mqtt_state_stream()) {
+            match catalog
+                .queue(queue)
+                .filter(|known| catalog.supports(Capability::MessageHistory) && !known.is_mqtt_state_stream())
+            {
                 Some(known) if known.is_stream() => add_placeholders(&mut update, own.next, original.live),
                 Some(_) => {}
                 None => update.messages.iter_mut().for_each(|(_, time, _)| *time = None),

@@ -4,8 +4,7 @@
 use bytes::BytesMut;
 use serde_json::{Value, json};
 use warren_broker::storage::backup::{Note, Record, decode, take};
-use warren_catalog::version::FORMAT_4;
-use warren_catalog::{Command, PartitionCommand, Queue, State};
+use warren_catalog::{Capability, Command, PartitionCommand, Queue, State};
 use warren_definitions::arguments::to_json;
 use warren_http_client::encode;
 use warren_http_client::model::Restored;
@@ -101,7 +100,7 @@ impl Leftover {
             return Err(self.error(HandOverError::Request(Box::new(StandbyError::WrongCluster))));
         }
         let mut records = BytesMut::new();
-        if there.version >= FORMAT_4 {
+        if Capability::SavedState.is_in(there.version) {
             Record::SavedState(SavedState { is_late: true, ..saved }).encode(&mut records);
         }
         records.extend_from_slice(messages);

@@ -3,15 +3,12 @@
 use serde::{Deserialize, Serialize};
 use warren_broker::catalog::update::update;
 use warren_catalog::standby::key;
-use warren_catalog::{Command, State, Subject};
+use warren_catalog::{Capability, Command, State, Subject};
 use warren_http_client::model::{Role, SiteAccess, SiteName};
 
 use crate::Standby;
 use crate::error::StandbyError;
 use crate::remote::Remote;
-
-/// The version of the catalog from which all nodes know standby sites.
-const MIN_CATALOG_VERSION: u32 = 6;
 
 /// This site. The default is one that has never had another role than the active one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +63,7 @@ impl Site {
 
     /// Commits a new role.
     pub(crate) async fn change(&self, service: &Standby, by: &str, to: Self) -> Result<(), StandbyError> {
-        if service.cluster.catalog().version() < MIN_CATALOG_VERSION {
+        if !service.cluster.catalog().supports(Capability::StandbySites) {
             return Err(StandbyError::Unsupported);
         }
         let (set, mut is_retry) = (Command::SetParameter { key: key(), value: serde_json::to_string(&to)? }, false);
@@ -110,7 +107,7 @@ mod tests {
     #[test]
     fn the_engine_reads_the_stored_role() -> Result<(), serde_json::Error> {
         let cluster = FakeCluster::new();
-        cluster.agree(&Command::RaiseVersion { to: MIN_CATALOG_VERSION });
+        cluster.agree(&Command::RaiseVersion { to: Capability::StandbySites.since() });
         for (role, expected) in [(Role::Standby, true), (Role::Active, false), (Role::SteppedDown, true)] {
             let value = serde_json::to_string(&Site { role, ..Site::default() })?;
             cluster.agree(&Command::SetParameter { key: key(), value });

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{NodeId, Process, QueueId};
 
-use crate::{Change, Outcome, Refusal, State};
+use crate::{Capability, Change, Outcome, Refusal, State};
 pub use departure::Decommission;
 pub use load::{Imbalance, NodeLoad, Weight, Weights};
 pub use moves::QueueMove;
@@ -206,7 +206,7 @@ impl State {
     /// # Errors
     /// If a node runs an earlier release.
     pub fn check_moves_replicas(&self) -> Result<(), Refusal> {
-        if self.moves_replicas() {
+        if self.supports(Capability::ReplicaMoves) {
             return Ok(());
         }
         Err(Refusal::Node("replicas can be moved only after all nodes are upgraded".to_owned()))

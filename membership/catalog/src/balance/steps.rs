@@ -8,7 +8,7 @@ use super::departure::is_manual;
 use super::evacuation::Evacuation;
 use super::moves::{current_replicas, is_in_sync};
 use super::{ActiveMove, Balance, QueueMove};
-use crate::{Command, Queue, State};
+use crate::{Capability, Command, Queue, State};
 
 /// The maximum number of concurrent moves to one node, and from one leader.
 const MAX_INBOUND: usize = 16;
@@ -106,7 +106,7 @@ pub(super) fn leader_of(queue: &Queue) -> Option<NodeId> {
 /// The commands that advance all moves by one step. [`crate::next_reconfiguration`] drops the old replicas.
 #[must_use]
 pub fn next_steps(state: &State, conditions: &Conditions) -> Vec<Command> {
-    if !state.moves_replicas() {
+    if !state.supports(Capability::ReplicaMoves) {
         return Vec::new();
     }
     let (mut slots, mut abandoned, mut handovers) = (Slots::default(), Vec::new(), Vec::new());

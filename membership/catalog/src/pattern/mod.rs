@@ -15,7 +15,7 @@ use regex_syntax::hir::{Hir, HirKind, Look};
 use serde::{Deserialize, Serialize};
 use warren_policy::{Link, looks_around};
 
-use crate::{Command, State};
+use crate::{Capability, Command, State};
 use pcre::{Classes, SyntaxError, translate};
 
 /// The memory limit of one compiled pattern, in bytes.
@@ -188,7 +188,7 @@ impl State {
     /// A pattern needs translation, and some nodes cannot translate.
     pub fn check_pattern_support(&self, command: &Command) -> Result<(), UnsupportedPattern> {
         let sources: Vec<&str> = match command {
-            _ if self.translates_patterns() => Vec::new(),
+            _ if self.supports(Capability::PcrePatterns) => Vec::new(),
             Command::SetPermissions { permissions, .. } => {
                 [&permissions.configure, &permissions.write, &permissions.read].map(Pattern::source).into()
             }

@@ -1,11 +1,11 @@
 //! The effects of impaired nodes on leaders and in-sync sets (§6.13).
 
 use warren_policy::FailBack;
+use warren_replication::capability::FORMAT_4;
 
 use super::*;
 use crate::controller::{View, decide};
 use crate::health::Impairment;
-use crate::version::FORMAT_4;
 
 /// Three nodes of the current version, and the queue `p` under this policy.
 fn world(policy: Policy) -> (World, QueueId) {

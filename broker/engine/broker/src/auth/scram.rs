@@ -10,6 +10,7 @@ use std::num::NonZeroU32;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
+use warren_catalog::Capability;
 
 use crate::ports::Broker;
 
@@ -64,7 +65,7 @@ impl Mechanism {
 /// Whether a password that is set now gets verifiers. Earlier releases cannot read a hash that has them.
 #[must_use]
 pub fn is_enabled(broker: &dyn Broker) -> bool {
-    broker.passwords().offers_scram() && broker.catalog().reads_format_3()
+    broker.passwords().offers_scram() && broker.catalog().supports(Capability::ScramVerifiers)
 }
 
 /// Appends a verifier for each mechanism to a password's hash.

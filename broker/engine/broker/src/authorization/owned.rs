@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use warren_catalog::State;
+use warren_catalog::{Capability, State};
 
 use crate::authorization::Principal;
 
@@ -34,7 +34,7 @@ impl Owned {
     pub fn to_stored(&self, catalog: &State) -> String {
         match self.owner {
             // Serializing cannot fail: all map keys are strings.
-            Some(_) if catalog.records_link_owners() => serde_json::to_string(self).unwrap_or_default(),
+            Some(_) if catalog.supports(Capability::LinkOwners) => serde_json::to_string(self).unwrap_or_default(),
             _ => self.value.to_string(),
         }
     }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
-use warren_catalog::{Command, PolicyChange, Refusal, State, Subject};
+use warren_catalog::{Capability, Command, PolicyChange, Refusal, State, Subject};
 
 use crate::ports::{CatalogAccess, ProposalError};
 
@@ -30,7 +30,7 @@ pub async fn update<E: From<ProposalError>>(
     mut plan: impl FnMut(&State) -> Result<Option<Command>, E>,
 ) -> Result<bool, E> {
     let deadline = Instant::now() + TIMEOUT;
-    let is_atomic = cluster.catalog().has_atomic_updates();
+    let is_atomic = cluster.catalog().supports(Capability::AtomicUpdates);
     let _serialized = if is_atomic { None } else { Some(UNCONDITIONAL.lock().await) };
     while Instant::now() < deadline {
         let command = {
@@ -54,7 +54,7 @@ pub async fn update<E: From<ProposalError>>(
 /// # Errors
 /// A vhost does not exist, or the catalog is unavailable.
 pub async fn change_policies(cluster: &dyn CatalogAccess, by: &str, change: PolicyChange) -> Result<(), ProposalError> {
-    if cluster.catalog().has_atomic_updates() {
+    if cluster.catalog().supports(Capability::AtomicUpdates) {
         return cluster.propose(by, Command::ChangePolicies(change)).await.map(drop);
     }
     change_policies_if(cluster, by, change, |_| true).await.map(drop)
@@ -70,7 +70,7 @@ pub async fn change_policies_if(
     change: PolicyChange,
     condition: impl Fn(&State) -> bool,
 ) -> Result<bool, ProposalError> {
-    if cluster.catalog().has_atomic_updates() {
+    if cluster.catalog().supports(Capability::AtomicUpdates) {
         let plan = |catalog: &State| Ok(condition(catalog).then(|| Command::ChangePolicies(change.clone())));
         return update(cluster, by, Subject::Policies, plan).await;
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tracing::debug;
-use warren_catalog::State;
+use warren_catalog::{Capability, State};
 use warren_convert::view::{delay, hidden, notify, origin, schedule};
 use warren_convert::{Incoming, Metadata};
 use warren_fields::table::MAX_DEPTH;
@@ -197,7 +197,9 @@ fn check_schedule_command(
     let reason = match metadata.schedule_command() {
         _ if catalog.exchange(vhost, exchange).is_ok_and(|exchange| exchange.delay_queue().is_none()) => return Ok(()),
         Err(missing) => missing,
-        Ok(Some(_)) if !catalog.reschedules() => "not all nodes of the cluster run a version that supports it",
+        Ok(Some(_)) if !catalog.supports(Capability::ScheduleCommands) => {
+            "not all nodes of the cluster run a version that supports it"
+        }
         Ok(_) => return Ok(()),
     };
     let text = format!("invalid {} for exchange '{exchange}' in vhost '{vhost}': {reason}", schedule::HEADER);

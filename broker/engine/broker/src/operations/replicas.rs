@@ -2,7 +2,7 @@
 
 use warren_catalog::streams::CLUSTER_SIZE;
 use warren_catalog::topics::SuperStreamCommand;
-use warren_catalog::{Command, DeclareQueue, Queue, Refusal, Value, Verb};
+use warren_catalog::{Capability, Command, DeclareQueue, Queue, Refusal, Value, Verb};
 use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
 use super::{OperationError, Operations, Partition};
@@ -57,7 +57,7 @@ impl Operations<'_> {
     /// The user lacks a permission, or some nodes have not been upgraded. The catalog checks the nodes.
     pub fn reassign(&self, partition: &Partition, replicas: Option<&[NodeId]>) -> Result<Command, OperationError> {
         let (stream, _) = self.movable(partition)?;
-        if !self.catalog.assigns_replicas() {
+        if !self.catalog.supports(Capability::AssignedReplicas) {
             return Err(Refusal::Node("partitions can be reassigned only after all nodes are upgraded".into()).into());
         }
         Ok(Command::SuperStream(match replicas {

@@ -1,6 +1,6 @@
 //! The arguments by which consumers and queues select messages.
 
-use warren_catalog::{Arguments, Resource, State, Value};
+use warren_catalog::{Arguments, Capability, Resource, State, Value};
 use warren_selector::{Dialect, Selector};
 
 use super::OperationError;
@@ -37,7 +37,7 @@ pub(super) fn of_consumer(
 /// Refuses an argument that leaders of earlier releases would ignore.
 pub(super) fn require_upgrade(catalog: &State, argument: &str) -> Result<(), OperationError> {
     let refusal = || OperationError::NotSupported(format!("'{argument}' is available once the upgrade is complete"));
-    catalog.reads_format_3().then_some(()).ok_or_else(refusal)
+    catalog.supports(Capability::Selectors).then_some(()).ok_or_else(refusal)
 }
 
 fn read(

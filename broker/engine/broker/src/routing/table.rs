@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
-use warren_catalog::links;
 use warren_catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, Queue, State};
+use warren_catalog::{Capability, links};
 use warren_mqtt::topic::{self, TopicTree};
 use warren_replication::types::QueueId;
 
@@ -90,13 +90,13 @@ impl Exchange {
         };
         Self {
             kind,
-            tap_of: links::tapped(&declared.arguments).filter(|_| state.serves_links()).map(Into::into),
+            tap_of: links::tapped(&declared.arguments).filter(|_| state.supports(Capability::Taps)).map(Into::into),
             subscriptions: TopicTree::default(),
             chains: BTreeMap::new(),
             alternate: alternate.map(Into::into),
             delay_queue: declared.delay_queue(),
             history: declared.history(),
-            reschedules: state.reschedules(),
+            reschedules: state.supports(Capability::ScheduleCommands),
         }
     }
 
@@ -336,7 +336,7 @@ impl Table {
             Change::Policies => {
                 for (vhost, table) in &mut self.0 {
                     for (name, exchange) in &mut table.exchanges {
-                        exchange.reschedules = state.reschedules();
+                        exchange.reschedules = state.supports(Capability::ScheduleCommands);
                         let declared = state.exchange(vhost, name).ok();
                         exchange.alternate =
                             declared.and_then(|declared| state.alternate_of(vhost, name, declared)).map(Into::into);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 use tracing::warn;
-use warren_catalog::{Queue, State, Value};
+use warren_catalog::{Capability, Queue, State, Value};
 use warren_convert::view::{delay, mark};
 use warren_convert::{CODEC, Metadata, Original};
 use warren_message::{Message, Origin, RemoteQueue};
@@ -248,7 +248,7 @@ impl Mover {
             let mut envelope = CODEC.bare_envelope(&message.properties);
             envelope.annotations.sender.origin = Some(origin);
             // A delayed message reaches its first queue, whose deduplication applies as to any publish.
-            if !moving.is_notice && moving.transfer.reason.is_death() && catalog.reads_format_4() {
+            if !moving.is_notice && moving.transfer.reason.is_death() && catalog.supports(Capability::MessageHistory) {
                 exempt_from_deduplication(&mut envelope);
             }
             message.envelope = envelope.encode();
@@ -281,7 +281,7 @@ impl Mover {
         let queue = catalog.queue(moving.source).ok_or(None)?;
         let Transfer { reason, message, count, .. } = &moving.transfer;
         // As in RabbitMQ, only quorum queues pass their count on. It lacks the delivery that caused the death.
-        let failures = match queue.kind() == QueueType::Quorum && catalog.reads_format_4() {
+        let failures = match queue.kind() == QueueType::Quorum && catalog.supports(Capability::MessageHistory) {
             true => count.saturating_add(matches!(reason, Reason::Rejected | Reason::DeliveryLimit).into()),
             false => 0,
         };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use warren_catalog::{State, Verb};
+use warren_catalog::{Capability, State, Verb};
 use warren_convert::CODEC;
 use warren_convert::view::{self, Editor};
 use warren_fields::FieldTable;
@@ -136,7 +136,7 @@ fn plan(catalog: &State, redrive: &Redrive, message: &Message) -> Result<(QueueI
     }
     let mut message = restored(message, origin.clone());
     let mut envelope = CODEC.bare_envelope(&message.properties);
-    if catalog.reads_format_4() {
+    if catalog.supports(Capability::MessageHistory) {
         // Neither a deduplication key nor a selector may keep the queue from storing it.
         envelope.annotations.sender.history = Some(transfer::moved_now());
         message.envelope = envelope.encode();

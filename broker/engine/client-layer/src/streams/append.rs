@@ -3,6 +3,7 @@
 use tokio::sync::oneshot;
 use warren_broker::monitoring::counters::Counters;
 use warren_broker::operations::OperationError;
+use warren_catalog::Capability;
 use warren_message::{Envelope, Message, Part, Producer, Transactional};
 use warren_queue_messages::{NamedAnswer, NamedRequest};
 use warren_replication::producers::Verdict;
@@ -82,7 +83,7 @@ impl Stream {
     pub async fn import(&self, import: Import) -> Result<Bounds, StreamError> {
         self.check(Verb::Configure)?;
         let clients = &self.0.streams.0.clients;
-        if !clients.broker.catalog().reads_format_4() {
+        if !clients.broker.catalog().supports(Capability::StreamImports) {
             return Err(StreamError::Unsupported);
         }
         let too_large = |error: OperationError| StreamError::TooLarge(error.to_string());

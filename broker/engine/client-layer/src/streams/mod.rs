@@ -21,8 +21,8 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use warren_broker::monitoring::counters::{Counters, SharedCounters};
 use warren_broker::operations::Access;
 use warren_broker::operations::alarm;
-use warren_catalog::Resource;
 pub use warren_catalog::Verb;
+use warren_catalog::{Capability, Resource};
 pub use warren_queue_messages::{
     Bounds, Expected, Fetch, Fetched, Import, Isolation, ProducerInfo, Start, Stored, StreamFilter, TransactionId,
 };
@@ -139,7 +139,7 @@ impl Streams {
         if !queue.is_stream() && self.0.access.is_some() {
             return Err(StreamError::NotAStream(resource));
         }
-        if !catalog.reads_format_3() {
+        if !catalog.supports(Capability::StreamState) {
             return Err(StreamError::Unsupported);
         }
         let (streams, was_permitted, is_asking) = (self.clone(), true.into(), false.into());

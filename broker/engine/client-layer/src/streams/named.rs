@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use warren_catalog::Resource;
+use warren_catalog::{Capability, Resource};
 use warren_queue_messages::{NamedAnswer, NamedRequest};
 use warren_shard::step::{Local, ToChannel};
 
@@ -82,7 +82,8 @@ impl Stream {
     ) -> impl Future<Output = Result<T, StreamError>> + use<T, F> {
         let stream = self.clone();
         async move {
-            let is_current = stream.has_format_4() && stream.0.streams.0.clients.broker.try_catch_up().await;
+            let is_current =
+                stream.supports(Capability::GroupPositions) && stream.0.streams.0.clients.broker.try_catch_up().await;
             let query = if is_current { NamedRequest::Unlogged(Box::new(query)) } else { query };
             stream.ask(Verb::Read, query, convert).await
         }
@@ -132,8 +133,11 @@ impl Stream {
         &self,
         name: Bytes,
     ) -> impl Future<Output = Result<Option<StoredPosition>, StreamError>> + use<> {
-        let request =
-            if self.has_format_4() { NamedRequest::GroupPosition(name) } else { NamedRequest::Position(name) };
+        let request = if self.supports(Capability::GroupPositions) {
+            NamedRequest::GroupPosition(name)
+        } else {
+            NamedRequest::Position(name)
+        };
         self.look_up(request, |answer| Ok(positions(answer)?.pop().map(|(_, it)| it)))
     }
 
@@ -143,13 +147,13 @@ impl Stream {
             NamedAnswer::PositionTotals { count, bytes } => Ok((count, bytes)),
             _ => Err(StreamError::Unsupported),
         };
-        self.has_format_4().then(|| self.look_up(NamedRequest::PositionTotals, totals))
+        self.supports(Capability::GroupPositions).then(|| self.look_up(NamedRequest::PositionTotals, totals))
     }
 
-    /// Whether all nodes support storage format 4.
+    /// Whether all nodes have this capability.
     #[must_use]
-    pub fn has_format_4(&self) -> bool {
-        self.0.streams.0.clients.broker.catalog().reads_format_4()
+    pub fn supports(&self, capability: Capability) -> bool {
+        self.0.streams.0.clients.broker.catalog().supports(capability)
     }
 
     /// Stores the next offset to read under a name, also for Kafka's groups. Dropping the future may cancel the request.
@@ -206,7 +210,7 @@ impl Stream {
         expected: Expected,
         position: Option<(Offset, Bytes)>,
     ) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        let request = match self.has_format_4() {
+        let request = match self.supports(Capability::GroupPositions) {
             true => NamedRequest::StorePositionAs { name, expected, position, author },
             false => NamedRequest::StorePosition { name, expected, position },
         };

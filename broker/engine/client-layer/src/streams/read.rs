@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use warren_broker::monitoring::counters::Counters;
+use warren_catalog::Capability;
 use warren_shard::step::{Local, ToChannel};
 
 use super::{Bounds, Fetch, Fetched, Isolation, Start, Stream, StreamError, Verb};
@@ -81,8 +82,11 @@ impl Stream {
         isolation: Isolation,
         wait: Duration,
     ) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        let from =
-            if self.has_format_4() { Start::Change(known.version()) } else { Start::Offset(known.limit(isolation)) };
+        let from = if self.supports(Capability::StreamWatches) {
+            Start::Change(known.version())
+        } else {
+            Start::Offset(known.limit(isolation))
+        };
         let fetch = Fetch { max_bytes: 1, wait_ms: wait.as_millis() as u32, isolation, ..Fetch::new(from) };
         let make = |connection, channel, request| Local::Fetch { connection, channel, request, fetch };
         let (stream, request) = (self.clone(), self.check(Verb::Read).map(|()| self.port().ask(self.0.id, wait, make)));

@@ -65,9 +65,9 @@ pub(crate) struct Cleaner {
     expired: Offset,
     /// When to consider a pass again.
     due: Option<Moment>,
-    /// Whether all nodes read storage format 4, now and when `clean` was reached.
-    pub(crate) format_4: bool,
-    clean_in_format_4: bool,
+    /// Whether batches of the stream protocol may be compacted, now and when `clean` was reached.
+    pub(crate) compacts_batches: bool,
+    compacted_batches: bool,
 }
 
 /// Whether every replica has all committed entries. One that catches up later might miss a tombstone.
@@ -136,7 +136,7 @@ impl Cleaner {
         if !replica.holds(self.clean.last) || replica.commit() < self.clean.last.index {
             (self.clean, self.tombstones, self.expired) = Default::default();
         }
-        if std::mem::replace(&mut self.clean_in_format_4, self.format_4) != self.format_4 {
+        if std::mem::replace(&mut self.compacted_batches, self.compacts_batches) != self.compacts_batches {
             // The passes before the upgrade have left superseded messages in batches of the stream protocol.
             self.clean = Clean::default();
         }
@@ -175,7 +175,7 @@ impl Cleaner {
             // back older records.
             (self.expired, self.clean) = (expired, Clean::default());
         }
-        let pass = Pass::new(self.clean, self.expired, newest, self.format_4, replica);
+        let pass = Pass::new(self.clean, self.expired, newest, self.compacts_batches, replica);
         self.pass = Some((Arc::new(pass.into()), taken));
         self.due = None;
     }

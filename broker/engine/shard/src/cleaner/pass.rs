@@ -55,7 +55,7 @@ pub(super) struct Pass {
     /// Tombstones before this offset are removed.
     expired: Offset,
     /// Earlier releases cannot read a batch of the stream protocol from which messages were removed.
-    format_4: bool,
+    compacts_batches: bool,
     outcome: Outcome,
     read: Read,
 }
@@ -93,7 +93,7 @@ fn aborted_in(entries: &[Bytes], state: &QueueState) -> BTreeSet<Offset> {
 }
 
 impl Pass {
-    pub(super) fn new(clean: Clean, expired: Offset, newest: u64, format_4: bool, replica: &Replica) -> Self {
+    pub(super) fn new(clean: Clean, expired: Offset, newest: u64, compacts_batches: bool, replica: &Replica) -> Self {
         Self {
             next: clean.last.index.next().max(replica.locate(bounds(replica.queue_state()).first)),
             // A record may supersede another only if it survives a crash.
@@ -104,7 +104,7 @@ impl Pass {
             has_rewritten: false,
             offsets: FxHashMap::default(),
             expired,
-            format_4,
+            compacts_batches,
             outcome: Outcome { clean, ..Outcome::default() },
             read: Read::default(),
         }
@@ -234,7 +234,7 @@ impl Pass {
         let keep = |nth| removed.binary_search(&nth).is_err();
         let edit = read.ok().and_then(|()| match (removed.is_empty(), has_others) {
             (true, _) => Some(Edit::Keep),
-            _ if message.envelope.format() == Format::STREAM_BATCH && !self.format_4 => None,
+            _ if message.envelope.format() == Format::STREAM_BATCH && !self.compacts_batches => None,
             (false, false) => Some(Edit::Remove),
             (false, true) => codec.retain_records(message, &keep).map(Edit::ReplaceBody).ok(),
         });

@@ -4,7 +4,7 @@
 //! While any copied message is live, each limit is raised to the size that the queue had when the last one arrived.
 
 use serde::{Deserialize, Serialize};
-use warren_queue::Rules;
+use warren_queue::{Capability, Rules};
 use warren_replication::notes::{Exemption, Note, Notes};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
@@ -35,7 +35,7 @@ impl Limits {
             return;
         }
         (self.exemption, self.is_measured) = (Some(exemption), false);
-        if rules.format_4 {
+        if rules.supports(Capability::SavedState) {
             log.propose(Proposal::Note(Note::Exemption(exemption)));
         }
     }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Producer;
-use warren_queue::{Kind, Rules};
+use warren_queue::{Capability, Kind, Rules};
 use warren_queue_messages::{Expected, Import, NamedAnswer, NamedRequest, ProducerInfo, ToEntry, TransactionId};
 use warren_replication::exit::Exit;
 use warren_replication::keys::Key;
@@ -68,13 +68,13 @@ impl NamedRequests {
         let is_stream = matches!(rules.kind, Kind::Stream { .. });
         let is_supported = match request {
             NamedRequest::StorePosition { .. } | NamedRequest::StorePositionAs { .. } => {
-                rules.format_3 && !rules.standby
+                rules.supports(Capability::StreamState) && !rules.standby
             }
             NamedRequest::Begin(_) | NamedRequest::Truncate(_) | NamedRequest::Restore(_) => {
-                rules.format_3 && !rules.standby && is_stream
+                rules.supports(Capability::StreamState) && !rules.standby && is_stream
             }
-            NamedRequest::RestoreKeys(_) => rules.format_4 && !rules.standby,
-            NamedRequest::Import(_) => rules.format_4 && !rules.standby && is_stream,
+            NamedRequest::RestoreKeys(_) => rules.supports(Capability::SavedState) && !rules.standby,
+            NamedRequest::Import(_) => rules.supports(Capability::StreamImports) && !rules.standby && is_stream,
             _ => true,
         };
         if !is_supported {
@@ -130,7 +130,7 @@ impl NamedRequests {
         let visible = newest.filter(|it| author.role != Role::Group || it.author.role != Role::Reader);
         let author = newest.map_or(Some(author), |it| author.over(it.author)).ok_or(NamedAnswer::Protected)?;
         // The entry node may have learned of the format before this one.
-        let author = if rules.format_4 { author } else { Author::default() };
+        let author = if rules.supports(Capability::GroupPositions) { author } else { Author::default() };
         match expected {
             Expected::Absent if visible.is_some() => return Err(NamedAnswer::Conflict),
             Expected::Offset(offset) if visible.map(|it| it.offset) != Some(offset) => {

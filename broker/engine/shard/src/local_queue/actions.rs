@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_queue::Kind;
+use warren_queue::{Capability, Kind};
 use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::step::{Action, Conflict, Proposal};
 use warren_replication::types::{Damage, Index, Process};
@@ -63,7 +63,7 @@ impl LocalQueue {
             }
             Action::Offer { to, end } => turn.effects.requests.push((self.queue, CatalogRequest::Offer { to, end })),
             Action::Leading => {
-                if self.rules.format_4 && !self.rules.standby {
+                if self.rules.supports(Capability::NumberingByTime) && !self.rules.standby {
                     let proposal = Proposal::NumberByTime { offsets: self.rules.is_link_buffer };
                     copy.replica.propose(turn.cluster.clock(), proposal, turn.actions);
                 }

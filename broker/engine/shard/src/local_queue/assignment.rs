@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_queue::Kind;
+use warren_queue::{Capability, Kind};
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::Replica;
 use warren_replication::step::Event;
@@ -47,7 +47,7 @@ impl LocalQueue {
             }
         }
         if let Some(copy) = &mut self.copy {
-            copy.replica.allow_format_3(self.rules.format_3);
+            copy.replica.allow_format_3(self.rules.supports(Capability::Envelopes));
             copy.replica.avoid(avoided);
             copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream { .. }));
         }

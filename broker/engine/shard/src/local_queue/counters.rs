@@ -1,6 +1,7 @@
 //! Passes a leader's counters to its log (§6.10). Every entry carries them. If no entry follows a change,
 //! one is written for the purpose.
 
+use warren_queue::Capability;
 use warren_replication::step::Proposal;
 
 use super::{LocalQueue, Turn};
@@ -20,7 +21,10 @@ impl LocalQueue {
         copy.replica.count(totals.to_log());
         let Some(noted) = copy.replica.counters().map(|(_, noted)| noted.engine) else { return };
         // In a stream that is only read, these entries would count against its retention.
-        if !self.rules.format_3 || noted == totals.to_log() || matches!(leading, LeaderSide::Stream(_)) {
+        if !self.rules.supports(Capability::Notes)
+            || noted == totals.to_log()
+            || matches!(leading, LeaderSide::Stream(_))
+        {
             self.counters_due = None;
             return;
         }
@@ -43,7 +47,7 @@ impl LocalQueue {
 
     /// Proposes an entry with the counters now, for a planned successor.
     pub(super) fn flush_counters(&mut self, turn: &mut Turn<'_>) {
-        let Some(copy) = self.copy.as_mut().filter(|_| self.rules.format_3) else { return };
+        let Some(copy) = self.copy.as_mut().filter(|_| self.rules.supports(Capability::Notes)) else { return };
         if copy.replica.counters().is_some_and(|(current, noted)| current != noted) {
             copy.replica.propose(turn.cluster.clock(), Proposal::Flush, turn.actions);
         }

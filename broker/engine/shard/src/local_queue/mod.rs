@@ -13,7 +13,7 @@ mod retention;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use warren_queue::Rules;
+use warren_queue::{Capability, Rules};
 use warren_queue_messages::{QueueMessage, ToEntry, ToLeader};
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
@@ -276,7 +276,7 @@ impl LocalQueue {
         if process == turn.cluster.me {
             self.leader_message(process, message, turn);
         } else {
-            let message = if self.rules.format_3 { message.packed() } else { message };
+            let message = if self.rules.supports(Capability::Envelopes) { message.packed() } else { message };
             turn.effects.messages.push((process.node, self.queue, QueueMessage::ToLeader(epoch, message)));
         }
     }
@@ -310,7 +310,7 @@ impl LocalQueue {
         if let ClientRequest::Local(Local::Decline { offsets, .. }) = &mut request {
             if self.rules.dead_letter.is_some() {
                 request = ClientRequest::Local(Local::Settle(std::mem::take(offsets), SettleReason::Rejected));
-            } else if !self.rules.format_4 {
+            } else if !self.rules.supports(Capability::DeclinedDeliveries) {
                 // The leader may be of a release that would deliver the messages to the same consumer again.
                 return;
             }

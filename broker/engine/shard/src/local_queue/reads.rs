@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use warren_queue::Capability;
 use warren_replication::record;
 use warren_replication::replica::Replica;
 use warren_replication::step::Event;
@@ -169,7 +170,7 @@ impl LocalQueue {
         if let (true, Some(LeaderSide::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
             stream.compacted(turn.budget);
         }
-        cleaner.format_4 = self.rules.format_4;
+        cleaner.compacts_batches = self.rules.supports(Capability::BatchCompaction);
         if let Some(first) =
             cleaner.next_read(turn.cluster.clock(), (rules, settings), &copy.replica, &mut turn.reads.cleaner)
         {

@@ -40,7 +40,7 @@ pub enum Local {
     /// This many deliveries to this consumer of a stream were acknowledged.
     Acknowledged(ConsumerKey, u32),
     /// Replaces the credit of a consumer. Deliveries in flight count against it, and still arrive if it is lowered.
-    /// Requires [`warren_queue::Rules::format_3`].
+    /// Requires [`warren_queue::Capability::Envelopes`].
     Flow {
         /// The consumer.
         consumer: ConsumerKey,
@@ -52,7 +52,7 @@ pub enum Local {
         /// Gives up the credit that cannot be used now; answered by [`ToChannel::Drained`].
         drain: bool,
     },
-    /// A request about a named consumer or producer. Requires [`warren_queue::Rules::format_3`].
+    /// A request about a named consumer or producer. Requires [`warren_queue::Capability::StreamState`].
     Named {
         /// The requesting connection.
         connection: u64,
@@ -63,7 +63,7 @@ pub enum Local {
         /// The request.
         named: Box<NamedRequest>,
     },
-    /// Reads a stream once. Requires [`warren_queue::Rules::format_3`].
+    /// Reads a stream once. Requires [`warren_queue::Capability::StreamState`].
     Fetch {
         /// The requesting connection.
         connection: u64,
@@ -108,7 +108,7 @@ pub enum Local {
         is_counted: bool,
     },
     /// Adds annotations to a delivered message, before it is returned or rejected. Requires
-    /// [`warren_queue::Rules::format_3`].
+    /// [`warren_queue::Capability::Envelopes`].
     Annotate(Offset, Vec<Annotation>),
     /// `basic.get` under this key.
     Get(ConsumerKey),

@@ -8,6 +8,7 @@ use warren_amqp::{Arguments, FieldTable, Frame, Method, PROTOCOL_HEADER, Payload
 use warren_broker::operations::Visitor;
 use warren_broker::sites;
 use warren_broker::sites::identity::LINK_PRODUCT;
+use warren_catalog::Capability;
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::{Driver, Lost};
 use warren_client_layer::handshake::{Handshake, Login, Open};
@@ -163,7 +164,7 @@ fn start(server: &AmqpServer, handshake: &Handshake) -> (connection::Start, bool
     let drained = !sites::drained(&broker.catalog()).is_empty();
     let features = {
         let catalog = broker.catalog();
-        (catalog.resumes_sessions(), catalog.serves_links())
+        (catalog.supports(Capability::ResumedSessions), catalog.supports(Capability::Taps))
     };
     let is_early_link = handshake.peer().is_some_and(|peer| server.early_links.contains(peer.address.ip()));
     let start = connection::Start {

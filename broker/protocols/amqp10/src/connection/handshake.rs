@@ -7,6 +7,7 @@ use tracing::info;
 use warren_amqp10::transport::{Close, Open};
 use warren_amqp10::{AMQP_HEADER, Body, Fields, MIN_MAX_FRAME_SIZE, SASL_HEADER, Symbols, Value, condition, sasl};
 use warren_broker::auth::{Credentials, Proof};
+use warren_catalog::Capability;
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::{Driver, Lost};
 use warren_client_layer::handshake::{self, Handshake, Login, OpenError};
@@ -134,7 +135,7 @@ async fn open_connection(
     open: Open,
 ) -> Result<Opened, Fault> {
     let refuse = |text: String| Err(Fault::connection(condition::NOT_ALLOWED, text));
-    if !handshake.clients().broker().catalog().reads_format_3() {
+    if !handshake.clients().broker().catalog().supports(Capability::Envelopes) {
         return refuse("AMQP 1.0 is available when all nodes have been upgraded".to_owned());
     }
     let frame_max = open.max_frame_size.unwrap_or(u32::MAX).min(settings.tuning.frame_max);

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use warren_amqp10::transport::{self, Attach, Flow, Transfer};
 use warren_amqp10::{condition, messaging};
 use warren_broker::delivery::direct;
-use warren_catalog::DeprecatedFeature;
+use warren_catalog::{Capability, DeprecatedFeature};
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Channel, ClosingChannel, Disposition};
 use warren_client_layer::context::{Context, ProposalResult, QueueEvent};
@@ -306,7 +306,7 @@ impl Link {
     pub(crate) fn count_release(&mut self, turn: &mut Turn<'_>, tag: u64) {
         if let Role::Consumer(consumer) = &self.role
             && let Some(counts) = consumer.released(tag)
-            && turn.ctx.broker().catalog().reads_format_4()
+            && turn.ctx.broker().catalog().supports(Capability::MessageHistory)
         {
             self.annotate(turn, tag, vec![counts.to_annotation()]);
         }

@@ -27,7 +27,7 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use warren_broker::auth::Identity;
 use warren_broker::catalog::update::update;
-use warren_catalog::{Command, ParameterKey, State, Subject};
+use warren_catalog::{Capability, Command, ParameterKey, State, Subject};
 use warren_definitions::policies::COMPONENT;
 
 use crate::error::{ApiError, ApiResult};
@@ -194,7 +194,7 @@ pub(crate) async fn begin(api: &Api, headers: &HeaderMap, user: &Identity, passw
         (secret(&catalog).is_some(), catalog.version())
     };
     if !is_known {
-        if version < 2 {
+        if !Capability::GlobalParameters.is_in(version) {
             return Err(ApiError::unavailable("the management page requires all nodes to run this version of Warren"));
         }
         let set = Command::SetParameter { key: key("secret"), value: format!("\"{}{}\"", random()?, random()?) };

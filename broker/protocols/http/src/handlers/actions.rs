@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use warren_broker::catalog::update::update;
 use warren_broker::ports::ProposalError;
 use warren_catalog::topics::SuperStreamCommand;
-use warren_catalog::{Command, Node, Queue, Refusal, State, Subject};
+use warren_catalog::{Capability, Command, Node, Queue, Refusal, State, Subject};
 use warren_http_client::model::QueueAction;
 use warren_replication::types::{NodeId, Process, QueueId};
 
@@ -158,7 +158,7 @@ fn command(
             return Err(ApiError::bad_request(format!("unknown action '{other}', {expected}")));
         }
     }
-    if catalog.version() == 0 {
+    if !catalog.supports(Capability::ForcedElections) {
         return Err(ApiError::bad_request(format!("'{action}' requires all nodes to run this version of Warren")));
     }
     if action == "acknowledge" {

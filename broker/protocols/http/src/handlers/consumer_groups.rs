@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::{StatusCode, Uri};
 use serde_json::json;
+use warren_catalog::Capability;
 use warren_client_layer::streams::Streams;
 use warren_definitions::fields::{Field, Kind, optional, required};
 use warren_http_client::model::{ConsumerGroup, GroupReset, OffsetChange};
@@ -70,7 +71,8 @@ pub(crate) async fn local_topics(api: Api) -> Json<GroupTopics> {
 pub(crate) async fn topics(api: &Api, user: Option<&User>) -> GroupTopics {
     let is_needed = {
         let (me, catalog) = (Some(api.cluster.process()), api.cluster.catalog());
-        catalog.reads_format_3() && catalog.queues().any(|(_, it)| it.assignment.leader == me && it.is_stream())
+        catalog.supports(Capability::StreamState)
+            && catalog.queues().any(|(_, it)| it.assignment.leader == me && it.is_stream())
     };
     if !is_needed {
         return GroupTopics::new();
@@ -94,7 +96,7 @@ pub(crate) async fn topics(api: &Api, user: Option<&User>) -> GroupTopics {
 /// Asks every node for its part of the groups.
 pub(crate) async fn ask(api: &Api, user: &User, vhost: Option<&str>, name: Option<&str>) -> Responses<Report> {
     // Nodes of earlier releases store no offsets, and lack the route.
-    if !api.cluster.catalog().reads_format_3() {
+    if !api.cluster.catalog().supports(Capability::StreamState) {
         return Responses::new();
     }
     let fields = [("vhost", vhost), ("name", name)].into_iter().filter_map(|(key, value)| Some((key, value?)));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use warren_broker::authorization::Tag;
 use warren_broker::authorization::owned::Owned;
 use warren_broker::catalog::vhosts;
-use warren_catalog::{Command, ParameterKey, VhostLimits};
+use warren_catalog::{Capability, Command, ParameterKey, VhostLimits};
 use warren_definitions::fields::{Body, Field, Kind, required};
 use warren_definitions::parameters::{VHOST_LIMITS, all};
 use warren_definitions::policies;
@@ -151,7 +151,7 @@ pub(crate) async fn put_global(api: &Api, by: &str, name: &str, value: &Value) -
     let key = globals::key(name);
     {
         let catalog = api.cluster.catalog();
-        if catalog.version() < 2 {
+        if !catalog.supports(Capability::GlobalParameters) {
             return Err(ApiError::bad_request("global parameters require all nodes to run this version of Warren"));
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_catalog::{Arguments, State, Value, retention};
+use warren_catalog::{Arguments, Capability, State, Value, retention};
 use warren_kafka::ErrorCode;
 use warren_policy::measure;
 
@@ -183,7 +183,7 @@ impl Settings {
                 _ => key.needs_format_4 && value != key.default,
             })
         };
-        match KEYS.iter().find(is_new).filter(|_| !catalog.reads_format_4()) {
+        match KEYS.iter().find(is_new).filter(|_| !catalog.supports(Capability::TopicSettings)) {
             Some(key) => Err(invalid(format_args!("this value of {} needs release 0.4.0 on all nodes", key.name))),
             None => Ok(()),
         }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use warren_broker::auth::scram;
 use warren_broker::auth::{Credentials, Proof};
+use warren_catalog::Capability;
 use warren_client_layer::connection::Connection;
 use warren_client_layer::driver::Driver;
 use warren_client_layer::handshake::{Handshake, Open, OpenError};
@@ -75,7 +76,7 @@ impl<'a> Login<'a> {
 
     /// Logs the client in. The first request of a client without SASL stays in the input.
     pub(super) async fn run(mut self) -> Result<Connection, Fault> {
-        if !self.server.clients.broker().catalog().reads_format_3() {
+        if !self.server.clients.broker().catalog().supports(Capability::StreamState) {
             return Err(Fault::Login("Kafka clients are accepted when all nodes are upgraded".to_owned()));
         }
         let implicit = self.implicit_credentials();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::monitoring::incidents::IncidentKind;
+use warren_catalog::Capability;
 use warren_client_layer::Clients;
 use warren_client_layer::streams::{
     Author, Expected, Offset, ProducerInfo, QueueId, Role, StoredPosition, Stream, StreamError, Streams, TransactionId,
@@ -77,7 +78,7 @@ impl Cluster for Node {
     }
 
     fn supports_index(&self) -> bool {
-        self.clients.broker().catalog().reads_format_4()
+        self.clients.broker().catalog().supports(Capability::GroupPositions)
     }
 
     fn streams(&self, vhost: &str) -> Vec<QueueId> {

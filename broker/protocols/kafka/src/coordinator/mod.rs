@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use warren_broker::operations::Operations;
 use warren_broker::ports::Endpoint;
-use warren_catalog::{Command, Verb};
+use warren_catalog::{Capability, Command, Verb};
 use warren_coordinator::GroupHandle;
 use warren_coordinator::group::Client;
 use warren_coordinator::limits::MAX_ID_BYTES;
@@ -108,7 +108,9 @@ impl Session {
     async fn coordinator_node(&self) -> Result<NodeId, Failure> {
         let (broker, vhost) = (self.broker(), &self.access.vhost);
         let unavailable = |reason| Failure::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, reason);
-        if self.look_up(|ops| ops.catalog.coordinator_stream(vhost).is_none() && ops.catalog.reads_format_3()) {
+        if self.look_up(|ops| {
+            ops.catalog.coordinator_stream(vhost).is_none() && ops.catalog.supports(Capability::StreamState)
+        }) {
             let command = Command::DeclareCoordinatorStream {
                 vhost: vhost.clone(),
                 process: broker.process(),

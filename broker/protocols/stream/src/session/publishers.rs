@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use tracing::{debug, warn};
 use warren_broker::process::heavy;
-use warren_catalog::Verb;
+use warren_catalog::{Capability, Verb};
 use warren_client_layer::report::PublisherReport;
 use warren_client_layer::streams::{Stream, StreamError};
 use warren_convert::stream::{check, check_if_small};
@@ -122,7 +122,7 @@ impl Session {
             return Code::PreconditionFailed;
         }
         let max_size = self.connection.context.settings().max_message_size.try_into().unwrap_or(usize::MAX);
-        let staging = Staging::new(stream.name(), &reference, max_size, stream.has_format_4());
+        let staging = Staging::new(stream.name(), &reference, max_size, stream.supports(Capability::NamedBatches));
         let report = PublisherReport { id, reference, stream: stream.name().to_owned(), ..PublisherReport::default() };
         let ids_per_frame = (self.connection.context.info().tuning.frame_max as usize / 16).max(1);
         let (appends, answered) = Default::default();

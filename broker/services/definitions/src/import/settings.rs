@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use warren_broker::authorization::Principal;
 use warren_broker::authorization::owned::Owned;
-use warren_catalog::{Command, ParameterKey, PolicyChange, Removal};
+use warren_catalog::{Capability, Command, ParameterKey, PolicyChange, Removal};
 use warren_links::ParameterError;
 use warren_policy::Policy;
 use warren_service::globals;
@@ -38,7 +38,7 @@ impl Import {
         match name {
             // Every cluster has its own.
             globals::CLUSTER_ID => {}
-            _ if self.trial.version() < 2 => {
+            _ if !self.trial.supports(Capability::GlobalParameters) => {
                 self.note(location, "skipped: requires all nodes to run this version of Warren")
             }
             _ => self.stage(location, Command::SetParameter { key: globals::key(name), value: value.to_string() }),
@@ -121,7 +121,7 @@ impl Import {
         let key = ParameterKey { component: component.to_owned(), vhost, name: body.text_or_empty("name").to_owned() };
         if key.component == warren_catalog::links::SHOVEL_POSITION {
             // A shovel that has a position here has moved on since the backup.
-            if self.trial.resumes_links() && self.trial.parameters().get(&key).is_none() {
+            if self.trial.supports(Capability::ResumedLinks) && self.trial.parameters().get(&key).is_none() {
                 self.stage(location, Command::SetParameter { key, value: value.to_string() });
             }
             return Ok(());

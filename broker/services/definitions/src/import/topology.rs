@@ -7,7 +7,9 @@ use warren_broker::catalog::vhosts::with_default_type;
 use warren_catalog::kinds::check_headers_binding;
 use warren_catalog::pause::Pause;
 use warren_catalog::topics::SuperStreamCommand;
-use warren_catalog::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Refusal};
+use warren_catalog::{
+    Bind, Capability, Command, DeclareExchange, DeclareQueue, DestinationName, ExchangeKind, Refusal,
+};
 
 use super::{EntryError, Import, NAMED, Step};
 use crate::error::InputError;
@@ -123,7 +125,7 @@ impl Import {
         // An old file that is loaded at every start must not pause a queue again that was resumed.
         if body.has(PAUSED) && self.trial.queue_named(&declare.vhost, &declare.name).is_err() {
             match serde_json::from_value::<Pause>(body.any(PAUSED)) {
-                Ok(pause) if self.trial.supports_pauses() => {
+                Ok(pause) if self.trial.supports(Capability::Pauses) => {
                     self.of_new_queues.push((location, PAUSED, pause.command(&declare.vhost, &declare.name)));
                 }
                 Ok(_) => self.warn(location, format!("`{PAUSED}` is ignored until all nodes are upgraded")),

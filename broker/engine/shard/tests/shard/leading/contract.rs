@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_message::{Annotations, Envelope, Format, Message, Origin, Producer, RemoteQueue, Sender};
-use warren_queue::{Kind, Rules};
+use warren_queue::{FORMAT_3, FORMAT_4, Kind, Rules};
 use warren_queue_messages::{ConsumerSpec, Expected, Flow, NamedAnswer, NamedRequest, ReadFrom, Reading};
 use warren_replication::message::SettleReason;
 use warren_replication::positions::{Author, Role};
@@ -25,7 +25,7 @@ struct Client {
 
 impl Client {
     fn new(kind: Kind) -> Self {
-        let rules = Arc::new(Rules { kind, format_3: true, ..Rules::default() });
+        let rules = Arc::new(Rules { kind, cluster_version: FORMAT_3, ..Rules::default() });
         let mut client = Self { node: Node::new(), rules, epoch: 1, sessions: 0 };
         client.fail_over();
         client
@@ -268,7 +268,7 @@ fn a_stored_position_outlives_its_leader_and_takes_no_offset() {
 impl Client {
     fn with_authors(max_bytes: Option<u64>) -> Self {
         let mut client = Self::new(Kind::Stream { max_age: None });
-        client.rules = Arc::new(Rules { format_4: true, max_bytes, ..Rules::clone(&client.rules) });
+        client.rules = Arc::new(Rules { cluster_version: FORMAT_4, max_bytes, ..Rules::clone(&client.rules) });
         client.fail_over();
         client
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_convert::view::origin;
 use warren_message::Message;
-use warren_queue::Rules;
+use warren_queue::{FORMAT_3, Rules};
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Boot, Epoch, Offset, Session, SessionKind, Version};
@@ -268,7 +268,7 @@ fn a_restart_of_the_consumers_node_deletes_the_queue_immediately() {
 #[test]
 fn the_first_consumer_of_an_auto_delete_queue_waits_until_the_mirrors_know_of_it() {
     let assigned = |version, has_mirror| {
-        let mut info = crate::queue_info(ME, 1, version, &Rules { format_3: true, ..Rules::default() });
+        let mut info = crate::queue_info(ME, 1, version, &Rules { cluster_version: FORMAT_3, ..Rules::default() });
         let assignment = Arc::make_mut(&mut info.assignment);
         assignment.replicas.push(PEER.node);
         assignment.isr.extend(Some(PEER.member()).filter(|_| has_mirror));

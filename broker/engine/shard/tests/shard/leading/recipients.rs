@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use warren_queue::Rules;
+use warren_queue::{FORMAT_4, Rules};
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Assignment, Offset};
 use warren_shard::step::{Input, Local, QueueInfo, ToChannel};
@@ -18,11 +18,8 @@ struct Cluster {
 
 impl Cluster {
     fn new(rules: Rules) -> Self {
-        let mut cluster = Self {
-            node: Node::new(),
-            rules: Arc::new(Rules { format_3: true, format_4: true, ..rules }),
-            generation: 0,
-        };
+        let mut cluster =
+            Self { node: Node::new(), rules: Arc::new(Rules { cluster_version: FORMAT_4, ..rules }), generation: 0 };
         cluster.assign((1, 2), |_| {});
         cluster.node.turn([Input::Registered(PEER.node, PEER.boot)]);
         cluster

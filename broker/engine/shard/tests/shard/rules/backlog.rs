@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use warren_message::GroupKey;
-use warren_queue::MAX_DUE;
+use warren_queue::{FORMAT_4, MAX_DUE};
 use warren_ranges::{MemoryPages, Pager, spilled_bytes};
 
 use super::*;
@@ -167,7 +167,7 @@ fn deduplication_keys_are_freed_without_further_publishes() {
     let keys = |node: &Node| node.shard.replica(QUEUE).unwrap().queue_state().keys().len();
     let rules = |window, releases_keys| {
         let deduplicate = Some(DedupCache { window, values: u32::MAX });
-        Rules { deduplicate, releases_keys, format_3: true, format_4: true, ..Rules::default() }
+        Rules { deduplicate, releases_keys, cluster_version: FORMAT_4, ..Rules::default() }
     };
     assert_eq!(keys(&backlog(rules(u64::MAX, true), 2_000, key)), 0, "the leader's index has these keys");
 
@@ -194,7 +194,7 @@ fn a_backlog_whose_state_is_on_disk_behaves_the_same() {
     };
     let run = |groups| {
         let deduplicate = Some(DedupCache { window: u64::MAX, values: u32::MAX });
-        let rules = Rules { deduplicate, releases_keys: true, format_3: true, format_4: true, ..Rules::default() };
+        let rules = Rules { deduplicate, releases_keys: true, cluster_version: FORMAT_4, ..Rules::default() };
         let mut node =
             backlog(Rules { max_priority: 3, max_bytes: Some(1 << 40), groups, ..rules }, MESSAGES, everything);
         let (spilled, mut delivered) = (spilled_bytes(), Vec::new());

@@ -1,6 +1,7 @@
 //! Messages that a restore or a standby site copies into the queue.
 
 use warren_message::{Annotations, Envelope, History, MessageState, Origin, RemoteQueue, Sender};
+use warren_queue::FORMAT_4;
 use warren_replication::saved_state::SavedState;
 use warren_replication::types::SessionKind;
 use warren_shard::standby::Update;
@@ -10,7 +11,7 @@ use super::*;
 const SOURCE: RemoteQueue = RemoteQueue { cluster: 8, name: 9, queue: 3 };
 
 fn rules() -> Rules {
-    Rules { format_3: true, format_4: true, ..Rules::default() }
+    Rules { cluster_version: FORMAT_4, ..Rules::default() }
 }
 
 fn message(body: &'static str) -> Message {

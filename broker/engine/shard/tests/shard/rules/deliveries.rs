@@ -1,5 +1,6 @@
 //! Every kind of delivery carries the message's annotations, and is traced and counted.
 
+use warren_queue::FORMAT_3;
 use warren_queue_messages::{ReadFrom, Reading};
 
 use super::*;
@@ -14,7 +15,7 @@ fn deliver_annotated(request: impl FnOnce(ConsumerSpec) -> Local) -> (bool, Opti
         let totals = node.status().totals;
         [totals.delivered, totals.delivered_no_ack, totals.got, totals.redelivered]
     };
-    let mut node = Node::new(Rules { format_3: true, traced: true, ..Rules::default() });
+    let mut node = Node::new(Rules { cluster_version: FORMAT_3, traced: true, ..Rules::default() });
     node.publish_all(&["a"]);
     let (offset, _) = node.get().unwrap();
     node.request(Local::Annotate(offset, vec![("x-opt-reason".into(), Bytes::from_static(b"\xa1\x04busy"))]));

@@ -1,7 +1,7 @@
 //! Message groups.
 
 use warren_message::GroupKey;
-use warren_queue::Retry;
+use warren_queue::{FORMAT_3, Retry};
 
 use super::*;
 
@@ -35,8 +35,8 @@ fn ack(node: &mut Node, offset: u64) -> Vec<String> {
 
 #[test]
 fn a_message_waits_until_the_settle_of_its_predecessor_is_committed() {
-    for format_3 in [false, true] {
-        let mut node = Node::new(Rules { format_3, ..grouped() });
+    for cluster_version in [0, FORMAT_3] {
+        let mut node = Node::new(Rules { cluster_version, ..grouped() });
         node.consume();
         assert_eq!(delivered(&publish(&mut node, &["a1", "a2", "-1", "b1", "-2", "a3"])), ["a1", "-1", "b1", "-2"]);
         node.replies.clear();
@@ -63,7 +63,7 @@ fn an_acknowledgement_does_not_wait_for_more_records() {
 #[test]
 fn a_retry_delay_blocks_only_its_group_also_on_the_next_leader() {
     let retry = Some(Retry { min: 1_000, max: None, multiplier: None });
-    let mut node = Node::new(Rules { retry, format_3: true, ..grouped() });
+    let mut node = Node::new(Rules { retry, cluster_version: FORMAT_3, ..grouped() });
     node.consume();
     publish(&mut node, &["a1", "a2"]);
     node.request(Local::Return(vec![Offset(0)]));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use warren_queue::Retry;
+use warren_queue::{Capability, Retry};
 use warren_queue_messages::{QueueMessage, ToLeader};
 
 use super::*;
@@ -14,7 +14,11 @@ const SESSION: Session = Session::new(ME, 1, 1, 0);
 
 impl Node {
     fn delay_queue() -> Self {
-        Self::new(Rules { kind: Kind::Delayed, reschedules: true, ..Rules::default() })
+        Self::new(Rules {
+            kind: Kind::Delayed,
+            cluster_version: Capability::ScheduleCommands.since(),
+            ..Rules::default()
+        })
     }
 
     /// Publishes messages together; each has an id and headers.

@@ -6,6 +6,7 @@ use std::ops::Range;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use warren_message::{Annotations, Envelope, GroupKey};
+use warren_queue::{FORMAT_3, FORMAT_4};
 use warren_queue_messages::{Flow, ReadFrom, Reading};
 use warren_selector::{Dialect, Selector};
 
@@ -160,8 +161,13 @@ fn selectors_respect_priorities_and_groups_across_requeues_and_elections() {
         let (has_groups, moves_back) = (seed % 2 == 0, seed % 4 > 1);
         let groups = has_groups.then_some(GroupKey::Id);
         let max_returns_in_place = moves_back.then_some(0);
-        let mut node =
-            Node::new(Rules { max_priority: 2, groups, max_returns_in_place, format_3: true, ..Rules::default() });
+        let mut node = Node::new(Rules {
+            max_priority: 2,
+            groups,
+            max_returns_in_place,
+            cluster_version: FORMAT_3,
+            ..Rules::default()
+        });
         let divisors = [2, 3, 3, 5];
         let keys = divisors.map(|divisor| node.select(&format!("n % {divisor} = 0"), |spec| spec.prefetch = 1).0);
         let (mut priorities, mut live, mut held) = (Vec::new(), BTreeSet::new(), [None; 4]);
@@ -236,7 +242,7 @@ fn a_queue_with_a_selector_confirms_other_messages_without_storing_them() {
 
 #[test]
 fn a_message_waits_for_its_delivery_time_under_any_leader() {
-    let mut node = Node::new(Rules { format_3: true, ..Rules::default() });
+    let mut node = Node::new(Rules { cluster_version: FORMAT_3, ..Rules::default() });
     let now = node.now.0 / 1_000;
     let at = |time| Envelope {
         annotations: Annotations { delivery_time: Some(time), ..Default::default() },
@@ -276,7 +282,7 @@ fn decline(consumer: ConsumerKey, offset: u64, is_counted: bool) -> Local {
 #[test]
 fn a_declined_message_goes_to_other_consumers_also_after_a_failover() {
     for (is_counted, selector) in [(true, None), (false, None), (true, selector("n < 9"))] {
-        let mut node = Node::new(Rules { format_3: true, format_4: true, ..Rules::default() });
+        let mut node = Node::new(Rules { cluster_version: FORMAT_4, ..Rules::default() });
         let first = node.consume_with(|spec| spec.selector = selector.clone());
         node.send_numbers(0..2);
         assert_eq!(offsets(&node.request(decline(first, 0, is_counted))), []);

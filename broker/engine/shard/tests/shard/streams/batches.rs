@@ -2,6 +2,7 @@
 
 use warren_convert::{CODEC, batch};
 use warren_message::{Envelope, Format};
+use warren_queue::{FORMAT_3, FORMAT_4};
 
 use super::*;
 
@@ -18,14 +19,14 @@ fn row(messages: &[(u8, bool)]) -> Vec<u8> {
     messages.iter().flat_map(|(key, is_tombstone)| entry(keyed(*key, *is_tombstone))).collect()
 }
 
-fn rules(format_4: bool) -> Rules {
+fn rules(cluster_version: u32) -> Rules {
     let compaction = Some(KeyCompaction { tombstone_retention: 1_000, ..KeyCompaction::default() });
-    Rules { kind: Kind::Stream { max_age: None }, compaction, format_3: true, format_4, ..Rules::default() }
+    Rules { kind: Kind::Stream { max_age: None }, compaction, cluster_version, ..Rules::default() }
 }
 
 /// A stream with a batch of two messages, and then these single ones.
-fn stream(format_4: bool, batch: Vec<u8>, singles: [(u8, bool); 2]) -> Node {
-    let mut node = Node::new(rules(format_4), Settings { cleaner_delay: SECOND, ..Settings::new(CODEC) });
+fn stream(cluster_version: u32, batch: Vec<u8>, singles: [(u8, bool); 2]) -> Node {
+    let mut node = Node::new(rules(cluster_version), Settings { cleaner_delay: SECOND, ..Settings::new(CODEC) });
     let stored = |format, batch, body: Vec<u8>| Message {
         envelope: Envelope { format, batch, ..Envelope::default() }.encode(),
         body: body.into(),
@@ -55,21 +56,21 @@ fn remaining(node: &mut Node) -> Vec<u64> {
 #[test]
 fn a_batch_and_the_tombstones_after_it_stay_until_all_nodes_are_upgraded() {
     for (is_tombstone, expected) in [(true, &[1, 3][..]), (false, &[1, 2, 3])] {
-        let mut node = stream(false, row(&[(b'a', false), (b'b', false)]), [(b'a', is_tombstone), (b'c', false)]);
+        let mut node = stream(FORMAT_3, row(&[(b'a', false), (b'b', false)]), [(b'a', is_tombstone), (b'c', false)]);
         assert_eq!(remaining(&mut node), [0, 1, 2, 3]);
-        node.change_rules(rules(true));
+        node.change_rules(rules(FORMAT_4));
         assert_eq!(remaining(&mut node), expected);
     }
 }
 
 #[test]
 fn a_tombstone_in_a_batch_is_removed_with_its_key() {
-    let mut node = stream(true, row(&[(b'a', false), (b'a', true)]), [(b'b', false), (b'c', false)]);
+    let mut node = stream(FORMAT_4, row(&[(b'a', false), (b'a', true)]), [(b'b', false), (b'c', false)]);
     assert_eq!(remaining(&mut node), [2, 3]);
 }
 
 #[test]
 fn a_batch_that_cannot_be_read_to_its_end_keeps_the_tombstones_after_it() {
-    let mut node = stream(true, row(&[(b'a', false)]), [(b'a', true), (b'c', false)]);
+    let mut node = stream(FORMAT_4, row(&[(b'a', false)]), [(b'a', true), (b'c', false)]);
     assert_eq!(remaining(&mut node), [0, 2, 3]);
 }

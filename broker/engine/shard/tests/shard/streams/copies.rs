@@ -1,6 +1,7 @@
 //! Messages that a restore or a former active site copies into the stream.
 
 use warren_message::{History, Origin, RemoteQueue};
+use warren_queue::FORMAT_4;
 
 use super::*;
 
@@ -32,7 +33,7 @@ impl Node {
 }
 
 fn rules() -> Rules {
-    Rules { format_3: true, format_4: true, ..Rules::default() }
+    Rules { cluster_version: FORMAT_4, ..Rules::default() }
 }
 
 fn saved(offset: u64, time: u64) -> (u64, u64, Message) {

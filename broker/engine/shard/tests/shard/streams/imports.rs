@@ -1,6 +1,7 @@
 //! Conditional appends of another system's log.
 
 use warren_message::Envelope;
+use warren_queue::FORMAT_4;
 use warren_queue_messages::{Import, NamedRequest};
 
 use super::*;
@@ -9,7 +10,7 @@ use super::*;
 const EPOCH: u64 = 600_000;
 
 fn node(rules: Rules) -> Node {
-    Node::new(Rules { format_3: true, format_4: true, ..rules }, crate::settings())
+    Node::new(Rules { cluster_version: FORMAT_4, ..rules }, crate::settings())
 }
 
 fn part((expected, first, end): (u64, u64, u64), offsets: impl IntoIterator<Item = u64>) -> Import {

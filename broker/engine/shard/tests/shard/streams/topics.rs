@@ -2,11 +2,18 @@
 
 use proptest::prelude::*;
 use warren_message::Envelope;
+use warren_queue::FORMAT_3;
 
 use super::*;
 
 fn topic(max_age: Option<u64>, max_bytes: Option<u64>) -> Rules {
-    Rules { kind: Kind::Stream { max_age }, max_bytes, kafka_retention: true, format_3: true, ..Rules::default() }
+    Rules {
+        kind: Kind::Stream { max_age },
+        max_bytes,
+        kafka_retention: true,
+        cluster_version: FORMAT_3,
+        ..Rules::default()
+    }
 }
 
 impl Node {

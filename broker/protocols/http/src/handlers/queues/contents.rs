@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::Uri;
 use axum::{Extension, Json};
+use warren_catalog::Capability;
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_http_client::model::{MessagePage, MessagesRemoved};
 use warren_metrics::backlog::{message_id, parse_message_id};
@@ -128,7 +129,7 @@ async fn remove(
         return Err(ApiError::bad_request(format!("`ids` must have between 1 and {MAX_MESSAGES} IDs")));
     }
     let partitions = user.resolve(|| leader::authorize(api, user, &vhost, &queue, to)).await?;
-    if !api.cluster.catalog().supports_pauses() {
+    if !api.cluster.catalog().supports(Capability::Pauses) {
         return Err(ApiError::bad_request("removing chosen messages requires all nodes to run this version of Warren"));
     }
     let (mut result, mut chosen) = (MessagesRemoved::default(), BTreeMap::<_, Vec<u64>>::new());

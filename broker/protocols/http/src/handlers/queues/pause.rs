@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use warren_broker::clock;
 use warren_broker::ports::ProposalError;
 use warren_catalog::pause::{self, Pause};
-use warren_catalog::{Command, Refusal, Verb};
+use warren_catalog::{Capability, Command, Refusal, Verb};
 use warren_http_client::model::Cause;
 use warren_replication::types::QueueId;
 
@@ -53,7 +53,7 @@ fn plan(api: &Api, user: &User, vhost: &str, name: &str, is_paused: bool) -> Api
         }
         partitions.extend(catalog.partitions(id).map(|(id, _)| id));
     }
-    if is_paused && !catalog.supports_pauses() {
+    if is_paused && !catalog.supports(Capability::Pauses) {
         return Err(ApiError::bad_request("pausing a queue requires all nodes to run this version of Warren"));
     }
     Ok((commands, partitions))

@@ -7,6 +7,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
+use warren_catalog::Capability;
 use warren_http_client::model::{Cause, LocalQueues};
 use warren_metrics::history::Samples;
 use warren_replication::types::{NodeId, QueueId};
@@ -110,7 +111,7 @@ fn causes_here(api: &Api) -> BTreeMap<u64, Cause> {
 /// The queues of all nodes whose backlogs need attention, with the causes.
 pub(crate) async fn causes(api: &Api, authorization: &str) -> BTreeMap<u64, Cause> {
     // A node of an earlier release would answer with a report of all its queues.
-    if !api.cluster.catalog().supports_pauses() {
+    if !api.cluster.catalog().supports(Capability::Pauses) {
         return BTreeMap::new();
     }
     let path = format!("{LOCAL}?measure={CAUSES}");

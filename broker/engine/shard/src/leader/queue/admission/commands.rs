@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use warren_message::{Message, ScheduleCommand};
+use warren_queue::Capability;
 use warren_queue_messages::ToLeader;
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
@@ -103,7 +104,10 @@ impl Admission {
             cx.log.propose(Proposal::Settle { offsets, exit: Exit::Obsolete });
         }
         // A node that does not support commands could mistake one in the log for a message.
-        if self.commands.is_empty() || !cx.shared.rules.reschedules || cx.shared.intake.has_more() {
+        if self.commands.is_empty()
+            || !cx.shared.rules.supports(Capability::ScheduleCommands)
+            || cx.shared.intake.has_more()
+        {
             return;
         }
         for (session, mut held) in std::mem::take(&mut self.commands.held) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use warren_queue::{Queue, Rules};
+use warren_queue::{Capability, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::notes::{Note, Notes};
 use warren_replication::queue_state::QueueState;
@@ -105,7 +105,10 @@ impl Recipients {
             active.into_iter().chain(shared.queries.getters()).for_each(|process| self.add(process, now));
         }
         self.write(&shared.rules, cx.log);
-        if is_reviewed && self.recorder.current().processes.is_empty() && shared.rules.format_4 {
+        if is_reviewed
+            && self.recorder.current().processes.is_empty()
+            && shared.rules.supports(Capability::UnmarkedBacklogs)
+        {
             // The watermark stays far ahead of the last delivery. Without this note, a successor would mark the backlog
             // that now builds up as redelivered (§6.8).
             if let Some(offset) = shared.queue.undelivered() {
@@ -116,7 +119,7 @@ impl Recipients {
 
     /// Proposes a note if the recipients have changed.
     pub(super) fn write(&mut self, rules: &Rules, log: &mut Log<'_>) {
-        if rules.format_3 {
+        if rules.supports(Capability::Notes) {
             self.recorder.write(|recipients| log.propose(Proposal::Note(Note::Recipients(recipients))));
         }
     }

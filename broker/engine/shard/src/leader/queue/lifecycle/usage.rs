@@ -2,7 +2,7 @@
 //! (`x-expires`). The log has a note of it, so that a new leader continues from it (§6.10).
 
 use serde::{Deserialize, Serialize};
-use warren_queue::Rules;
+use warren_queue::{Capability, Rules};
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::{self, Idle, Note};
 use warren_replication::step::Proposal;
@@ -78,7 +78,7 @@ impl Usage {
 
     /// When the queue expires or has to be noted as unused.
     pub(super) fn due(&self, rules: &Rules) -> Option<Moment> {
-        let note = self.idle_for(NOTE_AFTER).filter(|_| rules.format_3 && self.noted.idle.is_none());
+        let note = self.idle_for(NOTE_AFTER).filter(|_| rules.supports(Capability::Notes) && self.noted.idle.is_none());
         self.expiry(rules).map(|expiry| note.map_or(expiry, |note| note.min(expiry)))
     }
 
@@ -91,7 +91,7 @@ impl Usage {
             self.noted.idle.filter(|noted| noted.expires == expires).unwrap_or(Idle { since, expires })
         });
         let usage = notes::Usage { had_consumer: self.auto_delete && self.had_consumer, idle };
-        (rules.format_3 && std::mem::replace(&mut self.noted, usage) != usage)
+        (rules.supports(Capability::Notes) && std::mem::replace(&mut self.noted, usage) != usage)
             .then(|| log.propose(Proposal::Note(Note::Usage(usage))))
     }
 }

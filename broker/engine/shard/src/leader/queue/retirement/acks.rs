@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use warren_queue::{Cause, Leave, Reason};
+use warren_queue::{Capability, Cause, Leave, Reason};
 use warren_queue_messages::{Declined, ToEntry};
 use warren_ranges::RangeSet;
 use warren_replication::exit::Exit;
@@ -252,7 +252,7 @@ impl Retirement {
         let messages = std::mem::take(&mut self.acks.purged);
         shared.queries.purge(from, request, messages, purged.clone());
         self.drop_ranges(purged, Reason::Purged, shared, log);
-        if messages > 0 && shared.rules.format_3 {
+        if messages > 0 && shared.rules.supports(Capability::Notes) {
             let recent = &mut self.acks.recent_purges;
             recent.push(Purge { from, request, messages });
             recent.drain(..recent.len().saturating_sub(RECENT_PURGES));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_queue::{Reason, Rules};
+use warren_queue::{Capability, Reason, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::notes::{Note, REFUSED};
 use warren_replication::step::Proposal;
@@ -41,7 +41,7 @@ impl Retirement {
 
 fn note_leaving(messages: impl IntoIterator<Item = (u64, Reason)>, rules: &Rules, log: &mut Log<'_>) {
     let (mut leaving, state) = (BTreeMap::<u8, RangeSet>::new(), log.queue_state());
-    for (offset, reason) in messages.into_iter().filter(|_| rules.format_3) {
+    for (offset, reason) in messages.into_iter().filter(|_| rules.supports(Capability::Notes)) {
         let mut noted = state.notes().into_iter().flat_map(|notes| notes.leaving());
         if let Some(code) = LEAVING.iter().position(|listed| *listed == reason)
             && state.live().contains(offset)

@@ -1,7 +1,7 @@
 //! Counts the returns of messages, and notes their effects for the next leader: excuses, retry delays and moves to the
 //! back of the queue (§6.10).
 
-use warren_queue::Cause;
+use warren_queue::{Capability, Cause};
 use warren_replication::notes::Note;
 use warren_replication::step::Proposal;
 use warren_replication::types::{Index, Offset};
@@ -48,10 +48,10 @@ impl Retirement {
             }
         }
         let entry = log.propose(Proposal::Return { offsets });
-        if rules.format_3 && !pauses.is_empty() {
+        if rules.supports(Capability::Notes) && !pauses.is_empty() {
             log.propose(Proposal::Note(Note::Paused(pauses)));
         }
-        if rules.format_3 && !moved.is_empty() {
+        if rules.supports(Capability::Notes) && !moved.is_empty() {
             log.propose(Proposal::Note(Note::MovedBack(moved)));
         }
         entry

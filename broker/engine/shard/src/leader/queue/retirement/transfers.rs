@@ -9,7 +9,7 @@
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
-use warren_queue::Reason;
+use warren_queue::{Capability, Reason};
 use warren_ranges::RangeSet;
 use warren_replication::queue_state::QueueState;
 use warren_replication::types::{Moment, Offset, QueueId};
@@ -216,7 +216,7 @@ impl TransferQueue {
             && let Some((offset, reason)) = self.first()
             && let Some(message) = shared.bodies.take(offset, Destination::Mover, budget)
         {
-            self.hand_out(offset, reason, message, log.queue_state(), shared.rules.format_3);
+            self.hand_out(offset, reason, message, log.queue_state(), shared.rules.supports(Capability::Envelopes));
         }
         if is_paced && self.out.len() > before {
             self.paced_until = self.paced_until.max(now).plus_micros(PACE);
