@@ -16,7 +16,7 @@ use warren_catalog::{
 };
 use warren_policy::{Distribution, Mode, Policy};
 use warren_queue::partition::Partition;
-use warren_queue::{Kind, Rules};
+use warren_queue::{GroupRules, Kind, Rules};
 use warren_replication::types::{Assignment, Damage, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, QueueInfo};
 
@@ -155,7 +155,9 @@ impl Catalog {
         let partition =
             Partition { index, count: partitions.count(), wanted, is_clearing: partitions.is_clearing(index) };
         if partition != rules.partition {
-            rules = Arc::new(Rules { partition, hold_groups: partitions.holds_groups(index), ..(*rules).clone() });
+            let groups =
+                rules.group_key().cloned().map(|key| GroupRules { key, is_held: partitions.holds_groups(index) });
+            rules = Arc::new(Rules { partition, groups, ..(*rules).clone() });
         }
         Some(QueueInfo {
             queue,
@@ -176,7 +178,7 @@ impl Catalog {
     }
 
     pub(crate) fn is_stream(&self, queue: QueueId) -> bool {
-        self.rules.get(&queue).is_some_and(|rules| matches!(rules.kind, Kind::Stream { .. }))
+        self.rules.get(&queue).is_some_and(|rules| matches!(rules.kind, Kind::Stream(_)))
     }
 
     /// Whether no node has to leave the queue's replicas any more.

@@ -550,7 +550,7 @@ impl Oracle {
             let by_rule = |history: &History| {
                 let settled = history.offsets.get(&id).and_then(|offset| history.settled.get(offset));
                 settled.is_some_and(|settled| {
-                    matches!(facts.rules.kind, QueueKind::Stream { .. })
+                    matches!(facts.rules.kind, QueueKind::Stream(_))
                         || !matches!(settled.reason, SettleReason::Acked | SettleReason::Rejected)
                 })
             };
@@ -558,7 +558,7 @@ impl Oracle {
             let passed = |offset: &u64| {
                 let epoch = now.messages.get(offset).map(|known| known.epoch).unwrap_or_default();
                 let mut partings = facts.partings.iter();
-                matches!(facts.rules.kind, QueueKind::Stream { .. })
+                matches!(facts.rules.kind, QueueKind::Stream(_))
                     && partings.any(|parting| parting.brought_back(*offset, epoch))
             };
             let left = match now.offsets.get(&id) {

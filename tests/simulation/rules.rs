@@ -5,7 +5,7 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, Value};
 use warren_history::Rng;
 use warren_message::{GROUP_HEADER, GroupKey, Message};
-use warren_queue::{DeadLetter, DedupCache, FORMAT_3, FORMAT_4, Kind, Overflow, Retry, Rules};
+use warren_queue::{DeadLetter, DedupCache, FORMAT_3, FORMAT_4, Kind, Overflow, Priorities, Retry, Rules};
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 
@@ -21,7 +21,7 @@ pub(crate) fn any(rng: &mut Rng) -> Rules {
     }
     let mut rules = Rules { cluster_version: FORMAT_4, ..Rules::default() };
     if rng.percent(40) {
-        rules.max_priority = rng.between(1, 4) as u8;
+        rules.priorities = Priorities::UpTo(rng.between(1, 4) as u8);
     }
     if rng.percent(40) {
         rules.message_ttl = rng.pick(&[0, 50, 400, 3_000]);
@@ -43,7 +43,7 @@ pub(crate) fn any(rng: &mut Rng) -> Rules {
     }
     rules.single_active = rng.percent(15);
     if rng.percent(20) {
-        rules.deduplicate = Some(DedupCache { window: rng.between(100, 2_000), values: 1_000 });
+        rules.deduplicate = Some(DedupCache { window: rng.between(100, 2_000), values: 1_000 }.into());
     }
     if rng.percent(20) {
         rules.retry = Some(Retry { min: rng.between(0, 300), max: Some(1_000), multiplier: rng.pick(&[1, 2, 3]) });
@@ -58,12 +58,12 @@ pub(crate) fn with_groups(rules: Rules, rng: &mut Rng) -> Rules {
         return rules;
     }
     let key = if rng.percent(70) { GroupKey::Id } else { GroupKey::Header(TENANT.to_owned()) };
-    Rules { groups: Some(key), cluster_version: rules.cluster_version.max(FORMAT_3), ..rules }
+    Rules { groups: Some(key.into()), cluster_version: rules.cluster_version.max(FORMAT_3), ..rules }
 }
 
 /// The header that names the group of a message, if the queue has groups.
 fn group_header(rules: &Rules) -> Option<&'static str> {
-    rules.groups.as_ref().map(|key| if *key == GroupKey::Id { GROUP_HEADER } else { TENANT })
+    rules.group_key().map(|key| if *key == GroupKey::Id { GROUP_HEADER } else { TENANT })
 }
 
 /// The group of a message, if the queue has groups.
@@ -78,7 +78,7 @@ pub(crate) fn properties(rules: &Rules, rng: &mut Rng) -> Bytes {
     if rng.percent(5) && rules.kind != Kind::Delayed {
         properties.expiration = Some(Bytes::from(rng.between(0, 500).to_string()));
     }
-    if rules.max_priority > 0 && rng.percent(80) {
+    if rules.priorities.max_strict() > 0 && rng.percent(80) {
         properties.priority = Some(rng.below(6) as u8);
     }
     if rules.kind == Kind::Delayed && rng.percent(90) {

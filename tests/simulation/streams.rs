@@ -135,7 +135,7 @@ impl Reader {
 pub(crate) fn rules(rng: &mut Rng) -> Rules {
     let max_age = rng.pick(&[None, None, Some(500), Some(2_000)]).flatten();
     let max_bytes = rng.pick(&[None, None, Some(500), Some(5_000)]).flatten();
-    Rules { kind: warren_queue::Kind::Stream { max_age }, max_bytes, ..Rules::default() }
+    Rules { kind: warren_queue::Kind::stream(max_age), max_bytes, ..Rules::default() }
 }
 
 pub(crate) fn anywhere(rng: &mut Rng) -> ReadFrom {

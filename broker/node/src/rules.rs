@@ -7,7 +7,10 @@ use warren_broker::operations::queue_selector;
 use warren_catalog::{Arguments, Capability, Queue, State, Value, history, mqtt, retention, standby, streams};
 use warren_policy::{DelayedRetry, Limits, RetryType};
 use warren_queue::partition::Partition;
-use warren_queue::{DeadLetter, DedupCache, ExchangeDedup, KeyCompaction, Kind, Overflow, Retry, Returns, Rules};
+use warren_queue::{
+    DeadLetter, DedupCache, ExchangeDedup, GroupRules, KeyCompaction, Kind, Overflow, Priorities, QueueDedup,
+    RetentionMode, Retry, Returns, Rules, StreamRules,
+};
 use warren_replication::types::QueueId;
 
 /// By default, how many values de-duplication remembers.
@@ -19,9 +22,6 @@ const FOREVER: u64 = 100 * 365 * 86_400_000;
 const RETURNS_IN_PLACE: u32 = 20;
 /// Kafka's default for how long tombstones stay: a day, in milliseconds.
 const TOMBSTONE_RETENTION: u64 = 86_400_000;
-/// The highest priority in a quorum queue of RabbitMQ 4.3, and that of a message without one.
-const HIGHEST_PRIORITY: u8 = 31;
-const DEFAULT_PRIORITY: u8 = 4;
 const STRATEGY: &str = "x-dead-letter-strategy";
 
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
@@ -33,11 +33,11 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         // No policy may limit its age or size.
         let compaction =
             Some(KeyCompaction { tombstone_retention: mqtt::TOMBSTONE_RETENTION, ..KeyCompaction::default() });
-        return Arc::new(Rules { kind: Kind::Stream { max_age: None }, compaction, ..common });
+        return Arc::new(Rules { kind: Kind::Stream(StreamRules { compaction, ..StreamRules::default() }), ..common });
     }
     if queue.is_history() {
-        let history_length = Some(history::length(&queue.arguments));
-        return Arc::new(Rules { kind: Kind::Stream { max_age: None }, history_length, ..common });
+        let retention = RetentionMode::History(history::length(&queue.arguments));
+        return Arc::new(Rules { kind: Kind::Stream(StreamRules { retention, ..StreamRules::default() }), ..common });
     }
     if queue.is_delay_queue() {
         return Arc::new(Rules { kind: Kind::Delayed, ..common });
@@ -67,6 +67,12 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
             ..rules
         });
     }
+    if let Kind::Stream(stream) = &mut rules.kind
+        && !common.supports(Capability::KeyCompaction)
+    {
+        stream.compaction = None;
+    }
+    let is_held = state.partitioning(id).holds_groups(id.partition());
     let delays = state.with_retry_defaults(queue, state.policies().delayed_retry(queue));
     if state.is_quorum_queue_of_4_3(queue) {
         rules = as_in_4_3(rules, &delays);
@@ -76,10 +82,8 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
         cluster_version: common.cluster_version,
         keeps_backlog_unmarked: queue.name.starts_with(mqtt::GROUP_PREFIX),
         standby: common.standby,
-        compaction: rules.compaction.filter(|_| common.supports(Capability::KeyCompaction)),
-        groups: state.message_groups(id),
+        groups: state.message_groups(id).map(|key| GroupRules { key, is_held }),
         selector: queue_selector(&queue.arguments).filter(|_| common.supports(Capability::Selectors)),
-        hold_groups: state.partitioning(id).holds_groups(id.partition()),
         partition: partition(state, id),
         // Every use of the queue reaches partition 0, which deletes all partitions.
         expires: rules.expires.filter(|_| id.partition() == 0),
@@ -106,9 +110,7 @@ fn disconnected_timeout(state: &State, queue: &Queue) -> Option<u64> {
 /// Changes the rules of a quorum queue to those of RabbitMQ 4.3.
 fn as_in_4_3(rules: Rules, delays: &DelayedRetry) -> Rules {
     Rules {
-        two_priorities: false,
-        max_priority: HIGHEST_PRIORITY,
-        default_priority: Some(DEFAULT_PRIORITY),
+        priorities: Priorities::Quorum43,
         returns: Returns::Excusable {
             delays_failed: delays.kind != Some(RetryType::Returned),
             delays_excused: delays.kind != Some(RetryType::Failed),
@@ -138,7 +140,18 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
     let number = |key: &str| arguments.get(key).and_then(Value::as_integer).and_then(|n| u64::try_from(n).ok());
     let flag = |key: &str| matches!(arguments.get(key), Some(Value::Bool(true)));
     let kind = if streams::is_stream(arguments) {
-        Kind::Stream { max_age: retention::max_age(arguments, max_age) }
+        Kind::Stream(StreamRules {
+            max_age: retention::max_age(arguments, max_age),
+            retention: if retention::follows_kafka(arguments) { RetentionMode::Kafka } else { RetentionMode::RabbitMq },
+            compaction: streams::is_compacted(arguments).then(|| KeyCompaction {
+                tombstone_retention: number(streams::DELETE_RETENTION).unwrap_or(TOMBSTONE_RETENTION),
+                min_lag: number(streams::MIN_COMPACTION_LAG).unwrap_or(0),
+                max_lag: word("x-kafka-max.compaction.lag.ms").and_then(|millis| millis.parse().ok()),
+                dirty_per_mille: word("x-kafka-min.cleanable.dirty.ratio")
+                    .and_then(|ratio| ratio.parse::<f64>().ok())
+                    .map(|ratio| (ratio * 1_000.0) as u16),
+            }),
+        })
     } else {
         Kind::Queue
     };
@@ -149,6 +162,7 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
     let delivery_limit = delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
     let routing_key = text("x-dead-letter-routing-key").or_else(|| policy_text(&policy.dead_letter_routing_key));
     let exchange = text("x-dead-letter-exchange").or_else(|| policy_text(&policy.dead_letter_exchange));
+    let max_priority = number("x-max-priority").map_or(0, |priority| u8::try_from(priority).unwrap_or(u8::MAX));
     let at_least_once = word(STRATEGY) == Some("at-least-once");
     Rules {
         kind,
@@ -156,33 +170,24 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         expires: lower("x-expires", policy.expires),
         max_length: lower("x-max-length", policy.max_length),
         max_bytes: retention::max_bytes(arguments, policy.max_length_bytes),
-        kafka_retention: retention::follows_kafka(arguments),
         overflow: match word("x-overflow").or(policy.overflow.map(warren_policy::Overflow::as_str)) {
             Some("reject-publish") => Overflow::RejectPublish,
             Some("reject-publish-dlx") => Overflow::RejectPublishDeadLetter,
             _ => Overflow::DropHead,
         },
         dead_letter: exchange.map(|exchange| DeadLetter { exchange, routing_key, at_least_once }),
-        max_priority: number("x-max-priority").map_or(0, |priority| u8::try_from(priority).unwrap_or(u8::MAX)),
+        priorities: if quorum { Priorities::NormalAndHigh } else { Priorities::UpTo(max_priority) },
         single_active: flag("x-single-active-consumer"),
-        two_priorities: quorum,
-        preempts: quorum,
-        shared: quorum,
+        is_quorum: quorum,
         delivery_limit,
         max_returns_in_place: (quorum && delivery_limit.is_none()).then_some(RETURNS_IN_PLACE),
         counted: quorum || delivery_limit.is_some(),
-        deduplicate: flag("x-message-deduplication").then(|| DedupCache {
-            window: number("x-cache-ttl").unwrap_or(FOREVER),
-            values: number("x-cache-size").and_then(|n| u32::try_from(n).ok()).unwrap_or(VALUES),
-        }),
-        releases_keys: flag("x-message-deduplication") && number("x-cache-ttl").is_none(),
-        compaction: streams::is_compacted(arguments).then(|| KeyCompaction {
-            tombstone_retention: number(streams::DELETE_RETENTION).unwrap_or(TOMBSTONE_RETENTION),
-            min_lag: number(streams::MIN_COMPACTION_LAG).unwrap_or(0),
-            max_lag: word("x-kafka-max.compaction.lag.ms").and_then(|millis| millis.parse().ok()),
-            dirty_per_mille: word("x-kafka-min.cleanable.dirty.ratio")
-                .and_then(|ratio| ratio.parse::<f64>().ok())
-                .map(|ratio| (ratio * 1_000.0) as u16),
+        deduplicate: flag("x-message-deduplication").then(|| QueueDedup {
+            cache: DedupCache {
+                window: number("x-cache-ttl").unwrap_or(FOREVER),
+                values: number("x-cache-size").and_then(|n| u32::try_from(n).ok()).unwrap_or(VALUES),
+            },
+            releases_keys: number("x-cache-ttl").is_none(),
         }),
         ..Rules::default()
     }
@@ -206,7 +211,7 @@ mod tests {
         ]);
         let rules = Rules {
             message_ttl: Some(5),
-            max_priority: 9,
+            priorities: Priorities::UpTo(9),
             overflow: Overflow::RejectPublish,
             dead_letter: Some(DeadLetter { exchange: Bytes::new(), routing_key: None, at_least_once: false }),
             single_active: true,
@@ -220,9 +225,8 @@ mod tests {
         assert_eq!(
             of_arguments(&quorum),
             Rules {
-                shared: true,
-                two_priorities: true,
-                preempts: true,
+                is_quorum: true,
+                priorities: Priorities::NormalAndHigh,
                 delivery_limit: Some(3),
                 counted: true,
                 ..Rules::default()
@@ -232,16 +236,16 @@ mod tests {
         unlimited.insert("x-delivery-limit".to_owned(), Value::I32(-1));
         assert_eq!(of_arguments(&unlimited).max_returns_in_place, Some(20));
         let mut deduplicating = Arguments::from([("x-message-deduplication".to_owned(), Value::Bool(true))]);
-        assert!(of_arguments(&deduplicating).releases_keys);
+        assert!(of_arguments(&deduplicating).releases_keys());
         deduplicating.insert("x-cache-ttl".to_owned(), Value::I32(5));
-        assert!(!of_arguments(&deduplicating).releases_keys);
+        assert!(!of_arguments(&deduplicating).releases_keys());
         let stream = Arguments::from([
             ("x-queue-type".to_owned(), Value::text("stream")),
             ("x-max-age".to_owned(), Value::text("1m")),
         ]);
-        assert_eq!(of_arguments(&stream).kind, Kind::Stream { max_age: Some(60_000) });
+        assert_eq!(of_arguments(&stream).kind, Kind::stream(Some(60_000)));
         let by_policy = compile(&stream, &Limits::default(), Some(5_000));
-        assert_eq!(by_policy.kind, Kind::Stream { max_age: Some(5_000) }, "the lower one holds");
+        assert_eq!(by_policy.kind, Kind::stream(Some(5_000)), "the lower one holds");
     }
 
     #[test]

@@ -50,8 +50,7 @@ impl Streams {
             min_in_sync: 1,
             ..Assignment::default()
         });
-        let rules =
-            Arc::new(Rules { kind: Kind::Stream { max_age: None }, cluster_version: FORMAT_3, ..Rules::default() });
+        let rules = Arc::new(Rules { kind: Kind::stream(None), cluster_version: FORMAT_3, ..Rules::default() });
         let witnesses = BTreeMap::new();
         let info = QueueInfo {
             queue,

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use warren_history::Rng;
 use warren_message::GroupKey;
-use warren_queue::{DeadLetter, DedupCache, FORMAT_3, Overflow, Retry, Rules};
+use warren_queue::{DeadLetter, DedupCache, FORMAT_3, Overflow, Priorities, QueueDedup, Retry, Rules};
 
 /// The length of a step, in milliseconds. Its operation starts at 0.
 pub(super) const STEP: u64 = 60_000;
@@ -177,7 +177,7 @@ impl Setting {
                 rules.dead_letter = is_set.then_some(to);
             }
             Self::DeliveryLimit(limit) => rules.delivery_limit = limit,
-            Self::Groups(is_set) => rules.groups = is_set.then_some(GroupKey::Id),
+            Self::Groups(is_set) => rules.groups = is_set.then_some(GroupKey::Id.into()),
             // Pauses of different policies end at different times, so that they do not race.
             Self::Retry(steps) => {
                 rules.retry = steps.map(|steps| Retry {
@@ -198,15 +198,15 @@ impl Declaration {
         }
         rules.single_active = rng.percent(25);
         if rng.percent(25) {
-            rules.max_priority = rng.between(1, 3) as u8;
+            rules.priorities = Priorities::UpTo(rng.between(1, 3) as u8);
         } else if rng.percent(40) {
-            (rules.two_priorities, rules.preempts) = (true, true);
+            (rules.priorities, rules.is_quorum) = (Priorities::NormalAndHigh, true);
             rules.max_returns_in_place = Some(rng.below(2) as u32);
         }
         if rng.percent(25) {
-            rules.releases_keys = rng.percent(50);
-            let window = if rules.releases_keys { 1_000 * STEP } else { message_ttl(rng) };
-            rules.deduplicate = Some(DedupCache { window, values: 1_000 });
+            let releases_keys = rng.percent(50);
+            let window = if releases_keys { 1_000 * STEP } else { message_ttl(rng) };
+            rules.deduplicate = Some(QueueDedup { cache: DedupCache { window, values: 1_000 }, releases_keys });
         }
         Self { auto_delete: rng.percent(15), rotates: !rules.single_active && rng.percent(20), rules }
     }
@@ -275,7 +275,7 @@ fn disturbances(Declaration { rules, rotates, .. }: &Declaration, rng: &mut Rng)
         25..50 => vec![(at - 400_000, Disturbance::Handover(VICTIM)), (at, crash)],
         50..60 => vec![(at, crash)],
         // An unreachable consumer does not keep the active one from getting messages.
-        60..70 if rules.single_active && rules.preempts => vec![(at, Disturbance::Handover(rng.below(3) as usize))],
+        60..70 if rules.single_active && rules.is_quorum => vec![(at, Disturbance::Handover(rng.below(3) as usize))],
         // While a link is down, other consumers get the messages, so this happens when none arrive.
         60..70 => vec![(8_000_000, Disturbance::BreakLink(rng.below(3) as usize))],
         _ => Vec::new(),
@@ -314,7 +314,8 @@ impl Program {
     fn add_groups(&mut self, rng: &mut Rng) {
         let Declaration { rules, rotates, .. } = &mut self.queue;
         (rules.message_ttl, rules.max_length, rules.max_bytes) = (None, None, None);
-        (rules.groups, rules.two_priorities, *rotates) = (Some(GroupKey::Id), false, false);
+        (rules.groups, *rotates) = (Some(GroupKey::Id.into()), false);
+        rules.priorities = Priorities::UpTo(rules.priorities.max_strict());
         for Step { operation, .. } in &mut self.steps {
             match operation {
                 Operation::Publish { messages, .. } => {

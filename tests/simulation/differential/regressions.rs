@@ -1,6 +1,6 @@
 //! Programs whose runs have differed. They are written out, so that a change of the generator cannot invalidate them.
 
-use warren_queue::{FORMAT_3, Rules};
+use warren_queue::{FORMAT_3, Priorities, Rules};
 
 use super::difference;
 use super::program::{Content, Declaration, Disturbance, Operation, Program, Setting, Step, Verdict};
@@ -15,7 +15,12 @@ fn check(max_priority: u8, node: usize, handovers: &[usize], operations: Vec<Ope
             .into_iter()
             .collect(),
     };
-    let rules = Rules { max_priority, counted: true, cluster_version: FORMAT_3, ..Rules::default() };
+    let rules = Rules {
+        priorities: Priorities::UpTo(max_priority),
+        counted: true,
+        cluster_version: FORMAT_3,
+        ..Rules::default()
+    };
     let queue = Declaration { auto_delete: false, rotates: true, rules };
     let steps = operations.into_iter().enumerate().map(step).collect();
     assert_eq!(difference(&Program { seed: 1, queue, steps }), None);

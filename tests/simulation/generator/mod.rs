@@ -106,7 +106,7 @@ fn clients(node: NodeId, queues: &[Sparse<Rules>], rng: &mut Rng) -> Vec<(NodeId
                 Role::Publisher { window: rng.between(1, 30) as usize, also }
             }
             Kind::Delayed => continue,
-            Kind::Stream { .. } => Role::Reader { prefetch: rng.one_of([1, 2, 5, 20]), from: streams::anywhere(rng) },
+            Kind::Stream(_) => Role::Reader { prefetch: rng.one_of([1, 2, 5, 20]), from: streams::anywhere(rng) },
             Kind::Queue => {
                 let no_ack = rng.percent(15);
                 let cancel_on_failover = !no_ack && rng.percent(20);

@@ -10,7 +10,7 @@ mod clients;
 use std::collections::BTreeMap;
 
 use warren_history::Rng;
-use warren_queue::{FORMAT_3, KeyCompaction, Kind, Rules};
+use warren_queue::{FORMAT_3, KeyCompaction, Kind, Rules, StreamRules};
 use warren_queue_messages::{Fetch, Isolation, NamedRequest, Start};
 use warren_replication::types::Offset;
 
@@ -37,8 +37,11 @@ fn run(seed: u64) -> Result<Coverage, String> {
     let (mut rng, is_compacted) = (Rng::new(seed), seed % 2 == 1);
     let compaction =
         is_compacted.then_some(KeyCompaction { tombstone_retention: TOMBSTONE_RETENTION, ..KeyCompaction::default() });
-    let rules =
-        Rules { kind: Kind::Stream { max_age: None }, compaction, cluster_version: FORMAT_3, ..Rules::default() };
+    let rules = Rules {
+        kind: Kind::Stream(StreamRules { compaction, ..StreamRules::default() }),
+        cluster_version: FORMAT_3,
+        ..Rules::default()
+    };
     let mut cluster = Cluster::with_settings(seed, true, rules, false, Clients::new(seed), |settings| {
         (settings.codec, settings.cleaner_delay, settings.cleaner_bytes) = (&batch::BatchCodec, 200 * MS, 2_000);
         settings.cleaner_keys = rng.pick(&[8, 1_000]).unwrap_or(8);

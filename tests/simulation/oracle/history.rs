@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_history::violation;
-use warren_queue::Rules;
+use warren_queue::{Rules, StreamRules};
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::ranges::RangeSet;
@@ -182,7 +182,7 @@ impl History {
             let (offset, time) = (offset.0, entry.time);
             // A message that was refused and only moves on does not count as taken.
             if let Some(value) = rules::value(rules, &message).filter(|_| !kept.contains(&offset)) {
-                let window = rules.deduplicate.map_or(0, |known| known.window);
+                let window = rules.deduplicate.map_or(0, |dedup| dedup.cache.window);
                 let before = self.values.insert(value, time);
                 if before.is_some_and(|before| time < before + window) {
                     return Err(violation!(Duplicate, "{offset} has the value of another one, {value}"));
@@ -204,7 +204,7 @@ impl History {
             return Err(violation!(WrongState, "{offset} is live and no message"));
         };
         let reason = settled.reason;
-        if let warren_queue::Kind::Stream { max_age } = around.rules.kind {
+        if let warren_queue::Kind::Stream(StreamRules { max_age, .. }) = around.rules.kind {
             return retained(known, around.rules, max_age, time, reason)
                 .map_err(|what| violation!(RuleBroken, "{offset} of a stream left {what}"));
         }

@@ -136,11 +136,11 @@ pub(crate) struct Consumers<K> {
     /// The number of consumers for which [`Consumer::awaits_share`] is true.
     awaiting_shares: u32,
     exclusive: Option<u32>,
-    /// Requests for exclusive use are ignored ([`Rules::shared`]).
+    /// Requests for exclusive use are ignored ([`Rules::is_quorum`]).
     shared: bool,
     /// Single active consumer: only one is served, until it detaches.
     single: bool,
-    /// See [`Rules::preempts`].
+    /// See [`Rules::is_quorum`].
     preempts: bool,
     /// No consumer has room ([`Rules::paused`]).
     pub(crate) is_paused: bool,
@@ -369,8 +369,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     pub(crate) fn adopt(&mut self, rules: &Rules) {
         self.single = rules.single_active;
-        self.preempts = rules.preempts;
-        self.shared = rules.shared;
+        self.preempts = rules.is_quorum;
+        self.shared = rules.is_quorum;
         self.is_paused = rules.paused;
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use warren_ranges::{PackedSet, RangeSet};
 
 use crate::requeued::Requeued;
-use crate::rules::Rules;
+use crate::rules::{Priorities, Rules};
 
 /// A message's lane and, if it was moved to the back, the offset behind which it was placed.
 pub(crate) type Place = (u8, Option<u64>);
@@ -23,7 +23,7 @@ pub(crate) struct Lanes {
     len: u64,
     /// The offset after the newest message that was ever ready.
     end: u64,
-    /// See [`Rules::two_priorities`].
+    /// See [`Priorities::NormalAndHigh`].
     is_fair: bool,
     bodies: Option<Bodies>,
 }
@@ -67,8 +67,8 @@ impl Lanes {
 
     /// Adds missing lanes.
     pub(crate) fn adopt_priorities(&mut self, rules: &Rules) {
-        self.is_fair = rules.two_priorities;
-        self.up_to(if self.is_fair { 1 } else { rules.max_priority });
+        self.is_fair = rules.priorities == Priorities::NormalAndHigh;
+        self.up_to(if self.is_fair { 1 } else { rules.priorities.max_strict() });
     }
 
     /// Moves all messages to the lowest lane.

@@ -29,7 +29,10 @@ pub use groups::Membership;
 pub use queue::{Arrival, Contender, Counts, Delivered, GroupSummary, Holder, Leave, Queue, TopGroups, Violation};
 pub use retry::Retry;
 pub use returns::{Cause, Returns};
-pub use rules::{DeadLetter, DedupCache, ExchangeDedup, KeyCompaction, Kind, Overflow, Reason, Rules};
+pub use rules::{
+    DeadLetter, DedupCache, ExchangeDedup, GroupRules, KeyCompaction, Kind, Overflow, Priorities, QueueDedup, Reason,
+    RetentionMode, Rules, StreamRules,
+};
 pub use selections::SelectionId;
 pub use timetable::MAX_DUE;
 pub use warren_replication::capability::{Capability, FORMAT_3, FORMAT_4};

@@ -25,7 +25,7 @@ pub(crate) struct Ready {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Grouping {
     key: GroupKey,
-    /// See [`Rules::hold_groups`].
+    /// See [`crate::GroupRules::is_held`].
     is_held: bool,
     groups: Groups,
     /// The groups of the messages below this offset are known. The others are blocked.
@@ -80,16 +80,16 @@ impl Ready {
 
     fn adopt_lanes(&mut self, rules: &Rules) {
         self.all.adopt(rules);
-        if self.grouping.as_ref().map(|grouping| &grouping.key) != rules.groups.as_ref() {
-            self.grouping = rules.groups.clone().map(|key| Box::new(Grouping { key, ..Grouping::default() }));
+        if self.grouping.as_ref().map(|grouping| &grouping.key) != rules.group_key() {
+            self.grouping = rules.group_key().cloned().map(|key| Box::new(Grouping { key, ..Grouping::default() }));
         }
-        let Some(grouping) = &mut self.grouping else { return };
+        let (Some(grouping), Some(groups)) = (&mut self.grouping, &rules.groups) else { return };
         grouping.unblocked.adopt_priorities(rules);
-        if std::mem::replace(&mut grouping.is_held, rules.hold_groups) != rules.hold_groups {
+        if std::mem::replace(&mut grouping.is_held, groups.is_held) != groups.is_held {
             let mut firsts: Vec<u64> = grouping.groups.firsts().collect();
             firsts.sort_unstable();
             for offset in firsts {
-                match rules.hold_groups {
+                match groups.is_held {
                     true => _ = grouping.unblocked.remove(offset),
                     false => grouping.unblock(offset, &self.all),
                 }

@@ -23,38 +23,23 @@ pub struct Rules {
     pub max_length: Option<u64>,
     /// `x-max-length-bytes`: the limit on the body bytes of ready messages, or on the size of a stream's log.
     pub max_bytes: Option<u64>,
-    /// The number of messages that a stream retains, if it is the history of an exchange.
-    pub history_length: Option<u64>,
-    /// A stream's limits follow Kafka's rules: messages age by their producers' timestamps, the newest ones expire too,
-    /// and at least `max_bytes` remain.
-    pub kafka_retention: bool,
-    /// Set if a stream keeps only the newest record of each key (`x-cleanup-policy`).
-    pub compaction: Option<KeyCompaction>,
     /// The action when a length limit is exceeded.
     pub overflow: Overflow,
     /// The destination of messages that are rejected, expired, over a length limit, or delivered too often.
     pub dead_letter: Option<DeadLetter>,
-    /// `x-max-priority`: 0 = no priorities.
-    pub max_priority: u8,
-    /// The priority of messages that have none, if it is not the one that their protocol implies.
-    pub default_priority: Option<u8>,
-    /// The priorities of a quorum queue: normal (0) and high (1). High messages get two of three deliveries.
-    pub two_priorities: bool,
-    /// `x-message-groups`, with the part of a message that names its group. A message is delivered only when
-    /// all earlier messages of its group have left the queue.
-    pub groups: Option<GroupKey>,
-    /// No message that has a group is delivered. Has no effect without [`Self::groups`].
-    pub hold_groups: bool,
+    /// The effect of message priorities.
+    pub priorities: Priorities,
+    /// `x-message-groups`: a message is delivered only when all earlier messages of its group have left the queue.
+    pub groups: Option<GroupRules>,
     /// The queue's place among the partitions that share its name.
     pub partition: Partition,
     /// `x-selector`: publishes that do not match are confirmed without being stored.
     pub selector: Option<Selector>,
     /// `x-single-active-consumer`.
     pub single_active: bool,
-    /// A consumer with a higher priority replaces the single active consumer, as in a quorum queue.
-    pub preempts: bool,
-    /// Requests for exclusive use are ignored, as in a quorum queue: the consumer is attached like any other.
-    pub shared: bool,
+    /// In a quorum queue, a consumer with a higher priority replaces the single active one, and requests for exclusive
+    /// use are ignored.
+    pub is_quorum: bool,
     /// `x-consumer-disconnected-timeout`: how long the clients of an unreachable node keep their messages at least, in
     /// milliseconds.
     pub disconnected_timeout: u64,
@@ -71,9 +56,7 @@ pub struct Rules {
     /// delivery limit.
     pub counted: bool,
     /// `x-message-deduplication`: a message is dropped if its `x-deduplication-header` equals that of an earlier one.
-    pub deduplicate: Option<DedupCache>,
-    /// The keys of `deduplicate` hold only while their message is in the queue. Set if the queue has no `x-cache-ttl`.
-    pub releases_keys: bool,
+    pub deduplicate: Option<QueueDedup>,
     /// The cluster version, as far as it concerns queues. See [`Self::supports`].
     pub cluster_version: u32,
     /// The queue buffers messages for a link of another cluster, which recognizes them by their offsets.
@@ -100,10 +83,31 @@ impl Rules {
         capability.is_in(self.cluster_version)
     }
 
+    /// The rules that only streams have. Other kinds get the defaults, which have no effect.
+    #[inline]
+    #[must_use]
+    pub fn stream(&self) -> StreamRules {
+        if let Kind::Stream(stream) = self.kind { stream } else { StreamRules::default() }
+    }
+
+    /// Whether a deduplication key holds only while its message is in the queue.
+    #[inline]
+    #[must_use]
+    pub fn releases_keys(&self) -> bool {
+        self.deduplicate.is_some_and(|dedup| dedup.releases_keys)
+    }
+
+    /// The part of a message that names its group, if the queue has groups.
+    #[inline]
+    #[must_use]
+    pub fn group_key(&self) -> Option<&GroupKey> {
+        self.groups.as_ref().map(|groups| &groups.key)
+    }
+
     /// The hash of a message's group; `None` if the message or the queue has none.
     #[must_use]
     pub fn group_of(&self, codec: &dyn Codec, message: &Message) -> Option<u64> {
-        codec.group_hash(self.groups.as_ref()?, message)
+        codec.group_hash(self.group_key()?, message)
     }
 
     /// Whether consumers learn if they are the single active one. Partitions would each give their own answer.
@@ -127,6 +131,79 @@ impl Rules {
 
     fn has_length_limit(&self) -> bool {
         self.max_length.is_some() || self.max_bytes.is_some()
+    }
+}
+
+/// The priority schemes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Priorities {
+    /// `x-max-priority`: strict priorities up to this one; 0 = no priorities.
+    UpTo(u8),
+    /// A quorum queue's normal (0) and high (1). High messages get two of three deliveries.
+    NormalAndHigh,
+    /// A quorum queue of RabbitMQ 4.3: strict priorities up to 31. A message without a priority has 4.
+    Quorum43,
+}
+
+impl Default for Priorities {
+    fn default() -> Self {
+        Self::UpTo(0)
+    }
+}
+
+impl Priorities {
+    /// The highest strict priority; 0 if there are none.
+    #[inline]
+    #[must_use]
+    pub const fn max_strict(self) -> u8 {
+        match self {
+            Self::UpTo(max) => max,
+            Self::NormalAndHigh => 0,
+            Self::Quorum43 => 31,
+        }
+    }
+
+    /// The priority in the queue of a message whose envelope has the priority `stated`.
+    #[inline]
+    #[must_use]
+    pub fn rank(self, stated: u8, codec: &dyn Codec, message: &Message) -> u8 {
+        const NORMAL: u8 = 4;
+        match self {
+            Self::NormalAndHigh => u8::from(stated > NORMAL),
+            Self::Quorum43 if stated == 0 && !codec.has_priority(message) => NORMAL,
+            Self::UpTo(max @ 1..) if stated == 0 => codec.implied_priority(message).min(max),
+            _ => stated.min(self.max_strict()),
+        }
+    }
+}
+
+/// The rules of a queue with message groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupRules {
+    /// The part of a message that names its group.
+    pub key: GroupKey,
+    /// No message that has a group is delivered.
+    pub is_held: bool,
+}
+
+impl From<GroupKey> for GroupRules {
+    fn from(key: GroupKey) -> Self {
+        Self { key, is_held: false }
+    }
+}
+
+/// Deduplication of all messages of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueDedup {
+    /// The limits of the queue's cache.
+    pub cache: DedupCache,
+    /// A key holds only while its message is in the queue. Set if the queue has no `x-cache-ttl`.
+    pub releases_keys: bool,
+}
+
+impl From<DedupCache> for QueueDedup {
+    fn from(cache: DedupCache) -> Self {
+        Self { cache, releases_keys: false }
     }
 }
 
@@ -173,10 +250,38 @@ pub enum Kind {
     /// when its `x-delay` has passed.
     Delayed,
     /// `x-queue-type: stream`: an append-only log that many consumers read, each from its own offset.
-    Stream {
-        /// `x-max-age`: how long messages are kept, in milliseconds.
-        max_age: Option<u64>,
-    },
+    Stream(StreamRules),
+}
+
+impl Kind {
+    /// A stream without compaction that follows RabbitMQ's retention.
+    #[must_use]
+    pub const fn stream(max_age: Option<u64>) -> Self {
+        Self::Stream(StreamRules { max_age, retention: RetentionMode::RabbitMq, compaction: None })
+    }
+}
+
+/// The rules that only streams have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamRules {
+    /// `x-max-age`: how long messages are kept, in milliseconds.
+    pub max_age: Option<u64>,
+    /// How the limits apply.
+    pub retention: RetentionMode,
+    /// Set if the stream keeps only the newest record of each key (`x-cleanup-policy`).
+    pub compaction: Option<KeyCompaction>,
+}
+
+/// The ways in which a stream's limits apply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RetentionMode {
+    /// Messages age from the time at which they were stored.
+    #[default]
+    RabbitMq,
+    /// Messages age by their producers' timestamps, the newest ones expire too, and at least `max_bytes` remain.
+    Kafka,
+    /// The stream is the history of an exchange, and retains this many messages.
+    History(u64),
 }
 
 /// `x-overflow`.

@@ -3,7 +3,7 @@
 //! so their computation must never change.
 
 use warren_message::{Annotations, Message};
-use warren_queue::{Capability, DedupCache, Rules};
+use warren_queue::{Capability, Rules};
 use warren_replication::keys::Key;
 use warren_replication::step::Terms;
 
@@ -23,20 +23,14 @@ pub(crate) fn terms(rules: &Rules, messages: &[(u64, Message)], terms: &mut Term
 pub(crate) fn max_keys(rules: &Rules) -> u32 {
     let exchanges = rules.exchange_dedups.iter().map(|dedup| (&dedup.via, dedup.cache.values));
     let exchanges: std::collections::BTreeMap<_, _> = exchanges.collect();
-    let own = rules.deduplicate.map(|cache| cache.values);
+    let own = rules.deduplicate.map(|dedup| dedup.cache.values);
     exchanges.into_values().chain(own).fold(0, u32::saturating_add)
 }
 
 /// The longest time for which these rules keep a key, in milliseconds.
 pub(crate) fn max_window(rules: &Rules) -> u64 {
-    rules
-        .exchange_dedups
-        .iter()
-        .map(|dedup| dedup.cache)
-        .chain(rules.deduplicate)
-        .map(|cache| cache.window)
-        .max()
-        .unwrap_or(0)
+    let own = rules.deduplicate.map(|dedup| dedup.cache.window);
+    rules.exchange_dedups.iter().map(|dedup| dedup.cache.window).chain(own).max().unwrap_or(0)
 }
 
 /// The message's key for the queue itself, if the queue deduplicates.
@@ -48,9 +42,8 @@ pub(crate) fn queue_key(rules: &Rules, annotations: &Annotations) -> Option<Key>
 fn keys(rules: &Rules, exchange: &[u8], annotations: &Annotations) -> Vec<(Key, u64)> {
     let Some(value) = &annotations.deduplication_value else { return Vec::new() };
     // A key that leaves with its message needs no time, but a leader of an earlier release relies on it.
-    let is_timed = !(rules.releases_keys && rules.supports(Capability::UntimedKeys));
-    let own =
-        rules.deduplicate.map(|DedupCache { window, .. }| (hash(value.iter()), if is_timed { window } else { 0 }));
+    let is_timed = !(rules.releases_keys() && rules.supports(Capability::UntimedKeys));
+    let own = rules.deduplicate.map(|dedup| (hash(value.iter()), if is_timed { dedup.cache.window } else { 0 }));
     let exchanges = rules.exchange_dedups.iter().filter(|dedup| dedup.exchange == exchange).map(|dedup| {
         let scoped = b"x".iter().chain(&dedup.via).chain(&[0]).chain(value);
         (hash(scoped), annotations.deduplication_ttl.unwrap_or(dedup.cache.window))
@@ -71,7 +64,7 @@ mod tests {
     use bytes::Bytes;
     use warren_amqp::{PropertiesBuilder, Value};
     use warren_convert::CODEC;
-    use warren_queue::ExchangeDedup;
+    use warren_queue::{DedupCache, ExchangeDedup};
 
     use super::*;
 
@@ -91,7 +84,7 @@ mod tests {
     fn the_queue_and_each_exchange_have_separate_keys() {
         let value = || ("x-deduplication-header", Value::from("v"));
         let rules = Rules {
-            deduplicate: Some(DedupCache { window: 9, values: 7 }),
+            deduplicate: Some(DedupCache { window: 9, values: 7 }.into()),
             exchange_dedups: vec![dedup("a", "a"), dedup("b", "a"), dedup("a", "c")],
             ..Rules::default()
         };

@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn high_messages_get_two_of_three_deliveries_and_cannot_block_the_queue() {
         let mut queue: Queue<u8> = Queue::new(Window::default(), [], 0, 0);
-        queue.adopt(&Rules { two_priorities: true, ..Rules::default() });
+        queue.adopt(&Rules { priorities: crate::Priorities::NormalAndHigh, ..Rules::default() });
         for offset in 0..9 {
             queue.arrived(Arrival { offset, priority: u8::from(offset >= 3), due: None, weight: 1, body: 1 });
         }

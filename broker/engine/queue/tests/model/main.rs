@@ -8,7 +8,7 @@ mod stream;
 use naive::{Model, ModelConsumer, ModelMessage, Place, SITES, WINDOW, site_of};
 use proptest::prelude::*;
 use warren_message::GroupKey;
-use warren_queue::{Arrival, Leave, Membership, Options, Queue, Rules, Window};
+use warren_queue::{Arrival, GroupRules, Leave, Membership, Options, Priorities, Queue, Rules, Window};
 
 /// A message to publish: priority, time to live, size of its body.
 type Coming = (u8, Option<u8>, u8);
@@ -107,12 +107,10 @@ fn group_key() -> impl Strategy<Value = Option<GroupKey>> {
 fn rules() -> impl Strategy<Value = Rules> {
     let flags = (any::<bool>(), any::<bool>());
     let ruled = (0u8..4, flags, prop::option::of(0u64..6), prop::option::of(0u64..60)).prop_map(
-        |(max_priority, (single_active, shared), max_length, max_bytes)| Rules {
-            max_priority: if shared { 0 } else { max_priority },
-            two_priorities: shared,
+        |(max_priority, (single_active, is_quorum), max_length, max_bytes)| Rules {
+            priorities: if is_quorum { Priorities::NormalAndHigh } else { Priorities::UpTo(max_priority) },
             single_active,
-            preempts: shared,
-            shared,
+            is_quorum,
             max_length,
             max_bytes,
             ..Rules::default()
@@ -133,7 +131,7 @@ proptest! {
     ) {
         let mut queue: Queue<u8> = Queue::new(WINDOW, [0..6u64], 6, 3);
         let plain = rules == Rules::default();
-        let rules = Rules { groups, ..rules };
+        let rules = Rules { groups: groups.map(GroupRules::from), ..rules };
         queue.adopt(&rules);
         let mut model = Model { next: 6, inherited: 3, now: 100, rules, ..Model::default() };
         let inherited = ModelMessage::default();
@@ -156,17 +154,18 @@ proptest! {
                     for (priority, ttl, body) in coming {
                         let (due, body) = (ttl.map(|ttl| model.now + u64::from(ttl)), u32::from(body));
                         queue.arrived(Arrival { offset: model.next, priority, due, weight: 10, body });
-                        let lane = priority.min(model.rules.max_priority + u8::from(model.rules.two_priorities));
+                        let has_two = model.rules.priorities == Priorities::NormalAndHigh;
+                        let lane = priority.min(model.rules.priorities.max_strict() + u8::from(has_two));
                         model.messages.insert(model.next, ModelMessage { lane, due, body, ..inherited });
                         model.next += 1;
                     }
                 }
-                Step::Regroup(groups, hold_groups) => {
-                    if groups != model.rules.groups {
+                Step::Regroup(key, is_held) => {
+                    if key.as_ref() != model.rules.group_key() {
                         model.assigned = 0;
                         model.messages.values_mut().for_each(|m| m.group = None);
                     }
-                    model.rules = Rules { groups, hold_groups, ..model.rules };
+                    model.rules.groups = key.map(|key| GroupRules { key, is_held });
                     queue.adopt(&model.rules);
                 }
                 Step::Assign(groups) => {
@@ -190,7 +189,7 @@ proptest! {
                     // Links always acknowledge, and are never exclusive.
                     let (exclusive, no_ack) = (exclusive && site.is_none(), no_ack && site.is_none());
                     let asked = Options { prefetch, no_ack, exclusive, priority, site };
-                    let exclusive = exclusive && !model.rules.shared;
+                    let exclusive = exclusive && !model.rules.is_quorum;
                     let options = Options { exclusive, ..asked };
                     let others = model.local().filter(|c| c.key != key).count();
                     let taken = model.local().any(|c| c.key != key && c.options.exclusive);

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_queue::{Options, Rules, Window};
+use warren_queue::{Options, Priorities, Rules, Window};
 
 pub(super) const WINDOW: Window = Window { messages: 4, bytes: 50 };
 
@@ -160,7 +160,7 @@ impl Model {
 
     /// The first reachable consumer of the highest priority, if it outranks the active one.
     fn challenger(&self) -> Option<u8> {
-        let active = self.local().find(|c| self.rules.preempts && self.active == Some(c.key))?;
+        let active = self.local().find(|c| self.rules.is_quorum && self.active == Some(c.key))?;
         let higher = self.local().filter(|c| !c.suspended && c.options.priority > active.options.priority);
         higher.min_by_key(|c| Reverse(c.options.priority)).map(|c| c.key)
     }
@@ -171,8 +171,10 @@ impl Model {
 
     /// Whether the message has to wait for its group, or for its group to be known.
     pub(super) fn is_blocked(&self, offset: u64) -> bool {
-        let waits =
-            |group| self.rules.hold_groups || self.messages.range(..offset).any(|(_, m)| m.group == Some(group));
+        let waits = |group| {
+            self.rules.groups.as_ref().is_some_and(|groups| groups.is_held)
+                || self.messages.range(..offset).any(|(_, m)| m.group == Some(group))
+        };
         self.rules.groups.is_some() && (offset >= self.assigned || self.messages[&offset].group.is_some_and(waits))
     }
 
@@ -182,7 +184,7 @@ impl Model {
 
     fn first_of(&self, counts: impl Fn(u64) -> bool) -> Option<u64> {
         let mut ready = self.ready().filter(|(o, _)| counts(*o));
-        if self.rules.two_priorities && (self.next - self.ready().count() as u64) % 3 == 2 {
+        if self.rules.priorities == Priorities::NormalAndHigh && (self.next - self.ready().count() as u64) % 3 == 2 {
             return ready.next().map(|(o, _)| o);
         }
         ready.min_by_key(|(o, m)| (Reverse(m.lane), *o)).map(|(o, _)| o)

@@ -43,7 +43,7 @@ pub(crate) fn propose_run(
         }),
         history: time.map(|time| Box::new(History { time, ..History::default() })),
     };
-    let (senders, copies_stream) = (run.iter().map(sender).collect(), matches!(rules.kind, Kind::Stream { .. }));
+    let (senders, copies_stream) = (run.iter().map(sender).collect(), matches!(rules.kind, Kind::Stream(_)));
     let mut terms = Terms { copies_stream, senders, ..Terms::default() };
     let messages: Vec<_> = run.into_iter().map(|(offset, _, message)| (offset.0 + 1, message)).collect();
     if dedup_keys::is_enabled(rules) {

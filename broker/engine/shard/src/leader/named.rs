@@ -65,7 +65,7 @@ impl NamedRequests {
         log: &mut Log<'_>,
         outboxes: &mut Outboxes,
     ) {
-        let is_stream = matches!(rules.kind, Kind::Stream { .. });
+        let is_stream = matches!(rules.kind, Kind::Stream(_));
         let is_supported = match request {
             NamedRequest::StorePosition { .. } | NamedRequest::StorePositionAs { .. } => {
                 rules.supports(Capability::StreamState) && !rules.standby

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_queue::{Capability, Kind};
+use warren_queue::{Capability, Kind, StreamRules};
 use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::step::{Action, Conflict, Proposal};
 use warren_replication::types::{Damage, Index, Process};
@@ -70,7 +70,7 @@ impl LocalQueue {
                 if let Some(assignment) = &self.assignment {
                     let (replica, rules) = (&*copy.replica, &self.rules);
                     let common = Common::new(assignment.epoch, Totals::of(replica));
-                    self.leading = Some(if let Kind::Stream { max_age } = rules.kind {
+                    self.leading = Some(if let Kind::Stream(StreamRules { max_age, .. }) = rules.kind {
                         LeaderSide::Stream(Box::new(Stream::new(common, replica.last().index, rules, max_age)))
                     } else {
                         let mut leader = Leader::new(common, assignment, rules, replica, turn.cluster);

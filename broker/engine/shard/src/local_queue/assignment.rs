@@ -49,7 +49,7 @@ impl LocalQueue {
         if let Some(copy) = &mut self.copy {
             copy.replica.allow_format_3(self.rules.supports(Capability::Envelopes));
             copy.replica.avoid(avoided);
-            copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream { .. }));
+            copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream(_)));
         }
         self.step(Event::Assigned(Arc::clone(&assignment)), turn);
         match (&mut self.leading, &mut self.copy) {

@@ -162,7 +162,7 @@ impl LocalQueue {
     /// Continues the key compaction of this node's copy.
     pub(super) fn clean(&mut self, turn: &mut Turn<'_>) {
         let Some(copy) = self.copy.as_deref_mut() else { return };
-        let Some(rules) = self.rules.compaction else {
+        let Some(rules) = self.rules.stream().compaction else {
             copy.cleaner = None;
             return;
         };

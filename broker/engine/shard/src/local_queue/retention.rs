@@ -28,7 +28,7 @@ impl LocalQueue {
         let has_leader = self.assignment.as_ref().is_some_and(|assignment| assignment.leader.is_some());
         // The others may have removed tombstones that this log never received, so its records could revive deleted
         // keys.
-        if self.retained_until.take().is_some() && self.rules.compaction.is_some() && has_leader {
+        if self.retained_until.take().is_some() && self.rules.stream().compaction.is_some() && has_leader {
             self.drop_copy(turn);
         }
     }

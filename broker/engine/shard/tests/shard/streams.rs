@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_convert::view::origin;
 use warren_message::Message;
-use warren_queue::{KeyCompaction, Kind, Rules};
+use warren_queue::{KeyCompaction, Kind, Rules, StreamRules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Fetched, NamedAnswer, ReadFrom, Reading, Start};
 use warren_replication::record;
 use warren_replication::step::Write;
@@ -47,13 +47,9 @@ struct Node {
 
 impl Node {
     fn new(rules: Rules, settings: Settings) -> Self {
-        let max_age = match rules.kind {
-            Kind::Stream { max_age } => max_age,
-            _ => None,
-        };
         let mut node = Self {
             shard: Shard::new(ME, settings),
-            rules: Arc::new(Rules { kind: Kind::Stream { max_age }, ..rules }),
+            rules: Arc::new(Rules { kind: Kind::Stream(rules.stream()), ..rules }),
             now: Moment(1_000 * SECOND),
             log: BTreeMap::new(),
             published: 0,
@@ -406,7 +402,7 @@ fn a_burst_is_trimmed_to_the_size_limit_before_the_next_periodic_check() {
 
 #[test]
 fn age_retention_removes_only_expired_messages() {
-    let rules = Rules { kind: Kind::Stream { max_age: Some(60_000) }, ..Rules::default() };
+    let rules = Rules { kind: Kind::stream(Some(60_000)), ..Rules::default() };
     let mut node = Node::new(rules, crate::settings());
     for _ in 0..100 {
         node.publish(1);
@@ -479,7 +475,10 @@ fn fetches_progress_and_keep_no_page_beyond_the_shards_cache() {
 /// A stream whose keys are the last digit of each offset.
 fn compacted(min_lag: u64) -> Node {
     let compaction = Some(KeyCompaction { min_lag, ..KeyCompaction::default() });
-    Node::new(Rules { compaction, ..Rules::default() }, Settings { cleaner_delay: SECOND, ..small() })
+    Node::new(
+        Rules { kind: Kind::Stream(StreamRules { compaction, ..StreamRules::default() }), ..Rules::default() },
+        Settings { cleaner_delay: SECOND, ..small() },
+    )
 }
 
 #[test]

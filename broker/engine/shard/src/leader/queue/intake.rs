@@ -39,16 +39,16 @@ pub(super) struct Intake {
 
 /// Whether these rules need the envelope of every message.
 fn needs_envelopes(rules: &Rules) -> bool {
-    rules.max_priority > 0
+    rules.priorities.max_strict() > 0
         || rules.message_ttl.is_some()
         || rules.max_bytes.is_some()
-        || rules.releases_keys
+        || rules.releases_keys()
         || rules.kind == Kind::Delayed
 }
 
 /// The rules that determine each message's metadata. While they stay the same, no message has to be examined again.
 fn metadata_rules(rules: &Rules) -> (Option<u64>, bool, Option<&GroupKey>, u8) {
-    (rules.message_ttl, rules.max_bytes.is_some(), rules.groups.as_ref(), rules.max_priority)
+    (rules.message_ttl, rules.max_bytes.is_some(), rules.group_key(), rules.priorities.max_strict())
 }
 
 impl Intake {
@@ -76,7 +76,7 @@ impl Intake {
             && metadata_rules(&before) != metadata_rules(&self.rules)
         {
             queue.clear_due_times();
-            if before.max_priority != self.rules.max_priority {
+            if before.priorities.max_strict() != self.rules.priorities.max_strict() {
                 queue.clear_priorities();
                 self.reranked = queue.next_offset();
             }
@@ -157,7 +157,7 @@ impl Intake {
             self.unexamined.remove_one(offset);
         }
         self.schedule.settled(offset, live);
-        if self.rules.releases_keys {
+        if self.rules.releases_keys() {
             self.keys.remove(offset);
         }
     }
@@ -218,7 +218,7 @@ impl Intake {
     }
 
     fn assign_group(&self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Row<'_>)) {
-        let (Some(key), (published, offset, message)) = (&self.rules.groups, stored) else { return };
+        let (Some(key), (published, offset, message)) = (self.rules.group_key(), stored) else { return };
         let is_forgotten = mutation::on(Mutation::ForgetGroups) && offset < self.inherited;
         let name = codec.group_name(key, message).filter(|_| !is_forgotten);
         queue.assign_group(offset, name.as_deref().map(|name| Membership { hash: group_hash(name), name, published }));
@@ -239,18 +239,13 @@ fn arrival(
     (time, offset, message): (u64, u64, &Message),
     envelope: &Envelope,
 ) -> Arrival {
-    let priority = match (envelope.priority, rules.default_priority) {
-        (0, Some(default)) if !codec.has_priority(message) => default,
-        (0, None) if rules.max_priority > 0 => codec.implied_priority(message),
-        (stated, _) => stated,
-    };
     let wait = match rules.kind {
         Kind::Delayed => Some(envelope.annotations.delay.unwrap_or(0).into()),
         _ => envelope.ttl.into_iter().chain(rules.message_ttl).min(),
     };
     Arrival {
         offset,
-        priority: if rules.two_priorities { u8::from(priority > 4) } else { priority.min(rules.max_priority) },
+        priority: rules.priorities.rank(envelope.priority, codec, message),
         due: wait.map(|wait| time.saturating_add(wait)),
         weight: crate::leader::weight(message),
         body: u32::try_from(message.body.len()).unwrap_or(u32::MAX),

@@ -20,11 +20,11 @@ pub(super) struct QueuedKeys {
 
 impl QueuedKeys {
     pub(super) fn insert(&mut self, rules: &Rules, offset: u64, annotations: &Annotations) {
-        let Some(limits) = rules.deduplicate.filter(|_| rules.releases_keys) else { return };
+        let Some(dedup) = rules.deduplicate.filter(|dedup| dedup.releases_keys) else { return };
         let Some(key) = dedup_keys::queue_key(rules, annotations).map(pack) else { return };
         self.by_offset.insert((offset, key));
         self.by_key.insert((key, offset));
-        if self.by_offset.len() > limits.values as usize
+        if self.by_offset.len() > dedup.cache.values as usize
             && let Some((oldest, key)) = self.by_offset.pop_first()
         {
             self.by_key.remove((key, oldest));

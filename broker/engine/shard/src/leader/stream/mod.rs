@@ -28,7 +28,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use warren_message::Message;
 use warren_queue::stream::{Readers, Retention};
-use warren_queue::{Kind, Rules};
+use warren_queue::{Kind, RetentionMode, Rules, StreamRules};
 use warren_queue_messages::{
     Bounds, Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, ReadFrom, StreamFilter, ToEntry, ToLeader,
 };
@@ -123,8 +123,8 @@ impl Stream {
     /// The rules may have changed.
     pub(crate) fn adopt(&mut self, rules: &Arc<Rules>) {
         self.rules = Arc::clone(rules);
-        if let Kind::Stream { max_age } = rules.kind {
-            if max_age != self.retention.max_age || !rules.kafka_retention {
+        if let Kind::Stream(StreamRules { max_age, .. }) = rules.kind {
+            if max_age != self.retention.max_age || rules.stream().retention != RetentionMode::Kafka {
                 // Messages that were too old may be young enough now.
                 self.expiry = None;
                 self.searches.forget(Searcher::Retention);
@@ -140,7 +140,7 @@ impl Stream {
     }
 
     fn is_bounded(&self) -> bool {
-        self.retention.is_bounded() || self.rules.history_length.is_some()
+        self.retention.is_bounded() || matches!(self.rules.stream().retention, RetentionMode::History(_))
     }
 
     pub(crate) fn wakeup(&self, clock: Clock) -> Wakeup {
@@ -180,7 +180,8 @@ impl Stream {
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms: Some(standby::refusal()) });
             }
             ToLeader::Publish { session, floor, prev, messages } if session.kind == SessionKind::Restore => {
-                let is_late = self.rules.compaction.is_some() && messages.first().is_some_and(|(_, it)| is_late(it));
+                let is_late =
+                    self.rules.stream().compaction.is_some() && messages.first().is_some_and(|(_, it)| is_late(it));
                 let publish = Publish { session, floor, prev, messages };
                 match is_late {
                     true => self.hold_late(publish, log.replica, settings),
@@ -258,7 +259,7 @@ impl Stream {
                 self.searches.forget(Searcher::Reader(consumer));
                 self.filters.remove(&consumer);
             }
-            ToLeader::Count { request } if self.rules.history_length.is_some() => {
+            ToLeader::Count { request } if matches!(self.rules.stream().retention, RetentionMode::History(_)) => {
                 self.pending_counts.push((from, request, replica.next_offset()));
             }
             ToLeader::Count { request } => {

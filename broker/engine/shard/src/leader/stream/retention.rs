@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use warren_queue::RetentionMode;
 use warren_queue::stream::{Excess, Retention, Span, keep_at_least};
 use warren_queue_messages::Bounds;
 use warren_replication::exit::Exit;
@@ -108,7 +109,7 @@ impl Stream {
         let is_recently_checked =
             self.retention_checked_at.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_INTERVAL);
         let has_max_age = self.retention.max_age.is_some();
-        let has_burst = !self.rules.kafka_retention
+        let has_burst = self.rules.stream().retention != RetentionMode::Kafka
             && self.retention.max_bytes.is_some_and(|limit| self.growth >= (limit / 8).max(MIN_GROWTH));
         if !self.is_bounded() || (is_recently_checked && !has_burst) || !(self.grown || has_max_age) {
             return;
@@ -116,7 +117,7 @@ impl Stream {
         self.retention_checked_at = Some(cluster.now);
         (self.grown, self.growth) = (false, 0);
         let (from, end) = (first(log.queue_state()), log.queue_state().next_offset());
-        if let Some(length) = self.rules.history_length {
+        if let RetentionMode::History(length) = self.rules.stream().retention {
             let excess = from.max(self.kept_from)..end.0.saturating_sub(length);
             if !excess.is_empty() {
                 self.kept_from = excess.end;
@@ -127,7 +128,7 @@ impl Stream {
         let size = || (0, log.replica.parts(Offset(from)).next().map_or(0, |(_, bytes, _)| bytes));
         let (_, max_bytes) = self.common.limits.current(&self.rules, log.queue_state(), end.0, size);
         let retention = Retention { max_bytes, ..self.retention };
-        let excess = match self.rules.kafka_retention {
+        let excess = match self.rules.stream().retention == RetentionMode::Kafka {
             true => Some(self.excess_of_topic(retention, log.replica, cluster)),
             false => retention.excess(cluster.wall, spans(log.replica, from)),
         };

@@ -14,7 +14,7 @@ use warren_shard::step::{Input, Local, QueueInfo, ToChannel};
 
 use super::node::{CHANNEL, ME, Node, QUEUE, elected, key};
 
-const QUEUE_AND_STREAM: [Kind; 2] = [Kind::Queue, Kind::Stream { max_age: None }];
+const QUEUE_AND_STREAM: [Kind; 2] = [Kind::Queue, Kind::stream(None)];
 
 struct Client {
     node: Node,
@@ -151,7 +151,7 @@ fn entries_have_the_layout_of_earlier_releases_until_all_nodes_read_format_3() {
 
 #[test]
 fn a_batch_occupies_its_offsets_in_a_stream_and_is_read_whole() {
-    let mut client = Client::new(Kind::Stream { max_age: None });
+    let mut client = Client::new(Kind::stream(None));
     let publish = client.publishing(&[batch(10), Envelope::default(), batch(5)]);
     let confirm = Confirm { first: 1, last: 16, offset: Some(Offset(0)) };
     assert_eq!(client.request(publish), [ToChannel::Confirmed(QUEUE, vec![confirm])]);
@@ -233,7 +233,7 @@ fn a_named_producer_outlives_its_session_and_its_leader() {
 
 #[test]
 fn an_unlogged_lookup_waits_only_for_earlier_requests() {
-    let mut client = Client::new(Kind::Stream { max_age: None });
+    let mut client = Client::new(Kind::stream(None));
     let (connection, channel) = CHANNEL;
     let named = |request, named| Local::Named { connection, channel, request, named: Box::new(named) };
     let lookup = || named(2, NamedRequest::Unlogged(Box::new(NamedRequest::Position("g".into()))));
@@ -267,7 +267,7 @@ fn a_stored_position_outlives_its_leader_and_takes_no_offset() {
 
 impl Client {
     fn with_authors(max_bytes: Option<u64>) -> Self {
-        let mut client = Self::new(Kind::Stream { max_age: None });
+        let mut client = Self::new(Kind::stream(None));
         client.rules = Arc::new(Rules { cluster_version: FORMAT_4, max_bytes, ..Rules::clone(&client.rules) });
         client.fail_over();
         client

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_queue::{KeyCompaction, Kind, Rules};
+use warren_queue::{KeyCompaction, Kind, Rules, StreamRules};
 use warren_replication::types::{Moment, Process};
 use warren_shard::Settings;
 use warren_shard::step::Input;
@@ -64,7 +64,10 @@ fn a_moved_replica_is_used_again_unless_it_could_revive_deleted_keys() {
     let compacted = |input| {
         let Input::Queue(mut info) = input else { unreachable!() };
         let compaction = Some(KeyCompaction { tombstone_retention: 1, ..KeyCompaction::default() });
-        info.rules = Arc::new(Rules { kind: Kind::Stream { max_age: None }, compaction, ..Rules::default() });
+        info.rules = Arc::new(Rules {
+            kind: Kind::Stream(StreamRules { compaction, ..StreamRules::default() }),
+            ..Rules::default()
+        });
         Input::Queue(info)
     };
     for (back, expected) in [

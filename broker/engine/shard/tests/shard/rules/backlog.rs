@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use warren_message::GroupKey;
-use warren_queue::{FORMAT_4, MAX_DUE};
+use warren_queue::{FORMAT_4, GroupRules, MAX_DUE, Priorities, QueueDedup};
 use warren_ranges::{MemoryPages, Pager, spilled_bytes};
 
 use super::*;
@@ -80,11 +80,21 @@ fn consumers_read_the_log_a_bounded_number_of_times() {
         PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode()
     }
     type Properties = fn(&mut StdRng) -> Bytes;
-    let grouped = || Rules { groups: Some(GroupKey::Id), ..Rules::default() };
+    let grouped = || Rules { groups: Some(GroupKey::Id.into()), ..Rules::default() };
     let cases: [(&str, Rules, Properties, f64); 7] = [
         ("plain", Rules::default(), |_| plain(), 1.5),
-        ("quorum", Rules { two_priorities: true, ..Rules::default() }, |it| priority(it.random_range(0..10)), 4.0),
-        ("priorities", Rules { max_priority: 9, ..Rules::default() }, |it| priority(it.random_range(0..10)), 14.0),
+        (
+            "quorum",
+            Rules { priorities: Priorities::NormalAndHigh, ..Rules::default() },
+            |it| priority(it.random_range(0..10)),
+            4.0,
+        ),
+        (
+            "priorities",
+            Rules { priorities: Priorities::UpTo(9), ..Rules::default() },
+            |it| priority(it.random_range(0..10)),
+            14.0,
+        ),
         ("few groups", grouped(), |it| group(it, 8), 4.0),
         ("many groups", grouped(), |it| group(it, 1_000), 6.0),
         ("one hot group", grouped(), |it| if it.random() { group(it, 1) } else { group(it, u32::MAX) }, 6.0),
@@ -166,8 +176,8 @@ fn deduplication_keys_are_freed_without_further_publishes() {
     };
     let keys = |node: &Node| node.shard.replica(QUEUE).unwrap().queue_state().keys().len();
     let rules = |window, releases_keys| {
-        let deduplicate = Some(DedupCache { window, values: u32::MAX });
-        Rules { deduplicate, releases_keys, cluster_version: FORMAT_4, ..Rules::default() }
+        let deduplicate = Some(QueueDedup { cache: DedupCache { window, values: u32::MAX }, releases_keys });
+        Rules { deduplicate, cluster_version: FORMAT_4, ..Rules::default() }
     };
     assert_eq!(keys(&backlog(rules(u64::MAX, true), 2_000, key)), 0, "the leader's index has these keys");
 
@@ -192,11 +202,16 @@ fn a_backlog_whose_state_is_on_disk_behaves_the_same() {
         }
         .encode()
     };
-    let run = |groups| {
-        let deduplicate = Some(DedupCache { window: u64::MAX, values: u32::MAX });
-        let rules = Rules { deduplicate, releases_keys: true, cluster_version: FORMAT_4, ..Rules::default() };
-        let mut node =
-            backlog(Rules { max_priority: 3, max_bytes: Some(1 << 40), groups, ..rules }, MESSAGES, everything);
+    let run = |key: Option<GroupKey>| {
+        let groups = key.map(GroupRules::from);
+        let deduplicate =
+            Some(QueueDedup { cache: DedupCache { window: u64::MAX, values: u32::MAX }, releases_keys: true });
+        let rules = Rules { deduplicate, cluster_version: FORMAT_4, ..Rules::default() };
+        let mut node = backlog(
+            Rules { priorities: Priorities::UpTo(3), max_bytes: Some(1 << 40), groups, ..rules },
+            MESSAGES,
+            everything,
+        );
         let (spilled, mut delivered) = (spilled_bytes(), Vec::new());
         while let Some((offset, ..)) = node.get() {
             node.request(Local::Settle(vec![offset], SettleReason::Acked));

@@ -21,7 +21,8 @@ fn messages_expire_on_time_after_the_clock_was_ahead() {
 
 #[test]
 fn keys_that_a_wrong_clock_has_stamped_never_reject_a_message() {
-    let mut node = Node::new(Rules { deduplicate: Some(DedupCache { window: 9_000, values: 9 }), ..Rules::default() });
+    let mut node =
+        Node::new(Rules { deduplicate: Some(DedupCache { window: 9_000, values: 9 }.into()), ..Rules::default() });
     node.clock_error = DAY;
     for key in ["a", "b"] {
         node.publish("during", &keyed(key));

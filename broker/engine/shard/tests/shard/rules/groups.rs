@@ -1,12 +1,12 @@
 //! Message groups.
 
 use warren_message::GroupKey;
-use warren_queue::{FORMAT_3, Retry};
+use warren_queue::{FORMAT_3, GroupRules, Retry};
 
 use super::*;
 
 fn grouped() -> Rules {
-    Rules { groups: Some(GroupKey::Id), ..Rules::default() }
+    Rules { groups: Some(GroupKey::Id.into()), ..Rules::default() }
 }
 
 /// Publishes messages whose group is their first letter, or none if that is `-`.
@@ -104,7 +104,7 @@ fn rules_enable_hold_and_disable_the_groups_of_a_backlog() {
         node.catalog();
         delivered(&node.replies)
     };
-    change(&mut node, Rules { hold_groups: true, ..grouped() });
+    change(&mut node, Rules { groups: Some(GroupRules { key: GroupKey::Id, is_held: true }), ..Rules::default() });
     node.consume();
     assert_eq!(node.ready(), 3);
     assert_eq!(change(&mut node, grouped()), ["a1", "b1"]);

@@ -1,10 +1,12 @@
 //! Priorities, expiry, dead letters, length limits and delays.
 
+use warren_queue::Priorities;
+
 use super::*;
 
 #[test]
 fn higher_priorities_come_first_and_returns_go_back_to_their_place() {
-    let mut node = Node::new(Rules { max_priority: 5, ..Rules::default() });
+    let mut node = Node::new(Rules { priorities: Priorities::UpTo(5), ..Rules::default() });
     for (body, level) in [("a0", 0), ("b3", 3), ("c9", 9), ("d5", 5), ("e3", 3)] {
         node.publish(body, &priority(level));
     }
@@ -179,7 +181,7 @@ fn kept_dead_letters_count_against_the_length_limits() {
 
 #[test]
 fn discarded_messages_are_counted_by_reason() {
-    let deduplicate = Some(DedupCache { window: 9_000, values: 9 });
+    let deduplicate = Some(DedupCache { window: 9_000, values: 9 }.into());
     let rules = Rules { max_length: Some(3), delivery_limit: Some(0), deduplicate, ..Rules::default() };
     let die = |node: &mut Node| {
         node.publish_all(&["too many", "too many", "rejected", "returned"]);

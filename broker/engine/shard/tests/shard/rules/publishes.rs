@@ -1,5 +1,7 @@
 //! Publishes that are refused or deduplicated, and notifications for publishers.
 
+use warren_queue::QueueDedup;
+
 use super::*;
 
 #[test]
@@ -57,7 +59,7 @@ fn refused_publishes_are_dead_lettered_with_reject_publish_dlx() {
 #[test]
 fn a_duplicate_is_confirmed_but_not_stored() {
     let cache = DedupCache { window: 1_000, values: 100 };
-    let mut node = Node::new(Rules { deduplicate: Some(cache), ..Rules::default() });
+    let mut node = Node::new(Rules { deduplicate: Some(cache.into()), ..Rules::default() });
     for (body, properties) in [("a", keyed("1")), ("b", keyed("2")), ("c", keyed("1")), ("d", plain()), ("e", plain())]
     {
         assert!(!refused(&node.publish(body, &properties)));
@@ -74,8 +76,8 @@ fn a_duplicate_is_confirmed_but_not_stored() {
 }
 
 fn releasing_keys() -> Node {
-    let deduplicate = Some(DedupCache { window: u64::MAX / 2, values: 100 });
-    Node::dead_lettering(Rules { deduplicate, releases_keys: true, ..Rules::default() })
+    let deduplicate = Some(QueueDedup { cache: DedupCache { window: u64::MAX / 2, values: 100 }, releases_keys: true });
+    Node::dead_lettering(Rules { deduplicate, ..Rules::default() })
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::ops::Range;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use warren_message::{Annotations, Envelope, GroupKey};
-use warren_queue::{FORMAT_3, FORMAT_4};
+use warren_queue::{FORMAT_3, FORMAT_4, Priorities};
 use warren_queue_messages::{Flow, ReadFrom, Reading};
 use warren_selector::{Dialect, Selector};
 
@@ -159,10 +159,10 @@ fn selectors_respect_priorities_and_groups_across_requeues_and_elections() {
     for seed in 0..20 {
         let mut random = StdRng::seed_from_u64(seed);
         let (has_groups, moves_back) = (seed % 2 == 0, seed % 4 > 1);
-        let groups = has_groups.then_some(GroupKey::Id);
+        let groups = has_groups.then_some(GroupKey::Id.into());
         let max_returns_in_place = moves_back.then_some(0);
         let mut node = Node::new(Rules {
-            max_priority: 2,
+            priorities: Priorities::UpTo(2),
             groups,
             max_returns_in_place,
             cluster_version: FORMAT_3,

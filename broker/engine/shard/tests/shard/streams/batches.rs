@@ -2,7 +2,7 @@
 
 use warren_convert::{CODEC, batch};
 use warren_message::{Envelope, Format};
-use warren_queue::{FORMAT_3, FORMAT_4};
+use warren_queue::{FORMAT_3, FORMAT_4, StreamRules};
 
 use super::*;
 
@@ -21,7 +21,11 @@ fn row(messages: &[(u8, bool)]) -> Vec<u8> {
 
 fn rules(cluster_version: u32) -> Rules {
     let compaction = Some(KeyCompaction { tombstone_retention: 1_000, ..KeyCompaction::default() });
-    Rules { kind: Kind::Stream { max_age: None }, compaction, cluster_version, ..Rules::default() }
+    Rules {
+        kind: Kind::Stream(StreamRules { compaction, ..StreamRules::default() }),
+        cluster_version,
+        ..Rules::default()
+    }
 }
 
 /// A stream with a batch of two messages, and then these single ones.

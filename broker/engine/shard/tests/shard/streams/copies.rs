@@ -1,7 +1,7 @@
 //! Messages that a restore or a former active site copies into the stream.
 
 use warren_message::{History, Origin, RemoteQueue};
-use warren_queue::FORMAT_4;
+use warren_queue::{FORMAT_4, StreamRules};
 
 use super::*;
 
@@ -46,7 +46,7 @@ fn compacted_away(offsets: std::ops::Range<u64>, time: u64) -> impl Iterator<Ite
 
 #[test]
 fn restored_messages_keep_their_times_for_searches_and_retention() {
-    let mut node = Node::new(Rules { kind: Kind::Stream { max_age: Some(500_000) }, ..rules() }, crate::settings());
+    let mut node = Node::new(Rules { kind: Kind::stream(Some(500_000)), ..rules() }, crate::settings());
     node.restore((0..50).map(|offset| saved(offset, 600_000 + offset * 1_000)), false);
     let elected = node.elected(2);
     node.turns(vec![elected]);
@@ -97,7 +97,10 @@ fn a_late_record_supersedes_only_other_late_records() {
     for cleaner_keys in [1, 100] {
         let settings = Settings { cleaner_keys, ..small() };
         let compaction = Some(KeyCompaction { min_lag: u64::MAX, ..KeyCompaction::default() });
-        let mut node = Node::new(Rules { compaction, ..rules() }, settings);
+        let mut node = Node::new(
+            Rules { kind: Kind::Stream(StreamRules { compaction, ..StreamRules::default() }), ..rules() },
+            settings,
+        );
         (0..3).for_each(|_| node.publish(1));
         node.restore([saved(1, 1), saved(2, 1), saved(3, 1), saved(4, 1)], true);
         node.publish(1);

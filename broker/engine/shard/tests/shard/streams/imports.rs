@@ -1,7 +1,7 @@
 //! Conditional appends of another system's log.
 
 use warren_message::Envelope;
-use warren_queue::FORMAT_4;
+use warren_queue::{FORMAT_4, RetentionMode, StreamRules};
 use warren_queue_messages::{Import, NamedRequest};
 
 use super::*;
@@ -89,8 +89,7 @@ fn a_stream_with_other_messages_refuses_imports() {
 
 #[test]
 fn imported_messages_age_from_their_timestamps_and_may_exceed_the_size_limit() {
-    let mut node =
-        node(Rules { kind: Kind::Stream { max_age: Some(500_000) }, max_bytes: Some(1_000), ..Rules::default() });
+    let mut node = node(Rules { kind: Kind::stream(Some(500_000)), max_bytes: Some(1_000), ..Rules::default() });
     node.import(part((0, 0, 100), 0..100));
     node.wait(3 * SECOND);
     assert_eq!(node.status().ready, 100);
@@ -100,8 +99,10 @@ fn imported_messages_age_from_their_timestamps_and_may_exceed_the_size_limit() {
 
 #[test]
 fn empty_offsets_at_the_start_of_a_topic_expire_only_with_a_message() {
-    let mut node =
-        node(Rules { kind: Kind::Stream { max_age: Some(500_000) }, kafka_retention: true, ..Rules::default() });
+    let mut node = node(Rules {
+        kind: Kind::Stream(StreamRules { max_age: Some(500_000), retention: RetentionMode::Kafka, compaction: None }),
+        ..Rules::default()
+    });
     node.import(part((0, 0, 100), [10, 99]));
     node.wait(60 * SECOND);
     assert_eq!(node.import(part((0, 0, 0), [])), Some((0, 100)));

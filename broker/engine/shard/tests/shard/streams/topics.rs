@@ -2,15 +2,14 @@
 
 use proptest::prelude::*;
 use warren_message::Envelope;
-use warren_queue::FORMAT_3;
+use warren_queue::{FORMAT_3, RetentionMode, StreamRules};
 
 use super::*;
 
 fn topic(max_age: Option<u64>, max_bytes: Option<u64>) -> Rules {
     Rules {
-        kind: Kind::Stream { max_age },
+        kind: Kind::Stream(StreamRules { max_age, retention: RetentionMode::Kafka, compaction: None }),
         max_bytes,
-        kafka_retention: true,
         cluster_version: FORMAT_3,
         ..Rules::default()
     }
@@ -114,7 +113,10 @@ fn the_maximum_lag_and_the_dirty_ratio_start_a_pass_early() {
     let (by_lag, by_ratio) =
         (KeyCompaction { max_lag: Some(2_000), ..plain }, KeyCompaction { dirty_per_mille: Some(1), ..plain });
     for (compaction, is_early) in [(plain, false), (by_lag, true), (by_ratio, true)] {
-        let rules = Rules { compaction: Some(compaction), ..Rules::default() };
+        let rules = Rules {
+            kind: Kind::Stream(StreamRules { compaction: Some(compaction), ..StreamRules::default() }),
+            ..Rules::default()
+        };
         let mut node = Node::new(rules, Settings { cleaner_delay: SECOND, ..crate::settings() });
         // The key is the last byte, so this message is never superseded.
         let large = Message { body: vec![b'x'; 1_200_000].into(), ..Message::default() };

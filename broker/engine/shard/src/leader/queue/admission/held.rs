@@ -23,7 +23,7 @@ pub(super) struct HeldPublishes {
 }
 
 pub(super) fn can_decide_all(shared: &Shared) -> bool {
-    shared.stage == Stage::Serving && !(shared.rules.releases_keys && shared.intake.has_more())
+    shared.stage == Stage::Serving && !(shared.rules.releases_keys() && shared.intake.has_more())
 }
 
 impl Admission {
@@ -35,7 +35,7 @@ impl Admission {
         let rules = &cx.shared.rules;
         // A restored message must not be delivered before its notes are applied.
         can_decide_all(cx.shared)
-            || !rules.releases_keys
+            || !rules.releases_keys()
                 && session.kind != SessionKind::Restore
                 && (self.uncommitted.certainly_fit(messages, rules, cx.log) || mutation::on(Mutation::RefuseEarly))
     }

@@ -88,7 +88,7 @@ impl Uncommitted {
         }
         if deduplicates {
             dedup_keys::terms(rules, messages, &mut terms);
-            if rules.releases_keys {
+            if rules.releases_keys() {
                 // A dead letter releases its key before it is settled, because it may be routed back here first.
                 let is_queued = |offset: u64| !queue.is_leaving(offset) && !state.refused().contains(offset);
                 let own = terms.keys.iter().filter_map(|keys| keys.first()).map(|(key, _)| *key);
