@@ -100,7 +100,7 @@ pub(crate) async fn run(
         _ = &mut signal => return Ok(Next::Exit),
     };
     let (own, stopped) = (config.clone(), Box::pin(stop.clone().cancelled_owned()));
-    let mut serving = Box::pin(crate::serve(config, log, on_serving, socket.as_mut(), stopped));
+    let mut serving = Box::pin(crate::serve::serve(config, log, on_serving, socket.as_mut(), stopped));
     let (mut next, mut checks) = (Next::Exit, JoinSet::new());
     loop {
         let OperationRequest { operation, reply } = tokio::select! {
