@@ -24,7 +24,7 @@ SHOVEL = json.dumps({
     "dest-uri": "amqp://", "dest-queue": TARGET, "ack-mode": "on-confirm",
 })
 TIMEOUT = 120
-GLANCE = 0.01
+POLL_INTERVAL = 0.01
 
 
 class Broker:
@@ -55,10 +55,10 @@ class Broker:
             with mover:
                 # From the first messages on: setting up is not moving.
                 while not (first := length(TARGET)):
-                    time.sleep(GLANCE)
+                    time.sleep(POLL_INTERVAL)
                 began = time.monotonic()
                 while length(TARGET) < self.messages:
-                    time.sleep(GLANCE)
+                    time.sleep(POLL_INTERVAL)
                 return (self.messages - first) / (time.monotonic() - began)
 
     @contextlib.contextmanager

@@ -24,7 +24,7 @@ public final class MessageSender {
   private final Bodies bodies;
   private final RapidSender rapid;
   private final Observations observations;
-  private final Duration patience;
+  private final Duration timeout;
 
   /** Replaces the broker in a {@link RecordedMessages}; otherwise null. */
   private final Consumer<OutgoingMessage> recorder;
@@ -35,7 +35,7 @@ public final class MessageSender {
     this.bodies = null;
     this.rapid = null;
     this.observations = null;
-    this.patience = null;
+    this.timeout = null;
   }
 
   /** The factory must have {@linkplain Channels#withConfirms confirms}. */
@@ -44,7 +44,7 @@ public final class MessageSender {
       Bodies bodies,
       RapidSender rapid,
       Observations observations,
-      Duration patience) {
+      Duration timeout) {
     this.recorder = null;
     this.rapid = rapid;
     this.template = new RabbitTemplate(connections);
@@ -54,7 +54,7 @@ public final class MessageSender {
     this.template.setReturnsCallback(returned -> {});
     this.bodies = bodies;
     this.observations = observations;
-    this.patience = patience;
+    this.timeout = timeout;
   }
 
   /** A message and where it goes. */
@@ -72,7 +72,7 @@ public final class MessageSender {
     if (recorder != null) {
       recorder.accept(message);
     } else if (message.isRapid()) {
-      observations.observe("warren.send", message, traced -> rapid.send(parcel(traced), patience));
+      observations.observe("warren.send", message, traced -> rapid.send(parcel(traced), timeout));
     } else {
       sendConfirmed(message);
     }
@@ -117,13 +117,13 @@ public final class MessageSender {
 
   /** Hands a message to the broker, and does not wait for its confirm. */
   Sending begin(Parcel parcel) {
-    return begin(List.of(parcel), patience).get(0);
+    return begin(List.of(parcel), timeout).get(0);
   }
 
   /** The same with several, in order, whose confirms are waited for that long. */
-  List<Sending> begin(List<Parcel> parcels, Duration patience) {
+  List<Sending> begin(List<Parcel> parcels, Duration timeout) {
     return publish(
-        parcels.stream().map(it -> new Sending(it, session, session.open(patience))).toList());
+        parcels.stream().map(it -> new Sending(it, session, session.open(timeout))).toList());
   }
 
   /** Repeats failed attempts, in order and with the same sequence numbers. */

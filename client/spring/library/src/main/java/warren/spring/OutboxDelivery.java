@@ -21,7 +21,7 @@ import warren.spring.Outbox.Status;
 final class OutboxDelivery {
 
   /** How long {@link #settle} waits: a queue that does not confirm holds up others so long. */
-  private static final Duration GLANCE = Duration.ofMillis(100);
+  private static final Duration SETTLE_WAIT = Duration.ofMillis(100);
 
   private static final Logger log = LoggerFactory.getLogger(OutboxDelivery.class);
 
@@ -78,16 +78,16 @@ final class OutboxDelivery {
   }
 
   /** Hands the messages of rows to the broker, in order. {@link #settle} is to follow. */
-  List<UnderWay> begin(List<OutboxRow> rows, Duration patience) {
+  List<UnderWay> begin(List<OutboxRow> rows, Duration timeout) {
     Results unreadable = new Results();
-    List<UnderWay> underWay = begin(rows, row -> null, patience, unreadable);
+    List<UnderWay> underWay = begin(rows, row -> null, timeout, unreadable);
     note(unreadable);
     return underWay;
   }
 
   /** The same, with a group for messages that name none. Unreadable rows go to the results. */
   List<UnderWay> begin(
-      List<OutboxRow> rows, Function<OutboxRow, String> group, Duration patience, Results results) {
+      List<OutboxRow> rows, Function<OutboxRow, String> group, Duration timeout, Results results) {
     List<OutboxRow> readable = new ArrayList<>(rows.size());
     List<Parcel> parcels = new ArrayList<>(rows.size());
     for (OutboxRow row : rows) {
@@ -107,7 +107,7 @@ final class OutboxDelivery {
                 row.number(), row.attempts() + 1, Status.GIVEN_UP, Duration.ZERO, e.getMessage()));
       }
     }
-    List<Sending> begun = sender.begin(parcels, patience);
+    List<Sending> begun = sender.begin(parcels, timeout);
     List<UnderWay> underWay = new ArrayList<>(begun.size());
     for (int place = 0; place < begun.size(); place++) {
       underWay.add(new UnderWay(readable.get(place), begun.get(place), begun.size() == 1));
@@ -121,7 +121,7 @@ final class OutboxDelivery {
    * send more at once.
    */
   boolean settle(List<UnderWay> underWay) throws InterruptedException {
-    long moment = System.nanoTime() + GLANCE.toNanos();
+    long moment = System.nanoTime() + SETTLE_WAIT.toNanos();
     for (UnderWay one : underWay) {
       one.sending().await(moment);
     }
@@ -162,7 +162,7 @@ final class OutboxDelivery {
     // The broker has closed the channel because of one of them: alone, each gets its own answer.
     for (UnderWay one : suspects) {
       Sending again = sender.resend(List.of(one.sending())).get(0);
-      again.await(System.nanoTime() + GLANCE.toNanos());
+      again.await(System.nanoTime() + SETTLE_WAIT.toNanos());
       underWay.add(new UnderWay(one.row(), again, true));
     }
     underWay.addAll(resend(interrupted));
