@@ -80,6 +80,7 @@ impl Rules {
     #[inline]
     #[must_use]
     pub const fn supports(&self, capability: Capability) -> bool {
+        debug_assert!(capability.is_in(crate::FORMAT_4), "the catalog's `rules_version` hides later capabilities");
         capability.is_in(self.cluster_version)
     }
 
