@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tracing::Instrument;
-use warren_amqp::{Method, Payload, ShortStr, basic};
-use warren_amqp_client::{CHANNEL, Client, ClientError};
+use warren_amqp::{Method, ShortStr, basic};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Content, Event};
 
 use crate::backoff::Backoff;
 use crate::inbox::AdmitError;
@@ -296,8 +296,6 @@ struct Session<F> {
     client: Client,
     consumer: Arc<Consumer>,
     handler: Arc<F>,
-    /// The delivery that is being received: its method, properties, body so far, and the number of missing bytes.
-    reading: Option<(basic::Deliver, Bytes, BytesMut, u64)>,
     /// Deliveries that wait for a free handler. The prefetch bounds their number.
     waiting: VecDeque<(u64, Delivery)>,
     handling: JoinSet<(u64, Outcome)>,
@@ -312,7 +310,7 @@ where
 {
     fn new(client: Client, consumer: Arc<Consumer>, handler: Arc<F>) -> Self {
         let (waiting, handling) = Default::default();
-        Self { client, consumer, handler, reading: None, waiting, handling, stop: watch::Sender::new(false) }
+        Self { client, consumer, handler, waiting, handling, stop: watch::Sender::new(false) }
     }
 
     async fn run(mut self, queue: ShortStr, stopped: &mut Stopped) -> Result<(), ClientError> {
@@ -384,31 +382,19 @@ where
     }
 
     fn read(&mut self) -> Result<(), ClientError> {
-        while let Some(frame) = self.client.next_frame()? {
-            match (frame.payload, self.reading.take()) {
-                (Payload::Method(Method::BasicDeliver(deliver)), _) => {
-                    self.reading = Some((deliver, Bytes::new(), BytesMut::new(), u64::MAX));
-                }
-                (Payload::Header(header), Some((deliver, ..))) => {
-                    let body =
-                        BytesMut::with_capacity(usize::try_from(header.body_size.min(1 << 20)).unwrap_or_default());
-                    self.reading = Some((deliver, header.properties, body, header.body_size));
-                }
-                (Payload::Body(part), Some((deliver, properties, mut body, missing))) => {
-                    body.extend_from_slice(&part);
-                    self.reading = Some((deliver, properties, body, missing.saturating_sub(part.len() as u64)));
+        while let Some(event) = self.client.next_event()? {
+            match event {
+                Event::Delivery(deliver, Content { properties, body }) => {
+                    // The application may retain the body, which must not keep the whole read buffer allocated.
+                    let body = if body.is_unique() { body } else { Bytes::copy_from_slice(&body) };
+                    let (exchange, key) = (deliver.exchange.as_str(), deliver.routing_key.as_str());
+                    let delivery =
+                        Delivery::new(&self.consumer.queue, exchange, key, deliver.redelivered, (properties, body));
+                    self.waiting.push_back((deliver.delivery_tag, delivery));
                 }
                 // The queue was deleted, or has a new leader.
-                (Payload::Method(Method::BasicCancel(_)), _) => {
-                    return Err(self.client.unexpected("end of the consumer"));
-                }
-                (_, reading) => self.reading = reading,
-            }
-            if let Some((deliver, properties, body, 0)) = self.reading.take_if(|(.., missing)| *missing == 0) {
-                let (exchange, key) = (deliver.exchange.as_str(), deliver.routing_key.as_str());
-                let content = (properties, body.freeze());
-                let delivery = Delivery::new(&self.consumer.queue, exchange, key, deliver.redelivered, content);
-                self.waiting.push_back((deliver.delivery_tag, delivery));
+                Event::Method(Method::BasicCancel(_)) => return Err(self.client.unexpected("basic.cancel")),
+                _ => {}
             }
         }
         Ok(())

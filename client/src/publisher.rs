@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
-use warren_amqp::{Method, Payload, Properties, Sequence, basic, confirm};
-use warren_amqp_client::{CHANNEL, Client, ClientError};
+use warren_amqp::{Method, Properties, Sequence, basic, confirm};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Event};
 
 use crate::message::Encoded;
 use crate::nodes::{Nodes, ReconnectBackoff};
@@ -139,8 +139,6 @@ pub(crate) struct PublishingConnection {
     unanswered: usize,
     /// The number of messages to send one at a time, to find the one that made the broker close the channel.
     suspects: usize,
-    /// A returned message whose header frame is expected next.
-    returning: Option<basic::Return>,
     /// Whether the broker has answered any message on this connection.
     has_answers: bool,
     /// The time of the last scan for timeouts.
@@ -192,7 +190,6 @@ impl PublishingConnection {
             first_tag: 1,
             unanswered: 0,
             suspects: 0,
-            returning: None,
             has_answers: false,
             last_expiry_scan: Instant::now(),
         }
@@ -300,7 +297,7 @@ impl PublishingConnection {
             }
         }
         unanswered.into_iter().rev().for_each(|sending| self.waiting.push_front(sending));
-        (self.first_tag, self.unanswered, self.returning) = (1, 0, None);
+        (self.first_tag, self.unanswered) = (1, 0);
         has_culprit
     }
 
@@ -331,6 +328,8 @@ impl PublishingConnection {
         let Method::ConfirmSelectOk(_) = client.call(CHANNEL, &confirm::Select::default()).await? else {
             return Err(client.unexpected("answer to confirm.select"));
         };
+        // Returned messages are identified by their properties.
+        client.truncate_bodies();
         let resumes = client.server_properties().get(Sequence::OFFERED) == Some(true.into());
         loop {
             self.fill(client, resumes);
@@ -411,15 +410,11 @@ impl PublishingConnection {
     }
 
     fn take_answers(&mut self, client: &mut Client) -> Result<(), ClientError> {
-        while let Some(frame) = client.next_frame()? {
-            match frame.payload {
-                Payload::Method(Method::BasicAck(ack)) => self.answer(ack.delivery_tag, ack.multiple, true),
-                Payload::Method(Method::BasicNack(nack)) => self.answer(nack.delivery_tag, nack.multiple, false),
-                Payload::Method(Method::BasicReturn(returned)) => self.returning = Some(returned),
-                Payload::Header(header) => {
-                    let Some(returned) = self.returning.take() else { continue };
-                    self.returned(&returned, &id_of(&header.properties));
-                }
+        while let Some(event) = client.next_event()? {
+            match event {
+                Event::Method(Method::BasicAck(ack)) => self.answer(ack.delivery_tag, ack.multiple, true),
+                Event::Method(Method::BasicNack(nack)) => self.answer(nack.delivery_tag, nack.multiple, false),
+                Event::Return(returned, content) => self.returned(&returned, &id_of(&content.properties)),
                 _ => {}
             }
         }

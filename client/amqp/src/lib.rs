@@ -2,10 +2,11 @@
 //! application library.
 //!
 //! A [`Client`] is one connection with one channel. It offers synchronous calls, and [`Client::turn`] for
-//! loops in which reading and writing never block each other. Callers take received frames with
-//! [`Client::next_frame`] and append outgoing ones to [`Client::out`], so that IO is done per batch.
+//! loops in which reading and writing never block each other. Callers take received methods and messages with
+//! [`Client::next_event`] and append outgoing frames to [`Client::out`], so that IO is done per batch.
 //! Clients of other protocols build on the same [`socket`].
 
+mod content;
 pub mod socket;
 mod transport;
 
@@ -19,6 +20,8 @@ use warren_amqp::{
     Value, channel, connection,
 };
 
+use content::Reassembler;
+pub use content::{Content, Event};
 pub use socket::{Connection, Socket, Turn};
 pub use transport::Transport;
 pub use warren_amqp::uri::{self, Mechanism, ServerName, TlsOptions, Uri, UriError};
@@ -109,6 +112,7 @@ pub struct ConnectOptions {
 pub struct Client {
     socket: Socket,
     reader: FrameReader,
+    reassembler: Reassembler,
     frame_max: u32,
     /// Zero disables heartbeats.
     heartbeat: Duration,
@@ -143,6 +147,7 @@ impl Client {
         let mut client = Self {
             socket,
             reader: FrameReader::new(FRAME_MAX),
+            reassembler: Reassembler::default(),
             frame_max: FRAME_MAX,
             heartbeat: Duration::ZERO,
             timeout: options.timeout,
@@ -276,14 +281,25 @@ impl Client {
         Ok(())
     }
 
-    /// Resets the heartbeat timeout. Call it while reading is paused, since silence means nothing then.
-    pub fn pass_over_silence(&mut self) {
-        self.socket.pass_over_silence();
-    }
-
     /// Accepts frames of up to this many bytes. Brokers exceed the negotiated size, because they cannot split a header.
     pub fn accept_frames_up_to(&mut self, bytes: u32) {
         self.reader.set_frame_max(bytes);
+    }
+
+    /// Makes [`Client::next_event`] fail if a body has more than this many bytes.
+    pub fn set_max_body_size(&mut self, bytes: u64) {
+        self.reassembler.max_body_size = Some(bytes);
+    }
+
+    /// Makes [`Client::next_event`] return each message with its first body frame, and discard the others uncopied.
+    pub fn truncate_bodies(&mut self) {
+        self.reassembler.truncates = true;
+    }
+
+    /// Whether the last message was truncated, and the rest of its body has not arrived yet.
+    #[must_use]
+    pub const fn is_discarding_body(&self) -> bool {
+        self.reassembler.is_discarding()
     }
 
     /// The negotiated maximum frame size.
@@ -317,7 +333,23 @@ impl Client {
         self.socket.poll_turn(turn, cx, &mut self.out, (&mut self.reader, FrameReader::buffer))
     }
 
-    /// The next received frame, if one is complete.
+    /// The next received method or message, if one is complete.
+    ///
+    /// # Errors
+    /// As for [`Client::next_frame`], or a message is malformed or too large.
+    #[inline]
+    pub fn next_event(&mut self) -> Result<Option<Event>, ClientError> {
+        while let Some(frame) = self.next_frame()? {
+            match self.reassembler.add(frame) {
+                Ok(None) => {}
+                Ok(event) => return Ok(event),
+                Err(error) => return Err(self.socket.failed(error)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next received frame, if one is complete. It bypasses reassembly, so it suits callers that ignore messages.
     ///
     /// # Errors
     /// The data is not a valid frame, or the broker closed the connection or the channel.

@@ -7,10 +7,9 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use warren_amqp::{Method, Payload, ShortStr, basic, confirm};
-use warren_amqp_client::{CHANNEL, Client, ClientError, Turn, Uri};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Content, Event, Turn, Uri};
 
 use super::endpoints::connect;
 use super::{LoadError, LoadFuture};
@@ -49,10 +48,6 @@ pub struct Mover {
     source: Client,
     target: Client,
     publish: basic::Publish,
-    /// The message whose body is incomplete.
-    properties: Bytes,
-    body: BytesMut,
-    missing: u64,
     /// Messages published. This is both the delivery tag at the source and the sequence number at
     /// the target of the last one, since both count from 1.
     published: u64,
@@ -81,16 +76,7 @@ impl Mover {
         };
         source.out.arguments(CHANNEL, &basic::Consume { queue: plan.from.clone(), nowait: true, ..Default::default() });
         let publish = basic::Publish { routing_key: plan.to.clone(), ..Default::default() };
-        let mut mover = Self {
-            source,
-            target,
-            publish,
-            properties: Bytes::new(),
-            body: BytesMut::new(),
-            missing: 0,
-            published: 0,
-            confirmed: VecDeque::new(),
-        };
+        let mut mover = Self { source, target, publish, published: 0, confirmed: VecDeque::new() };
         let (mut began, mut moved) = (Instant::now(), 0);
         while moved < plan.messages {
             if moved == 0 && mover.published == 0 {
@@ -126,37 +112,20 @@ impl Mover {
 
     fn take_deliveries(&mut self, limit: u64) -> Result<(), ClientError> {
         while self.published < limit
-            && let Some(frame) = self.source.next_frame()?
+            && let Some(event) = self.source.next_event()?
         {
-            match frame.payload {
-                Payload::Header(header) => {
-                    (self.properties, self.missing) = (header.properties, header.body_size);
-                    if self.missing == 0 {
-                        self.publish(&Bytes::new());
-                    }
-                }
-                Payload::Body(part) => {
-                    self.missing = self.missing.saturating_sub(part.len() as u64);
-                    if self.missing == 0 && self.body.is_empty() {
-                        self.publish(&part);
-                        continue;
-                    }
-                    self.body.extend_from_slice(&part);
-                    if self.missing == 0 {
-                        let body = self.body.split().freeze();
-                        self.publish(&body);
-                    }
-                }
-                Payload::Method(Method::BasicCancel(_)) => return Err(self.source.unexpected("basic.cancel")),
+            match event {
+                Event::Delivery(_, content) => self.publish(&content),
+                Event::Method(Method::BasicCancel(_)) => return Err(self.source.unexpected("basic.cancel")),
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn publish(&mut self, body: &Bytes) {
+    fn publish(&mut self, content: &Content) {
         let frame_max = self.target.frame_max();
-        self.target.out.publish(CHANNEL, &self.publish, &self.properties, body, frame_max);
+        self.target.out.publish(CHANNEL, &self.publish, &content.properties, &content.body, frame_max);
         self.published += 1;
         self.confirmed.push_back(false);
     }

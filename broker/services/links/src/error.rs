@@ -131,9 +131,6 @@ pub enum LinkError {
     /// A removed link could not deliver its last messages, for this reason.
     #[error("{0}")]
     Undelivered(String),
-    /// The message is larger than a link accepts.
-    #[error("source: a message of {0} bytes is too large")]
-    TooLarge(u64),
     /// Another cluster answers where the site was expected.
     #[error("source: the remote cluster is named '{found}', expected '{expected}'")]
     WrongCluster {

@@ -1,8 +1,7 @@
 //! The consuming end of a link in AMQP 0-9-1.
 
-use bytes::{Bytes, BytesMut};
-use warren_amqp::{FieldTable, Method, Payload, Properties, PropertiesBuilder, ShortStr, Value, basic, queue};
-use warren_amqp_client::{CHANNEL, Client, ClientError, Connection, Uri};
+use warren_amqp::{FieldTable, Method, Properties, PropertiesBuilder, ShortStr, Value, basic, queue};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Connection, Content, Event, Uri};
 use warren_broker::sites::supports_links;
 use warren_convert::stored;
 
@@ -15,8 +14,6 @@ use super::plan::{AckMode, Extent, Kind, LinkPlan, STREAM_OFFSET};
 
 /// The largest message body that a link accepts, in bytes.
 const MAX_BODY: u64 = 512 << 20;
-/// The maximum memory reserved for a body before it has arrived.
-const AHEAD: u64 = 1 << 20;
 /// Replaces an unlimited prefetch, which streams refuse.
 const STREAM_PREFETCH: u16 = 1000;
 
@@ -38,16 +35,7 @@ pub(super) struct Consumer {
     ready: u64,
     /// Whether a request for the queue's length is unanswered.
     asked: bool,
-    partial: Option<Partial>,
     consuming: bool,
-}
-
-#[derive(Debug)]
-struct Partial {
-    method: basic::Deliver,
-    properties: Bytes,
-    missing: u64,
-    body: BytesMut,
 }
 
 impl Consumer {
@@ -65,6 +53,7 @@ impl Consumer {
         let (mut client, declared) =
             endpoints::open_source(connector, uri, &name, &plan.source.from).await.map_err(LinkError::source)?;
         client.accept_frames_up_to(MAX_BODY as u32);
+        client.set_max_body_size(MAX_BODY);
         let is_stored = plan.source.site.is_some() && supports_links(client.server_properties());
         let is_stream = begin.is_some() || plan.source.consumer.get(STREAM_OFFSET).is_some();
         let mut source = Self {
@@ -87,7 +76,6 @@ impl Consumer {
             exclusive: plan.key.kind == Kind::Site,
             ready: declared.message_count.into(),
             asked: false,
-            partial: None,
             consuming: false,
         };
         if !source.no_ack {
@@ -123,66 +111,26 @@ impl Consumer {
         }
     }
 
-    fn next_delivery(&mut self) -> Result<Option<Delivery>, LinkError> {
-        while let Some(frame) = self.client.next_frame().map_err(LinkError::source)? {
-            match frame.payload {
-                Payload::Method(Method::BasicDeliver(method)) => {
-                    let (properties, body) = (Bytes::new(), BytesMut::new());
-                    self.partial = Some(Partial { method, properties, missing: 0, body });
-                }
-                Payload::Header(header) => {
-                    let Some(partial) = &mut self.partial else { continue };
-                    if header.body_size > MAX_BODY {
-                        return Err(LinkError::TooLarge(header.body_size));
-                    }
-                    partial.properties = header.properties;
-                    partial.missing = header.body_size;
-                    if header.body_size == 0 {
-                        return Ok(self.partial.take().map(|partial| partial.into_delivery(Bytes::new())));
-                    }
-                }
-                Payload::Body(part) => {
-                    if let Some(delivery) = self.body(part)? {
-                        return Ok(Some(delivery));
-                    }
-                }
-                Payload::Method(Method::BasicCancel(_)) => return Err(LinkError::Cancelled),
-                Payload::Method(Method::QueueDeclareOk(ok)) => {
-                    self.asked = false;
-                    self.ready = ok.message_count.into();
-                }
-                Payload::Method(Method::ConnectionBlocked(_) | Method::ConnectionUnblocked(_)) => {}
-                Payload::Method(other) if frame.channel == CHANNEL => {
-                    tracing::debug!(?other, "ignoring an unexpected method from the link's source");
-                }
-                _ => {}
-            }
+    fn delivery(&self, method: basic::Deliver, Content { properties, body }: Content) -> Delivery {
+        let mut delivery = Delivery {
+            tag: method.delivery_tag,
+            redelivered: method.redelivered,
+            exchange: method.exchange,
+            routing_key: method.routing_key,
+            is_amqp10: false,
+            is_stored: self.is_stored,
+            properties,
+            body,
+            offset: None,
+            checksum: 0,
+        };
+        if self.is_stream {
+            let headers = Properties::parse(&delivery.properties).ok().and_then(|properties| properties.headers());
+            let offset = headers.and_then(|headers| headers.get(STREAM_OFFSET)?.as_i64());
+            delivery.offset = offset.and_then(|offset| u64::try_from(offset).ok());
+            delivery.checksum = checksum(&delivery);
         }
-        Ok(None)
-    }
-
-    /// Adds a part of a body. A body that comes in one frame, as nearly all do, is not copied.
-    fn body(&mut self, part: Bytes) -> Result<Option<Delivery>, LinkError> {
-        let Some(partial) = &mut self.partial else { return Ok(None) };
-        let length = part.len() as u64;
-        if length > partial.missing {
-            return Err(LinkError::source(self.client.unexpected("body longer than its declared size")));
-        }
-        if partial.body.is_empty() && length == partial.missing {
-            return Ok(self.partial.take().map(|partial| partial.into_delivery(part)));
-        }
-        if partial.body.is_empty() {
-            partial.body.reserve(usize::try_from(partial.missing.min(AHEAD)).unwrap_or(0));
-        }
-        partial.body.extend_from_slice(&part);
-        partial.missing -= length;
-        if partial.missing > 0 {
-            return Ok(None);
-        }
-        Ok(self.partial.take().map(|mut partial| {
-            let body = std::mem::take(&mut partial.body).freeze();
-            partial.into_delivery(body)
-        }))
+        delivery
     }
 }
 
@@ -248,14 +196,19 @@ impl Source for Consumer {
     }
 
     fn next(&mut self) -> Result<Option<Delivery>, LinkError> {
-        let mut delivery = self.next_delivery()?.map(|delivery| Delivery { is_stored: self.is_stored, ..delivery });
-        if let Some(delivery) = delivery.as_mut().filter(|_| self.is_stream) {
-            let headers = Properties::parse(&delivery.properties).ok().and_then(|properties| properties.headers());
-            let offset = headers.and_then(|headers| headers.get(STREAM_OFFSET)?.as_i64());
-            delivery.offset = offset.and_then(|offset| u64::try_from(offset).ok());
-            delivery.checksum = checksum(delivery);
+        while let Some(event) = self.client.next_event().map_err(LinkError::source)? {
+            match event {
+                Event::Delivery(method, content) => return Ok(Some(self.delivery(method, content))),
+                Event::Method(Method::BasicCancel(_)) => return Err(LinkError::Cancelled),
+                Event::Method(Method::QueueDeclareOk(ok)) => {
+                    self.asked = false;
+                    self.ready = ok.message_count.into();
+                }
+                Event::Method(Method::ConnectionBlocked(_) | Method::ConnectionUnblocked(_)) | Event::Return(..) => {}
+                Event::Method(other) => tracing::debug!(?other, "ignoring an unexpected method from the link's source"),
+            }
         }
-        Ok(delivery)
+        Ok(None)
     }
 
     fn acknowledge(&mut self, tag: u64, multiple: bool) {
@@ -272,23 +225,6 @@ impl Source for Consumer {
 
     fn close(self: Box<Self>) -> Closing {
         Box::pin(self.client.close())
-    }
-}
-
-impl Partial {
-    fn into_delivery(self, body: Bytes) -> Delivery {
-        Delivery {
-            tag: self.method.delivery_tag,
-            redelivered: self.method.redelivered,
-            exchange: self.method.exchange,
-            routing_key: self.method.routing_key,
-            is_amqp10: false,
-            is_stored: false,
-            properties: self.properties,
-            body,
-            offset: None,
-            checksum: 0,
-        }
     }
 }
 

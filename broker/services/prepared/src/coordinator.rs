@@ -9,16 +9,15 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
-use warren_amqp::{Method, ShortStr, basic, confirm, queue};
-use warren_amqp_client::{CHANNEL, Client, Turn, Uri};
+use warren_amqp::{Method, Properties, ShortStr, basic, confirm, queue};
+use warren_amqp_client::{CHANNEL, Client, Event, Turn, Uri};
 use warren_broker::catalog::staging::HELD;
 use warren_links::Connector;
 use warren_membership::Membership;
 use warren_policy::Prepared;
 
 use super::error::Failure;
-use super::inbox::{Event, Inbox};
-use super::message::{self, Message, Request};
+use super::message::{self, Identity, Message, Request};
 use super::publisher::{Address, PendingPublishes};
 use super::read_progress::ReadProgress;
 use super::undecided::{Purpose, Room, Step, Ticket, Undecided};
@@ -123,7 +122,6 @@ struct Run<'a> {
     plan: &'a Plan,
     membership: &'a Membership,
     client: Client,
-    inbox: Inbox,
     publisher: PendingPublishes,
     reading: ReadProgress,
     undecided: Undecided,
@@ -136,7 +134,6 @@ impl<'a> Run<'a> {
             plan,
             membership,
             client,
-            inbox: Inbox::default(),
             publisher: PendingPublishes::default(),
             reading: ReadProgress::default(),
             undecided: Undecided::new(plan.settings.clone(), ROOM, Instant::now()),
@@ -150,11 +147,8 @@ impl<'a> Run<'a> {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut drained_by: Option<Instant> = None;
         loop {
-            while let Some(event) = self.inbox.next(&mut self.client)? {
-                // Messages that a stopped coordinator still receives are left for the next one.
-                if drained_by.is_none() || matches!(event, Event::Answer { .. } | Event::Returned(_)) {
-                    self.take(event);
-                }
+            while let Some(event) = self.client.next_event()? {
+                self.on_event(event, drained_by.is_some())?;
             }
             if is_blocked(&self.plan.vhost) {
                 self.undecided.alarmed(Instant::now());
@@ -183,24 +177,34 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn take(&mut self, event: Event) {
-        let now = Instant::now();
+    /// While the coordinator drains, deliveries are left unacknowledged for its successor.
+    fn on_event(&mut self, event: Event, is_draining: bool) -> Result<(), Failure> {
         match event {
-            Event::Delivery { tag, properties, body } => {
+            Event::Delivery(basic::Deliver { delivery_tag: tag, .. }, content) if !is_draining => {
                 self.reading.take();
-                match message::read(properties, body) {
-                    Request::Prepared(message) => self.undecided.prepared(tag, message, now),
+                match message::read(content.properties, content.body) {
+                    Request::Prepared(message) => self.undecided.prepared(tag, message, Instant::now()),
                     Request::Decision(id, decision) => self.undecided.decided(tag, &id, decision),
                     Request::Neither(message, why) => self.undecided.strange(tag, message, why),
                 }
             }
-            Event::Returned(address) => self.publisher.returned(address),
-            Event::Answer { sequence, multiple, taken } => {
-                for (ticket, arrived) in self.publisher.answered(sequence, multiple, taken) {
-                    self.answer(ticket, arrived, now);
-                }
+            Event::Return(basic::Return { exchange, routing_key: key, .. }, content) => {
+                let id = Properties::parse(&content.properties).map(|properties| Identity::of(&properties));
+                self.publisher.returned(Address { exchange, key, id: id.unwrap_or_default() });
             }
-            Event::Length(ready) => self.reading.length(ready),
+            Event::Method(Method::BasicAck(ack)) => self.on_confirm(ack.delivery_tag, ack.multiple, true),
+            Event::Method(Method::BasicNack(nack)) => self.on_confirm(nack.delivery_tag, nack.multiple, false),
+            Event::Method(Method::QueueDeclareOk(ok)) if !is_draining => self.reading.length(ok.message_count.into()),
+            Event::Method(Method::BasicCancel(_)) => return Err(Failure::Cancelled),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_confirm(&mut self, sequence: u64, multiple: bool, is_ack: bool) {
+        let now = Instant::now();
+        for (ticket, arrived) in self.publisher.answered(sequence, multiple, is_ack) {
+            self.answer(ticket, arrived, now);
         }
     }
 

@@ -10,12 +10,11 @@
 //! - `coordinator.rs` runs one: it connects, reads, publishes and acknowledges
 //! - `undecided.rs` decides what happens to each message. It does no I/O and reads no clock
 //! - `message.rs` reads what applications send, and writes the headers of what the broker sends
-//! - `inbox.rs` puts messages together from frames; `publisher.rs` matches publishes and confirms;
-//!   `read_progress.rs` tracks how far the queue has been read
+//! - `publisher.rs` matches publishes and confirms
+//! - `read_progress.rs` tracks how far the queue has been read
 
 mod coordinator;
 mod error;
-mod inbox;
 mod message;
 mod publisher;
 mod read_progress;

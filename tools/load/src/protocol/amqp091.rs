@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Method, Payload, PropertiesBuilder, Value, basic, confirm};
-use warren_amqp_client::{CHANNEL, Client, ClientError, Connection};
+use warren_amqp_client::{CHANNEL, Client, ClientError, Connection, Event};
 
 use super::{Closing, Received, Receiver, Sender};
 use crate::{ConsumerPlan, Groups, PublisherPlan, Stamp};
@@ -79,43 +79,9 @@ pub(super) struct Consuming {
     client: Client,
     no_ack: bool,
     single_acks: bool,
-    assembly: Assembly,
-    acknowledged: u64,
-}
-
-/// Follows the frames of deliveries. A message counts with the first part of its body, even if the rest never arrives.
-#[derive(Default)]
-struct Assembly {
-    /// The delivery whose body is incomplete, and how many bytes are missing.
-    current: Option<basic::Deliver>,
-    missing: u64,
-    is_counted: bool,
-    /// The delivery tag of the last complete message.
+    /// The delivery tag of the last message that was counted.
     last_tag: u64,
-}
-
-impl Assembly {
-    #[inline]
-    fn add(&mut self, payload: Payload) -> Option<Received> {
-        let mut received = None;
-        match payload {
-            Payload::Body(body) => {
-                let redelivered = self.current.as_ref()?.redelivered;
-                if !std::mem::replace(&mut self.is_counted, true) {
-                    received = Some(Received::Message { stamp: Stamp::read(&body), redelivered });
-                }
-                self.missing = self.missing.saturating_sub(body.len() as u64);
-            }
-            Payload::Header(header) => (self.missing, self.is_counted) = (header.body_size, false),
-            Payload::Method(Method::BasicDeliver(deliver)) => (self.current, self.missing) = (Some(deliver), u64::MAX),
-            Payload::Method(Method::BasicCancel(_)) => return Some(Received::Cancellation),
-            _ => {}
-        }
-        if let Some(deliver) = self.current.take_if(|_| self.missing == 0) {
-            self.last_tag = deliver.delivery_tag;
-        }
-        received
-    }
+    acknowledged: u64,
 }
 
 impl Consuming {
@@ -130,7 +96,9 @@ impl Consuming {
         let Method::BasicConsumeOk(_) = client.call(CHANNEL, &consume).await? else {
             return Err(client.unexpected("reply to basic.consume"));
         };
-        Ok(Self { client, no_ack, single_acks: plan.single_acks, assembly: Assembly::default(), acknowledged: 0 })
+        // Only the stamp is needed. A message counts with its first body frame, even if the rest never arrives.
+        client.truncate_bodies();
+        Ok(Self { client, no_ack, single_acks: plan.single_acks, last_tag: 0, acknowledged: 0 })
     }
 }
 
@@ -140,16 +108,25 @@ impl Receiver for Consuming {
     }
 
     fn next(&mut self) -> Result<Option<Received>, ClientError> {
-        while let Some(frame) = self.client.next_frame()? {
-            if let Some(received) = self.assembly.add(frame.payload) {
-                return Ok(Some(received));
+        while let Some(event) = self.client.next_event()? {
+            match event {
+                Event::Delivery(deliver, content) => {
+                    self.last_tag = deliver.delivery_tag;
+                    if !content.body.is_empty() {
+                        let stamp = Stamp::read(&content.body);
+                        return Ok(Some(Received::Message { stamp, redelivered: deliver.redelivered }));
+                    }
+                }
+                Event::Method(Method::BasicCancel(_)) => return Ok(Some(Received::Cancellation)),
+                _ => {}
             }
         }
         Ok(None)
     }
 
     fn acknowledge(&mut self) -> bool {
-        let last = self.assembly.last_tag;
+        // Only complete messages are acknowledged.
+        let last = self.last_tag.saturating_sub(self.client.is_discarding_body().into());
         let before = std::mem::replace(&mut self.acknowledged, last);
         if before < last && !self.no_ack {
             let first = if self.single_acks { before + 1 } else { last };
@@ -160,28 +137,5 @@ impl Receiver for Consuming {
 
     fn close(self: Box<Self>) -> Closing {
         Box::pin(self.client.close())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use warren_amqp::ContentHeader;
-
-    use super::*;
-    use crate::{Bodies, STAMP_SIZE};
-
-    #[test]
-    fn a_message_counts_with_its_first_part_and_is_acknowledged_after_its_last() {
-        let (mut assembly, stamp) = (Assembly::default(), Stamp { run: 7, publisher: 0, sequence: 0, intended: 0 });
-        let body = Bodies::new(STAMP_SIZE + 10).stamped(&stamp);
-        assembly.add(Payload::Method(Method::BasicDeliver(basic::Deliver { delivery_tag: 1, ..Default::default() })));
-        assembly.add(Payload::Header(ContentHeader {
-            class: 60,
-            body_size: body.len() as u64,
-            properties: Bytes::new(),
-        }));
-        let message = Received::Message { stamp: Some(stamp), redelivered: false };
-        assert_eq!((assembly.add(Payload::Body(body.slice(..STAMP_SIZE))), assembly.last_tag), (Some(message), 0));
-        assert_eq!((assembly.add(Payload::Body(body.slice(STAMP_SIZE..))), assembly.last_tag), (None, 1));
     }
 }

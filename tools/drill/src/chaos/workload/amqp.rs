@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::Rng;
-use warren_amqp::{
-    FieldTable, Method, Payload, Properties, PropertiesBuilder, ShortStr, Value, basic, confirm, queue, tx,
-};
-use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Connection as _};
+use warren_amqp::{FieldTable, Method, Properties, PropertiesBuilder, ShortStr, Value, basic, confirm, queue, tx};
+use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Connection as _, Content, Event};
 
 use super::flow::{Client, OPTIONS};
 use crate::chaos::ledger::{Delivery, Message};
@@ -97,9 +95,9 @@ async fn send(
         unanswered.insert(*tag, message.sequence);
     }
     while !unanswered.is_empty() {
-        let (last, multiple, is_confirm) = match next_payload(connection).await? {
-            Payload::Method(Method::BasicAck(ack)) => (ack.delivery_tag, ack.multiple, true),
-            Payload::Method(Method::BasicNack(nack)) => (nack.delivery_tag, nack.multiple, false),
+        let (last, multiple, is_confirm) = match next_event(connection).await? {
+            Event::Method(Method::BasicAck(ack)) => (ack.delivery_tag, ack.multiple, true),
+            Event::Method(Method::BasicNack(nack)) => (nack.delivery_tag, nack.multiple, false),
             _ => continue,
         };
         unanswered.retain(|tag, sequence| {
@@ -113,10 +111,10 @@ async fn send(
     Ok(())
 }
 
-pub(super) async fn next_payload(connection: &mut Connection) -> Result<Payload, ClientError> {
+pub(super) async fn next_event(connection: &mut Connection) -> Result<Event, ClientError> {
     loop {
-        if let Some(frame) = connection.next_frame()? {
-            return Ok(frame.payload);
+        if let Some(event) = connection.next_event()? {
+            return Ok(event);
         }
         connection.turn(std::future::pending()).await?;
     }
@@ -180,8 +178,8 @@ pub(super) async fn forward(client: Client) -> Result<(), ClientError> {
         .call(CHANNEL, &basic::Consume { queue: ShortStr::truncated(client.name()), ..Default::default() })
         .await?;
     loop {
-        let ((deliver, properties, body), frame_max) = (next_delivery(&mut connection).await?, connection.frame_max());
-        connection.out.publish(CHANNEL, &publish, &properties, &body.into(), frame_max);
+        let ((deliver, content), frame_max) = (next_delivery(&mut connection).await?, connection.frame_max());
+        connection.out.publish(CHANNEL, &publish, &content.properties, &content.body, frame_max);
         connection.out.ack(CHANNEL, deliver.delivery_tag, false);
         // A failed commit closes the channel.
         connection.out.arguments(CHANNEL, &tx::Commit);
@@ -197,7 +195,7 @@ pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), Client
     let (queue, arguments) = (ShortStr::truncated(&queue), start.unwrap_or_default());
     connection.call(CHANNEL, &basic::Consume { queue, arguments, ..Default::default() }).await?;
     loop {
-        let (deliver, properties, body) = next_delivery(&mut connection).await?;
+        let (deliver, Content { properties, body }) = next_delivery(&mut connection).await?;
         let delivery_tag = deliver.delivery_tag;
         if matches!(mode, Mode::Slow | Mode::SlowDeadLetters) && !client.running.is_draining() {
             tokio::time::sleep(SLOW.0).await;
@@ -223,25 +221,12 @@ fn stream_offset(properties: &Bytes) -> Option<u64> {
     Properties::parse(properties).ok()?.headers()?.get("x-stream-offset")?.as_i64()?.try_into().ok()
 }
 
-pub(super) async fn next_delivery(
-    connection: &mut Connection,
-) -> Result<(basic::Deliver, Bytes, Vec<u8>), ClientError> {
-    let deliver = loop {
-        match next_payload(connection).await? {
-            Payload::Method(Method::BasicDeliver(deliver)) => break deliver,
-            Payload::Method(Method::BasicCancel(_)) => return Err(connection.socket().failed("cancelled")),
+pub(super) async fn next_delivery(connection: &mut Connection) -> Result<(basic::Deliver, Content), ClientError> {
+    loop {
+        match next_event(connection).await? {
+            Event::Delivery(deliver, content) => return Ok((deliver, content)),
+            Event::Method(Method::BasicCancel(_)) => return Err(connection.socket().failed("cancelled")),
             _ => {}
         }
-    };
-    let Payload::Header(header) = next_payload(connection).await? else {
-        return Err(connection.unexpected("frame after basic.deliver"));
-    };
-    let mut body = Vec::new();
-    while (body.len() as u64) < header.body_size {
-        let Payload::Body(part) = next_payload(connection).await? else {
-            return Err(connection.unexpected("frame in a body"));
-        };
-        body.extend_from_slice(&part);
     }
-    Ok((deliver, header.properties, body))
 }

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use warren_amqp::{Method, Payload, PropertiesBuilder, ShortStr, basic, confirm, queue};
-use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Uri};
+use warren_amqp::{Method, PropertiesBuilder, ShortStr, basic, confirm, queue};
+use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Event, Uri};
 
-use super::amqp::{next_delivery, next_payload};
+use super::amqp::{next_delivery, next_event};
 use super::flow::OPTIONS;
 
 /// The name of the queue that exists before a fault, and the prefix of the queues that probes declare.
@@ -59,7 +59,7 @@ async fn await_fast_confirms(
     loop {
         let (sent, frame_max) = (Instant::now(), connection.frame_max());
         connection.out.publish(CHANNEL, &method, &properties, &body, frame_max);
-        let Payload::Method(Method::BasicAck(_)) = next_payload(connection).await? else {
+        let Event::Method(Method::BasicAck(_)) = next_event(connection).await? else {
             return Err(connection.unexpected("answer to a publish"));
         };
         times.extend(Some(sent.elapsed()).filter(|time| *time < limit || !times.is_empty()));
