@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -11,9 +12,11 @@ use tokio::time::Instant;
 use super::{GRACE, MAX_BATCH, MAX_IN_FLIGHT, MIN_SIZE, Row, Shared, Store, one_batch};
 use crate::stop::{Stopped, until_stopped};
 
-/// The delay before the first poll for a commit, and the maximum delay between polls.
-const FIRST_POLL: Duration = Duration::from_millis(1);
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The delays between polls for a commit.
+const POLL: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(1))
+    .with_max_delay(Duration::from_millis(50))
+    .without_max_times();
 /// The minimum time between polls, so that a busy database gets fewer, larger queries. An isolated message is not
 /// delayed.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -37,7 +40,7 @@ pub(super) async fn run<S: Store>(
     // The first number of the next poll. It passes large rows whose transactions are still open.
     let mut first = 0;
     let (mut batches, room) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
-    let mut pause = FIRST_POLL;
+    let mut delays = POLL.build();
     let mut next_poll = Instant::now();
     loop {
         let mut new = Vec::new();
@@ -46,9 +49,9 @@ pub(super) async fn run<S: Store>(
                 if count == 0 {
                     break;
                 }
-                pause = FIRST_POLL;
+                delays = POLL.build();
             }
-            () = tokio::time::sleep(pause), if !waiting.is_empty() => pause = (pause * 2).min(MAX_POLL_INTERVAL),
+            () = tokio::time::sleep(delays.next().unwrap_or_default()), if !waiting.is_empty() => {}
             () = until_stopped(&mut stopped) => break,
         }
         tokio::time::sleep_until(next_poll).await;
@@ -100,7 +103,7 @@ pub(super) async fn run<S: Store>(
             shared.settle(shared.end(begun).await).await;
             drop(taken);
         });
-        pause = FIRST_POLL;
+        delays = POLL.build();
     }
     while batches.join_next().await.is_some() {}
 }

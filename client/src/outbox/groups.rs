@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -23,16 +24,22 @@ const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// Runs until the outbox stops, and finishes the messages in flight.
 pub(super) async fn run<S: Store>(shared: &Arc<Shared<S>>, mut stopped: Stopped) {
     let mut groups = Groups { shared, runs: JoinSet::new(), busy: HashSet::new(), bytes: 0, after: Vec::new() };
-    let mut pause = MIN_PAUSE;
+    let idle = ExponentialBuilder::new().with_min_delay(2 * MIN_PAUSE).with_max_delay(MAX_PAUSE).without_max_times();
+    let mut delays = idle.build();
     while !is_stopped(&stopped) {
         let began = Instant::now();
         let has_progress = shared.note("cannot look for groups", groups.sweep(&stopped).await) == Some(true);
-        pause = if has_progress { MIN_PAUSE } else { (2 * pause).min(MAX_PAUSE) };
+        let pause = if has_progress {
+            delays = idle.build();
+            MIN_PAUSE
+        } else {
+            delays.next().unwrap_or(MAX_PAUSE)
+        };
         // A sweep over many blocked groups takes long, and must not keep the database busy.
         sleep(if has_progress { MIN_PAUSE } else { began.elapsed().clamp(MIN_PAUSE, 10 * MAX_PAUSE) }).await;
         tokio::select! {
             () = sleep(pause - MIN_PAUSE) => {}
-            () = shared.saved_in_group.notified() => pause = MIN_PAUSE,
+            () = shared.saved_in_group.notified() => delays = idle.build(),
             () = until_stopped(&mut stopped) => {}
         }
     }

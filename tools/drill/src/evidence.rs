@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use serde::Serialize;
 use warren_http_client::model::DrainView;
 use warren_local_cluster::Interrupts;
@@ -10,9 +11,11 @@ use warren_replication::plural;
 
 use crate::FaultError;
 
-/// The first pause between two observations. It doubles, so a fast effect adds little to the measured times.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const MAX_PAUSE: Duration = Duration::from_millis(100);
+/// The delays between observations. They start short, so a fast effect adds little to the measured times.
+const POLL: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(2))
+    .with_max_delay(Duration::from_millis(100))
+    .without_max_times();
 
 /// The observed effect of a fault, a repair or an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -72,7 +75,7 @@ impl Evidence {
         interrupts: &Interrupts,
         mut observe: impl FnMut() -> Result<Observation, FaultError>,
     ) -> Result<Self, FaultError> {
-        let (fault, deadline, mut pause) = (fault.to_string(), Instant::now() + timeout, FIRST_PAUSE);
+        let (fault, deadline, mut delays) = (fault.to_string(), Instant::now() + timeout, POLL.build());
         loop {
             let state = match observe() {
                 Ok(Observation::Effect(observed)) => return Ok(Self { fault, observed }),
@@ -88,8 +91,7 @@ impl Evidence {
                 let observed = format!("after {} s, {state}", timeout.as_secs());
                 return Err(FaultError::NoEffect { fault, observed });
             }
-            std::thread::sleep(pause);
-            pause = MAX_PAUSE.min(pause * 2);
+            std::thread::sleep(delays.next().unwrap_or_default());
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::time::Instant;
 
 use super::ends::Delivery;
@@ -14,9 +15,11 @@ use super::ends::Delivery;
 /// The limits on the parked messages that are kept in memory.
 const MAX_PARKED: usize = 100;
 const MAX_PARKED_BYTES: u64 = 256 << 20;
-/// The first and the longest pause. Each retry costs a new connection.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// The delays between retries. Each retry costs a new connection.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_secs(1))
+    .with_max_delay(Duration::from_secs(60))
+    .without_max_times();
 
 #[derive(Debug, Default)]
 pub(super) struct Quarantine {
@@ -24,7 +27,7 @@ pub(super) struct Quarantine {
     parked: Vec<Delivery>,
     /// The tags of parked messages whose contents were dropped.
     dropped: Vec<u64>,
-    pause: Duration,
+    delays: Option<ExponentialBackoff>,
     retry_at: Option<Instant>,
 }
 
@@ -55,8 +58,7 @@ impl Quarantine {
         }
         self.parked.push(delivery.detached());
         if self.retry_at.is_none() {
-            self.pause = (self.pause * 2).clamp(FIRST_PAUSE, MAX_PAUSE);
-            self.retry_at = Some(now + self.pause);
+            self.retry_at = self.delays.get_or_insert_with(|| BACKOFF.build()).next().map(|delay| now + delay);
         }
         true
     }

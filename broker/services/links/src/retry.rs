@@ -8,16 +8,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::time::Instant;
 use warren_amqp::ShortStr;
 
 use super::ends::Delivery;
 
-/// How long a way rests after a refusal. The pause doubles with each further one.
-const PAUSE: Duration = Duration::from_millis(50);
-/// The longest pause: a blocked way is retried at least this often, as one message costs next to
-/// nothing.
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The delays after consecutive refusals. The maximum is short, because a retry costs only one message.
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(Duration::from_secs(1))
+    .without_max_times();
 
 /// Exchange and routing key.
 type Way = (ShortStr, ShortStr);
@@ -45,7 +46,7 @@ struct Lane {
     /// Messages with this sequence number or a higher one were published after the last refusal
     /// was known.
     since: u64,
-    pause: Duration,
+    delays: ExponentialBackoff,
     until: Option<Instant>,
 }
 
@@ -84,7 +85,7 @@ impl RetryBacklog {
             window: 1,
             unanswered: 0,
             since: 0,
-            pause: PAUSE,
+            delays: BACKOFF.build(),
             until: None,
         });
         lane.waiting.insert(delivery.tag, Waiting { delivery: delivery.detached(), was_published: true });
@@ -93,8 +94,7 @@ impl RetryBacklog {
         lane.window = 1;
         // Messages that were already on their way then are refused for the same reason.
         if number >= lane.since {
-            lane.until = Some(now + lane.pause);
-            lane.pause = (lane.pause * 2).min(MAX_PAUSE);
+            lane.until = lane.delays.next().map(|delay| now + delay);
             lane.since = next;
         }
     }
@@ -106,7 +106,7 @@ impl RetryBacklog {
         }
         let way = way(delivery);
         let Some(lane) = self.ways.get_mut(&way) else { return };
-        lane.pause = PAUSE;
+        lane.delays = BACKOFF.build();
         lane.unanswered -= usize::from(again);
         if number >= lane.since {
             lane.window += 1;

@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -31,9 +32,10 @@ const TICK: Duration = Duration::from_millis(250);
 /// How long a stopped coordinator waits for the answers to its last publishes, and for the end of
 /// its connection.
 const DRAIN: Duration = Duration::from_secs(2);
-/// The first and the longest wait before it connects again.
-const RECONNECT_DELAY: Duration = Duration::from_millis(100);
-const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
+const RECONNECT: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(Duration::from_secs(2))
+    .without_max_times();
 /// A run that lasted this long resets the backoff.
 const WELL: Duration = Duration::from_secs(10);
 /// When a queue moves, the last coordinator has it for a moment. Only failures after that are
@@ -74,7 +76,7 @@ pub(crate) async fn run(
     is_blocked: IsBlocked,
     stop: CancellationToken,
 ) {
-    let (mut failures, mut wait) = (0_u32, RECONNECT_DELAY);
+    let (mut failures, mut delays) = (0_u32, RECONNECT.build());
     while !stop.is_cancelled() {
         let begun = Instant::now();
         let opened = tokio::select! {
@@ -87,7 +89,7 @@ pub(crate) async fn run(
         };
         let Err(error) = ran else { return };
         if begun.elapsed() >= WELL {
-            (failures, wait) = (0, RECONNECT_DELAY);
+            (failures, delays) = (0, RECONNECT.build());
         }
         failures += 1;
         if failures > USUAL && failures.is_power_of_two() {
@@ -95,10 +97,7 @@ pub(crate) async fn run(
         } else {
             debug!(of = %plan, %error, failures, "prepared-message coordinator interrupted");
         }
-        tokio::select! {
-            () = sleep(wait) => wait = (wait * 2).min(MAX_RECONNECT_DELAY),
-            () = stop.cancelled() => return,
-        }
+        stop.run_until_cancelled(sleep(delays.next().unwrap_or_default())).await;
     }
 }
 

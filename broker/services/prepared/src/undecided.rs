@@ -10,6 +10,7 @@ mod parked;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use warren_policy::{End, Prepared};
@@ -21,10 +22,11 @@ use super::message::{Decision, Identity, Message};
 /// For how long after a start a decision may overtake its message. The broker gives the messages
 /// of a dead node back much sooner.
 const UNSETTLED: Duration = Duration::from_secs(30);
-/// How long a message waits after it was refused. The pause doubles with each further refusal.
-const PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// The delays after consecutive failed publishes of a message.
+const RETRY: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(250))
+    .with_max_delay(Duration::from_secs(10))
+    .without_max_times();
 
 /// Why a message with a `message_id` that another one has is held.
 const AMBIGUOUS: &str = "another prepared message has its message_id";
@@ -95,7 +97,7 @@ struct PreparedMessage {
     /// How many questions about it have arrived.
     asked: u32,
     /// Refusals in a row.
-    refusals: u32,
+    refusals: u8,
     /// When something is to be done. `None`: now, or after an answer.
     due: Option<Instant>,
 }
@@ -307,9 +309,9 @@ impl Undecided {
             }
             (_, true) => return self.finish(ticket.tag),
             (_, false) => {
-                let doubled = PAUSE.saturating_mul(1_u32.checked_shl(held.refusals).unwrap_or(u32::MAX));
-                held.refusals += 1;
-                doubled.min(MAX_PAUSE)
+                let delay = RETRY.build().nth(held.refusals.into());
+                held.refusals = held.refusals.saturating_add(1);
+                delay.unwrap_or_default()
             }
         };
         self.wake(ticket.tag, now + wait);

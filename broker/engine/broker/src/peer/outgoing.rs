@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use prost::Message as _;
-use rand::Rng;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::sleep;
@@ -302,7 +302,10 @@ pub(super) async fn dial_all(links: Arc<Inner>, mut peers: watch::Receiver<Vec<(
 
 async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
     let (shortest, longest) = links.config.backoff;
-    let mut backoff = shortest;
+    // Jitter adds up to 100 %, so the series uses half of the nominal delays.
+    let series = ExponentialBuilder::new().with_min_delay(shortest / 2).with_max_delay(longest / 2);
+    let backoff = series.with_jitter().without_max_times();
+    let mut delays = backoff.build();
     let mut last_error = String::new();
     loop {
         let mut outgoing = Outgoing { links: &links, node, address, is_accepted: false };
@@ -317,11 +320,9 @@ async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
             last_error = error;
         }
         if is_accepted {
-            backoff = shortest;
+            delays = backoff.build();
         }
-        let jitter = rand::rng().random_range(0.5..1.0);
-        sleep(backoff.mul_f64(jitter)).await;
-        backoff = (backoff * 2).min(longest);
+        sleep(delays.next().unwrap_or(longest)).await;
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use rustc_hash::FxHashMap;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -102,8 +103,9 @@ impl ClosingConnection {
 /// cluster agrees. If the process exits first, the queues are deleted when the node registers again.
 async fn delete_exclusive_queues(broker: Arc<dyn Broker>, mut proposals: JoinSet<ProposalResult>, owner: Owner) {
     while proposals.join_next().await.is_some() {}
-    let mut delay = MIN_RETRY;
-    loop {
+    for delay in
+        ExponentialBuilder::new().with_min_delay(MIN_RETRY).with_max_delay(MAX_RETRY).without_max_times().build()
+    {
         match broker.propose(events::BROKER, Command::DropOwned { owner }).await {
             Ok(_) => return,
             Err(ProposalError::Refused(refusal)) => {
@@ -113,7 +115,6 @@ async fn delete_exclusive_queues(broker: Arc<dyn Broker>, mut proposals: JoinSet
             Err(ProposalError::Unavailable(why)) => {
                 debug!(why, "cannot delete the exclusive queues of a closed connection yet");
                 tokio::time::sleep(delay).await;
-                delay = (delay * 2).min(MAX_RETRY);
             }
         }
     }
