@@ -1,11 +1,11 @@
-//! How fast messages are sent, beside the loop that one writes with `lapin`; and how fast an outbox
-//! is, beside the commits of its database alone. Both take turns, and the middle ratio counts.
+//! Compares the library's send rate with a plain `lapin` loop, and the outbox's rate with plain database commits. The
+//! two sides alternate, and the median ratio is reported.
 //!
 //! `cargo bench --package warren-client --features postgres,sqlite --bench beside_lapin -- URI [DATABASE] [KIND…]`
 //!
 //! Both have one connection, the same bodies, the same number of unconfirmed messages, and
 //! persistent messages where they are confirmed. A database is `postgres://…`; without one it is an
-//! SQLite file in the folder for temporary files.
+//! SQLite file in the temporary directory.
 
 #![allow(missing_docs)]
 
@@ -25,9 +25,9 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 const ROUNDS: usize = 9;
 const MESSAGES: u32 = 50_000;
 const COMMITS: u32 = 4_000;
-/// Transactions at the same time.
+/// The number of concurrent transactions.
 const TASKS: u32 = 8;
-/// Unconfirmed messages at most.
+/// The maximum number of unconfirmed messages.
 const WINDOW: usize = 1000;
 const BODY: [u8; 200] = [b'x'; 200];
 const QUEUE: &str = "warren-client-bench";
@@ -36,10 +36,10 @@ const QUEUE: &str = "warren-client-bench";
 async fn main() -> Outcome<()> {
     // Cargo adds `--bench`.
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
-    let said = |scheme: &str| arguments.iter().find(|argument| argument.starts_with(scheme)).cloned();
+    let url_with = |scheme: &str| arguments.iter().find(|argument| argument.starts_with(scheme)).cloned();
     let kinds: Vec<&String> = arguments.iter().filter(|argument| !argument.contains("://")).collect();
     let is_wanted = |kind: &str| kinds.is_empty() || kinds.iter().any(|wanted| *wanted == kind);
-    let uri = said("amqp").unwrap_or_else(|| "amqp://guest:guest@localhost".to_owned());
+    let uri = url_with("amqp").unwrap_or_else(|| "amqp://guest:guest@localhost".to_owned());
 
     let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
     let broker = Broker::to(&uri).window(WINDOW).connect().await?;
@@ -50,19 +50,19 @@ async fn main() -> Outcome<()> {
             let mut rates = Vec::new();
             for round in 0..=ROUNDS {
                 let pair =
-                    in_turn(round, with_warren(&broker, &connection, kind), with_lapin(&connection, kind, with_ids));
+                    alternate(round, with_warren(&broker, &connection, kind), with_lapin(&connection, kind, with_ids));
                 rates.push(pair.await?);
             }
-            say(kind.name(), other, rates);
+            report(kind.name(), other, rates);
         }
     }
     if is_wanted("reliable") {
-        anew(&connection).await?;
-        match said("postgres") {
+        recreate_queue(&connection).await?;
+        match url_with("postgres") {
             Some(url) => reliable(&broker, Postgres::new(sqlx::PgPool::connect(&url).await?)).await?,
             None => {
-                let folder = tempfile::tempdir()?;
-                reliable(&broker, Sqlite::open(folder.path().join("bench.db")).await?).await?;
+                let directory = tempfile::tempdir()?;
+                reliable(&broker, Sqlite::open(directory.path().join("bench.db")).await?).await?;
             }
         }
     }
@@ -88,8 +88,8 @@ impl Kind {
     }
 }
 
-/// One after the other; who is first changes with every round.
-async fn in_turn<T>(
+/// Runs both sides in sequence, alternating the order between rounds.
+async fn alternate<T>(
     round: usize,
     ours: impl Future<Output = Outcome<T>>,
     theirs: impl Future<Output = Outcome<T>>,
@@ -102,17 +102,16 @@ async fn in_turn<T>(
     }
 }
 
-/// Prints the middle of the ratios with its rates, and the lowest and highest ratio. The first round
-/// does not count: it warms both up.
-fn say(kind: &str, other: &str, rates: Vec<(f64, f64)>) {
+/// Prints the median ratio with its rates, and the range of ratios. The first round is a warm-up and is ignored.
+fn report(kind: &str, other: &str, rates: Vec<(f64, f64)>) {
     let mut rates = Vec::from_iter(rates.into_iter().skip(1));
     rates.sort_by(|(a, b), (c, d)| (a / b).total_cmp(&(c / d)));
     let ratio = |place: usize| rates[place].0 / rates[place].1;
-    let (middle, last) = (rates.len() / 2, rates.len() - 1);
-    let (rate, beside) = rates[middle];
+    let (median, last) = (rates.len() / 2, rates.len() - 1);
+    let (rate, baseline) = rates[median];
     println!(
-        "{kind:<12} {rate:>8.0}/s   {other:<15} {beside:>8.0}/s   ratio {:.2} ({:.2} to {:.2})",
-        ratio(middle),
+        "{kind:<12} {rate:>8.0}/s   {other:<15} {baseline:>8.0}/s   ratio {:.2} ({:.2} to {:.2})",
+        ratio(median),
         ratio(0),
         ratio(last)
     );
@@ -122,8 +121,8 @@ fn rate(count: u32, since: Instant) -> f64 {
     f64::from(count) / since.elapsed().as_secs_f64()
 }
 
-/// A channel, and the queue anew.
-async fn anew(connection: &Connection) -> Outcome<Channel> {
+/// Recreates the queue, and returns a new channel.
+async fn recreate_queue(connection: &Connection) -> Outcome<Channel> {
     let channel = connection.create_channel().await?;
     channel.queue_delete(QUEUE.into(), QueueDeleteOptions::default()).await?;
     let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
@@ -131,8 +130,8 @@ async fn anew(connection: &Connection) -> Outcome<Channel> {
     Ok(channel)
 }
 
-/// Waits until so many messages are in the queue.
-async fn arrived(channel: &Channel, count: u32) -> Outcome<()> {
+/// Waits until the queue has `count` messages.
+async fn wait_for_length(channel: &Channel, count: u32) -> Outcome<()> {
     let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
     while channel.queue_declare(QUEUE.into(), passive, FieldTable::default()).await?.message_count() < count {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -142,7 +141,7 @@ async fn arrived(channel: &Channel, count: u32) -> Outcome<()> {
 
 /// `with_ids` gives each message an id and a timestamp, as the library does.
 async fn with_lapin(connection: &Connection, kind: Kind, with_ids: bool) -> Outcome<f64> {
-    let channel = anew(connection).await?;
+    let channel = recreate_queue(connection).await?;
     let is_confirmed = kind != Kind::Rapid;
     if is_confirmed {
         channel.confirm_select(ConfirmSelectOptions::default()).await?;
@@ -162,13 +161,13 @@ async fn with_lapin(connection: &Connection, kind: Kind, with_ids: bool) -> Outc
     });
     sends.buffered(WINDOW).try_for_each(async |()| Ok(())).await?;
     if !is_confirmed {
-        arrived(&channel, MESSAGES).await?;
+        wait_for_length(&channel, MESSAGES).await?;
     }
     Ok(rate(MESSAGES, since))
 }
 
 async fn with_warren(broker: &Broker, connection: &Connection, kind: Kind) -> Outcome<f64> {
-    let channel = anew(connection).await?;
+    let channel = recreate_queue(connection).await?;
     let message = || Message::to_queue(QUEUE).body(&BODY[..]);
     let since = Instant::now();
     match kind {
@@ -176,7 +175,7 @@ async fn with_warren(broker: &Broker, connection: &Connection, kind: Kind) -> Ou
             for _ in 0..MESSAGES {
                 broker.send(message().rapid()).await?;
             }
-            arrived(&channel, MESSAGES).await?;
+            wait_for_length(&channel, MESSAGES).await?;
         }
         Kind::Confirmed => {
             let sends = stream::iter(0..MESSAGES).map(|_| broker.send(message()));
@@ -193,7 +192,7 @@ async fn with_warren(broker: &Broker, connection: &Connection, kind: Kind) -> Ou
 
 /// A database with a table for orders.
 trait Orders: Store + Clone {
-    async fn make(&self) -> Outcome<()>;
+    async fn create_table(&self) -> Outcome<()>;
 
     /// Commits an order, with a message if there is an outbox.
     fn order(&self, outbox: Option<&Outbox<Self>>, group: Option<u32>) -> impl Future<Output = Outcome<()>> + Send
@@ -204,7 +203,7 @@ trait Orders: Store + Clone {
 macro_rules! orders {
     ($database:ty) => {
         impl Orders for $database {
-            async fn make(&self) -> Outcome<()> {
+            async fn create_table(&self) -> Outcome<()> {
                 sqlx::raw_sql("create table bench_orders (id integer)").execute(self.pool()).await?;
                 Ok(())
             }
@@ -227,27 +226,27 @@ orders!(Postgres);
 orders!(Sqlite);
 
 async fn reliable<D: Orders>(broker: &Broker, database: D) -> Outcome<()> {
-    database.make().await?;
+    database.create_table().await?;
     let outbox = Outbox::open(broker.clone(), database.clone(), "bench").await?;
     let mut rates = Vec::new();
     for round in 0..=ROUNDS {
-        rates.push(in_turn(round, sent(&database, &outbox, 0), commits(&database, None, 0)).await?);
+        rates.push(alternate(round, sent(&database, &outbox, 0), commits(&database, None, 0)).await?);
     }
-    say("reliable", "commits alone", rates);
-    // A stopped outbox writes its rows, and nobody reads or deletes them.
+    report("reliable", "commits alone", rates);
+    // A stopped outbox writes rows, but never reads or deletes them.
     let stopped = Outbox::open(broker.clone(), database.clone(), "stopped").await?;
     stopped.clone().stop().await;
     let mut rates = Vec::new();
     for round in 0..=ROUNDS {
-        rates.push(in_turn(round, sent(&database, &outbox, 0), commits(&database, Some(&stopped), 0)).await?);
+        rates.push(alternate(round, sent(&database, &outbox, 0), commits(&database, Some(&stopped), 0)).await?);
     }
-    say("reliable", "both rows alone", rates);
+    report("reliable", "both rows alone", rates);
     for (name, groups) in [("1,000 groups", 1000), ("one group", 1)] {
         let mut rates = Vec::new();
         for round in 0..=ROUNDS {
-            rates.push(in_turn(round, sent(&database, &outbox, groups), sent(&database, &outbox, 0)).await?);
+            rates.push(alternate(round, sent(&database, &outbox, groups), sent(&database, &outbox, 0)).await?);
         }
-        say(name, "no groups", rates);
+        report(name, "no groups", rates);
     }
     outbox.stop().await;
     Ok(())
@@ -263,7 +262,7 @@ async fn sent<D: Orders>(database: &D, outbox: &Outbox<D>, groups: u32) -> Outco
     Ok(rate(COMMITS, since))
 }
 
-/// Business transactions of several tasks, with messages in so many groups.
+/// Runs business transactions concurrently, with messages spread over `groups` groups.
 async fn commits<D: Orders>(database: &D, outbox: Option<&Outbox<D>>, groups: u32) -> Outcome<f64> {
     let since = Instant::now();
     let mut tasks = JoinSet::new();

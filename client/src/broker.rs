@@ -88,9 +88,16 @@ impl Options {
 
     /// Sets the timeout for sending a message, including any reconnection. Default: 30 s.
     #[must_use]
-    pub fn patience(mut self, time: Duration) -> Self {
-        self.send_timeout = time;
+    pub fn send_timeout(mut self, timeout: Duration) -> Self {
+        self.send_timeout = timeout;
         self
+    }
+
+    /// An alias of [`Self::send_timeout`].
+    #[deprecated(note = "use `send_timeout`")]
+    #[must_use]
+    pub fn patience(self, time: Duration) -> Self {
+        self.send_timeout(time)
     }
 
     /// Connects to one of the nodes. If a connection is lost later, the client reconnects automatically.

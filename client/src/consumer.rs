@@ -368,7 +368,7 @@ where
             Ok((tag, Outcome::Rejected)) => self.client.out.nack(CHANNEL, tag, false, false),
             Ok((_, Outcome::Left)) => {}
             // Only a shutdown of the runtime cancels a handler's task.
-            Err(error) => tracing::error!(queue = self.consumer.queue, %error, "a handler was ended"),
+            Err(error) => tracing::error!(queue = self.consumer.queue, %error, "a handler was cancelled"),
         }
     }
 

@@ -133,7 +133,7 @@ fn now() -> i64 {
 
 /// An optimistic update has failed, because another transaction has changed the row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the row was changed by somebody else meanwhile")]
+#[error("the row was changed concurrently")]
 pub struct Stale;
 
 /// Checks the result of an optimistic update of the form `… where id = ? and version = ?`, given the number of affected

@@ -47,7 +47,7 @@ impl Lease {
             };
             match asked.await {
                 Ok(Method::BasicConsumeOk(_)) => return Ok(Self { client }),
-                Ok(_) => return Err(client.unexpected("answer to basic.consume").into()),
+                Ok(_) => return Err(client.unexpected("reply to basic.consume").into()),
                 Err(ClientError::Closed { code: ACCESS_REFUSED, text, .. }) if text.to_string().contains(IN_USE) => {}
                 // A missing permission can be granted later, but nothing else would reveal why the holder never starts.
                 Err(error @ ClientError::Closed { .. }) => {

@@ -27,7 +27,7 @@ const SCHEMA: &str = "schema-id";
 #[derive(Debug, thiserror::Error)]
 pub enum MessageError {
     /// A name or property exceeds AMQP's limit of 255 bytes.
-    #[error("{what} has {length} octets; AMQP allows 255")]
+    #[error("{what} has {length} bytes; AMQP allows 255")]
     TooLong {
         /// A description of the name or property.
         what: &'static str,
@@ -514,8 +514,8 @@ mod tests {
     fn a_name_that_is_too_long_is_identified_in_the_error() {
         let long = "ä".repeat(200);
         let refused = |message: Message| message.encode().unwrap_err().to_string();
-        assert_eq!(refused(Message::to(&long, "k")), "the exchange's name has 400 octets; AMQP allows 255");
-        assert_eq!(refused(Message::to("x", "k").id(&long)), "the message's id has 400 octets; AMQP allows 255");
+        assert_eq!(refused(Message::to(&long, "k")), "the exchange's name has 400 bytes; AMQP allows 255");
+        assert_eq!(refused(Message::to("x", "k").id(&long)), "the message's id has 400 bytes; AMQP allows 255");
         assert!(refused(Message::to("x", "k").header(&long, 1)).starts_with("the name of a header"));
         let nested = serde_json::json!([{ &long: 1 }]);
         assert!(refused(Message::to("x", "k").header("nested", nested)).starts_with("the name of a header"));

@@ -326,7 +326,7 @@ impl PublishingConnection {
 
     async fn publish(&mut self, client: &mut Client, stopped: &mut Stopped) -> Result<(), ClientError> {
         let Method::ConfirmSelectOk(_) = client.call(CHANNEL, &confirm::Select::default()).await? else {
-            return Err(client.unexpected("answer to confirm.select"));
+            return Err(client.unexpected("reply to confirm.select"));
         };
         // Returned messages are identified by their properties.
         client.truncate_bodies();

@@ -122,7 +122,7 @@ impl Topology {
                 }
             };
             if !matches!(answer, Method::ExchangeDeclareOk(_) | Method::QueueDeclareOk(_) | Method::QueueBindOk(_)) {
-                return Err(client.unexpected("answer to a declaration").into());
+                return Err(client.unexpected("reply to a declaration").into());
             }
         }
         Ok(())

@@ -139,7 +139,7 @@ impl Client {
         Self::open(Socket::new(transport, uri), options).await
     }
 
-    /// The same over a socket.
+    /// Logs in over a connected socket, and opens the channel.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -181,7 +181,7 @@ impl Client {
         let start_ok = connection::StartOk {
             client_properties: properties.into_iter().collect(),
             mechanism: ShortStr::truncated(mechanism.name()),
-            response: self.proof(mechanism),
+            response: self.sasl_response(mechanism),
             ..Default::default()
         };
         self.out.arguments(0, &start_ok);
@@ -210,7 +210,7 @@ impl Client {
     fn mechanism(&self, offered: &Bytes) -> Result<Mechanism, ClientError> {
         let Some(first) = self.uri().mechanisms.first() else { return Ok(Mechanism::Plain) };
         let is_offered =
-            |wanted: &Mechanism| offered.split(|octet| *octet == b' ').any(|one| one == wanted.name().as_bytes());
+            |wanted: &Mechanism| offered.split(|byte| *byte == b' ').any(|one| one == wanted.name().as_bytes());
         let found = self.uri().mechanisms.iter().copied().find(is_offered);
         found.ok_or_else(|| ClientError::NoMechanism {
             uri: self.uri().clone().into(),
@@ -219,7 +219,7 @@ impl Client {
         })
     }
 
-    fn proof(&self, mechanism: Mechanism) -> Bytes {
+    fn sasl_response(&self, mechanism: Mechanism) -> Bytes {
         let (user, password) = (&self.uri().username, &self.uri().password);
         match mechanism {
             Mechanism::Plain => Bytes::from([&[0], user.as_bytes(), &[0], password.as_bytes()].concat()),

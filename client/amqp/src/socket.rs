@@ -159,7 +159,7 @@ impl Socket {
     }
 
     /// Resets the heartbeat timeout. Call it while reading is paused, since silence means nothing then.
-    pub fn pass_over_silence(&mut self) {
+    pub fn reset_heartbeat_timeout(&mut self) {
         self.last_read = Instant::now();
     }
 

@@ -30,7 +30,7 @@ impl Health {
     /// The usual argument of [`problem`](Self::problem).
     pub const MAX_AGE: Duration = Duration::from_secs(60);
 
-    /// Says what is wrong, if a message is unroutable, was given up, or has waited for longer than `max_age`.
+    /// Describes the problem if a message is unroutable, was given up, or has waited for longer than `max_age`.
     #[must_use]
     pub fn problem(&self, max_age: Duration) -> Option<String> {
         let failed = self.counts.iter().filter(|(status, count)| **status != Status::Sending && **count > 0);
@@ -45,7 +45,7 @@ impl Health {
     }
 }
 
-/// What this process has seen that the table does not show.
+/// Observations of this process that are not stored in the table.
 #[derive(Debug, Default)]
 pub(super) struct Observations {
     /// The last error of a background task, and when it was logged.

@@ -32,7 +32,7 @@ async fn send_due<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
     }
 }
 
-/// Sends one batch of due messages. Returns whether to look for more at once.
+/// Sends one batch of due messages. Returns whether to poll again immediately.
 async fn send_batch<S: Store>(shared: &Shared<S>) -> bool {
     let (store, now) = (&shared.store, after(Duration::ZERO));
     let due = match shared.has_groups() {

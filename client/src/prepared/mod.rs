@@ -13,7 +13,7 @@ use crate::{Broker, SendError};
 
 const ROUTING_KEY: &str = "x-routing-key";
 const PREPARED: &str = "x-prepared";
-/// Tells apart the attempts to prepare a message with one id, so that a decision applies to one of them.
+/// Distinguishes the attempts to prepare a message with one id, so that a decision applies to one of them.
 const ATTEMPT: &str = "x-prepared-attempt";
 
 /// The application's answer to a check-back for a prepared message.

@@ -26,7 +26,7 @@ pub trait Store: Send + Sync + 'static {
     /// The connection of the caller's transaction.
     type Connection: Send;
 
-    /// Creates the tables if they are missing, and returns a random id that this database keeps for good.
+    /// Creates the tables if they are missing, and returns a random id that this database keeps permanently.
     fn identify(&self) -> impl Future<Output = Result<String, DatabaseError>> + Send;
 
     /// Records an attempt in the caller's transaction. `now` is in milliseconds since 1970.

@@ -1,5 +1,4 @@
-//! Ten faults that home-made message components tend to have. Each test shows that one of them is not
-//! here, with a broker and a database of its own.
+//! Ten common defects of hand-written messaging code. Each test rules out one, with its own broker and database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -22,7 +21,7 @@ struct Shop {
     database: Sqlite,
     outbox: Outbox<Sqlite>,
     // Dropped last.
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
     node: Cluster,
 }
 
@@ -35,11 +34,11 @@ impl Shop {
         let node = Cluster::start(1).kill_on_drop();
         let broker = Broker::connect(&node.uris()).await.unwrap();
         broker.declare(&topology).await.unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let database = Sqlite::open(folder.path().join("shop.db")).await.unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let database = Sqlite::open(directory.path().join("shop.db")).await.unwrap();
         let outbox = Outbox::open_with(broker.clone(), database.clone(), "shop", retries).await.unwrap();
         sqlx::raw_sql("create table orders (id integer)").execute(database.pool()).await.unwrap();
-        Self { broker, database, outbox, _folder: folder, node }
+        Self { broker, database, outbox, _directory: directory, node }
     }
 
     fn pool(&self) -> &SqlitePool {
@@ -55,7 +54,7 @@ impl Shop {
         transaction.commit().await.unwrap();
     }
 
-    /// What comes to a queue.
+    /// Consumes a queue into a channel.
     fn listen(&self, queue: &str) -> (Running, mpsc::UnboundedReceiver<Delivery>) {
         let (to, got) = mpsc::unbounded_channel();
         let running = self.broker.consumer(queue).run(move |delivery| {
@@ -65,28 +64,27 @@ impl Shop {
         (running, got)
     }
 
-    /// Waits until the outbox has so many messages of each status.
-    async fn has(&self, counts: &[(Status, i64)]) {
+    /// Waits until the outbox has these message counts per status.
+    async fn wait_for_counts(&self, counts: &[(Status, i64)]) {
         let counts = BTreeMap::from_iter(counts.iter().copied());
         until("the outbox settles", async || self.outbox.count().await.unwrap() == counts).await;
     }
 }
 
-async fn until(what: &str, mut look: impl AsyncFnMut() -> bool) {
+async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let wait = async {
-        while !look().await {
+        while !condition().await {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("in vain: {what}"));
+    timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
 async fn next(got: &mut mpsc::UnboundedReceiver<Delivery>) -> Delivery {
-    timeout(TIMEOUT, got.recv()).await.expect("a message comes").unwrap()
+    timeout(TIMEOUT, got.recv()).await.expect("a message arrives").unwrap()
 }
 
-/// The message was written by another connection than the business data, so that one of them could
-/// be there without the other.
+/// Defect: the message and the business data use separate connections, so only one of them may be committed.
 #[tokio::test]
 async fn a_message_is_sent_if_and_only_if_the_business_data_is_committed() {
     let shop = Shop::open(Topology::new().queue("orders")).await;
@@ -106,22 +104,22 @@ async fn a_message_is_sent_if_and_only_if_the_business_data_is_committed() {
     let orders: Vec<i64> = sqlx::query_scalar("select id from orders").fetch_all(shop.pool()).await.unwrap();
     assert_eq!(orders, [2]);
     // There is nothing left that could still be sent.
-    shop.has(&[]).await;
+    shop.wait_for_counts(&[]).await;
     // On a busy machine it may have been sent twice, but nothing else was sent.
     while let Ok(again) = got.try_recv() {
         assert_eq!(again.json::<i64>().unwrap(), 2);
     }
 }
 
-/// The first message to an exchange decided for all later ones whether confirms were heard. Reliable
-/// messages after a rapid one were sent again and again, and then counted as failed.
+/// Defect: the first message to an exchange determines whether all later ones use confirms. Reliable messages after a
+/// rapid one are resent repeatedly, and then fail.
 #[tokio::test]
 async fn each_message_has_its_own_kind() {
     let shop = Shop::open(Topology::new().queue("orders")).await;
     let message = |text: &'static str| Message::to_queue("orders").body(text);
     shop.broker.send(message("rapid").rapid()).await.unwrap();
     shop.save(&[message("reliable")]).await;
-    shop.has(&[]).await;
+    shop.wait_for_counts(&[]).await;
     shop.broker.send(message("last")).await.unwrap();
     let (_running, mut got) = shop.listen("orders");
     for body in ["rapid", "reliable", "last"] {
@@ -129,7 +127,7 @@ async fn each_message_has_its_own_kind() {
     }
 }
 
-/// A message without a queue is confirmed, too. It was marked as sent, and lost.
+/// Defect: an unroutable message is confirmed, marked as sent, and lost.
 #[tokio::test]
 async fn a_message_without_a_queue_is_kept_and_found() {
     let retries = Retries { attempts: 1, ..Retries::default() };
@@ -137,7 +135,7 @@ async fn a_message_without_a_queue_is_kept_and_found() {
     let message = Message::to("orders", "order.created").body("new");
     assert!(matches!(shop.broker.send(message.clone()).await, Err(SendError::Unroutable)));
     shop.save(&[message]).await;
-    shop.has(&[(Status::Unroutable, 1)]).await;
+    shop.wait_for_counts(&[(Status::Unroutable, 1)]).await;
     let kept = shop.outbox.list(Status::Unroutable, 10).await.unwrap();
     assert_eq!(kept[0].reason.as_deref(), Some("no queue is bound for the message"));
     assert!(!shop.outbox.discard(kept[0].number + 1).await.unwrap());
@@ -146,10 +144,10 @@ async fn a_message_without_a_queue_is_kept_and_found() {
     assert_eq!(shop.outbox.redrive(Status::Unroutable).await.unwrap(), 1);
     let (_running, mut got) = shop.listen("packing");
     assert_eq!(next(&mut got).await.body, "new");
-    shop.has(&[]).await;
+    shop.wait_for_counts(&[]).await;
 }
 
-/// A message that the broker refused waited a full minute.
+/// Defect: a rejected message is retried only after a minute.
 #[tokio::test]
 async fn a_refused_message_is_tried_again_within_seconds() {
     let full = Topology::new().queue("orders").argument("x-max-length", 1).argument("x-overflow", "reject-publish");
@@ -168,7 +166,7 @@ async fn a_refused_message_is_tried_again_within_seconds() {
     assert_eq!(next(&mut got).await.body, "second");
 }
 
-/// Messages of a batch were sent without confirms.
+/// Defect: batches are sent without confirms.
 #[tokio::test]
 async fn a_batch_is_as_reliable_as_its_messages() {
     let full = Topology::new().queue("full").argument("x-max-length", 0).argument("x-overflow", "reject-publish");
@@ -191,7 +189,7 @@ async fn a_batch_is_as_reliable_as_its_messages() {
     }
 }
 
-/// The table had room for 4,000 characters of a message, and ids were joined with `#`.
+/// Defect: the table limits messages to 4,000 characters, and `#` separates ids.
 #[tokio::test]
 async fn large_bodies_and_odd_ids_arrive_as_they_are() {
     let shop = Shop::open(Topology::new().queue("orders")).await;
@@ -204,40 +202,39 @@ async fn large_bodies_and_odd_ids_arrive_as_they_are() {
     assert!(arrived.body == body);
 }
 
-/// One job looked through the whole table, over and over, also at messages that had ended.
+/// Defect: a job repeatedly scans the whole table, including finished messages.
 #[tokio::test]
-async fn what_is_due_is_found_by_an_index() {
+async fn due_messages_are_found_by_an_index() {
     let shop = Shop::open(Topology::new()).await;
-    // The question that the relay asks.
-    let question = "explain query plan select * from warren_outbox where outbox = 'shop' and status = 0 \
+    // The relay's query.
+    let sql = "explain query plan select * from warren_outbox where outbox = 'shop' and status = 0 \
                     and next_attempt <= 1 order by next_attempt limit 1000";
-    let plan: Vec<(i64, i64, i64, String)> = sqlx::query_as(question).fetch_all(shop.pool()).await.unwrap();
+    let plan: Vec<(i64, i64, i64, String)> = sqlx::query_as(sql).fetch_all(shop.pool()).await.unwrap();
     let steps = Vec::from_iter(plan.into_iter().map(|(.., step)| step));
-    assert_eq!(steps.len(), 1, "sorted by hand: {steps:?}");
+    assert_eq!(steps.len(), 1, "the query needs a sort step: {steps:?}");
     assert!(steps[0].starts_with("SEARCH warren_outbox USING INDEX warren_outbox_due"), "{steps:?}");
 }
 
-/// A message was tried three times, a minute apart, and then failed for good.
+/// Defect: a message fails permanently after three attempts, a minute apart.
 #[test]
-fn attempts_go_on_for_long_and_spread_out() {
+fn retries_last_for_hours_and_have_jitter() {
     let Retries { attempts, backoff } = Retries::default();
     let waits = Vec::from_iter((1..attempts.unsigned_abs()).map(|failed| backoff.after(failed)));
-    assert!(waits[0] <= Duration::from_secs(1), "the first comes soon: {waits:?}");
+    assert!(waits[0] <= Duration::from_secs(1), "the first retry is prompt: {waits:?}");
     assert!(waits.iter().sum::<Duration>() > Duration::from_secs(12 * 3600), "an outage may take a night: {waits:?}");
     let many = BTreeSet::from_iter((0..100).map(|_| backoff.after(10)));
-    assert!(many.len() > 50, "they do not all come back at the same time: {many:?}");
+    assert!(many.len() > 50, "delays have jitter: {many:?}");
 }
 
-/// A registry and a second database were needed to decide which process sends what another one has
-/// left behind.
+/// Defect: electing the process that sends orphaned messages requires a registry and a second database.
 #[tokio::test]
-async fn one_process_is_elected_to_send_what_is_left() {
+async fn one_process_is_elected_to_send_orphaned_messages() {
     let shop = Shop::open(Topology::new().queue("orders")).await;
     let other = Broker::connect(&shop.node.uris()).await.unwrap();
     let other = Outbox::open(other, shop.database.clone(), "shop").await.unwrap();
     let (_running, mut got) = shop.listen("orders");
-    // As a process leaves it that dies right after its commit.
-    let leave = async |body: &'static str| {
+    // Simulates a process that crashes right after its commit.
+    let insert_orphan = async |body: &'static str| {
         let row = Row {
             number: 0,
             exchange: String::new(),
@@ -252,19 +249,19 @@ async fn one_process_is_elected_to_send_what_is_left() {
         let mut connection = shop.pool().acquire().await.unwrap();
         shop.database.insert(&mut connection, "shop", &row).await.unwrap();
     };
-    leave("one").await;
+    insert_orphan("one").await;
     assert_eq!(next(&mut got).await.body, "one");
-    shop.has(&[]).await;
-    // Whichever of the two has sent it: the other one goes on alone.
+    shop.wait_for_counts(&[]).await;
+    // Whichever process was elected, the remaining one continues.
     shop.outbox.clone().stop().await;
-    leave("two").await;
+    insert_orphan("two").await;
     assert_eq!(next(&mut got).await.body, "two");
     other.stop().await;
 }
 
-/// Messages that were sent again were handled again, unless each consumer saw to that itself.
+/// Defect: resent messages are handled twice, unless each consumer deduplicates them.
 #[tokio::test]
-async fn a_message_that_comes_twice_is_handled_once() {
+async fn a_duplicate_message_is_handled_once() {
     let once = Topology::new().queue("once").takes_once(Duration::from_secs(3600));
     let shop = Shop::open(once.queue("orders")).await;
     let inbox = Inbox::open(shop.database.clone(), "packing").await.unwrap();
@@ -289,7 +286,7 @@ async fn a_message_that_comes_twice_is_handled_once() {
     assert_eq!(orders().await, [1, 2]);
     running.stop().await;
 
-    // Or the queue sees to it.
+    // Alternatively, the queue deduplicates.
     let (_running, mut got) = shop.listen("once");
     for key in ["a", "a", "b"] {
         shop.broker.send(Message::to_queue("once").idempotency_key(key)).await.unwrap();

@@ -1,5 +1,5 @@
-//! A connection is lost between a message and its confirm. The library sends the message again, and its
-//! queue has it once, however it was sent.
+//! The connection is lost between a publish and its confirm. The library resends the message, and the queue stores it
+//! once, in every send mode.
 
 use std::time::Duration;
 
@@ -25,8 +25,8 @@ const POLICY: &str = r#"
     prepared = { exchange = "orders", check-queue = "questions", interval = "1s", checks = 1000, end = "hold" }
 "#;
 
-/// The way to a broker. What the broker says can be held back, and the way be cut.
-struct Wire {
+/// A TCP proxy that can withhold the broker's replies and drop connections.
+struct Proxy {
     uri: String,
     state: watch::Sender<State>,
 }
@@ -37,7 +37,7 @@ struct State {
     cuts: u32,
 }
 
-impl Wire {
+impl Proxy {
     async fn to(broker: &str) -> Self {
         let address = broker.rsplit('@').next().unwrap().to_owned();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -47,31 +47,31 @@ impl Wire {
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let server = TcpStream::connect(&address).await.unwrap();
-                tokio::spawn(carry(client, server, states.subscribe()));
+                tokio::spawn(forward(client, server, states.subscribe()));
             }
         });
         Self { uri, state }
     }
 
-    /// From now on nobody hears the broker.
+    /// Withholds all further data from the broker.
     fn silence(&self) {
         self.state.send_modify(|state| state.is_silent = true);
     }
 
-    /// Ends all connections. What the broker has said meanwhile is lost; new ones are whole.
+    /// Drops all connections and the withheld data. New connections work normally.
     fn cut(&self) {
         self.state.send_modify(|state| *state = State { is_silent: false, cuts: state.cuts + 1 });
     }
 }
 
-async fn carry(mut client: TcpStream, mut server: TcpStream, mut states: watch::Receiver<State>) {
+async fn forward(mut client: TcpStream, mut server: TcpStream, mut states: watch::Receiver<State>) {
     let cuts = states.borrow().cuts;
     let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
-    let mut heard = states.clone();
+    let mut reply_states = states.clone();
     let listen = async {
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = from_server.read(&mut buffer).await {
-            let now = *heard.wait_for(|state| !state.is_silent || state.cuts != cuts).await.unwrap();
+            let now = *reply_states.wait_for(|state| !state.is_silent || state.cuts != cuts).await.unwrap();
             if now.cuts != cuts || to_client.write_all(&buffer[..count]).await.is_err() {
                 return;
             }
@@ -84,11 +84,11 @@ async fn carry(mut client: TcpStream, mut server: TcpStream, mut states: watch::
     }
 }
 
-/// Looks into queues past the wire.
-struct Look(Channel);
+/// Inspects queues, bypassing the proxy.
+struct Inspector(Channel);
 
-impl Look {
-    async fn has(&self, queue: &str, count: u32) {
+impl Inspector {
+    async fn wait_for_length(&self, queue: &str, count: u32) {
         let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
         let wait = async {
             while self.0.queue_declare(queue.into(), passive, FieldTable::default()).await.unwrap().message_count()
@@ -113,35 +113,35 @@ impl Look {
 }
 
 #[tokio::test]
-async fn what_was_not_confirmed_is_there_once_however_it_was_sent() {
+async fn a_resent_message_is_stored_once_in_every_send_mode() {
     let node = Cluster::start_with_policies(1, POLICY).kill_on_drop();
-    let wire = Wire::to(&node.uris()).await;
-    let broker = Broker::connect(&wire.uri).await.unwrap();
+    let proxy = Proxy::to(&node.uris()).await;
+    let broker = Broker::connect(&proxy.uri).await.unwrap();
     let topology = Topology::new().queue("packing").queue("questions");
     let topology = topology.exchange("orders", "direct").bind("packing", "orders", "new").queue("prepared");
     let later = topology.exchange("later", "x-delayed-message").argument("x-delayed-type", "direct");
     broker.declare(&later.bind("packing", "later", "new")).await.unwrap();
     let direct = Connection::connect(&node.uris(), ConnectionProperties::default()).await.unwrap();
-    let look = Look(direct.create_channel().await.unwrap());
+    let inspector = Inspector(direct.create_channel().await.unwrap());
     let order = |body: &'static str| Message::to("orders", "new").body(body);
     let send = |message: Message| {
         let broker = broker.clone();
         tokio::spawn(async move { broker.send(message).await })
     };
-    // What the broker has taken without anybody hearing of it.
+    // Drops the connection once the broker has enqueued the unconfirmed messages.
     let lose_confirms = async |queue, count| {
-        look.has(queue, count).await;
-        wire.cut();
+        inspector.wait_for_length(queue, count).await;
+        proxy.cut();
     };
 
-    wire.silence();
+    proxy.silence();
     let sent = send(order("confirmed"));
     lose_confirms("packing", 1).await;
     sent.await.unwrap().unwrap();
     broker.send(order("next")).await.unwrap();
-    assert_eq!(look.take("packing").await, ["confirmed", "next"]);
+    assert_eq!(inspector.take("packing").await, ["confirmed", "next"]);
 
-    wire.silence();
+    proxy.silence();
     let batch = ["1", "2", "3", "4"];
     let sent = tokio::spawn({
         let broker = broker.clone();
@@ -150,21 +150,21 @@ async fn what_was_not_confirmed_is_there_once_however_it_was_sent() {
     lose_confirms("packing", 4).await;
     assert!(sent.await.unwrap().iter().all(Result::is_ok));
     broker.send(order("next")).await.unwrap();
-    assert_eq!(look.take("packing").await, ["1", "2", "3", "4", "next"]);
+    assert_eq!(inspector.take("packing").await, ["1", "2", "3", "4", "next"]);
 
     let delayed = |body: &'static str| Message::to("later", "new").body(body).delayed_by(DELAY);
-    wire.silence();
+    proxy.silence();
     let sent = send(delayed("delayed"));
     lose_confirms("packing", 1).await;
     sent.await.unwrap().unwrap();
     broker.send(delayed("next")).await.unwrap();
-    look.has("packing", 2).await;
-    assert_eq!(look.take("packing").await, ["delayed", "next"]);
+    inspector.wait_for_length("packing", 2).await;
+    assert_eq!(inspector.take("packing").await, ["delayed", "next"]);
 
-    let folder = tempfile::tempdir().unwrap();
-    let database = Sqlite::open(folder.path().join("shop.db")).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let database = Sqlite::open(directory.path().join("shop.db")).await.unwrap();
     let outbox = Outbox::open(broker.clone(), database.clone(), "shop").await.unwrap();
-    wire.silence();
+    proxy.silence();
     let mut transaction = database.pool().begin().await.unwrap();
     outbox.save(&mut transaction, &order("reliable")).await.unwrap();
     transaction.commit().await.unwrap();
@@ -174,25 +174,25 @@ async fn what_was_not_confirmed_is_there_once_however_it_was_sent() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(TIMEOUT, sent).await.expect("the outbox hears of its message");
+    timeout(TIMEOUT, sent).await.expect("the outbox receives the confirm");
     broker.send(order("next")).await.unwrap();
-    assert_eq!(look.take("packing").await, ["reliable", "next"]);
+    assert_eq!(inspector.take("packing").await, ["reliable", "next"]);
 
-    wire.silence();
+    proxy.silence();
     let preparing = {
         let broker = broker.clone();
         tokio::spawn(async move { broker.prepare("prepared", order("prepared")).await })
     };
-    // The broker asks about it, so it has it.
+    // A check-back proves that the broker has the message.
     lose_confirms("questions", 1).await;
     let prepared = preparing.await.unwrap().unwrap();
-    wire.silence();
+    proxy.silence();
     let committing = tokio::spawn(prepared.commit());
     lose_confirms("packing", 1).await;
     committing.await.unwrap().unwrap();
     broker.prepare("prepared", order("next")).await.unwrap().commit().await.unwrap();
-    look.has("packing", 2).await;
-    assert_eq!(look.take("packing").await, ["prepared", "next"]);
+    inspector.wait_for_length("packing", 2).await;
+    assert_eq!(inspector.take("packing").await, ["prepared", "next"]);
 
     assert!(broker.stats().connections > 5, "{:?}", broker.stats());
     outbox.stop().await;

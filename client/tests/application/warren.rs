@@ -1,5 +1,4 @@
-//! What only Warren does for an application: it tells what became of a message, and keeps one back
-//! until the application has decided.
+//! Features that require Warren: outcome notices and prepared messages.
 
 use std::time::Duration;
 
@@ -21,11 +20,11 @@ fn listen(broker: &Broker, queue: &str) -> (Running, mpsc::UnboundedReceiver<Del
 }
 
 async fn next(got: &mut mpsc::UnboundedReceiver<Delivery>) -> Delivery {
-    timeout(TIMEOUT, got.recv()).await.expect("a message comes").unwrap()
+    timeout(TIMEOUT, got.recv()).await.expect("a message arrives").unwrap()
 }
 
 #[tokio::test]
-async fn a_publisher_hears_what_became_of_its_message() {
+async fn a_publisher_is_notified_of_the_outcome() {
     let node = Cluster::start(1).kill_on_drop();
     let broker = Broker::connect(&node.uris()).await.unwrap();
     broker.declare(&Topology::new().queue("orders").queue("outcomes")).await.unwrap();
@@ -63,8 +62,8 @@ async fn with_staging_queue() -> (Cluster, Broker) {
 #[tokio::test]
 async fn the_library_answers_for_each_attempt() {
     let (_node, broker) = with_staging_queue().await;
-    let folder = tempfile::tempdir().unwrap();
-    let database = Sqlite::open(folder.path().join("shop.db")).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let database = Sqlite::open(directory.path().join("shop.db")).await.unwrap();
     let sender = PreparedSender::open(broker.clone(), database.clone(), "prepared.orders").await.unwrap();
     for body in ["rolled back", "committed"] {
         let mut transaction = database.pool().begin().await.unwrap();
@@ -79,7 +78,7 @@ async fn the_library_answers_for_each_attempt() {
 }
 
 #[tokio::test]
-async fn a_prepared_message_is_published_if_the_application_says_so() {
+async fn a_prepared_message_is_published_only_on_commit() {
     let (_node, broker) = with_staging_queue().await;
     let (_running, mut packing) = listen(&broker, "packing");
     let prepare = async |id: &str| {
@@ -97,7 +96,7 @@ async fn a_prepared_message_is_published_if_the_application_says_so() {
     for id in ["not done", "done"] {
         drop(prepare(id).await);
     }
-    let (asked, mut questions) = mpsc::unbounded_channel();
+    let (asked, mut check_backs) = mpsc::unbounded_channel();
     let checks = broker.answer_checks("orders.checks", "prepared.orders", move |order| {
         let is_first = order.header("x-check") == Some(&1.into());
         let decision = match order.message_id() {
@@ -111,7 +110,7 @@ async fn a_prepared_message_is_published_if_the_application_says_so() {
     assert_eq!(next(&mut packing).await.message_id(), "done");
     checks.stop().await;
     let mut asked = Vec::new();
-    questions.recv_many(&mut asked, 10).await;
+    check_backs.recv_many(&mut asked, 10).await;
     asked.sort();
     assert_eq!(asked, ["done", "done", "not done"]);
     assert!(packing.is_empty());

@@ -105,7 +105,7 @@ impl Consumer {
     async fn connect(&mut self) -> Result<Box<dyn Receiver>, LoadError> {
         loop {
             let opened = protocol::receiver(&self.endpoints, &self.plan).await;
-            if let Some(client) = self.endpoints.tried(opened).await? {
+            if let Some(client) = self.endpoints.on_attempt(opened).await? {
                 return Ok(client);
             }
         }
@@ -139,8 +139,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Handles all that has arrived; true if the broker cancelled the consumer. Deliveries before
-    /// an error of the connection count, too.
+    /// Processes all received events, including those before a connection error. Returns whether the broker cancelled
+    /// the consumer.
     fn take(&mut self, mut next: impl FnMut() -> Result<Option<Received>, ClientError>) -> Result<bool, ClientError> {
         let now = self.shared.measuring.load(Ordering::Relaxed).then(|| self.shared.now());
         let mut fresh = 0;

@@ -11,10 +11,10 @@ pub struct BitSet {
 }
 
 impl BitSet {
-    /// Numbers from here on are ignored as damaged, since no run is this long.
+    /// Numbers from this limit on are ignored as corrupt, since no run is this long.
     const LIMIT: u64 = 1 << 33;
 
-    /// Adds a number; false if it was there already, or is damaged.
+    /// Adds a number. Returns false if it is already present or corrupt.
     #[inline]
     pub fn insert(&mut self, number: u64) -> bool {
         let Some(word) = usize::try_from(number / 64).ok().filter(|_| number < Self::LIMIT) else { return false };
@@ -30,13 +30,13 @@ impl BitSet {
         true
     }
 
-    /// How many numbers there are.
+    /// The size of the set.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.count
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -77,9 +77,9 @@ impl BitSet {
 /// Numbers of one set that another lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missing {
-    /// How many.
+    /// The count of missing numbers.
     pub count: u64,
-    /// The lowest.
+    /// The lowest missing number.
     pub first: Option<u64>,
     /// How many runs of consecutive numbers they form.
     pub runs: u64,
@@ -203,8 +203,8 @@ mod tests {
         let all: Vec<(u64, bool)> = (0..200).filter(|n| ![3, 64, 199].contains(n)).map(|n| (n, false)).collect();
         let deliveries = deliveries(&all);
         assert_eq!(deliveries.lost(1, &confirmed), Missing { count: 3, first: Some(3), runs: 3 });
-        for nobody in [0, 9] {
-            assert_eq!(deliveries.lost(nobody, &confirmed), Missing { count: 200, first: Some(0), runs: 1 });
+        for unseen_publisher in [0, 9] {
+            assert_eq!(deliveries.lost(unseen_publisher, &confirmed), Missing { count: 200, first: Some(0), runs: 1 });
         }
         assert_eq!((deliveries.delivered(), deliveries.duplicated(), deliveries.out_of_order()), (197, 0, 0));
     }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_numbers_cost_no_memory() {
+    fn corrupt_numbers_allocate_no_memory() {
         let damaged = deliveries(&[(u64::MAX, false)]);
         assert_eq!((damaged.delivered(), damaged.duplicated()), (0, 1));
     }

@@ -59,7 +59,7 @@ impl Endpoints {
         Ok(connect_within(uri, timeout).await?)
     }
 
-    /// The same for another protocol, whose handshake is left to the caller.
+    /// Makes one attempt to open a socket to the current broker. The caller performs the handshake.
     pub(super) async fn socket(&self) -> Result<(Socket, ConnectOptions), LoadError> {
         let (uri, timeout) = self.current()?;
         Ok((Socket::connect(uri, timeout).await?, options(timeout)))
@@ -75,7 +75,7 @@ impl Endpoints {
     ///
     /// # Errors
     /// The attempt failed, and so have all others for as long as `timeout` allows.
-    pub(super) async fn tried<T>(&mut self, opened: Result<T, LoadError>) -> Result<Option<T>, LoadError> {
+    pub(super) async fn on_attempt<T>(&mut self, opened: Result<T, LoadError>) -> Result<Option<T>, LoadError> {
         let error = match opened {
             Ok(opened) => {
                 self.failing_since = None;

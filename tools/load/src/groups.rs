@@ -11,7 +11,7 @@ use warren_amqp::{FieldTable, PropertiesBuilder, Value};
 
 use super::Stamp;
 
-/// The most skipped messages that are remembered.
+/// The maximum number of skipped messages that are remembered.
 const MAX_SKIPPED: usize = 1 << 20;
 
 /// The messages of one publisher in one group. Both fields hold a sequence number plus one, or 0 for none.
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn only_disorder_and_overlap_within_a_group_count() {
+    fn only_reordering_and_overlap_within_a_group_count() {
         assert_eq!(violations(&[&[1], &[3, 0], &[2], &[0], &[2], &[8]]), (0, 0), "duplicates and refusals");
         assert_eq!(violations(&[&[4], &[0], &[2], &[2]]), (2, 0));
         assert_eq!(violations(&[&[0, 1, 2]]), (0, 1));

@@ -3,7 +3,7 @@
 //!
 //! Each publisher and consumer is a task with one connection and one channel. It reads and writes
 //! in batches, and counts once per batch where it can. Each body carries a [`Stamp`], from which
-//! the consumer detects loss, duplicates and disorder, and measures latency. Latencies count from
+//! the consumer detects loss, duplicates and reordering, and measures latency. Latencies count from
 //! when a message *should* have been sent, so that a stalled broker cannot hide behind a stalled
 //! sender.
 

@@ -50,7 +50,7 @@ impl Latencies {
 
 /// Quantiles of latencies, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "their names say it")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub struct Quantiles {
     pub p50: f64,
     pub p90: f64,
@@ -98,9 +98,9 @@ pub struct Shared {
     began: Instant,
     /// Whether latencies are recorded.
     pub measuring: AtomicBool,
-    /// Tells publishers to send nothing new.
+    /// Signals publishers to stop sending new messages.
     pub stop_publishing: AtomicBool,
-    /// Tells consumers to stop.
+    /// Signals consumers to stop.
     pub stop_consuming: AtomicBool,
     /// Consumers that have made their first connection.
     pub consumers: AtomicU64,
@@ -132,7 +132,7 @@ impl Shared {
         }
     }
 
-    /// The same with message groups. Their checks require consumers that acknowledge.
+    /// Enables message groups. Their checks require consumers that acknowledge.
     #[must_use]
     pub fn with_groups(self, groups: Option<Groups>) -> Self {
         Self { groups, ..self }
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_of_the_time_between() {
+    fn a_rate_covers_the_interval_between_two_counts() {
         let counts = |at, confirmed| Counts { at, confirmed, ..Counts::default() };
         assert_eq!(counts(3_500_000_000, 1_300).confirmed_per_second(&counts(1_000_000_000, 300)), 400);
         assert_eq!(counts(7, 0).confirmed_per_second(&counts(7, 0)), 0);

@@ -64,8 +64,8 @@ pub struct PublisherOutcome {
     pub latencies: Latencies,
 }
 
-/// While more bytes than this wait for the socket, no further messages are made.
-const BACKLOG: usize = 256 * 1024;
+/// Publishing pauses while more than this many bytes are unsent.
+const MAX_UNSENT: usize = 256 * 1024;
 /// How often a publisher checks whether to stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -141,7 +141,7 @@ impl LoadPublisher {
     async fn connect(&mut self) -> Result<Box<dyn Sender>, LoadError> {
         let mut client = loop {
             let opened = protocol::sender(&self.endpoints, &self.plan, self.shared.groups.as_ref()).await;
-            if let Some(client) = self.endpoints.tried(opened).await? {
+            if let Some(client) = self.endpoints.on_attempt(opened).await? {
                 break client;
             }
         };
@@ -170,10 +170,10 @@ impl LoadPublisher {
                     return Ok(());
                 }
             }
-            let was_full = client.unsent() >= BACKLOG;
+            let was_full = client.unsent() >= MAX_UNSENT;
             socket::write_some(client.connection()).await?;
             match pace {
-                _ if was_full && client.unsent() < BACKLOG => {
+                _ if was_full && client.unsent() < MAX_UNSENT => {
                     socket::turn(client.connection(), tokio::task::yield_now()).await?
                 }
                 Some(pace) if !over => socket::turn(client.connection(), pace.next()).await?,
@@ -184,14 +184,14 @@ impl LoadPublisher {
         }
     }
 
-    /// Sends what the window and the pace allow; true if there will be nothing more.
+    /// Sends as many messages as the window and the rate allow. Returns whether publishing is finished.
     fn fill(&mut self, client: &mut dyn Sender, pace: Option<&Pace>) -> Result<bool, ClientError> {
         let messages = self.plan.messages.unwrap_or(u64::MAX);
         let window = if self.plan.window == 0 { usize::MAX } else { self.plan.window };
         let before = self.outcome.attempted;
         let mut over = self.shared.stop_publishing.load(Ordering::Relaxed);
         let mut now = self.shared.now();
-        while !over && self.unanswered < window && client.unsent() < BACKLOG {
+        while !over && self.unanswered < window && client.unsent() < MAX_UNSENT {
             let sequence = self.outcome.attempted;
             if sequence >= messages {
                 over = true;

@@ -1,5 +1,5 @@
 //! The stamp at the beginning of each message's body. From it, consumers detect loss, duplicates
-//! and disorder, and measure latency.
+//! and reordering, and measure latency.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -21,7 +21,7 @@ const FORMAT: u8 = 1;
 pub(crate) trait Record: Serialize + DeserializeOwned {
     /// The first byte of its name.
     const KIND: u8;
-    /// What its ID names, for messages.
+    /// The kind of object that its ID names, for use in messages.
     const NOUN: &str;
     /// The error at the limit of the table.
     const FULL: ErrorCode;

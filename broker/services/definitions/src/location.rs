@@ -83,7 +83,7 @@ impl Reader<'_> {
     }
 
     fn space(&mut self) {
-        while self.peek().is_some_and(|octet| octet.is_ascii_whitespace() || octet == b',' || octet == b':') {
+        while self.peek().is_some_and(|byte| byte.is_ascii_whitespace() || byte == b',' || byte == b':') {
             self.at += 1;
         }
     }
@@ -91,14 +91,14 @@ impl Reader<'_> {
     /// The offset of the next element of an object or a list, if there is one.
     fn next(&mut self) -> Option<usize> {
         self.space();
-        self.peek().filter(|octet| !matches!(octet, b']' | b'}')).map(|_| self.at)
+        self.peek().filter(|byte| !matches!(byte, b']' | b'}')).map(|_| self.at)
     }
 
     /// The line and column at the current offset.
     fn position(&mut self) -> Position {
         let (mut line, mut column) = self.position;
-        for octet in &self.text[self.counted..self.at] {
-            match octet {
+        for byte in &self.text[self.counted..self.at] {
+            match byte {
                 b'\n' => (line, column) = (line + 1, 1),
                 // Columns count characters, so continuation bytes of UTF-8 do not count.
                 0x80..0xc0 => {}
@@ -112,8 +112,8 @@ impl Reader<'_> {
     /// Moves past the value at the current offset.
     fn skip(&mut self) {
         let mut depth = 0;
-        while let Some(octet) = self.peek() {
-            match octet {
+        while let Some(byte) = self.peek() {
+            match byte {
                 b'"' => self.string(),
                 b'{' | b'[' => {
                     depth += 1;
@@ -125,7 +125,7 @@ impl Reader<'_> {
                     self.at += 1;
                 }
                 b',' | b':' if depth == 0 => return,
-                _ if octet.is_ascii_whitespace() && depth == 0 => return,
+                _ if byte.is_ascii_whitespace() && depth == 0 => return,
                 _ => {
                     self.at += 1;
                     continue;
@@ -139,9 +139,9 @@ impl Reader<'_> {
 
     fn string(&mut self) {
         self.at += 1;
-        while let Some(octet) = self.peek() {
-            self.at += if octet == b'\\' { 2 } else { 1 };
-            if octet == b'"' {
+        while let Some(byte) = self.peek() {
+            self.at += if byte == b'\\' { 2 } else { 1 };
+            if byte == b'"' {
                 return;
             }
         }

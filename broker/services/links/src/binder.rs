@@ -1,5 +1,5 @@
-//! Keeps a link's buffer at the upstream bound as its [`Subscription`] says. It has a connection of its own, so messages
-//! keep moving while it works.
+//! Keeps the bindings of a link's buffer at the upstream in sync with its [`Subscription`]. A separate connection lets
+//! messages flow meanwhile.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use super::subscription::{Subscription, TapKind};
 
 /// How often the upstream's objects are asserted again, because someone may have deleted them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The most requests that are sent before an answer is awaited, and the most bindings that one check asserts.
+/// The maximum number of pipelined requests, and of bindings that one check asserts.
 const BATCH: usize = 256;
 /// The delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How often the connection is given the chance to send a heartbeat.
+/// How often heartbeats are checked.
 const TICK: Duration = Duration::from_millis(250);
 
 const COMPETES: &str = "the upstream gives each message of this exchange type to its own queues or to the link, \

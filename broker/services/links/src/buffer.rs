@@ -18,7 +18,7 @@ use warren_catalog::{Capability, State};
 use super::connector::Connector;
 use super::endpoints::{INEQUIVALENT, NOT_FOUND, has_exchange, try_call};
 use super::error::{LinkError, PlanError};
-use super::federation::Here;
+use super::federation::LocalSite;
 use super::inlet::Inlet;
 use super::plan::{Federated, From, LinkPlan, Naming, QueuePlan};
 
@@ -30,7 +30,7 @@ const MAX_NAME: usize = ShortStr::MAX - " lock".len();
 pub(super) fn plan(
     catalog: &State,
     (uris, theirs): (&[Uri], &str),
-    (here, ours): (Here<'_>, &str),
+    (here, ours): (LocalSite<'_>, &str),
     arguments: FieldTable,
 ) -> Result<(QueuePlan, Naming), PlanError> {
     let name = |parts: &[&str]| format!("federation: {theirs} -> {}", [&[here.cluster][..], parts].concat().join(":"));
@@ -126,7 +126,7 @@ mod tests {
     fn named(version: u32, (there, theirs): (&str, &str), (vhost, ours): (&str, &str)) -> Option<(String, Naming)> {
         let mut catalog = State::default();
         catalog.apply(&Command::RaiseVersion { to: version }).0.unwrap();
-        let here = Here { cluster: "c", vhost };
+        let here = LocalSite { cluster: "c", vhost };
         let planned = plan(&catalog, (&[Uri::local(there)], theirs), (here, ours), FieldTable::default());
         planned.ok().map(|(queue, naming)| (queue.name, naming))
     }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_never_cut_off() {
+    fn a_name_is_never_truncated() {
         let long = "x".repeat(240);
         assert_eq!(named(VERSION, ("/", &long), ("/", &long)), None);
     }

@@ -1,5 +1,4 @@
-//! How links reach brokers: over the network, or, by a URI without a host, the broker in this
-//! process.
+//! Connects links to brokers. A URI without a host refers to the broker in this process.
 
 use std::io;
 use std::sync::Arc;
@@ -11,9 +10,8 @@ use warren_amqp10_client::Session;
 use warren_broker::authorization::Principal;
 use warren_broker::sites::identity::LINK_PRODUCT;
 
-/// Seconds between heartbeats. They are short because a broker keeps the messages that a dead
-/// link had taken until it notices that the link is dead; and a link should soon notice a dead
-/// broker.
+/// The heartbeat interval in seconds. It is short, because a dead link's messages are not requeued until the broker
+/// detects the failure.
 const HEARTBEAT: u16 = 5;
 /// How long a broker may be silent before the link tries another one: two heartbeats.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +65,7 @@ impl Connector {
         Client::open(socket, &options).await
     }
 
-    /// The same with AMQP 1.0.
+    /// Like [`Self::connect`], for AMQP 1.0.
     pub(super) async fn connect_amqp10(&self, uri: &Uri, name: &str) -> Result<Session, ClientError> {
         let (socket, options) = self.dial(uri, name).await?;
         Session::open(socket, &options).await

@@ -72,7 +72,7 @@ async fn take_over(
     }
 }
 
-/// Declares an upstream's exchange unless it exists, whatever its type is then.
+/// Declares an upstream's exchange if it is missing. An existing exchange may have any type.
 pub(super) async fn ensure_exchange(
     connector: &Connector,
     uri: &Uri,
@@ -104,13 +104,13 @@ pub(super) async fn open_target(
     };
     if confirms {
         let Method::ConfirmSelectOk(_) = client.call(CHANNEL, &confirm::Select::default()).await? else {
-            return Err(client.unexpected("answer to confirm.select"));
+            return Err(client.unexpected("reply to confirm.select"));
         };
     }
     Ok(client)
 }
 
-/// Declares a queue unless it exists, whatever its arguments are then.
+/// Declares a queue if it is missing. An existing queue may have any arguments.
 async fn ensure(
     connector: &Connector,
     uri: &Uri,
@@ -136,7 +136,7 @@ async fn ensure(
 async fn declare(client: &mut Client, declare: &queue::Declare) -> Result<queue::DeclareOk, ClientError> {
     match client.call(CHANNEL, declare).await? {
         Method::QueueDeclareOk(declared) => Ok(declared),
-        _ => Err(client.unexpected("answer to queue.declare")),
+        _ => Err(client.unexpected("reply to queue.declare")),
     }
 }
 
@@ -156,6 +156,6 @@ async fn bind(
     };
     match client.call(CHANNEL, &bind).await? {
         Method::QueueBindOk(_) => Ok(()),
-        _ => Err(client.unexpected("answer to queue.bind")),
+        _ => Err(client.unexpected("reply to queue.bind")),
     }
 }

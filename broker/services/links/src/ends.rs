@@ -14,8 +14,8 @@ use super::plan::LinkPlan;
 use super::position::Position;
 use super::{amqp10, source, target};
 
-/// Nothing more is published while this many bytes wait for the target's socket.
-pub(super) const BACKLOG: usize = 512 * 1024;
+/// Publishing pauses while this many bytes are unsent.
+pub(super) const MAX_UNSENT: usize = 512 * 1024;
 
 /// An orderly close, after which all acknowledgements have taken effect.
 pub(super) type Closing = Pin<Box<dyn Future<Output = Result<(), ClientError>> + Send>>;
@@ -93,12 +93,12 @@ pub(super) trait Source: Send {
     fn ready(&self) -> Option<u64>;
 
     /// Asks the broker to update [`Source::ready`].
-    fn ask_length(&mut self);
+    fn request_length(&mut self);
 
     /// Starts consuming, unless it does already. The run takes at most `limit` messages.
     fn consume(&mut self, limit: Option<u64>);
 
-    /// Stops consuming. Messages that are on their way still arrive.
+    /// Stops consuming. Messages in flight still arrive.
     fn pause(&mut self);
 
     fn is_consuming(&self) -> bool;
@@ -113,7 +113,7 @@ pub(super) trait Source: Send {
     fn acknowledge(&mut self, tag: u64, multiple: bool);
 
     /// Returns a message to its queue.
-    fn refuse(&mut self, tag: u64);
+    fn requeue(&mut self, tag: u64);
 
     fn close(self: Box<Self>) -> Closing;
 }

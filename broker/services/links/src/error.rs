@@ -141,7 +141,7 @@ pub enum LinkError {
     },
     /// The far end is not Warren, so queues cannot be shared with it.
     #[error("source: '{0}' is not Warren: only Warren clusters can share queues")]
-    NoWarren(String),
+    NotWarren(String),
     /// The credentials for the site cannot be read.
     #[error("source: the credentials for site '{site}' cannot be read: {what}")]
     Credentials {

@@ -188,14 +188,14 @@ pub(super) fn upstreams(
 
 /// This cluster, as its links name it to others.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Here<'a> {
+pub(super) struct LocalSite<'a> {
     pub(super) cluster: &'a str,
     pub(super) vhost: &'a str,
 }
 
 /// The link that copies messages routed by the upstream's exchange to an exchange here.
 pub(super) fn exchange_link(
-    here: Here<'_>,
+    here: LocalSite<'_>,
     catalog: &State,
     exchange: &str,
     name: &str,
@@ -256,7 +256,7 @@ pub(super) fn exchange_link(
 
 /// The link that moves messages from the upstream's queue to consumers that wait here.
 pub(super) fn queue_link(
-    here: Here<'_>,
+    here: LocalSite<'_>,
     queue: &Queue,
     name: &str,
     upstream: &Upstream,
@@ -280,7 +280,7 @@ pub(super) fn queue_link(
 
 #[allow(clippy::too_many_arguments, reason = "the parts of a plan")]
 fn plan(
-    here: Here<'_>,
+    here: LocalSite<'_>,
     kind: Kind,
     name: &str,
     upstream_name: &str,
@@ -317,9 +317,9 @@ fn plan(
 /// The entry of `x-received-from` for messages from an upstream's `exchange` or `queue`. Once connected,
 /// `Marks::of_source` adds the cluster's name.
 pub(super) fn received_from(uris: &[Uri], what: &'static str, theirs: &str) -> FieldTable {
-    let shown = uris.first().map(|uri| Uri { username: String::new(), password: String::new(), ..uri.clone() });
+    let redacted = uris.first().map(|uri| Uri { username: String::new(), password: String::new(), ..uri.clone() });
     fields(vec![
-        ("uri", Value::text(shown.map(|uri| uri.to_string()).unwrap_or_default())),
+        ("uri", Value::text(redacted.map(|uri| uri.to_string()).unwrap_or_default())),
         (what, Value::text(theirs)),
         ("vhost", Value::text(uris.first().map(|uri| uri.vhost.clone()).unwrap_or_default())),
     ])

@@ -37,7 +37,7 @@ pub(super) struct Flow {
 struct Published {
     delivery: Delivery,
     /// Whether the message had waited in `held` before.
-    again: bool,
+    is_retry: bool,
     /// Whether the target has refused the message before.
     was_refused: bool,
     answer: Option<bool>,
@@ -49,7 +49,7 @@ pub(super) struct Settled {
     /// Acknowledge all up to this tag.
     pub(super) through: Option<u64>,
     /// Acknowledge these one by one, as messages before them still wait.
-    pub(super) singly: Vec<u64>,
+    pub(super) individually: Vec<u64>,
     /// How many messages the target confirmed.
     pub(super) taken: u64,
     /// How many messages were refused for the first time.
@@ -76,7 +76,7 @@ impl Flow {
             return None;
         }
         self.is_isolating = has_suspects;
-        let (delivery, again, was_refused) = loop {
+        let (delivery, is_retry, was_refused) = loop {
             if let Some(delivery) = self.quarantine.next_suspect() {
                 break (delivery, false, false);
             }
@@ -91,7 +91,7 @@ impl Flow {
             };
         };
         self.unanswered += 1;
-        self.published.push_back(Published { delivery, again, was_refused, answer: None });
+        self.published.push_back(Published { delivery, is_retry, was_refused, answer: None });
         self.published.back().map(|published| &published.delivery)
     }
 
@@ -178,7 +178,7 @@ impl Flow {
     /// Refused messages are kept, to be retried.
     pub(super) fn settle(&mut self, now: Instant) -> Settled {
         let mut settled = Settled::default();
-        while let Some(Published { delivery, again, was_refused, answer: Some(taken) }) =
+        while let Some(Published { delivery, is_retry, was_refused, answer: Some(taken) }) =
             self.published.pop_front_if(|published| published.answer.is_some())
         {
             let (number, tag) = (self.first, delivery.tag);
@@ -186,11 +186,11 @@ impl Flow {
             if !taken {
                 self.late.insert(tag);
                 let next = self.first + self.published.len() as u64;
-                self.held.refused(&delivery, number, next, again, now);
+                self.held.refused(&delivery, number, next, is_retry, now);
                 settled.refused += u64::from(!was_refused);
                 continue;
             }
-            self.held.taken(&delivery, number, again);
+            self.held.taken(&delivery, number, is_retry);
             self.bytes -= delivery.size();
             self.late.remove(&tag);
             settled.taken += 1;
@@ -198,15 +198,15 @@ impl Flow {
                 settled.through = Some(tag);
                 settled.next = delivery.position().filter(|_| !self.has_gap);
             } else {
-                settled.singly.push(tag);
+                settled.individually.push(tag);
             }
         }
-        settled.singly.retain(|tag| settled.through.is_none_or(|through| *tag > through));
+        settled.individually.retain(|tag| settled.through.is_none_or(|through| *tag > through));
         settled
     }
 
-    /// Drops messages that are not on their way to the target, or only those that were never
-    /// published. Returns their tags, for the messages to be returned to the source's queue.
+    /// Drops the messages that are not in flight, or only those that were never published. Returns their tags, so that
+    /// the caller can requeue them at the source.
     pub(super) fn release(&mut self, unpublished: bool) -> Vec<u64> {
         let mut released = self.held.release(unpublished);
         if !unpublished {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_source_forgets_only_what_was_confirmed_before_a_gap() {
+    fn acknowledgements_stop_at_the_first_unconfirmed_message() {
         let (mut flow, now) = (Flow::new(), Instant::now());
         assert_eq!(publish(&mut flow, 11..=14, now), [11, 12, 13, 14]);
         flow.answered(2..=2, true);
@@ -256,13 +256,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_held_and_tried_again_before_what_comes_later() {
+    fn refused_messages_are_retried_before_later_ones() {
         let (mut flow, now) = (Flow::new(), Instant::now());
         publish(&mut flow, 1..=3, now);
         flow.answered(1..=1, true);
         flow.answered(0..=3, false);
         assert_eq!(flow.settle(now), Settled { through: Some(1), taken: 1, refused: 2, ..Settled::default() });
-        // The way is blocked for a moment: nothing returns to the source, and nothing passes.
+        // While the route is blocked, nothing is requeued or published.
         assert!(publish(&mut flow, [4], now).is_empty());
         let mut now = flow.wake().unwrap();
         let mut taken = Vec::new();
@@ -279,13 +279,13 @@ mod tests {
     }
 
     #[test]
-    fn each_message_that_is_refused_counts_once_also_if_it_waited_behind_another() {
+    fn each_refused_message_is_counted_once() {
         let (mut flow, mut now) = (Flow::new(), Instant::now());
         publish(&mut flow, [1], now);
         flow.answered(1..=1, false);
         let mut refused = flow.settle(now).refused;
         publish(&mut flow, [2], now);
-        // The first one is taken at last, the second one refused twice.
+        // The first message is eventually confirmed, and the second is refused twice.
         for (number, taken) in [(2, false), (3, true), (4, false), (5, false)] {
             now = flow.wake().unwrap_or(now);
             assert_eq!(publish(&mut flow, [], now).len(), 1);
@@ -295,10 +295,9 @@ mod tests {
         assert_eq!(refused, 2);
     }
 
-    /// A full target gets one message a second, however many wait. Once it has room, all follow
-    /// at once.
+    /// A full target is probed with one message per second. Once it has capacity, the backlog follows without delay.
     #[test]
-    fn a_full_target_sees_little_and_an_emptied_one_everything_within_moments() {
+    fn retries_back_off_while_the_target_is_full_and_ramp_up_afterwards() {
         let (mut flow, begin) = (Flow::new(), Instant::now());
         publish(&mut flow, 1..=1000, begin);
         flow.answered(0..=1000, false);
@@ -307,21 +306,21 @@ mod tests {
         while now < begin + Duration::from_secs(60) {
             now = flow.wake().unwrap();
             let published = publish(&mut flow, [], now).len() as u64;
-            assert_eq!(published, 1, "a way that is shut is tried with one message");
+            assert_eq!(published, 1, "a blocked route is probed with one message");
             (number, tries) = (number + 1, tries + 1);
             flow.answered(number..=number, false);
             flow.settle(now);
         }
         assert!((60..70).contains(&tries), "{tries} tries in a minute");
-        let (emptied, mut ways) = (flow.wake().unwrap(), 0);
+        let (emptied, mut round_trips) = (flow.wake().unwrap(), 0);
         assert!(emptied <= now + Duration::from_secs(1));
         while !flow.is_empty() {
             number += publish(&mut flow, [], emptied).len() as u64;
             flow.answered(0..=number, true);
             flow.settle(emptied);
-            ways += 1;
+            round_trips += 1;
         }
-        assert_eq!(ways, 10, "each answer doubles what is sent");
+        assert_eq!(round_trips, 10, "each round trip doubles the window");
     }
 
     #[test]
@@ -334,7 +333,7 @@ mod tests {
         assert_eq!((flow.parked(), flow.bytes(), flow.needs_redelivery()), (150, 0, false));
         assert_eq!(publish(&mut flow, [151], now), [151]);
         flow.answered(1..=1, true);
-        assert_eq!(flow.settle(now).singly, [151]);
+        assert_eq!(flow.settle(now).individually, [151]);
         let later = flow.wake().unwrap();
         for tag in 1..=100 {
             assert_eq!(publish(&mut flow, [], later), [tag]);
@@ -358,10 +357,10 @@ mod tests {
         assert_eq!(flow.parked(), 1);
         assert_eq!(publish(&mut flow, [], now), [3]);
         flow.answered(1..=1, true);
-        assert_eq!(flow.settle(now).singly, [3]);
+        assert_eq!(flow.settle(now).individually, [3]);
         assert_eq!(publish(&mut flow, [], now), [4, 5]);
         flow.answered(0..=3, true);
-        assert_eq!(flow.settle(now), Settled { singly: vec![4, 5], taken: 2, ..Settled::default() });
+        assert_eq!(flow.settle(now), Settled { individually: vec![4, 5], taken: 2, ..Settled::default() });
         let later = flow.wake().unwrap();
         assert_eq!(publish(&mut flow, [6], later), [2]);
         flow.answered(4..=4, true);
@@ -384,14 +383,14 @@ mod tests {
     }
 
     #[test]
-    fn one_way_that_is_shut_does_not_hold_up_another() {
+    fn a_blocked_route_does_not_delay_another() {
         let (mut flow, now) = (Flow::new(), Instant::now());
         flow.take(delivery(1, "shut"));
         flow.take(delivery(2, "open"));
         while flow.next(now).is_some() {}
         flow.answered(1..=1, false);
         flow.answered(2..=2, true);
-        assert_eq!(flow.settle(now), Settled { singly: vec![2], taken: 1, refused: 1, ..Settled::default() });
+        assert_eq!(flow.settle(now), Settled { individually: vec![2], taken: 1, refused: 1, ..Settled::default() });
         flow.take(delivery(3, "shut"));
         flow.take(delivery(4, "open"));
         assert_eq!(flow.next(now).map(|delivery| delivery.tag), Some(4));
@@ -401,8 +400,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the target accepts and refuses, each message is acknowledged once, after it
-        /// was confirmed and not before; and all arrive in the end.
+        /// For any sequence of confirms and refusals, each message eventually arrives, and is acknowledged once, after
+        /// its confirm.
         #[test]
         fn each_message_arrives_and_is_settled_once(
             steps in prop::collection::vec((0_u64..6, 0_usize..9, any::<bool>(), any::<bool>()), 0..200),
@@ -435,7 +434,7 @@ mod tests {
                 }
                 let settled = flow.settle(now);
                 let before = forgotten.len();
-                for tag in settled.singly {
+                for tag in settled.individually {
                     prop_assert!(forgotten.insert(tag));
                 }
                 if let Some(through) = settled.through {

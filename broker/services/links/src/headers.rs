@@ -42,7 +42,7 @@ pub struct Marks {
     pub drop_notify: bool,
     /// Whether to remove the header that states a message's origin, because the source is not
     /// Warren: a client there may have written it.
-    pub distrust: bool,
+    pub drop_origin: bool,
     /// Federation: drops messages that have been here before, or have made too many hops.
     pub hops: Option<Hops>,
     /// Federated queues: this cluster and vhost, by which the link recognizes a message that returns.
@@ -93,7 +93,7 @@ impl Marks {
     /// name.
     pub(super) fn of_source(&self, server: &FieldTable) -> Self {
         let mut marks = self.clone();
-        marks.distrust = !is_warren(server);
+        marks.drop_origin = !is_warren(server);
         if let Some((RECEIVED_FROM, entry)) = &mut marks.passed
             && let Some(cluster) = server.get("cluster_name")
         {
@@ -111,7 +111,7 @@ impl Marks {
 
     /// Whether a header is removed.
     pub(super) fn drops(&self, header: &[u8]) -> bool {
-        self.distrust && header == origin::HEADER.as_bytes()
+        self.drop_origin && header == origin::HEADER.as_bytes()
             || self.drop_copies && copies::is_header(header)
             || self.drop_notify && notify::is_header(header)
     }
@@ -120,7 +120,9 @@ impl Marks {
     /// decoding them, and nearly all messages have none.
     fn may_drop_headers(&self, properties: &[u8]) -> bool {
         let has = |name: &str| properties.windows(name.len()).any(|window| window == name.as_bytes());
-        self.drop_copies && has("CC") || self.drop_notify && has(notify::HEADER) || self.distrust && has(origin::HEADER)
+        self.drop_copies && has("CC")
+            || self.drop_notify && has(notify::HEADER)
+            || self.drop_origin && has(origin::HEADER)
     }
 
     /// The properties to publish the message with; `None` if it is to be dropped.
@@ -128,7 +130,8 @@ impl Marks {
         self.apply_with_route(properties, redelivered, None)
     }
 
-    /// The same. A federated queue passes the exchange and the routing key that it replaces, to keep them in headers.
+    /// Like [`Self::apply`]. A federated queue passes the exchange and routing key that it replaces, to keep them in
+    /// headers.
     pub(super) fn apply_with_route(
         &self,
         properties: &Bytes,
@@ -187,7 +190,7 @@ impl Marks {
     fn forget_earlier_publishes(&self, headers: &mut FieldTable) {
         let is_of_site = |entry: &FieldTable| entry.get(BETWEEN_SITES).is_some();
         let is_site = self.passed.as_ref().is_some_and(|(_, entry)| is_of_site(entry));
-        if is_site && !self.distrust && ["x-delay", "x-death"].iter().all(|name| headers.get(name).is_none()) {
+        if is_site && !self.drop_origin && ["x-delay", "x-death"].iter().all(|name| headers.get(name).is_none()) {
             take_entries(headers, is_of_site);
         }
     }
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_shovel_touches_nothing() {
+    fn a_plain_shovel_leaves_properties_unchanged() {
         let properties = PropertiesBuilder { user_id: Some("me".into()), ..Default::default() }.encode();
         assert_eq!(Marks::default().apply(&properties, false), Some(properties));
     }
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn only_warrens_word_for_a_place_is_passed_on() {
+    fn the_origin_header_is_trusted_only_from_warren() {
         let given = FieldTable::from([(origin::HEADER, Value::from("1-2-3-4-4")), ("k", Value::from("v"))]);
         let bare = PropertiesBuilder { headers: Some(given), ..Default::default() }.encode();
         let marks = Marks { passed: Some((RECEIVED_FROM, FieldTable::default())), ..Marks::default() };
@@ -312,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_federated_message_ends_where_it_has_been_or_after_its_hops() {
+    fn a_federated_message_is_dropped_in_a_cycle_or_at_max_hops() {
         let from = |cluster: &'static str| FieldTable::from([("cluster-name", cluster.into()), ("vhost", "/".into())]);
         let marks = |cluster, here: &str, max| Marks {
             passed: Some((RECEIVED_FROM, from(cluster))),

@@ -1,5 +1,4 @@
-//! One link, for as long as it exists: runs that end with an error, the waits between them, and
-//! its end.
+//! The life cycle of a link: connecting, running, and reconnecting after failures.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -16,18 +15,18 @@ use super::ends::{Source, Target, open_source, open_target, source_uri};
 use super::error::LinkError;
 use super::plan::{Extent, From, Kind, LinkPlan, offset};
 use super::position::Bookmark;
-use super::run::{DRAIN, Run, TICK};
+use super::run::{DRAIN_TIMEOUT, Run, TICK};
 use super::state::{Binding, Condition, LinkState};
 use super::stream::last_offset;
 use super::subscription::Subscription;
 use super::{backoff, buffer};
 
-/// After this many failures in a row a one-off transfer gives up if a broker refuses it.
-const REFUSALS: u32 = 3;
-/// A link that keeps the order waits until its queue's first message is there, as a failed link
-/// may still hold it. It tries this often, with [`BEFORE_ORDER`] in between.
+/// After this many consecutive failures, a broker's refusal ends a one-off transfer.
+const MAX_REFUSALS: u32 = 3;
+/// An ordered link waits for its queue's first message, which a failed link may still hold. It retries this many times,
+/// [`ORDER_RETRY_DELAY`] apart.
 const ORDER_RETRIES: u32 = 60;
-const BEFORE_ORDER: Duration = Duration::from_millis(500);
+const ORDER_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Reports whether consumers wait for the messages that a link brings.
 pub(super) trait Demand: Send + Sync {
@@ -39,7 +38,7 @@ pub(super) trait Demand: Send + Sync {
 /// How a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It has moved everything that it was to move.
+    /// It has moved all requested messages.
     Done,
     /// It was stopped.
     Stopped,
@@ -69,10 +68,10 @@ pub(super) struct Link<'a> {
 impl Link<'_> {
     /// Runs the link until it is done or stopped, or its lifetime is over.
     pub(super) async fn run(&self) -> Ended {
-        let Some(lifetime) = self.plan.lifetime else { return self.run_on().await };
+        let Some(lifetime) = self.plan.lifetime else { return self.run_with_reconnects().await };
         let over = self.stop.child_token();
         let link = Link { stop: &over, ..*self };
-        let mut running = pin!(link.run_on());
+        let mut running = pin!(link.run_with_reconnects());
         tokio::select! {
             ended = &mut running => return ended,
             () = tokio::time::sleep(lifetime) => over.cancel(),
@@ -83,38 +82,38 @@ impl Link<'_> {
         }
     }
 
-    async fn run_on(&self) -> Ended {
+    async fn run_with_reconnects(&self) -> Ended {
         let key = &self.plan.key;
         let first_delay = self.plan.reconnect.unwrap_or_default();
         let (mut delays, mut failures) = (backoff::delays(first_delay), 0_u32);
-        let mut tries = Tries::default();
+        let mut attempts = Attempts::default();
         // Only the links between sites' exchanges keep the order.
         let order = if self.plan.key.kind == Kind::Site { ORDER_RETRIES } else { 0 };
         let mut order_retries = order;
         loop {
-            self.state.is(Condition::Starting);
+            self.state.set_condition(Condition::Starting);
             let before = self.state.total();
             let error = tokio::select! {
-                ran = self.attempt(&tries, order_retries > 0) => match ran {
+                result = self.attempt(&attempts, order_retries > 0) => match result {
                     Ok(ended) => {
-                        self.state.is(Condition::Terminated);
+                        self.state.set_condition(Condition::Terminated);
                         return ended;
                     }
                     Err(error) => error,
                 },
-                // A run notices the stop itself, and drains. This is for one that does not end.
-                () = self.stopped_for(DRAIN + TICK) => return Ended::Stopped,
+                // A run normally drains and returns when it is stopped. This timeout covers a run that hangs.
+                () = self.stopped_for(DRAIN_TIMEOUT + TICK) => return Ended::Stopped,
             };
-            // Messages that a failed link held are on their way back into their queue.
+            // The messages of a failed link are still being requeued.
             if let LinkError::OutOfOrder = error {
                 order_retries -= 1;
                 tokio::select! {
-                    () = tokio::time::sleep(BEFORE_ORDER) => continue,
+                    () = tokio::time::sleep(ORDER_RETRY_DELAY) => continue,
                     () = self.stop.cancelled() => return Ended::Stopped,
                 }
             }
             order_retries = order;
-            tries.next(&error);
+            attempts.next(&error);
             if let Some(bookmark) = self.bookmark.filter(|_| !error.is_of_target()) {
                 bookmark.source_failed();
             }
@@ -122,23 +121,23 @@ impl Link<'_> {
                 (delays, failures) = (backoff::delays(first_delay), 0);
             }
             self.state.failed(error.to_string());
-            // A one-off transfer does not wait for what a broker refuses.
-            let hopeless = self.plan.extent.is_finite() && error.is_refusal() && failures >= REFUSALS;
-            if self.plan.reconnect.is_none() || hopeless {
+            // A one-off transfer does not retry refusals indefinitely.
+            let is_fatal = self.plan.extent.is_finite() && error.is_refusal() && failures >= MAX_REFUSALS;
+            if self.plan.reconnect.is_none() || is_fatal {
                 warn!(link = %key, %error, "link failed and will not reconnect");
-                self.state.is(Condition::Terminated);
+                self.state.set_condition(Condition::Terminated);
                 return Ended::Failed;
             }
             let wait = delays.next().unwrap_or(first_delay);
             failures = failures.saturating_add(1);
-            // It retries often, so repeated failures are logged less and less.
+            // Retries are frequent, so repeated failures are logged at growing intervals.
             let again_in_ms = wait.as_millis();
             if failures.is_power_of_two() {
                 warn!(link = %key, %error, again_in_ms, failures, "link interrupted");
             } else {
                 debug!(link = %key, %error, again_in_ms, failures, "link interrupted");
             }
-            self.state.is(Condition::Waiting);
+            self.state.set_condition(Condition::Waiting);
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 () = self.stop.cancelled() => return Ended::Stopped,
@@ -151,12 +150,12 @@ impl Link<'_> {
         tokio::time::sleep(time).await;
     }
 
-    async fn attempt(&self, tries: &Tries, in_order: bool) -> Result<Ended, LinkError> {
+    async fn attempt(&self, attempts: &Attempts, in_order: bool) -> Result<Ended, LinkError> {
         if let Some(refusal) = &self.plan.authority.refusal {
             return Err(LinkError::NotPermitted(refusal.clone()));
         }
         let located = async {
-            let uri = &source_uri(self.plan, tries.source)?;
+            let uri = &source_uri(self.plan, attempts.source)?;
             let begin = match self.bookmark {
                 Some(bookmark) => Box::pin(bookmark.start(self.plan, (self.connector, uri), self.state)).await?,
                 None => self.state.next(),
@@ -173,17 +172,22 @@ impl Link<'_> {
             let plan = plan.to_mut();
             (plan.extent, plan.marks) = (Extent::ToEnd, marks);
         }
-        Link { plan: &plan, ..*self }.connect_and_forward(tries, in_order, begin).await
+        Link { plan: &plan, ..*self }.connect_and_forward(attempts, in_order, begin).await
     }
 
     /// One run. `begin` is the offset at which to start, if the source is a stream.
-    async fn connect_and_forward(&self, tries: &Tries, in_order: bool, begin: Option<u64>) -> Result<Ended, LinkError> {
+    async fn connect_and_forward(
+        &self,
+        attempts: &Attempts,
+        in_order: bool,
+        begin: Option<u64>,
+    ) -> Result<Ended, LinkError> {
         let opened = async {
             let last = match self.plan.extent {
-                Extent::ToEnd => Some(last_offset(self.plan, self.connector, tries.source).await?),
+                Extent::ToEnd => Some(last_offset(self.plan, self.connector, attempts.source).await?),
                 _ => None,
             };
-            Ok::<_, LinkError>((last, self.open(tries, begin).await?))
+            Ok::<_, LinkError>((last, self.open(attempts, begin).await?))
         };
         let (last, (mut source, mut target)) = tokio::select! {
             opened = opened => opened?,
@@ -191,11 +195,11 @@ impl Link<'_> {
         };
         let (from, to) = (source.connection().socket().uri(), target.connection().socket().uri());
         info!(link = %self.plan.key, source = %from, target = %to, "link running");
-        let run = Run::start(self, (source, target), last.flatten(), in_order, tries.target);
+        let run = Run::start(self, (source, target), last.flatten(), in_order, attempts.target);
         let (From::Federated(from), Some(wanted)) = (&self.plan.source.from, self.subscription.cloned()) else {
             return run.complete().await;
         };
-        let (uri, name) = (&source_uri(self.plan, tries.source)?, self.plan.key.to_string());
+        let (uri, name) = (&source_uri(self.plan, attempts.source)?, self.plan.key.to_string());
         self.state.found_buffer(&from.queue.name);
         self.state.bound(Binding::Pending);
         tokio::select! {
@@ -206,11 +210,15 @@ impl Link<'_> {
 
     /// Connects both ends. The source comes first, so that the number of waiting messages is
     /// known while the target is away. It delivers nothing until the target is connected.
-    async fn open(&self, tries: &Tries, begin: Option<u64>) -> Result<(Box<dyn Source>, Box<dyn Target>), LinkError> {
-        let opened = open_source(self.plan, self.connector, tries.source, begin.map(offset)).await;
+    async fn open(
+        &self,
+        attempts: &Attempts,
+        begin: Option<u64>,
+    ) -> Result<(Box<dyn Source>, Box<dyn Target>), LinkError> {
+        let opened = open_source(self.plan, self.connector, attempts.source, begin.map(offset)).await;
         self.state.found(opened.as_ref().ok().and_then(|source| source.ready()));
         let mut source = opened?;
-        let mut target = pin!(open_target(self.plan, self.connector, tries.target));
+        let mut target = pin!(open_target(self.plan, self.connector, attempts.target));
         loop {
             tokio::select! {
                 opened = &mut target => return Ok((source, opened?)),
@@ -223,12 +231,12 @@ impl Link<'_> {
 
 /// Which URI to try at each end. After a failure, the end that failed moves on to its next one.
 #[derive(Debug, Default)]
-struct Tries {
+struct Attempts {
     source: usize,
     target: usize,
 }
 
-impl Tries {
+impl Attempts {
     fn next(&mut self, error: &LinkError) {
         if error.is_of_target() { self.target += 1 } else { self.source += 1 }
     }

@@ -15,7 +15,7 @@ use super::plan::{Extent, From, LinkKey, LinkPlan, To};
 /// source queue. A link without a queue here is assigned to a live node by hash, and stays there
 /// while that node lives. Drained nodes get such links only if there is no other.
 pub(super) fn owner<'a>(plan: &LinkPlan, catalog: &State, live: impl Iterator<Item = &'a Process>) -> Option<Process> {
-    for (vhost, queue) in homes(plan, catalog) {
+    for (vhost, queue) in local_queues(plan, catalog) {
         if let Ok((_, queue)) = catalog.queue_named(vhost, queue) {
             // Without a leader the link could move nothing.
             return queue.assignment.leader;
@@ -23,11 +23,11 @@ pub(super) fn owner<'a>(plan: &LinkPlan, catalog: &State, live: impl Iterator<It
     }
     let willing = |node| catalog.node(node).is_some_and(Node::is_willing);
     let live = live.filter(|process| catalog.is_registered(process));
-    live.max_by_key(|process| (willing(process.node), lot(&plan.key, process.node))).copied()
+    live.max_by_key(|process| (willing(process.node), rendezvous_hash(&plan.key, process.node))).copied()
 }
 
 /// The link's queues in this cluster, the source first.
-fn homes<'a>(plan: &'a LinkPlan, catalog: &State) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+fn local_queues<'a>(plan: &'a LinkPlan, catalog: &State) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
     let source = match &plan.source.from {
         From::Queue(queue) => in_this_cluster(&plan.source.uris).map(|vhost| (vhost, queue.name.as_str())),
         _ => None,
@@ -47,7 +47,7 @@ fn in_this_cluster(uris: &[Uri]) -> Option<&str> {
     uris.first().filter(|uri| uri.is_local()).map(|uri| uri.vhost.as_str())
 }
 
-fn lot(key: &LinkKey, node: NodeId) -> (u64, NodeId) {
+fn rendezvous_hash(key: &LinkKey, node: NodeId) -> (u64, NodeId) {
     let mut hasher = FxHasher::default();
     (key.kind.name(), &key.vhost, &key.name, &key.upstream, node.0).hash(&mut hasher);
     (hasher.finish(), node)

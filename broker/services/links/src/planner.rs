@@ -12,7 +12,7 @@ use warren_policy::Link;
 
 use super::authority::Reviewer;
 use super::error::PlanError;
-use super::federation::{self, Here, Upstreams};
+use super::federation::{self, LocalSite, Upstreams};
 use super::plan::{Authority, LinkKey, LinkPlan, Origin};
 use super::{parameters, shovel, sites};
 
@@ -149,7 +149,7 @@ fn of_policies(Cluster { name: cluster, mqtt_exchange }: &Cluster, catalog: &Sta
     let (policies, cluster) = (catalog.policies(), cluster.as_str());
     for (id, queue) in catalog.whole_queues() {
         let Some(link) = policies.queue_link(queue) else { continue };
-        let here = Here { cluster, vhost: &queue.vhost };
+        let here = LocalSite { cluster, vhost: &queue.vhost };
         let what = format!("queue '{}'", queue.name);
         if let Link::Sites(sites) = link {
             let is_shared = catalog.partitioning(id).count() == 1;
@@ -169,7 +169,7 @@ fn of_policies(Cluster { name: cluster, mqtt_exchange }: &Cluster, catalog: &Sta
         }
     }
     for (vhost, contents) in catalog.vhosts() {
-        let here = Here { cluster, vhost };
+        let here = LocalSite { cluster, vhost };
         // The default exchange and internal exchanges are never federated.
         for (name, _) in contents.exchanges.iter().filter(|(name, exchange)| !name.is_empty() && !exchange.internal) {
             let Some(link) = policies.exchange_link(vhost, name) else { continue };
@@ -202,7 +202,7 @@ fn upstreams_of(link: &Link) -> Option<Upstreams<'_>> {
 
 /// The shovel that a policy defines for this queue; it goes to a queue of the same name by
 /// default.
-fn shovel_of(here: Here<'_>, queue: &str, text: &str) -> Result<LinkPlan, PlanError> {
+fn shovel_of(here: LocalSite<'_>, queue: &str, text: &str) -> Result<LinkPlan, PlanError> {
     let mut value: serde_json::Value = serde_json::from_str(text)?;
     if let Some(object) = value.as_object_mut() {
         let own = serde_json::Value::from(Uri::local(here.vhost).to_string());
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_policys_shovel_is_in_the_virtual_host_of_its_queues() {
-        let here = Here { cluster: "c", vhost: "a/b" };
+        let here = LocalSite { cluster: "c", vhost: "a/b" };
         for (uri, vhost) in [(r#""amqp://""#, "a/b"), (r#"["amqp://"]"#, "a/b"), (r#""amqp://far""#, "/")] {
             let text = format!(r#"{{"dest-uri": {uri}, "dest-queue": "there"}}"#);
             let plan = shovel_of(here, "q", &text).unwrap();

@@ -26,7 +26,7 @@ use super::{amqp10, planner, stream};
 /// How often the position is stored. Each time is a change of the catalog.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long a shovel that has stopped waits for its last change of the catalog.
-const LAST_CHANGE: Duration = Duration::from_secs(2);
+const FINAL_STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A place between two messages of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,8 +135,8 @@ impl Bookmark {
         };
         // A failure leaves an earlier position, which is safe.
         match removal {
-            None => drop(timeout(LAST_CHANGE, self.store(position)).await),
-            Some(Some(command)) => drop(timeout(LAST_CHANGE, self.membership.propose(command)).await),
+            None => drop(timeout(FINAL_STORE_TIMEOUT, self.store(position)).await),
+            Some(Some(command)) => drop(timeout(FINAL_STORE_TIMEOUT, self.membership.propose(command)).await),
             Some(None) => {}
         }
     }

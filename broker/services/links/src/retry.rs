@@ -1,9 +1,8 @@
-//! Keeps messages that the target refused, as a full queue does, and later messages for the same
-//! destination, and retries them here. Otherwise they would go round and round through the source
-//! queue. Does no I/O.
+//! Retries the messages that the target refused, for example because a queue is full. Requeuing them at the source
+//! would cause a redelivery loop. Does no I/O.
 //!
-//! Messages that are published to the same exchange with the same key share one *way*. They stay
-//! in order on each way, and a blocked way does not delay the others.
+//! Messages with the same exchange and routing key share a *route*. They stay in order per route, and a blocked route
+//! does not delay the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,20 +20,20 @@ const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .without_max_times();
 
 /// Exchange and routing key.
-type Way = (ShortStr, ShortStr);
+type Route = (ShortStr, ShortStr);
 
-fn way(delivery: &Delivery) -> Way {
+fn route(delivery: &Delivery) -> Route {
     (delivery.exchange.clone(), delivery.routing_key.clone())
 }
 
-/// All ways on which messages were refused.
+/// The routes on which messages were refused.
 #[derive(Debug, Default)]
 pub(super) struct RetryBacklog {
-    ways: BTreeMap<Way, Lane>,
+    routes: BTreeMap<Route, Lane>,
     waiting: usize,
 }
 
-/// The messages of one way.
+/// The backlog of one route.
 #[derive(Debug)]
 struct Lane {
     /// By the source's delivery tags, which ascend in the order of the source.
@@ -47,7 +46,7 @@ struct Lane {
     /// was known.
     since: u64,
     delays: ExponentialBackoff,
-    until: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -62,12 +61,12 @@ impl RetryBacklog {
         self.waiting
     }
 
-    /// Queues a message behind others on its way. Returns the message if none wait there.
+    /// Appends a message to its route's backlog. Returns the message if the route has none.
     pub(super) fn join(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if self.ways.is_empty() {
+        if self.routes.is_empty() {
             return Some(delivery);
         }
-        match self.ways.get_mut(&way(&delivery)) {
+        match self.routes.get_mut(&route(&delivery)) {
             Some(lane) => {
                 self.waiting += 1;
                 lane.waiting.insert(delivery.tag, Waiting { delivery: delivery.detached(), was_published: false });
@@ -77,50 +76,49 @@ impl RetryBacklog {
         }
     }
 
-    /// Takes back a message that the target refused. `number` is the sequence number of its
-    /// publish, `next` that of the next publish. `again`: it had waited here before.
-    pub(super) fn refused(&mut self, delivery: &Delivery, number: u64, next: u64, again: bool, now: Instant) {
-        let lane = self.ways.entry(way(delivery)).or_insert_with(|| Lane {
+    /// Records a refusal. `number` is the sequence number of the publish, and `next` that of the next publish.
+    pub(super) fn refused(&mut self, delivery: &Delivery, number: u64, next: u64, is_retry: bool, now: Instant) {
+        let lane = self.routes.entry(route(delivery)).or_insert_with(|| Lane {
             waiting: BTreeMap::new(),
             window: 1,
             unanswered: 0,
             since: 0,
             delays: BACKOFF.build(),
-            until: None,
+            retry_at: None,
         });
         lane.waiting.insert(delivery.tag, Waiting { delivery: delivery.detached(), was_published: true });
         self.waiting += 1;
-        lane.unanswered -= usize::from(again);
+        lane.unanswered -= usize::from(is_retry);
         lane.window = 1;
-        // Messages that were already on their way then are refused for the same reason.
+        // Messages that were in flight at the last refusal fail for the same reason, and do not increase the delay.
         if number >= lane.since {
-            lane.until = lane.delays.next().map(|delay| now + delay);
+            lane.retry_at = lane.delays.next().map(|delay| now + delay);
             lane.since = next;
         }
     }
 
     /// The target confirmed a message.
-    pub(super) fn taken(&mut self, delivery: &Delivery, number: u64, again: bool) {
-        if self.ways.is_empty() {
+    pub(super) fn taken(&mut self, delivery: &Delivery, number: u64, is_retry: bool) {
+        if self.routes.is_empty() {
             return;
         }
-        let way = way(delivery);
-        let Some(lane) = self.ways.get_mut(&way) else { return };
+        let route = route(delivery);
+        let Some(lane) = self.routes.get_mut(&route) else { return };
         lane.delays = BACKOFF.build();
-        lane.unanswered -= usize::from(again);
+        lane.unanswered -= usize::from(is_retry);
         if number >= lane.since {
             lane.window += 1;
         }
         if lane.waiting.is_empty() && lane.unanswered == 0 {
-            self.ways.remove(&way);
+            self.routes.remove(&route);
         }
     }
 
     /// The next message that may be published now, and whether it was published before.
     pub(super) fn next(&mut self, now: Instant) -> Option<(Delivery, bool)> {
-        let found = self.ways.values_mut().find_map(|lane| {
-            lane.until = lane.until.filter(|until| now < *until);
-            if lane.until.is_some() || lane.unanswered >= lane.window {
+        let found = self.routes.values_mut().find_map(|lane| {
+            lane.retry_at = lane.retry_at.filter(|retry_at| now < *retry_at);
+            if lane.retry_at.is_some() || lane.unanswered >= lane.window {
                 return None;
             }
             let (_, Waiting { delivery, was_published }) = lane.waiting.pop_first()?;
@@ -133,19 +131,19 @@ impl RetryBacklog {
 
     /// When the next pause ends.
     pub(super) fn wake(&self) -> Option<Instant> {
-        self.ways.values().filter_map(|lane| lane.until).min()
+        self.routes.values().filter_map(|lane| lane.retry_at).min()
     }
 
     /// Removes all waiting messages.
     pub(super) fn into_deliveries(self) -> impl Iterator<Item = Delivery> {
-        self.ways.into_values().flat_map(|lane| lane.waiting.into_values()).map(|waiting| waiting.delivery)
+        self.routes.into_values().flat_map(|lane| lane.waiting.into_values()).map(|waiting| waiting.delivery)
     }
 
     /// Drops the waiting messages, or only those that were never published. Returns their tags
     /// and sizes.
     pub(super) fn release(&mut self, unpublished: bool) -> Vec<(u64, u64)> {
         let mut released = Vec::new();
-        for lane in self.ways.values_mut() {
+        for lane in self.routes.values_mut() {
             lane.waiting.retain(|tag, waiting| {
                 let stays = unpublished && waiting.was_published;
                 if !stays {
@@ -155,7 +153,7 @@ impl RetryBacklog {
             });
         }
         self.waiting -= released.len();
-        self.ways.retain(|_, lane| !lane.waiting.is_empty() || lane.unanswered > 0);
+        self.routes.retain(|_, lane| !lane.waiting.is_empty() || lane.unanswered > 0);
         released
     }
 }

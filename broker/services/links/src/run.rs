@@ -1,6 +1,6 @@
 //! A run moves messages between two connections without a task, lock or channel in between. The
 //! messages that it holds are limited by the prefetch, if the source expects acknowledgements,
-//! and always by [`WINDOW`] and [`BYTES`]. With `on-confirm`, a message is acknowledged to the
+//! and always by [`WINDOW`] and [`WINDOW_BYTES`]. With `on-confirm`, a message is acknowledged to the
 //! source only after the target has confirmed it, so no failure of either end, of the network or
 //! of this node loses one. Messages that were confirmed but not yet acknowledged at a failure
 //! arrive twice. Messages that the target refuses are held and retried (`retry.rs`).
@@ -29,22 +29,21 @@ use super::state::{Binding, Condition};
 /// The maximum number of messages that a run holds without having acknowledged them, whatever the prefetch.
 pub(super) const WINDOW: usize = 10_000;
 /// A run takes no more messages once those that it holds have this many bytes.
-const BYTES: u64 = 8 << 20;
+const WINDOW_BYTES: u64 = 8 << 20;
 /// How often a run does its periodic work.
 pub(super) const TICK: Duration = Duration::from_millis(250);
-/// The same for a run that ends when its source is empty, so that it notices soon.
-const TICK_TO_END: Duration = Duration::from_millis(50);
-/// A source counts as empty only after this many looks in a row that found it empty: while no
-/// message is ready, deliveries may still be on their way.
-const QUIET: u32 = 2;
-/// The same for reserved messages, whose number the source does not report.
-const QUIET_RESERVED: u32 = 12;
-/// Every how many looks a run asks for the length of the source's queue.
-const ASK_EVERY: u32 = 8;
+/// The tick of a run that ends when its source is empty.
+const FAST_TICK: Duration = Duration::from_millis(50);
+/// A source counts as empty only after this many consecutive idle ticks, because deliveries may still be in flight.
+const IDLE_TICKS: u32 = 2;
+/// Replaces [`IDLE_TICKS`] for reserved messages, whose number the source does not report.
+const IDLE_TICKS_RESERVED: u32 = 12;
+/// The number of ticks between requests for the source queue's length.
+const LENGTH_POLL_TICKS: u32 = 8;
 /// Why a link is blocked when its target is full.
-const REFUSES: &str = "the destination rejects messages; its queue may be full";
+const TARGET_FULL: &str = "the destination rejects messages; its queue may be full";
 /// How long a stopped link waits for the answers to its last messages.
-pub(super) const DRAIN: Duration = Duration::from_secs(3);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One run between two connections.
 pub(super) struct Run<'a> {
@@ -54,20 +53,20 @@ pub(super) struct Run<'a> {
     marks: Marks,
     flow: Flow,
     /// Messages that are still to be taken, if their number is limited.
-    left: Option<u64>,
+    remaining: Option<u64>,
     /// The offset at which a link that copies a stream is done.
     last: Option<u64>,
     /// The tag of the last message that was handed to the target's socket.
     last_tag: u64,
     /// The position after that message, if it is from a stream.
     written: Option<Position>,
-    /// Looks in a row that found no message left at the source or here.
-    quiet: u32,
-    /// Whether anything was taken since the last look.
-    took: bool,
+    /// Consecutive ticks at which the source and the run had no messages.
+    idle_ticks: u32,
+    /// Whether a message was received since the last tick.
+    has_received: bool,
     /// Whether the first message must be the first one left in its queue.
     in_order: bool,
-    /// Whether the last look found only rejected messages, which the source has to deliver again.
+    /// Whether the last tick found only rejected messages, which the source has to redeliver.
     is_settled: bool,
     /// Which of the target's URIs is connected.
     target_attempt: usize,
@@ -82,7 +81,7 @@ impl<'a> Run<'a> {
         in_order: bool,
         target_attempt: usize,
     ) -> Self {
-        let left = match link.plan.extent {
+        let remaining = match link.plan.extent {
             Extent::Forever | Extent::UntilEmpty | Extent::Reserved => None,
             Extent::ToEnd => match last {
                 Some(last) if source.begin().is_none_or(|begin| begin <= last) => None,
@@ -92,8 +91,8 @@ impl<'a> Run<'a> {
             Extent::QueueLength => source.ready(),
             Extent::Messages(messages) => Some(messages.saturating_sub(link.state.total())),
         };
-        if link.demand.is_none() && left != Some(0) {
-            source.consume(left);
+        if link.demand.is_none() && remaining != Some(0) {
+            source.consume(remaining);
         }
         Self {
             link,
@@ -101,12 +100,12 @@ impl<'a> Run<'a> {
             source,
             target,
             flow: Flow::new(),
-            left,
+            remaining,
             last,
             last_tag: 0,
             written: None,
-            quiet: 0,
-            took: false,
+            idle_ticks: 0,
+            has_received: false,
             in_order,
             is_settled: false,
             target_attempt,
@@ -150,7 +149,7 @@ impl<'a> Run<'a> {
     /// and the target does not answer.
     async fn forward(&mut self) -> Result<Option<bool>, LinkError> {
         let ends = self.link.plan.extent == Extent::UntilEmpty;
-        let mut ticks = interval(if ends { TICK_TO_END } else { TICK });
+        let mut ticks = interval(if ends { FAST_TICK } else { TICK });
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tick = 0;
         let mut drained_by: Option<Instant> = None;
@@ -161,7 +160,7 @@ impl<'a> Run<'a> {
             self.take_answers()?;
             self.settle();
             if draining && returns {
-                self.give_back()?;
+                self.requeue()?;
             } else {
                 self.take_deliveries()?;
                 self.publish()?;
@@ -182,13 +181,13 @@ impl<'a> Run<'a> {
             tokio::select! {
                 biased;
                 () = stop.cancelled(), if !draining => {
-                    drained_by = Some(Instant::now() + DRAIN);
+                    drained_by = Some(Instant::now() + DRAIN_TIMEOUT);
                     self.source.pause();
                 }
                 turned = turn(&mut *self.source, &mut *self.target, only_writes) => turned?,
                 _ = ticks.tick() => {
                     tick += 1;
-                    self.look_around(tick).await?;
+                    self.on_tick(tick).await?;
                 }
                 () = until(wake) => {}
                 () = until(drained_by) => {}
@@ -196,12 +195,12 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether everything that was to be moved has arrived.
+    /// Whether the transfer is complete.
     fn is_done(&self) -> bool {
         match self.link.plan.extent {
-            Extent::UntilEmpty => self.quiet >= QUIET,
-            Extent::Reserved => self.quiet >= QUIET_RESERVED,
-            _ => self.left == Some(0),
+            Extent::UntilEmpty => self.idle_ticks >= IDLE_TICKS,
+            Extent::Reserved => self.idle_ticks >= IDLE_TICKS_RESERVED,
+            _ => self.remaining == Some(0),
         }
     }
 
@@ -213,9 +212,12 @@ impl<'a> Run<'a> {
         Ok(if stopped { Ended::Stopped } else { Ended::Done })
     }
 
-    /// Whether more is to be taken from the source.
+    /// Whether the run can accept more deliveries.
     fn has_room(&self) -> bool {
-        self.left != Some(0) && !self.flow.needs_redelivery() && self.flow.len() < WINDOW && self.flow.bytes() < BYTES
+        self.remaining != Some(0)
+            && !self.flow.needs_redelivery()
+            && self.flow.len() < WINDOW
+            && self.flow.bytes() < WINDOW_BYTES
     }
 
     fn take_deliveries(&mut self) -> Result<(), LinkError> {
@@ -225,12 +227,12 @@ impl<'a> Run<'a> {
             if std::mem::take(&mut self.in_order) && is_not_first(&delivery) {
                 return Err(LinkError::OutOfOrder);
             }
-            match (&mut self.left, self.link.plan.extent) {
-                (Some(left), _) => *left -= 1,
-                (None, Extent::ToEnd) if delivery.offset >= self.last => self.left = Some(0),
+            match (&mut self.remaining, self.link.plan.extent) {
+                (Some(remaining), _) => *remaining -= 1,
+                (None, Extent::ToEnd) if delivery.offset >= self.last => self.remaining = Some(0),
                 _ => {}
             }
-            self.took = true;
+            self.has_received = true;
             if self.link.plan.ack == AckMode::NoAck {
                 self.source.acknowledge(delivery.tag, false);
             }
@@ -240,13 +242,13 @@ impl<'a> Run<'a> {
                     bytes += delivery.body.len() as u64;
                     self.flow.take(delivery);
                 }
-                // The message is not to be passed on any further.
+                // The message is dropped instead of forwarded.
                 None if self.link.plan.ack != AckMode::NoAck => self.source.acknowledge(tag, false),
                 None => {}
             }
         }
         if bytes > 0 {
-            self.link.state.took(bytes);
+            self.link.state.add_bytes(bytes);
         }
         Ok(())
     }
@@ -276,11 +278,10 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Returns the messages that are not on their way to the target, so that others can have
-    /// them.
-    fn give_back(&mut self) -> Result<(), LinkError> {
+    /// Requeues the messages that are not in flight, so that other consumers can receive them.
+    fn requeue(&mut self) -> Result<(), LinkError> {
         while let Some(delivery) = self.source.next()? {
-            self.source.refuse(delivery.tag);
+            self.source.requeue(delivery.tag);
         }
         self.release();
         Ok(())
@@ -291,11 +292,11 @@ impl<'a> Run<'a> {
         // stays reserved for this site, which recognises it if it comes again (§4.9).
         let unpublished = self.link.plan.key.kind == Kind::SiteQueue;
         for tag in self.flow.release(unpublished) {
-            self.source.refuse(tag);
+            self.source.requeue(tag);
         }
     }
 
-    /// Acknowledges to the source what can be acknowledged.
+    /// Sends the pending acknowledgements to the source.
     fn settle(&mut self) {
         if let Some(position) = self.written.take_if(|_| self.target.is_flushed()) {
             self.link.state.reached(position);
@@ -303,7 +304,7 @@ impl<'a> Run<'a> {
         match self.link.plan.ack {
             AckMode::OnConfirm => {
                 let settled = self.flow.settle(Instant::now());
-                for tag in settled.singly {
+                for tag in settled.individually {
                     self.source.acknowledge(tag, false);
                 }
                 if let Some(through) = settled.through {
@@ -322,30 +323,32 @@ impl<'a> Run<'a> {
         }
     }
 
-    async fn look_around(&mut self, tick: u32) -> Result<(), LinkError> {
+    async fn on_tick(&mut self, tick: u32) -> Result<(), LinkError> {
         if !self.has_room() {
-            self.source.connection().socket().pass_over_silence();
+            self.source.connection().socket().reset_heartbeat_timeout();
         }
         self.source.connection().keep_alive().map_err(LinkError::source)?;
         self.target.connection().keep_alive().map_err(LinkError::target)?;
-        // Nothing may be in flight, and the acknowledgements get until the next look to leave, or messages would arrive twice.
+        // To avoid duplicates, reconnect only with nothing in flight, and allow one tick to flush the acknowledgements.
         let is_settled = self.flow.needs_redelivery() && self.flow.len() == self.flow.parked();
         if std::mem::replace(&mut self.is_settled, is_settled) && is_settled {
             return Err(LinkError::Redelivery);
         }
         if self.link.plan.extent == Extent::UntilEmpty {
-            let empty = self.source.ready() == Some(0) && self.flow.is_empty() && !std::mem::take(&mut self.took);
-            self.quiet = if empty { self.quiet + 1 } else { 0 };
-            self.source.ask_length();
+            let empty =
+                self.source.ready() == Some(0) && self.flow.is_empty() && !std::mem::take(&mut self.has_received);
+            self.idle_ticks = if empty { self.idle_ticks + 1 } else { 0 };
+            self.source.request_length();
         } else if self.link.plan.extent == Extent::Reserved {
-            self.quiet = if self.flow.is_empty() && !std::mem::take(&mut self.took) { self.quiet + 1 } else { 0 };
-        } else if tick.is_multiple_of(ASK_EVERY) {
-            self.source.ask_length();
+            self.idle_ticks =
+                if self.flow.is_empty() && !std::mem::take(&mut self.has_received) { self.idle_ticks + 1 } else { 0 };
+        } else if tick.is_multiple_of(LENGTH_POLL_TICKS) {
+            self.source.request_length();
         }
         if let Some(demand) = self.link.demand {
             let all = sites::is_drained(&self.source.server_properties());
             if demand.wanted(all).await {
-                self.source.consume(self.left);
+                self.source.consume(self.remaining);
             } else {
                 self.source.pause();
                 self.release();
@@ -354,14 +357,14 @@ impl<'a> Run<'a> {
         let state = self.link.state;
         // The length of a stream includes the messages that a shovel has copied.
         let is_counted = self.link.bookmark.is_none() || self.source.begin().is_none();
-        let moves = state.measure(self.flow.len() as u64, self.source.ready().filter(|_| is_counted));
-        state.is(match (self.target.blocked(!moves && !self.flow.is_empty()), state.binding()) {
+        let has_progress = state.measure(self.flow.len() as u64, self.source.ready().filter(|_| is_counted));
+        state.set_condition(match (self.target.blocked(!has_progress && !self.flow.is_empty()), state.binding()) {
             (Some(reason), _) => Condition::Blocked(reason),
             (_, Binding::Pending) => Condition::Starting,
             (_, Binding::Failed) => Condition::Waiting,
             (_, Binding::Partial(reason)) => Condition::Blocked(reason.to_owned()),
-            _ if self.flow.is_refused() && !moves => Condition::Blocked(REFUSES.to_owned()),
-            _ if self.flow.parked() > 0 && !moves => {
+            _ if self.flow.is_refused() && !has_progress => Condition::Blocked(TARGET_FULL.to_owned()),
+            _ if self.flow.parked() > 0 && !has_progress => {
                 Condition::Blocked(format!("the destination rejects {} of the messages", self.flow.parked()))
             }
             _ if !self.source.is_consuming() && self.flow.is_empty() => Condition::Idle,
@@ -371,8 +374,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Whether the queue that this message came from has earlier ones left. Only other sites tell
-/// that.
+/// Whether earlier messages remain in this message's queue. Only other sites report that.
 fn is_not_first(delivery: &Delivery) -> bool {
     let origin = if delivery.is_stored {
         stored::unwrap(&delivery.properties, &delivery.body).and_then(|mut it| it.envelope.take_sender()?.origin)

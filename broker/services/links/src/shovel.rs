@@ -22,7 +22,7 @@ pub const COMPONENT: &str = warren_catalog::links::SHOVEL;
 /// The default prefetch.
 const PREFETCH: u16 = 1000;
 /// The longest text that a property can hold, in bytes.
-const SHORT: usize = 255;
+const MAX_PROPERTY_BYTES: usize = 255;
 /// By default, how many seconds pass before a shovel reconnects.
 const RECONNECT: u64 = 1;
 /// The shortest `src-delete-after-duration`: a shorter one counts as this.
@@ -277,7 +277,7 @@ pub(super) fn plan(
     })
 }
 
-/// Whether published messages come back to the source, as far as the plan alone tells.
+/// Whether the plan itself routes published messages back to the source.
 fn feeds_itself(source: &SourcePlan, target: &TargetPlan) -> bool {
     let is_one = |a: &Uri, b: &Uri| (&a.authority, &a.vhost) == (&b.authority, &b.vhost);
     if !source.uris.iter().any(|from| target.uris.iter().any(|to| is_one(from, to))) {
@@ -317,8 +317,8 @@ fn forwarded(
         ("shovel-vhost", vhost.to_owned()),
     ];
     // Which of several URIs is in use is not known here. RabbitMQ's users look at the first.
-    fields.extend(source.uris.first().map(|uri| ("src-uri", shown(uri))));
-    fields.extend(target.uris.first().map(|uri| ("dest-uri", shown(uri))));
+    fields.extend(source.uris.first().map(|uri| ("src-uri", redacted(uri))));
+    fields.extend(target.uris.first().map(|uri| ("dest-uri", redacted(uri))));
     match &source.from {
         From::Queue(queue) | From::Federated(crate::Federated { queue, .. }) => {
             fields.push(("src-queue", queue.name.clone()))
@@ -340,8 +340,8 @@ fn forwarded(
     Marks::shovelled(table)
 }
 
-/// A URI without its credentials, which are not for those who receive the messages.
-fn shown(uri: &Uri) -> String {
+/// A URI without its credentials, which consumers must not see.
+fn redacted(uri: &Uri) -> String {
     Uri { username: String::new(), password: String::new(), ..uri.clone() }.to_string()
 }
 
@@ -351,7 +351,7 @@ fn overrides(given: &Map<String, Json>) -> Result<Overrides, PlanError> {
     for (name, value) in given {
         let wrong = || PlanError::InvalidProperty(name.clone(), value.clone());
         let text = || {
-            let text = value.as_str().filter(|text| text.len() <= SHORT).ok_or_else(wrong)?;
+            let text = value.as_str().filter(|text| text.len() <= MAX_PROPERTY_BYTES).ok_or_else(wrong)?;
             Ok::<_, PlanError>(Some(Bytes::copy_from_slice(text.as_bytes())))
         };
         let byte = || value.as_u64().and_then(|n| u8::try_from(n).ok()).map(Some).ok_or_else(wrong);

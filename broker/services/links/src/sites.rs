@@ -24,7 +24,7 @@ use super::buffer;
 use super::connector::Connector;
 use super::ends::cluster_name;
 use super::error::{LinkError, PlanError};
-use super::federation::{self, Here};
+use super::federation::{self, LocalSite};
 use super::headers::{BETWEEN_SITES, Hops, Marks, RECEIVED_FROM, with};
 use super::json::{self, DEFAULT_VHOST, OneOrMany};
 use super::plan::{
@@ -36,7 +36,7 @@ use super::subscription::{Subscription, TapKind};
 /// The link that copies what another site's exchange of the same name routes. `is_for_mqtt`: the exchange may have
 /// subscribers without bindings.
 pub(super) fn exchange_link(
-    here: Here<'_>,
+    here: LocalSite<'_>,
     catalog: &State,
     (exchange, is_for_mqtt): (&str, bool),
     sites: &Sites,
@@ -115,7 +115,7 @@ pub(super) fn exchange_link(
 }
 
 /// The link that moves messages from another site's queue of the same name to the one here.
-pub(super) fn queue_link(here: Here<'_>, queue: &str, sites: &Sites, site: &Site) -> Result<LinkPlan, PlanError> {
+pub(super) fn queue_link(here: LocalSite<'_>, queue: &str, sites: &Sites, site: &Site) -> Result<LinkPlan, PlanError> {
     let uris = json::uris("uri", &OneOrMany::Many(site.uris.clone()), DEFAULT_VHOST)?;
     if uris.iter().any(Uri::is_local) {
         return Err(PlanError::LocalSite(site.name.clone()));
@@ -177,7 +177,7 @@ impl FarEnd {
         named?;
         // Other brokers do not reserve messages for a site.
         if plan.key.kind == Kind::SiteQueue && !is_warren {
-            return Err(LinkError::NoWarren(self.name.clone()));
+            return Err(LinkError::NotWarren(self.name.clone()));
         }
         Ok(())
     }
@@ -211,8 +211,8 @@ mod tests {
     }
 
     #[test]
-    fn a_sites_link_asks_where_messages_are_from_and_takes_none_that_come_otherwise() {
-        let (catalog, sites, here) = (catalog(), sites(), Here { cluster: "a", vhost: "/" });
+    fn a_site_link_requests_origins_and_drops_indirect_messages() {
+        let (catalog, sites, here) = (catalog(), sites(), LocalSite { cluster: "a", vhost: "/" });
         let plan = exchange_link(here, &catalog, ("amq.topic", false), &sites, &sites.sites[0]).unwrap();
         assert_eq!(plan.source.consumer.get(origin::HEADER), Some(Value::from(true)));
         let From::Federated(Federated { queue, .. }) = &plan.source.from else { panic!("not federated") };

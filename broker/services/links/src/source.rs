@@ -27,14 +27,13 @@ pub(super) struct Consumer {
     arguments: FieldTable,
     no_ack: bool,
     exclusive: bool,
-    /// Whether a stream is read from a given offset, and continued from where the last run got
-    /// to.
+    /// Whether the source is a stream that is read from an offset.
     is_stream: bool,
     /// Whether the broker delivers messages in their stored form.
     is_stored: bool,
     ready: u64,
     /// Whether a request for the queue's length is unanswered.
-    asked: bool,
+    is_length_requested: bool,
     consuming: bool,
 }
 
@@ -75,7 +74,7 @@ impl Consumer {
             no_ack: plan.ack == AckMode::NoAck && plan.extent == Extent::Forever && !is_stream,
             exclusive: plan.key.kind == Kind::Site,
             ready: declared.message_count.into(),
-            asked: false,
+            is_length_requested: false,
             consuming: false,
         };
         if !source.no_ack {
@@ -83,7 +82,7 @@ impl Consumer {
                 if is_stream && plan.source.prefetch == 0 { STREAM_PREFETCH } else { plan.source.prefetch };
             let qos = basic::Qos { prefetch_count, ..Default::default() };
             let Method::BasicQosOk(_) = source.client.call(CHANNEL, &qos).await.map_err(LinkError::source)? else {
-                return Err(LinkError::source(source.client.unexpected("answer to basic.qos")));
+                return Err(LinkError::source(source.client.unexpected("reply to basic.qos")));
             };
         }
         Ok(source)
@@ -93,7 +92,7 @@ impl Consumer {
     pub(super) async fn consume_now(&mut self) -> Result<(), ClientError> {
         let consume = basic::Consume { nowait: false, ..self.request() };
         let Method::BasicConsumeOk(_) = self.client.call(CHANNEL, &consume).await? else {
-            return Err(self.client.unexpected("answer to basic.consume"));
+            return Err(self.client.unexpected("reply to basic.consume"));
         };
         self.consuming = true;
         Ok(())
@@ -187,8 +186,8 @@ impl Source for Consumer {
         self.client.out.arguments(CHANNEL, &basic::Cancel { consumer_tag, nowait: true });
     }
 
-    fn ask_length(&mut self) {
-        if std::mem::replace(&mut self.asked, true) {
+    fn request_length(&mut self) {
+        if std::mem::replace(&mut self.is_length_requested, true) {
             return;
         }
         let declare = queue::Declare { queue: self.queue.clone(), passive: true, ..Default::default() };
@@ -201,7 +200,7 @@ impl Source for Consumer {
                 Event::Delivery(method, content) => return Ok(Some(self.delivery(method, content))),
                 Event::Method(Method::BasicCancel(_)) => return Err(LinkError::Cancelled),
                 Event::Method(Method::QueueDeclareOk(ok)) => {
-                    self.asked = false;
+                    self.is_length_requested = false;
                     self.ready = ok.message_count.into();
                 }
                 Event::Method(Method::ConnectionBlocked(_) | Method::ConnectionUnblocked(_)) | Event::Return(..) => {}
@@ -217,7 +216,7 @@ impl Source for Consumer {
         }
     }
 
-    fn refuse(&mut self, tag: u64) {
+    fn requeue(&mut self, tag: u64) {
         if !self.no_ack {
             self.client.out.nack(CHANNEL, tag, false, true);
         }

@@ -17,7 +17,7 @@ pub enum Condition {
     Starting,
     /// Moving messages.
     Running,
-    /// A federated queue's link rests, as no consumer here waits for messages.
+    /// A federated queue's link is paused, because no local consumer waits for messages.
     Idle,
     /// The target accepts nothing for now, for this reason.
     Blocked(String),
@@ -45,7 +45,7 @@ impl Condition {
 /// The state of a link's bindings at its upstream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Binding {
-    /// The link needs none, or they are as it wants them.
+    /// The bindings are up to date, or the link needs none.
     #[default]
     Complete,
     /// They are being made.
@@ -99,7 +99,7 @@ pub struct Snapshot {
     pub failures: u64,
     /// Messages that were moved to the target.
     pub moved: u64,
-    /// Octets of the message bodies taken from the source.
+    /// The bytes of the message bodies received from the source.
     pub bytes: u64,
     /// Messages that the target refused; they stay in the source.
     pub refused: u64,
@@ -136,8 +136,8 @@ impl Default for LinkState {
 }
 
 impl LinkState {
-    /// Sets what the link is doing.
-    pub(super) fn is(&self, condition: Condition) {
+    /// Sets the link's condition.
+    pub(super) fn set_condition(&self, condition: Condition) {
         let mut status = self.status.lock();
         if status.condition != condition {
             if matches!(condition, Condition::Starting | Condition::Waiting | Condition::Terminated) {
@@ -218,7 +218,7 @@ impl LinkState {
         self.position().map(|position| position.next)
     }
 
-    pub(super) fn took(&self, bytes: u64) {
+    pub(super) fn add_bytes(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -279,16 +279,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_that_waits_moves_nothing_and_says_what_waits() {
+    fn a_waiting_link_reports_its_lag_and_a_zero_rate() {
         let state = LinkState::default();
         state.found(Some(5));
-        state.is(Condition::Running);
+        state.set_condition(Condition::Running);
         state.moved(100);
         std::thread::sleep(Duration::from_millis(50));
         assert!(state.measure(7, Some(10)) && state.snapshot().rate > 0.0);
         assert_eq!(state.snapshot().lag, Some(17));
         state.failed("gone".to_owned());
-        state.is(Condition::Waiting);
+        state.set_condition(Condition::Waiting);
         let snapshot = state.snapshot();
         assert_eq!((snapshot.lag, snapshot.unconfirmed, snapshot.rate), (Some(17), 0, 0.0));
         state.found(None);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_tells_its_trouble_until_messages_move_again() {
+    fn an_error_is_reported_until_messages_move_again() {
         let state = LinkState::default();
         for _ in 0..2 {
             state.moved(1);
@@ -305,9 +305,9 @@ mod tests {
             assert_eq!(state.trouble().as_deref(), Some("gone"));
         }
         state.moved(1);
-        state.is(Condition::Blocked("full".to_owned()));
+        state.set_condition(Condition::Blocked("full".to_owned()));
         assert_eq!(state.trouble().as_deref(), Some("full"));
-        state.is(Condition::Running);
+        state.set_condition(Condition::Running);
         assert_eq!(state.trouble(), None);
     }
 }

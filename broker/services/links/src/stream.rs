@@ -19,13 +19,13 @@ use super::position::Position;
 use super::source::Consumer;
 
 /// A consumer that starts at "last" gets the stream's last chunk. The chunk counts as complete
-/// after [`LAST_QUIET`] without a message, and in any case after this time.
-const LAST_PART: Duration = Duration::from_secs(10);
-const LAST_QUIET: Duration = Duration::from_secs(1);
+/// after [`TAIL_IDLE_TIMEOUT`] without a message, and in any case after this time.
+const TAIL_TIMEOUT: Duration = Duration::from_secs(10);
+const TAIL_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An offset counts as beyond the end of its stream if nothing is delivered for this time. A broker that is frozen misses
 /// its heartbeats before that.
-const BEYOND_END: Duration = Duration::from_secs(15);
+const BEYOND_END_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest wait for one read.
 const POLL: Duration = Duration::from_millis(50);
 /// The prefetch of a consumer that looks for a first message, and of one that reads the last chunk. A longer chunk makes
@@ -58,7 +58,7 @@ pub(super) async fn find_start(
                 return Ok(None);
             };
             // Any other start may have older messages, which must not be missed because they are slow to arrive.
-            let quiet = if from.as_str() == Some("next") { LAST_QUIET } else { LAST_PART };
+            let quiet = if from.as_str() == Some("next") { TAIL_IDLE_TIMEOUT } else { TAIL_TIMEOUT };
             let start = resolve(&mut *reader, &mut *tail, quiet).await?;
             let _ = tail.close().await;
             start
@@ -114,7 +114,7 @@ fn rejects_offsets_in_queues(server: &FieldTable) -> bool {
 /// an older copy, the offsets before the position belong to messages that were never copied. `reader` starts at the message
 /// before the position.
 async fn has_position(reader: &mut dyn Source, position: Position) -> Result<bool, LinkError> {
-    let by = Instant::now() + BEYOND_END;
+    let by = Instant::now() + BEYOND_END_TIMEOUT;
     // A stream with this many messages has one at the offset, so its silence means that it is paused.
     let is_long_enough = reader.ready() >= Some(position.next);
     while position.checksum.is_some() && (is_long_enough || Instant::now() < by) {
@@ -166,10 +166,10 @@ pub(super) async fn last_offset(
     let mut source = open_source(plan, connector, attempt, Some("last".into())).await?;
     let is_empty = source.ready() == Some(0);
     source.consume(None);
-    let (mut last, by) = (None, Instant::now() + LAST_PART);
+    let (mut last, by) = (None, Instant::now() + TAIL_TIMEOUT);
     while Instant::now() < by {
         // A stream that was just written to may still report a length of 0.
-        let limit = if last.is_some() || is_empty { LAST_QUIET } else { LAST_PART };
+        let limit = if last.is_some() || is_empty { TAIL_IDLE_TIMEOUT } else { TAIL_TIMEOUT };
         let Ok(turned) = timeout(limit, socket::turn(source.connection(), std::future::pending())).await else { break };
         turned.map_err(LinkError::source)?;
         while let Some(delivery) = source.next()? {

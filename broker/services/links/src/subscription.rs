@@ -7,7 +7,7 @@ use warren_broker::catalog::arguments::to_wire;
 use warren_catalog::links::BOUND_FROM;
 use warren_catalog::{Arguments, Exchange, Value};
 
-use super::federation::Here;
+use super::federation::LocalSite;
 
 /// The part of a link's plan that changes with the bindings of its exchange. A running link follows it without reconnecting.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,7 +51,12 @@ impl TapKind {
 impl Subscription {
     /// The subscription for the bindings that an exchange has here. A binding that a link made here for a cluster further
     /// downstream is passed on only while it has hops left. Otherwise clusters in a ring would keep each other's alive.
-    pub(super) fn of(here: Here<'_>, (name, exchange): (&str, &Exchange), max_hops: u32, tap: Option<TapKind>) -> Self {
+    pub(super) fn of(
+        here: LocalSite<'_>,
+        (name, exchange): (&str, &Exchange),
+        max_hops: u32,
+        tap: Option<TapKind>,
+    ) -> Self {
         let bindings = exchange.bindings.iter().filter_map(|binding| {
             let arguments = to_wire(&passed_on(here, name, &binding.arguments, max_hops)?);
             Some(((binding.routing_key.clone(), arguments.as_bytes().to_vec()), arguments))
@@ -61,7 +66,7 @@ impl Subscription {
 }
 
 /// The arguments of a binding at the upstream; `None` if it is not passed on.
-fn passed_on(here: Here<'_>, exchange: &str, arguments: &Arguments, max_hops: u32) -> Option<Arguments> {
+fn passed_on(here: LocalSite<'_>, exchange: &str, arguments: &Arguments, max_hops: u32) -> Option<Arguments> {
     let hops = hops_left(arguments, max_hops)?;
     let mut arguments = arguments.clone();
     let before = match arguments.remove(BOUND_FROM) {

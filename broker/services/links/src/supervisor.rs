@@ -28,7 +28,7 @@ use super::subscription::Subscription;
 use super::{placement, retirement};
 
 /// The minimum time between two passes, so that a busy catalog does not cause one for every change.
-const PAUSE: Duration = Duration::from_millis(100);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum time between two passes: nothing announces that a lease has expired.
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -163,7 +163,7 @@ pub async fn supervise(
         } else {
             retiring.iter_mut().for_each(|link| link.task = None);
         }
-        let pause = tokio::time::sleep(PAUSE);
+        let pause = tokio::time::sleep(MIN_INTERVAL);
         tokio::select! {
             () = stop.cancelled() => break,
             _ = applied.changed() => {}
@@ -294,7 +294,7 @@ mod tests {
 
     /// This happens on a node that is cut off from its cluster.
     #[tokio::test]
-    async fn a_link_that_waits_for_what_does_not_come_is_ended_once_it_was_told_to_stop() {
+    async fn a_hanging_link_is_aborted_after_it_was_cancelled() {
         let definition = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://far", "dest-queue": "b"});
         let definition = serde_json::from_value(definition).unwrap();
         let plan = shovel::plan("c", "/", "s", Origin::Parameter, definition).unwrap();
@@ -308,7 +308,7 @@ mod tests {
         wants(BTreeMap::new());
         tokio::task::yield_now().await;
         wants(BTreeMap::new());
-        assert_eq!(links.all().len(), 1, "it was not told to stop before, and has time to");
+        assert_eq!(links.all().len(), 1, "a link that was just cancelled gets time to stop");
         links.abandon();
         let gone = async {
             while !links.all().is_empty() {

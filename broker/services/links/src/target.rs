@@ -4,7 +4,7 @@ use warren_amqp::{Method, Payload, ShortStr, basic};
 use warren_amqp_client::{CHANNEL, Client, Connection, Uri};
 
 use super::connector::Connector;
-use super::ends::{Answer, BACKLOG, Closing, Delivery, Target};
+use super::ends::{Answer, Closing, Delivery, MAX_UNSENT, Target};
 use super::error::LinkError;
 use super::headers::Marks;
 use super::plan::{AckMode, Kind, LinkPlan, To};
@@ -65,7 +65,7 @@ impl Target for Amqp091Target {
     }
 
     fn has_room(&self) -> bool {
-        self.client.out.len() < BACKLOG && self.blocked.is_none()
+        self.client.out.len() < MAX_UNSENT && self.blocked.is_none()
     }
 
     fn is_flushed(&self) -> bool {

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_told_from_the_others() {
+    fn backlog_causes_are_distinguished() {
         let (idle, working) =
             (Activity::default(), Activity { delivered: 5, settled: 5, acked: 5, ..Activity::default() });
         let holding = BacklogStatus { held: 10, has_consumers: true, ..BacklogStatus::default() };

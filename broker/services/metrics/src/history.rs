@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_reach_back_as_far_as_wanted_and_no_more_are_kept() {
+    fn samples_cover_the_requested_span_and_are_bounded() {
         let mut series = Series::long();
         for nth in 0..20_000 {
             series.take(nth * PERIOD, &[nth]);

@@ -26,8 +26,8 @@ const PERIOD: Duration = Duration::from_secs(history::PERIOD);
 /// How long queues may take to report their status before the last reading is used instead.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// How many led queues can have samples: the most recently active ones. As many mirrors have them, so that the past of
-/// a queue outlives its leader.
+/// The maximum number of led queues with samples; the most recently active are kept. The same number of mirrors is
+/// sampled, so that a queue's history survives a failover.
 const MAX_SAMPLED_QUEUES: usize = 500;
 
 /// How many processes that have ended are remembered, and for how many seconds.
@@ -100,7 +100,7 @@ struct Reading {
     progress: Progress,
 }
 
-/// What this node has added to a counter since its last reading. Other leaders counted the `inherited` part. A
+/// This node's increment of a counter since its last reading. Other leaders counted the `inherited` part. A
 /// counter is below its last reading only if it has restarted.
 fn increase(now: u64, last: u64, inherited: u64) -> u64 {
     now.saturating_sub(if last <= now { last.max(inherited) } else { inherited })
@@ -117,7 +117,7 @@ impl Sampler {
             ticks.tick().await;
             let (read, sample) = self.collect(cluster, queues, previous).await;
             previous = Some(read);
-            // Numbers can always be written as JSON.
+            // Serializing numbers cannot fail.
             membership.set_metrics(serde_json::to_string(&sample).unwrap_or_default());
             membership.set_weights(self.weights());
             for (process, sample) in membership.metrics_elsewhere().await {
@@ -278,7 +278,7 @@ impl Sampler {
         let before = std::mem::take(&mut readings.exchanges);
         let compared = exchanges.into_iter().map(|(vhost, name, published, routed)| {
             let (key, now) = ((vhost, name), [published, routed]);
-            // Counters begin with the node, so one that is new has grown since.
+            // Counters start at zero, so the whole value of a new one is growth.
             let was = before.get(&key).map_or([0; 2], |(was, _)| *was);
             let rates = std::array::from_fn(|nth| rate(now[nth], was[nth]).max(0.0));
             (key, (now, rates))
@@ -408,18 +408,18 @@ mod tests {
     fn rates_are_per_second_and_totals_never_fall() {
         let (sampler, cluster) = (Sampler::default(), FakeCluster::new());
         let start = Instant::now();
-        let look = |seconds: u64, (published, delivered, settled): (u64, u64, u64)| {
+        let take_reading = |seconds: u64, (published, delivered, settled): (u64, u64, u64)| {
             let totals = Totals { published, delivered, settled, got: delivered / 5, ..Totals::default() };
             let status = QueueStatus { totals, ..status(QueueId(1)) };
             sampler.observe(&cluster, &[status], start + Duration::from_secs(seconds));
         };
-        look(0, (10, 0, 0));
+        take_reading(0, (10, 0, 0));
         assert_eq!(sampler.rates(QueueId(1)), Rates::default());
-        look(5, (20, 5, 5));
+        take_reading(5, (20, 5, 5));
         assert_eq!(sampler.rates(QueueId(1)), Rates { publish: 2.0, deliver: 1.0, settle: 1.0 });
         let stats = sampler.stats(QueueId(1));
         assert_eq!((stats.delivered.count, stats.got.count, stats.published.rate), (4, 1, 2.0));
-        look(10, (4, 0, 0));
+        take_reading(10, (4, 0, 0));
         assert_eq!(sampler.totals()[QueueType::Classic as usize][..3], [24, 5, 5]);
         sampler.observe(&cluster, &[], start + Duration::from_secs(15));
         assert_eq!(sampler.totals()[QueueType::Classic as usize][..3], [24, 5, 5]);

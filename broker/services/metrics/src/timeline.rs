@@ -14,7 +14,7 @@ use warren_replication::types::{NodeId, QueueId};
 
 use warren_service::{Cluster, node_name};
 
-/// How often a node looks at the cluster.
+/// How often a node polls the cluster's state.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// How many events a node keeps.
@@ -91,7 +91,7 @@ impl Timeline {
 /// The state of the cluster at one check.
 struct Snapshot {
     nodes: BTreeMap<String, NodeRow>,
-    /// Shared with the last look while nothing moves: there may be very many.
+    /// Shared with the previous snapshot while nothing moves: there may be very many.
     leaders: Arc<BTreeMap<QueueId, NodeId>>,
     policies: (u64, Vec<Policy>),
 }
@@ -129,7 +129,7 @@ impl Snapshot {
         events
     }
 
-    /// Queues that others lead now, a sentence for each pair of nodes.
+    /// Describes leader changes, with one sentence per pair of nodes.
     fn elections(&self, before: &Self, catalog: &State) -> Vec<String> {
         if Arc::ptr_eq(&self.leaders, &before.leaders) {
             return Vec::new();

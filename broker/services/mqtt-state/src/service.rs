@@ -20,7 +20,7 @@ use crate::error::StateError;
 use crate::follower::Follower;
 use crate::state::Eviction;
 
-/// How often the service looks at the catalog, the lease and the clock.
+/// How often the service checks the catalog, the lease and the clock.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
 /// How long a node keeps its connections without a lease, and how long the sweeper keeps those of a silent node. An
 /// election of the catalog's leader must not disconnect all clients.

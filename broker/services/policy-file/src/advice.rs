@@ -31,7 +31,7 @@ impl Nodes {
     /// Warns of policies that name unknown nodes, or need more nodes than there are.
     #[must_use]
     pub fn warnings(&self, policies: &[Policy]) -> Vec<String> {
-        let mut warnings = unknown_nodes(policies, &self.names.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut warnings = unknown_node_warnings(policies, &self.names.iter().map(String::as_str).collect::<Vec<_>>());
         warnings.extend(policies.iter().filter_map(|policy| self.shortage(policy)));
         warnings
     }
@@ -62,7 +62,7 @@ pub fn warnings(policies: &[Policy], nodes: Option<&Nodes>) -> Vec<String> {
     let mut warnings = shadowed(policies);
     warnings.extend(nodes.into_iter().flat_map(|nodes| nodes.warnings(policies)));
     for policy in policies {
-        warnings.extend(open_passwords(policy));
+        warnings.extend(password_warnings(policy));
         let (replicas, minimum, durability) = match &policy.mode {
             Some(Mode::Mirror(mirror)) => match &mirror.replicas {
                 Replicas::Nodes(names) => (names.len(), mirror.min_in_sync, mirror.durability),
@@ -112,7 +112,7 @@ pub fn warnings(policies: &[Policy], nodes: Option<&Nodes>) -> Vec<String> {
 
 /// Warns of passwords in the URIs of sites, because the catalog stores them with the file's
 /// policies.
-fn open_passwords(policy: &Policy) -> Vec<String> {
+fn password_warnings(policy: &Policy) -> Vec<String> {
     let Some(Link::Sites(sites)) = &policy.link else { return Vec::new() };
     let own = |uri: &String| uri.parse::<Uri>().is_ok_and(|uri| uri.password != "guest");
     let open = sites.sites.iter().filter(|site| site.credentials.is_none() && site.uris.iter().any(own));
@@ -127,7 +127,7 @@ fn open_passwords(policy: &Policy) -> Vec<String> {
 }
 
 /// Warns of policies that name nodes which are not among `nodes`.
-fn unknown_nodes(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
+fn unknown_node_warnings(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
     let mut warnings = Vec::new();
     for policy in policies {
         let names = match &policy.mode {
@@ -157,11 +157,12 @@ fn unknown_nodes(policies: &[Policy], nodes: &[&str]) -> Vec<String> {
 /// their names.
 fn shadowed(policies: &[Policy]) -> Vec<String> {
     let mut warnings = Vec::new();
-    let beginnings = beginnings(policies);
+    let literal_prefixes = literal_prefixes(policies);
     for (nth, policy) in policies.iter().enumerate() {
         let others = policies.iter().enumerate().filter(|(other, _)| *other != nth);
-        let others =
-            others.filter(|(other, _)| !are_apart(&beginnings[*other], &beginnings[nth])).map(|(_, other)| other);
+        let others = others
+            .filter(|(other, _)| !are_disjoint(&literal_prefixes[*other], &literal_prefixes[nth]))
+            .map(|(_, other)| other);
         let same = others.filter(|other| (&other.vhost, other.operator) == (&policy.vhost, policy.operator));
         let mut first = same.filter(|other| other.beats(policy) && includes(other.apply_to, policy.apply_to));
         let Some(other) = first.find(|other| covers(&other.pattern, &policy.pattern)) else { continue };
@@ -183,13 +184,14 @@ fn shadowed(policies: &[Policy]) -> Vec<String> {
 #[must_use]
 pub fn ties(policies: &[Policy]) -> Vec<String> {
     let mut notes = Vec::new();
-    let beginnings = beginnings(policies);
+    let literal_prefixes = literal_prefixes(policies);
     for (nth, policy) in policies.iter().enumerate() {
-        let others = policies.iter().zip(&beginnings).filter(|(_, other)| !are_apart(other, &beginnings[nth]));
+        let others =
+            policies.iter().zip(&literal_prefixes).filter(|(_, other)| !are_disjoint(other, &literal_prefixes[nth]));
         let is_tied = |other: &&Policy| {
             (&other.vhost, other.operator, other.priority) == (&policy.vhost, policy.operator, policy.priority)
                 && other.beats(policy)
-                && meet(other.apply_to, policy.apply_to)
+                && scopes_overlap(other.apply_to, policy.apply_to)
                 && !covers(&other.pattern, &policy.pattern)
         };
         let first: Vec<String> =
@@ -207,7 +209,7 @@ pub fn ties(policies: &[Policy]) -> Vec<String> {
 }
 
 /// Whether both apply to exchanges, or to the same type of queue.
-fn meet(one: ApplyTo, other: ApplyTo) -> bool {
+fn scopes_overlap(one: ApplyTo, other: ApplyTo) -> bool {
     let queues = [QueueType::Classic, QueueType::Quorum, QueueType::Stream];
     one.includes_exchanges() && other.includes_exchanges()
         || queues.into_iter().any(|queue| one.includes(queue) && other.includes(queue))
@@ -215,7 +217,7 @@ fn meet(one: ApplyTo, other: ApplyTo) -> bool {
 
 /// For each policy, the literal prefix of all names that it matches, where that is easy to tell. `None` stands for any
 /// character. The prefix ends with a line break if the name ends there.
-fn beginnings(policies: &[Policy]) -> Vec<Vec<Option<char>>> {
+fn literal_prefixes(policies: &[Policy]) -> Vec<Vec<Option<char>>> {
     let beginning = |policy: &Policy| {
         let rest = policy.pattern.strip_prefix('^').filter(|rest| !rest.contains('|')).unwrap_or_default();
         let (mut rest, mut prefix) = (rest.chars(), Vec::new());
@@ -240,7 +242,7 @@ fn beginnings(policies: &[Policy]) -> Vec<Vec<Option<char>>> {
 
 /// Whether two patterns certainly have no name in common, because the prefixes of their names
 /// differ.
-fn are_apart(one: &[Option<char>], other: &[Option<char>]) -> bool {
+fn are_disjoint(one: &[Option<char>], other: &[Option<char>]) -> bool {
     one.iter().zip(other).any(|pair| matches!(pair, (Some(one), Some(other)) if one != other))
 }
 
@@ -261,9 +263,9 @@ fn covers(pattern: &str, other: &str) -> bool {
     }
     let (Some(beginning), Some(rest)) = (open.strip_prefix('^'), other.strip_prefix('^')) else { return false };
     let is_plain = !beginning.replace("\\.", "").contains(|c: char| !c.is_alphanumeric() && !"-_:/@ ".contains(c));
-    let goes_on = rest.strip_prefix(beginning).is_some_and(|rest| !rest.starts_with(['*', '?', '{', '+', '|']));
+    let extends_prefix = rest.strip_prefix(beginning).is_some_and(|rest| !rest.starts_with(['*', '?', '{', '+', '|']));
     // An alternative in the other pattern may have another prefix.
-    is_plain && goes_on && !other.contains('|')
+    is_plain && extends_prefix && !other.contains('|')
 }
 
 #[cfg(test)]
@@ -272,7 +274,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::file::tests::GOOD;
+    use crate::file::tests::VALID;
     use crate::{parse, read};
 
     fn policies(text: &str) -> Vec<Policy> {
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_files_are_good_and_give_no_warning() {
+    fn the_sample_files_are_valid_without_warnings() {
         for sample in ["policy.toml", "remote.toml", "sites.toml", "sites-queues.toml"] {
             let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../deploy").join(sample);
             let policies = read(&sample).unwrap().policies;
@@ -290,8 +292,8 @@ mod tests {
     }
 
     #[test]
-    fn two_voters_are_warned_of() {
-        let policies = policies(GOOD);
+    fn two_voters_cause_a_warning() {
+        let policies = policies(VALID);
         let warnings = warnings(&policies, None);
         assert_eq!(warnings.len(), 1);
         assert!(warnings[0].contains("not a catalog majority"), "{warnings:?}");
@@ -299,7 +301,7 @@ mod tests {
 
     #[test]
     fn advice_fits_the_nodes_of_the_cluster() {
-        let on = |nodes: &[(&str, &str)]| warnings(&policies(GOOD), Some(&Nodes::new(nodes.iter().copied())));
+        let on = |nodes: &[(&str, &str)]| warnings(&policies(VALID), Some(&Nodes::new(nodes.iter().copied())));
         assert_eq!(on(&[("a", ""), ("b", ""), ("c", VOTES_ONLY)]), Vec::<String>::new());
         assert!(on(&[("a", ""), ("b", "")])[0].contains("Add a third node"));
         let short = on(&[("a", ""), ("b", VOTES_ONLY), ("c", VOTES_ONLY)]);
@@ -307,25 +309,25 @@ mod tests {
     }
 
     #[test]
-    fn one_memory_is_warned_of() {
-        let text = GOOD.replace("min-in-sync = 2", "min-in-sync = 1, durability = \"memory\"");
+    fn a_single_copy_in_memory_causes_a_warning() {
+        let text = VALID.replace("min-in-sync = 2", "min-in-sync = 1, durability = \"memory\"");
         let warnings = warnings(&policies(&text), None);
         assert!(warnings[0].contains("lost if it crashes"), "{warnings:?}");
     }
 
     #[test]
-    fn nodes_that_are_not_there_are_named() {
-        let named = policies(GOOD);
-        assert!(unknown_nodes(&named, &["a", "b", "c"]).is_empty());
-        assert!(unknown_nodes(&named, &["rabbit@a", "rabbit@b"]).is_empty());
-        let warnings = unknown_nodes(&named, &["a", "c"]);
+    fn unknown_nodes_cause_a_warning() {
+        let named = policies(VALID);
+        assert!(unknown_node_warnings(&named, &["a", "b", "c"]).is_empty());
+        assert!(unknown_node_warnings(&named, &["rabbit@a", "rabbit@b"]).is_empty());
+        let warnings = unknown_node_warnings(&named, &["a", "c"]);
         assert!(warnings[0].contains("no node b, so other nodes substitute"), "{warnings:?}");
-        let warnings = unknown_nodes(&named, &["c"]);
+        let warnings = unknown_node_warnings(&named, &["c"]);
         assert!(warnings[0].contains("no node a, b, so other nodes substitute"), "{warnings:?}");
     }
 
     #[test]
-    fn a_policy_that_never_wins_is_told_with_its_winner() {
+    fn a_shadowed_policy_is_reported_with_the_winner() {
         let policy = |name: &str, pattern: &str, more: &str| {
             format!("[[policy]]\nname = {name:?}\npattern = {pattern:?}\nlimits = {{ max-length = 1 }}\n{more}\n")
         };
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_of_one_priority_that_may_meet_are_told() {
+    fn overlapping_policies_of_equal_priority_are_reported() {
         let policy = |name: &str, pattern: &str| {
             format!("[[policy]]\nname = {name:?}\npattern = {pattern:?}\nlimits = {{ max-length = 1 }}\n")
         };
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_covers_another_only_if_that_is_sure() {
+    fn pattern_coverage_is_conservative() {
         for (all, some) in
             [("", "x"), ("^.*$", "a|b"), ("^a", "^ab"), ("^a.*", "^ab$"), ("^a\\.", "^a\\.b"), ("a+", "a+")]
         {

@@ -11,7 +11,7 @@ use warren_replication::plural;
 use crate::advice::{self, Nodes};
 use crate::describe::beyond_plan;
 
-/// The most exchanges, and the most unsupported objects, that a preview names.
+/// The maximum number of exchanges, and of unsupported objects, that a preview lists.
 const MAX_NAMED: usize = 20;
 
 /// Adds the effects of replacing the catalog's policies with `wanted` in the visible virtual hosts.

@@ -16,9 +16,10 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
     if because.is_empty() {
         because.push("there are no policies".to_owned());
     }
-    let mut plan = in_words(policies, &policies.plan(vhost, queue, kind, true), winner.and_then(|it| it.link.as_ref()));
+    let mut plan =
+        describe_plan(policies, &policies.plan(vhost, queue, kind, true), winner.and_then(|it| it.link.as_ref()));
     plan.extend(winner.is_some_and(|policy| policy.waits_for_slow_replicas).then_some(WAITS));
-    plan.extend(winner.and_then(|policy| pauses(&policy.delayed_retry)));
+    plan.extend(winner.and_then(|policy| retry_delay(&policy.delayed_retry)));
     plan.extend(
         winner
             .filter(|_| kind != QueueType::Stream)
@@ -43,15 +44,15 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
     }
 }
 
-/// The same for an existing queue, with the plan that the catalog gave it: a queue that is
-/// exclusive or not durable has another plan than its name suggests.
+/// Like [`explain`], for an existing queue and its plan in the catalog. An exclusive or non-durable queue has a
+/// different plan than its name suggests.
 #[must_use]
 pub fn explain_queue(catalog: &State, policies: &Policies, queue: &Queue) -> Explanation {
     let explanation = explain(policies, &queue.vhost, &queue.name, queue.kind());
-    let mut plan = in_words(policies, &queue.plan, policies.queue_link(queue));
+    let mut plan = describe_plan(policies, &queue.plan, policies.queue_link(queue));
     let waits = queue.plan.policy.as_ref().is_some_and(|name| policies.waits_for_slow_replicas(&queue.vhost, name));
     plan.extend(waits.then_some(WAITS));
-    plan.extend(pauses(&catalog.with_retry_defaults(queue, policies.delayed_retry(queue))));
+    plan.extend(retry_delay(&catalog.with_retry_defaults(queue, policies.delayed_retry(queue))));
     plan.extend(policies.message_groups(queue).map(|key| groups(&key, policies.queue_link(queue))));
     plan.extend(partitions(&policies.distribution(queue)));
     Explanation { policy: queue.plan.policy.clone(), plan, ..explanation }
@@ -69,13 +70,13 @@ fn partitions(distribution: &Distribution) -> Option<String> {
     Some(format!(" At least {count} partitions are requested, each with these replicas."))
 }
 
-/// How long returned messages rest, as a further sentence.
-fn pauses(retry: &DelayedRetry) -> Option<String> {
-    retry.explain().map(|says| format!(" {says}"))
+/// The retry delay, as a further sentence.
+fn retry_delay(retry: &DelayedRetry) -> Option<String> {
+    retry.explain().map(|text| format!(" {text}"))
 }
 
 /// A queue's plan in words, with the settings of its policy that are not part of the plan.
-fn in_words(policies: &Policies, plan: &Plan, link: Option<&Link>) -> String {
+fn describe_plan(policies: &Policies, plan: &Plan, link: Option<&Link>) -> String {
     let mut words = plan.explain();
     if let Some(settings) = plan.group.as_ref().and_then(|group| policies.group(group)) {
         words.push_str(match settings.fail_back {
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn links_fail_back_and_clients_are_told() {
+    fn links_fail_back_and_clients_are_explained() {
         let text = "[[policy]]\nname = \"pair\"\npattern = \"^q\"\nmode = \"primary-backup\"\n\
                     primary-backup = { nodes = [\"a\", \"b\"], clients = \"any\" }\n\
                     [[policy]]\nname = \"linked\"\npattern = \"^l\"\napply-to = \"quorum_queues\"\nmode = \"remote\"\n\

@@ -114,16 +114,14 @@ fn policy(mut table: Value, notes: &mut Vec<String>, problems: &mut Vec<Problem>
                 let mut path: Vec<String> = error.path().into_iter().map(str::to_owned).collect();
                 let is_new = match &error {
                     PolicyError::Definition { key, .. } => !taken.contains(key),
-                    // Once keys were taken out of the definition, other errors may only be due to
-                    // that.
+                    // After keys were removed from the definition, further errors may be spurious.
                     _ => taken.is_empty(),
                 };
                 if is_new {
                     problems.push(Problem { path: path.clone(), reason: error.to_string() });
                 }
                 let PolicyError::Definition { key, .. } = error else { return None };
-                // Reading stops at the first wrong key of a definition. Without this key, the next
-                // error shows.
+                // Parsing stops at a definition's first invalid key. Removing that key reveals the next error.
                 if !is_new || !remove_value(&mut table, &mut path) {
                     return None;
                 }
@@ -135,8 +133,8 @@ fn policy(mut table: Value, notes: &mut Vec<String>, problems: &mut Vec<Problem>
             }
         };
         problems.extend(syntax_errors(&policy));
-        let said = |(key, reason)| format!("policy {:?}: `{key}` has no effect: {reason}", policy.name);
-        notes.extend(idle(&definition).map(said));
+        let describe = |(key, reason)| format!("policy {:?}: `{key}` has no effect: {reason}", policy.name);
+        notes.extend(idle(&definition).map(describe));
         return Some(policy);
     }
 }
@@ -193,7 +191,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// Two valid policies.
-    pub(crate) const GOOD: &str = r#"
+    pub(crate) const VALID: &str = r#"
 [[policy]]
 name = "orders"
 pattern = "^orders\\."
@@ -210,20 +208,20 @@ mode = "mirror"
 mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
 "#;
 
-    fn complaint(text: &str) -> String {
+    fn error_text(text: &str) -> String {
         parse(Path::new("p.toml"), text.to_owned()).unwrap_err().to_string()
     }
 
     #[test]
-    fn a_good_file_gives_its_policies_in_order() {
-        let policies = parse(Path::new("p.toml"), GOOD.to_owned()).unwrap().policies;
+    fn a_valid_file_yields_its_policies_in_order() {
+        let policies = parse(Path::new("p.toml"), VALID.to_owned()).unwrap().policies;
         assert_eq!(policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>(), ["orders", "named"]);
         assert_eq!(policies[0].priority, 10);
         assert_eq!(policies[1].vhost, "shop");
     }
 
     #[test]
-    fn mistakes_name_line_and_key() {
+    fn errors_name_the_line_and_the_key() {
         for (text, expected) in [
             (
                 "[[policy]]\nname = \"a\"\npattern = \"x\"\napply-to = \"exchanges\"\nmode = \"multi-active\"\nmulti-active = { scope = \"all\", sites = [] }\n",
@@ -269,49 +267,49 @@ mirror = { replicas = ["a", "b"], min-in-sync = 1, leaders = "first" }
             ("\n[policies]\n", "p.toml:2:2: policies: unknown key"),
             ("policy = 3\n", "p.toml:1:1: policy: expected [[policy]] tables"),
         ] {
-            let found = complaint(text);
+            let found = error_text(text);
             assert!(found.starts_with(expected), "{text}\n{found}");
         }
     }
 
     #[test]
-    fn all_mistakes_are_told_at_once() {
-        let found = complaint(&format!("{GOOD}{GOOD}").replace("leaders = \"balanced\"", "leaders = \"loud\""));
+    fn all_errors_are_reported_together() {
+        let found = error_text(&format!("{VALID}{VALID}").replace("leaders = \"balanced\"", "leaders = \"loud\""));
         assert_eq!(found.lines().count(), 3, "{found}");
         assert!(found.contains("already has a policy \"named\""), "{found}");
     }
 
     #[test]
-    fn an_empty_file_is_a_mistake_and_none_can_be_said() {
+    fn an_empty_file_is_invalid_but_an_empty_list_is_valid() {
         for empty in ["", "\n", "# no longer needed\n"] {
-            assert!(complaint(empty).contains("write `policy = []`"), "{empty:?}");
+            assert!(error_text(empty).contains("write `policy = []`"), "{empty:?}");
         }
         assert_eq!(parse(Path::new("p.toml"), "policy = []\n".to_owned()).unwrap(), PolicyFile::default());
     }
 
     #[test]
-    fn every_mistake_of_a_policy_is_told() {
+    fn every_error_in_a_policy_is_reported() {
         let definition = "definition = { ha-mode = \"some\", ha-params = 2, max-length = \"x\", shiny = 1 }";
-        let found = complaint(&format!("[[policy]]\nname = 1\npattern = 2\n{definition}\n"));
+        let found = error_text(&format!("[[policy]]\nname = 1\npattern = 2\n{definition}\n"));
         assert_eq!(found.lines().count(), 2, "{found}");
-        let found = complaint(&format!("[[policy]]\nname = \"a\"\npattern = \"\"\n{definition}\n"));
+        let found = error_text(&format!("[[policy]]\nname = \"a\"\npattern = \"\"\n{definition}\n"));
         let keys: Vec<&str> = found.lines().filter_map(|line| line.split(": ").nth(1)).collect();
         let expected = ["ha-mode", "max-length", "shiny"].map(|key| format!("policy[0].definition.{key}"));
         assert_eq!(keys, expected, "{found}");
     }
 
     #[test]
-    fn a_misspelt_mode_is_named_with_the_right_one() {
+    fn a_misspelt_mode_gets_a_suggestion() {
         let policy = |mode: &str| format!("[[policy]]\nname = \"a\"\npattern = \"\"\nmode = {mode:?}\nmirror = {{}}\n");
         assert_eq!(
-            complaint(&policy("Mirror")),
+            error_text(&policy("Mirror")),
             "p.toml:4:1: policy[0].mode: invalid value \"Mirror\", expected \"mirror\""
         );
-        assert!(complaint(&policy("primary_backup")).ends_with("expected \"primary-backup\""));
+        assert!(error_text(&policy("primary_backup")).ends_with("expected \"primary-backup\""));
     }
 
     #[test]
-    fn rabbitmqs_keys_are_taken_and_what_changes_nothing_is_said() {
+    fn rabbitmqs_keys_are_accepted_and_ineffective_ones_are_reported() {
         let text = "[[policy]]\nname = \"a\"\npattern = \"^(?!amq\\\\.)\"\napply-to = \"quorum_queues\"\n\
                     definition = { queue-mode = \"lazy\", delivery-limit = 5 }\n";
         let file = parse(Path::new("p.toml"), text.to_owned()).unwrap();

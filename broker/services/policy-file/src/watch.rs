@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_secs(2);
 
 /// A file that was modified less than this time ago may be incomplete: its text may be valid, but
 /// lack policies.
-const SETTLED: Duration = Duration::from_secs(1);
+const DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// The file in the data directory that stores the hash of the policy file that was read last.
 const HASH_FILE: &str = "policy-file.seen";
@@ -123,7 +123,7 @@ impl Watcher {
         }
         let written = std::fs::metadata(&self.path).and_then(|data| data.modified());
         let age = written.ok().and_then(|written| written.elapsed().ok()).unwrap_or_default();
-        tokio::time::sleep(SETTLED.saturating_sub(age)).await;
+        tokio::time::sleep(DEBOUNCE.saturating_sub(age)).await;
         let again = read_text(&self.path);
         let is_settled = read.ok() == again.as_ref().ok().cloned();
         is_settled.then(|| {
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nodes_with_the_same_file_do_not_fight() {
+    async fn nodes_with_the_same_file_do_not_conflict() {
         let cluster = FakeCluster::new();
         let (here, there) = (TestNode::new(), TestNode::new());
         here.write(&text("a"));
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_old_file_of_a_restarted_node_does_not_come_back() {
+    async fn a_restarted_node_does_not_reapply_its_old_file() {
         let cluster = FakeCluster::new();
         let node = TestNode::new();
         node.write(&text("old"));
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_catalog_that_cannot_answer_is_asked_again() {
+    async fn an_unavailable_catalog_is_retried() {
         let cluster = FakeCluster::new();
         let node = TestNode::new();
         node.write(&text("a"));

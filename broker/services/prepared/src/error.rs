@@ -4,8 +4,8 @@ use warren_amqp_client::ClientError;
 
 /// Why a run of a coordinator failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
-    /// The connection to the broker.
+pub(crate) enum CoordinatorError {
+    /// The connection to the broker failed.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The queue was deleted, or its node is gone.

@@ -1,10 +1,10 @@
-//! Prepared messages: an application prepares a message at the broker, commits its own
-//! transaction, and then commits the message or rolls it back. If neither comes, the broker asks
-//! back. A policy selects the queues for prepared messages.
+//! Prepared messages: an application prepares a message at the broker, commits its own transaction, and then commits
+//! the message or rolls it back. If no decision arrives, the broker sends a check-back. A policy selects the staging
+//! queues.
 //!
-//! Each such queue has a coordinator on the node that leads it, which is an AMQP client of its own
-//! broker. It keeps undecided messages without acknowledging them, so after any failure the next
-//! coordinator gets them again.
+//! Each staging queue has a coordinator on its leader's node. The coordinator leaves undecided messages unacknowledged,
+//! so after any failure they are redelivered to its successor. It is an in-process AMQP client, so that the broker's
+//! connection task handles backpressure, failover and the orderly close for it.
 //!
 //! - `supervisor.rs` starts and stops the coordinators of this node
 //! - `coordinator.rs` runs one: it connects, reads, publishes and acknowledges

@@ -4,18 +4,18 @@ use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
 use warren_convert::view::delay;
 
-/// The routing key that a prepared message is to have.
+/// The routing key of the message once it is committed.
 const ROUTING_KEY: &str = "x-routing-key";
-/// A decision, or the mark of a question.
+/// Carries a decision, or marks a check-back.
 const PREPARED: &str = warren_broker::catalog::staging::HEADER;
-/// Tells apart the attempts to prepare a message with one `message_id`.
+/// Distinguishes the attempts to prepare a message with the same `message_id`.
 const ATTEMPT: &str = "x-prepared-attempt";
-/// The number of a question.
+/// The number of a check-back.
 const CHECK: &str = "x-check";
 /// Why a message is held for an operator.
 const HELD: &str = "x-held";
-/// Headers that the broker's own copies do not have: those that are replaced, those by which a
-/// message, or notices of it, go to further queues, and the one for which the copy would be refused.
+/// Headers that are removed from check-backs and held messages. They are replaced, would route the copy or its notices
+/// to other queues, or would get the copy rejected.
 const NOT_COPIED: [&str; 8] = [PREPARED, CHECK, HELD, "CC", "BCC", "x-notify", "x-check-after", delay::REQUIRED];
 
 /// Identifies a prepared message. The attempts of one message are adjacent in the order of identities.
@@ -36,11 +36,11 @@ impl Identity {
     }
 }
 
-/// A message as it is in the queue.
+/// A message from the staging queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Message {
     pub(crate) id: Identity,
-    /// The routing key that it is to have.
+    /// The routing key to use on commit.
     pub(crate) key: ShortStr,
     pub(crate) properties: Bytes,
     pub(crate) body: Bytes,
@@ -56,19 +56,19 @@ pub(crate) enum Decision {
 /// The request in a message from an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
-    /// It is to be kept until it is decided.
+    /// A message to keep until its decision arrives.
     Prepared(Message),
-    /// It decides the prepared message with this id.
+    /// The decision for the prepared message with this identity.
     Decision(Identity, Decision),
-    /// Neither, for this reason.
-    Neither(Message, &'static str),
+    /// An invalid request, with the reason.
+    Invalid(Message, &'static str),
 }
 
-/// Reads a message from the queue.
+/// Parses a message from the staging queue.
 pub(crate) fn read(properties: Bytes, body: Bytes) -> Request {
     let Ok(parsed) = Properties::parse(&properties) else {
         let message = Message { properties, body, ..Message::default() };
-        return Request::Neither(message, "its properties are malformed");
+        return Request::Invalid(message, "its properties are malformed");
     };
     let (id, headers) = (Identity::of(&parsed), parsed.headers().unwrap_or_default());
     let key = match headers.get(ROUTING_KEY) {
@@ -78,14 +78,14 @@ pub(crate) fn read(properties: Bytes, body: Bytes) -> Request {
     let decision = headers.get(PREPARED);
     let message = Message { id, key: key.clone().unwrap_or_default(), properties, body };
     if message.id.message_id.is_empty() {
-        return Request::Neither(message, "it has no message_id");
+        return Request::Invalid(message, "it has no message_id");
     }
     match (decision.as_ref().map(Value::as_str), key) {
         (None, Some(_)) => Request::Prepared(message),
-        (None, None) => Request::Neither(message, "it has no routing key in the header x-routing-key"),
+        (None, None) => Request::Invalid(message, "it has no routing key in the header x-routing-key"),
         (Some(Some("commit")), _) => Request::Decision(message.id, Decision::Commit),
         (Some(Some("rollback")), _) => Request::Decision(message.id, Decision::Rollback),
-        (Some(_), _) => Request::Neither(message, "its header x-prepared is neither commit nor rollback"),
+        (Some(_), _) => Request::Invalid(message, "its header x-prepared is neither commit nor rollback"),
     }
 }
 
@@ -117,30 +117,29 @@ impl Message {
         })
     }
 
-    /// The properties of a question about it.
-    pub(crate) fn question(&self, number: u32) -> Bytes {
+    /// The properties of a check-back.
+    pub(crate) fn check_back(&self, number: u32) -> Bytes {
         self.copy([(PREPARED, "check".into()), (CHECK, i64::from(number).into())])
     }
 
-    /// The properties of the message that an operator finds.
-    pub(crate) fn held(&self, why: &'static str) -> Bytes {
-        self.copy([(HELD, why.into())])
+    /// The properties of the copy that is held for an operator.
+    pub(crate) fn held(&self, reason: &'static str) -> Bytes {
+        self.copy([(HELD, reason.into())])
     }
 
-    /// The properties of a copy for a queue of the broker's choice. It must not expire there, nor
-    /// go to other queues as well.
-    fn copy<const N: usize>(&self, marks: [(&'static str, Value); N]) -> Bytes {
+    /// The properties of an internal copy, which must neither expire nor be routed to additional queues.
+    fn copy<const N: usize>(&self, added: [(&'static str, Value); N]) -> Bytes {
         self.change(|properties| {
             properties.expiration = None;
             let headers = properties.headers.take().unwrap_or_default();
             let headers = without(&headers, &NOT_COPIED);
-            let marks = FieldTable::from(marks);
-            properties.headers = Some(headers.iter().chain(marks.iter()).collect());
+            let added = FieldTable::from(added);
+            properties.headers = Some(headers.iter().chain(added.iter()).collect());
         })
     }
 
     fn change(&self, change: impl FnOnce(&mut PropertiesBuilder)) -> Bytes {
-        // Malformed properties are not passed on, as no queue would take them.
+        // Malformed properties are dropped, because the broker would reject them.
         let parsed = Properties::parse(&self.properties);
         let mut builder = parsed.map(|properties| properties.to_builder()).unwrap_or_default();
         change(&mut builder);
@@ -171,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_committed_message_is_as_it_was_prepared() {
+    fn a_committed_message_keeps_its_properties() {
         let given = FieldTable::from([("a", 1_i64.into()), (ROUTING_KEY, "k".into()), ("CC", "other".into())]);
         let Request::Prepared(message) = read(properties("m", given).encode(), "x".into()) else {
             panic!("not prepared")
@@ -181,21 +180,21 @@ mod tests {
         assert_eq!(message.committed(), properties("m", rest).encode());
     }
 
-    /// Otherwise who may write to the queue could write to any.
+    /// Otherwise write access to the staging queue would grant write access to every queue.
     #[test]
-    fn a_question_goes_nowhere_but_to_its_queue() {
+    fn a_check_back_is_routed_only_to_the_check_queue() {
         let given = FieldTable::from([("BCC", "any".into()), (ROUTING_KEY, "k".into()), ("CC", "other".into())]);
         let Request::Prepared(message) = read(properties("m", given).encode(), "x".into()) else {
             panic!("not prepared")
         };
-        let question = message.question(2);
+        let check_back = message.check_back(2);
         let expected = FieldTable::from([(ROUTING_KEY, "k".into()), (PREPARED, "check".into()), (CHECK, 2_i64.into())]);
-        assert_eq!(headers(&question), expected.iter().collect::<Vec<_>>());
-        assert_eq!(Properties::parse(&question).unwrap().expiration(), None);
+        assert_eq!(headers(&check_back), expected.iter().collect::<Vec<_>>());
+        assert_eq!(Properties::parse(&check_back).unwrap().expiration(), None);
     }
 
     #[test]
-    fn what_is_neither_prepared_nor_a_decision_says_why() {
+    fn an_invalid_request_is_held_with_the_reason() {
         let read = |id, headers| read(properties(id, headers).encode(), Bytes::new());
         let decision = |given: &'static str| FieldTable::from([(PREPARED, given.into())]);
         let id = |attempt: &'static str| Identity { message_id: "m".into(), attempt: attempt.into() };
@@ -207,9 +206,9 @@ mod tests {
             ("m", decision("check"), "neither commit nor rollback"),
             ("m", FieldTable::default(), "x-routing-key"),
         ] {
-            let Request::Neither(message, why) = read(id, headers) else { panic!("{id} {expected}") };
-            assert!(why.contains(expected), "{why}");
-            assert_eq!(self::headers(&message.held(why)).last().unwrap().1, why.into());
+            let Request::Invalid(message, reason) = read(id, headers) else { panic!("{id} {expected}") };
+            assert!(reason.contains(expected), "{reason}");
+            assert_eq!(self::headers(&message.held(reason)).last().unwrap().1, reason.into());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Matches the broker's answers with publishes.
+//! Matches confirms and returns with publishes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use warren_amqp::ShortStr;
 use super::message::Identity;
 use super::undecided::Ticket;
 
-/// Where a message was published, and which message it is.
+/// The destination and identity of a published message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Address {
     pub(crate) exchange: ShortStr,
@@ -16,44 +16,41 @@ pub(crate) struct Address {
     pub(crate) id: Identity,
 }
 
-/// Publishes that the broker has not answered.
+/// Unconfirmed publishes.
 #[derive(Debug, Default)]
 pub(crate) struct PendingPublishes {
-    last: u64,
+    last_sequence: u64,
     sent: BTreeMap<u64, (Ticket, Address)>,
-    /// Those that came back because no queue gets them. The broker confirms them, too.
+    /// Publishes that were returned as unroutable. The broker still confirms them.
     unroutable: FxHashSet<Address>,
 }
 
 impl PendingPublishes {
-    /// A message was published.
-    pub(crate) fn sent(&mut self, ticket: Ticket, address: Address) {
-        self.last += 1;
-        self.sent.insert(self.last, (ticket, address));
+    pub(crate) fn on_publish(&mut self, ticket: Ticket, address: Address) {
+        self.last_sequence += 1;
+        self.sent.insert(self.last_sequence, (ticket, address));
     }
 
-    /// A message came back.
-    pub(crate) fn returned(&mut self, address: Address) {
-        // Its confirm follows. So the set is no larger than the number of unanswered publishes.
+    pub(crate) fn on_return(&mut self, address: Address) {
+        // A confirm follows each return, so the number of unconfirmed publishes bounds the set.
         if !self.sent.is_empty() {
             self.unroutable.insert(address);
         }
     }
 
-    /// The broker's answer to one publish, or to all up to it. Returns whether each message has
-    /// arrived.
-    pub(crate) fn answered(&mut self, sequence: u64, multiple: bool, taken: bool) -> Vec<(Ticket, bool)> {
+    /// Handles an ack or a nack. Returns the publishes that it covers, and whether each was enqueued.
+    pub(crate) fn on_confirm(&mut self, sequence: u64, multiple: bool, is_ack: bool) -> Vec<(Ticket, bool)> {
         let answered = if multiple {
             let later = self.sent.split_off(&(sequence + 1));
             std::mem::replace(&mut self.sent, later)
         } else {
             self.sent.remove_entry(&sequence).into_iter().collect()
         };
-        let arrived = |(ticket, address)| (ticket, !self.unroutable.remove(&address) && taken);
-        answered.into_values().map(arrived).collect()
+        let is_enqueued = |(ticket, address)| (ticket, !self.unroutable.remove(&address) && is_ack);
+        answered.into_values().map(is_enqueued).collect()
     }
 
-    /// Whether all publishes are answered.
+    /// Whether no confirm is outstanding.
     pub(crate) fn is_idle(&self) -> bool {
         self.sent.is_empty()
     }
@@ -65,7 +62,7 @@ mod tests {
     use crate::undecided::Purpose;
 
     #[test]
-    fn a_returned_message_has_not_arrived_though_it_is_confirmed() {
+    fn a_returned_message_fails_despite_its_confirm() {
         let mut publisher = PendingPublishes::default();
         let ticket = |tag| Ticket { tag, purpose: Purpose::Commit };
         let address = |id: &'static str| Address {
@@ -74,11 +71,11 @@ mod tests {
             id: Identity { message_id: "m".into(), attempt: id.into() },
         };
         for (tag, id) in [(7, "a"), (8, "b"), (9, "c")] {
-            publisher.sent(ticket(tag), address(id));
+            publisher.on_publish(ticket(tag), address(id));
         }
-        publisher.returned(address("b"));
-        assert_eq!(publisher.answered(2, true, true), [(ticket(7), true), (ticket(8), false)]);
-        assert_eq!(publisher.answered(3, false, false), [(ticket(9), false)]);
+        publisher.on_return(address("b"));
+        assert_eq!(publisher.on_confirm(2, true, true), [(ticket(7), true), (ticket(8), false)]);
+        assert_eq!(publisher.on_confirm(3, false, false), [(ticket(9), false)]);
         assert!(publisher.is_idle() && publisher.unroutable.is_empty());
     }
 }

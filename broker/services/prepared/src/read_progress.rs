@@ -1,50 +1,49 @@
-//! Tracks up to which time a queue has been read. A decision may still be in a long queue when its
-//! message is due to be asked about, so time counts only as far as the queue has been read.
+//! Tracks the time up to which a queue has been read. When a check-back is due, the decision may still be in the
+//! queue's backlog, so timers follow this time instead of the clock.
 
 use tokio::time::Instant;
 
 /// How far a queue has been read.
 #[derive(Debug, Default)]
 pub(crate) struct ReadProgress {
-    /// Messages taken from it.
-    taken: u64,
-    /// Whether a request for its length is unanswered.
-    is_asked: bool,
-    /// When that was sent. `None` if its answer will say nothing.
-    asked: Option<Instant>,
-    /// When so many messages are taken, all that were there at this time are.
+    /// The number of deliveries so far.
+    delivered: u64,
+    /// Whether a request for the queue's length is outstanding.
+    is_requested: bool,
+    /// When the request was sent. `None` if a requeue has invalidated it.
+    requested_at: Option<Instant>,
+    /// A time, and the delivery count at which all messages enqueued before that time have been read.
     mark: Option<(Instant, u64)>,
 }
 
 impl ReadProgress {
-    /// Whether to ask for the queue's length now.
-    pub(crate) fn ask(&mut self, now: Instant) -> bool {
-        let asks = !self.is_asked && self.mark.is_none();
-        if asks {
-            (self.is_asked, self.asked) = (true, Some(now));
+    /// Starts a request for the queue's length. Returns false if none is needed.
+    pub(crate) fn request_length(&mut self, now: Instant) -> bool {
+        let is_needed = !self.is_requested && self.mark.is_none();
+        if is_needed {
+            (self.is_requested, self.requested_at) = (true, Some(now));
         }
-        asks
+        is_needed
     }
 
-    /// The answer: so many messages are ready.
-    pub(crate) fn length(&mut self, ready: u64) {
-        self.is_asked = false;
-        self.mark = self.asked.take().map(|asked| (asked, self.taken + ready));
+    /// Records the number of ready messages from the reply.
+    pub(crate) fn on_length(&mut self, ready: u64) {
+        self.is_requested = false;
+        self.mark = self.requested_at.take().map(|requested_at| (requested_at, self.delivered + ready));
     }
 
-    /// A message was taken.
-    pub(crate) fn take(&mut self) {
-        self.taken += 1;
+    pub(crate) fn on_delivery(&mut self) {
+        self.delivered += 1;
     }
 
-    /// A message was returned, and will be taken again before those that were counted.
-    pub(crate) fn give_back(&mut self) {
-        (self.asked, self.mark) = (None, None);
+    /// Cancels the measurement, because a requeued message is redelivered ahead of the counted ones.
+    pub(crate) fn on_requeue(&mut self) {
+        (self.requested_at, self.mark) = (None, None);
     }
 
-    /// The time up to which everything has been taken, if that is news.
+    /// The time up to which the queue has been read, if it has advanced.
     pub(crate) fn progress(&mut self) -> Option<Instant> {
-        self.mark.take_if(|(_, count)| self.taken >= *count).map(|(time, _)| time)
+        self.mark.take_if(|(_, count)| self.delivered >= *count).map(|(time, _)| time)
     }
 }
 
@@ -53,18 +52,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_goes_on_when_what_was_there_is_read() {
+    fn time_advances_once_the_counted_messages_are_read() {
         let (mut reading, now) = (ReadProgress::default(), Instant::now());
-        assert!(reading.ask(now) && !reading.ask(now), "one request at a time");
-        reading.take();
-        reading.length(1);
+        assert!(reading.request_length(now) && !reading.request_length(now), "one request at a time");
+        reading.on_delivery();
+        reading.on_length(1);
         assert_eq!(reading.progress(), None);
-        reading.take();
+        reading.on_delivery();
         assert_eq!(reading.progress(), Some(now));
-        assert!(reading.ask(now));
-        reading.give_back();
-        reading.length(0);
+        assert!(reading.request_length(now));
+        reading.on_requeue();
+        reading.on_length(0);
         assert_eq!(reading.progress(), None, "the returned message was not counted");
-        assert!(reading.ask(now));
+        assert!(reading.request_length(now));
     }
 }

@@ -1,7 +1,5 @@
-//! Keeps a coordinator running for each queue for prepared messages that this node leads, as long
-//! as the node has a lease. Every node decides from the same catalog, so each queue has one. While
-//! nodes learn of a change at different times, the queue's exclusive consumer keeps a second one
-//! out.
+//! Runs a coordinator for each staging queue that this node leads, while the node holds a lease. Nodes apply catalog
+//! changes at different times, so the coordinator's exclusive consumer prevents a second one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +14,8 @@ use warren_replication::types::Process;
 
 use super::coordinator::{self, IsBlocked, Plan};
 
-/// The least time between two looks, so that a busy catalog does not cause one for every change.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The minimum time between two passes, so that a busy catalog does not cause a pass per change.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum time between two passes: nothing announces that a lease has expired.
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -27,7 +25,7 @@ struct Running {
     task: JoinHandle<()>,
 }
 
-/// Keeps the coordinators that the catalog wants on this node running, until `stop`.
+/// Starts and stops this node's coordinators as the catalog changes, until `stop`.
 pub async fn supervise(membership: Membership, connector: Connector, is_blocked: IsBlocked, stop: CancellationToken) {
     let mut running: Vec<Running> = Vec::new();
     let (mut applied, lease, me) = (membership.applied(), membership.lease(), membership.process());
@@ -36,15 +34,15 @@ pub async fn supervise(membership: Membership, connector: Connector, is_blocked:
         // Without a lease another node may lead our queues already.
         let has_lease = lease.borrow().micros_since(clock::now()) > 0;
         let mut wanted = if has_lease { wanted(&membership.state(), me) } else { BTreeMap::new() };
-        running.retain(|one| {
-            if wanted.get(&one.plan.key()) != Some(&one.plan) {
-                one.stop.cancel();
+        running.retain(|entry| {
+            if wanted.get(&entry.plan.key()) != Some(&entry.plan) {
+                entry.stop.cancel();
             }
-            // One that was stopped is started again only after it has ended.
-            !one.task.is_finished()
+            // A stopped coordinator is restarted only after its task has finished.
+            !entry.task.is_finished()
         });
-        for one in &running {
-            wanted.remove(&one.plan.key());
+        for entry in &running {
+            wanted.remove(&entry.plan.key());
         }
         running.extend(wanted.into_values().map(|plan| {
             let stop = CancellationToken::new();
@@ -52,7 +50,7 @@ pub async fn supervise(membership: Membership, connector: Connector, is_blocked:
                 coordinator::run(plan.clone(), membership.clone(), connector.clone(), is_blocked.clone(), stop.clone());
             Running { plan, stop, task: tokio::spawn(task) }
         }));
-        let pause = tokio::time::sleep(PAUSE);
+        let pause = tokio::time::sleep(MIN_INTERVAL);
         tokio::select! {
             () = stop.cancelled() => break,
             _ = applied.changed() => {}
@@ -62,10 +60,10 @@ pub async fn supervise(membership: Membership, connector: Connector, is_blocked:
             break;
         }
     }
-    running.iter().for_each(|one| one.stop.cancel());
-    for one in running {
-        // Each ends within a bounded time.
-        let _ = one.task.await;
+    running.iter().for_each(|entry| entry.stop.cancel());
+    for entry in running {
+        // The drain timeout bounds this wait.
+        let _ = entry.task.await;
     }
 }
 

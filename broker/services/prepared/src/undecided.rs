@@ -1,9 +1,9 @@
-//! The life cycle of each message of one queue: it waits for a decision, the application is asked,
-//! and the result is published. Does no I/O and reads no clock.
+//! The life cycle of the messages in one staging queue: waiting for a decision, check-backs, and publishing the
+//! outcome. Does no I/O and reads no clock.
 //!
-//! A decision lies behind its message in the same queue, so the whole queue is read, whatever
-//! waits there. Messages for which there is no room are [`Parked`]. Decisions that may have overtaken their message
-//! are remembered until it comes: after a failure, the messages that the last coordinator held take a while to come back.
+//! A decision follows its message in the same queue, so the whole queue must be read. Messages beyond the capacity are
+//! [`Parked`]. A decision can overtake its message, because a failed coordinator's messages are requeued with a delay.
+//! Such a decision is kept until the message arrives.
 
 mod parked;
 
@@ -19,37 +19,37 @@ use warren_ranges::PackedSet;
 use self::parked::{Fingerprint, Fingerprinter, Parked};
 use super::message::{Decision, Identity, Message};
 
-/// For how long after a start a decision may overtake its message. The broker gives the messages
-/// of a dead node back much sooner.
-const UNSETTLED: Duration = Duration::from_secs(30);
+/// How long after a start or a requeue a decision may overtake its message. The broker requeues the messages of a dead
+/// node much sooner.
+const REORDER_WINDOW: Duration = Duration::from_secs(30);
 /// The delays after consecutive failed publishes of a message.
 const RETRY: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(250))
     .with_max_delay(Duration::from_secs(10))
     .without_max_times();
 
-/// Why a message with a `message_id` that another one has is held.
+/// The reason for holding a message with a duplicate `message_id`.
 const AMBIGUOUS: &str = "another prepared message has its message_id";
-/// Why an undecided message is held.
+/// The reason for holding an undecided message.
 const UNANSWERED: &str = "it was not decided, and no question about it was answered";
 
-/// How much is held.
+/// The limits on the messages in memory.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct Capacity {
     /// The maximum number of messages.
     pub(crate) messages: usize,
-    /// No more messages are taken once those that are held have this many bytes.
+    /// No more messages are admitted once their total size reaches this many bytes.
     pub(crate) bytes: usize,
 }
 
 /// The purpose of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// To ask about it. This is the number of the question.
-    Question(u32),
-    /// Because it is committed.
+    /// A check-back, with its number.
+    CheckBack(u32),
+    /// The committed message.
     Commit,
-    /// For an operator to find it, for this reason.
+    /// A copy for an operator, with the reason.
     Hold(&'static str),
 }
 
@@ -61,13 +61,13 @@ pub(crate) struct Ticket {
     pub(crate) purpose: Purpose,
 }
 
-/// The next step.
+/// An action for the coordinator.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// Publish a message, and tell [`Undecided::answered`] whether it has arrived.
+    /// Publish a message, and report the result to [`Undecided::on_publish_result`].
     Publish(Ticket, Message),
-    /// Return the message with this tag to the queue.
-    Return(u64),
+    /// Requeue the message with this delivery tag.
+    Requeue(u64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -90,15 +90,15 @@ impl From<Decision> for Outcome {
 struct PreparedMessage {
     message: Message,
     outcome: Option<Outcome>,
-    /// What a commit leads to. It changes when another attempt of the message is committed first.
+    /// The effect of a commit. It changes if another attempt of the message is committed first.
     on_commit: Outcome,
     /// The tag of the decision.
     decision: Option<u64>,
-    /// How many questions about it have arrived.
-    asked: u32,
-    /// Refusals in a row.
-    refusals: u8,
-    /// When something is to be done. `None`: now, or after an answer.
+    /// The number of confirmed check-backs.
+    check_backs: u32,
+    /// Consecutive failed publishes.
+    failures: u8,
+    /// When the next step is due. `None` if the message is ready or awaits a confirm.
     due: Option<Instant>,
 }
 
@@ -106,86 +106,88 @@ struct PreparedMessage {
 #[derive(Debug)]
 pub(crate) struct Undecided {
     settings: Prepared,
-    room: Room,
+    capacity: Capacity,
     /// By delivery tag.
     held: FxHashMap<u64, PreparedMessage>,
     bytes: usize,
     /// The tags of prepared messages.
     ids: BTreeMap<Identity, u64>,
     /// Decisions that came before their messages: the fingerprint of the identity, the tag, and whether it commits.
-    early: PackedSet<(Fingerprint, u64, bool)>,
+    early_decisions: PackedSet<(Fingerprint, u64, bool)>,
     fingerprinter: Fingerprinter,
     due: BTreeSet<(Instant, u64)>,
-    /// Tags of messages with which something is to be done now.
+    /// The tags of messages whose next step is due.
     ready: VecDeque<u64>,
     /// Tags to acknowledge, in this order: a message before its decision. Otherwise a failure
     /// between the two would make it undecided again.
-    done: VecDeque<u64>,
+    acks: VecDeque<u64>,
     parked: Parked,
-    /// Whether parked messages are being returned, and when the last one was.
-    returns: bool,
-    returned: Instant,
-    /// From this time on, a decision without a message is one for an unknown id.
-    settled: Instant,
+    /// Whether parked messages are being requeued.
+    is_requeuing: bool,
+    last_requeue: Instant,
+    /// From this time on, a decision without a message is discarded.
+    reordering_until: Instant,
     /// The time up to which the queue has been read.
-    seen: Instant,
+    read_until: Instant,
     /// Until this time, a resource alarm may be the reason why a message is undecided.
-    excused: Instant,
+    alarm_until: Instant,
 }
 
 impl Undecided {
-    pub(crate) fn new(settings: Prepared, room: Room, now: Instant) -> Self {
+    pub(crate) fn new(settings: Prepared, capacity: Capacity, now: Instant) -> Self {
         Self {
             settings,
-            room,
+            capacity,
             held: FxHashMap::default(),
             bytes: 0,
             ids: BTreeMap::new(),
-            early: PackedSet::default(),
+            early_decisions: PackedSet::default(),
             fingerprinter: Fingerprinter::default(),
             due: BTreeSet::new(),
             ready: VecDeque::new(),
-            done: VecDeque::new(),
+            acks: VecDeque::new(),
             parked: Parked::default(),
-            returns: false,
-            returned: now,
-            settled: now + UNSETTLED,
-            seen: now,
-            excused: now,
+            is_requeuing: false,
+            last_requeue: now,
+            reordering_until: now + REORDER_WINDOW,
+            read_until: now,
+            alarm_until: now,
         }
     }
 
-    /// The queue has been read up to this time. Intervals end by this clock, so that no message
-    /// is asked about, or given up, while its decision waits in the queue.
+    /// Advances the time up to which the queue has been read. Timers use this time, so that no check-back or `end`
+    /// action occurs while the decision is still in the queue.
     pub(crate) fn read_up_to(&mut self, time: Instant) {
-        self.seen = self.seen.max(time);
-        if self.seen >= self.returned + UNSETTLED {
-            self.parked.forget_returned();
+        self.read_until = self.read_until.max(time);
+        if self.read_until >= self.last_requeue + REORDER_WINDOW {
+            self.parked.forget_requeued();
         }
     }
 
     /// A resource alarm may be blocking the decisions. Until one interval after it, each message gets only its first
     /// check-back, and no `end` action applies.
-    pub(crate) fn alarmed(&mut self, now: Instant) {
-        self.excused = now + self.interval();
+    pub(crate) fn on_alarm(&mut self, now: Instant) {
+        self.alarm_until = now + self.interval();
     }
 
     /// Whether anything depends on how far the queue has been read.
-    pub(crate) fn waits(&self, now: Instant) -> bool {
-        self.seen < self.settled || self.parked.expected.0 > 0 || self.due.first().is_some_and(|(due, _)| *due <= now)
+    pub(crate) fn needs_read_progress(&self, now: Instant) -> bool {
+        self.read_until < self.reordering_until
+            || self.parked.expected.0 > 0
+            || self.due.first().is_some_and(|(due, _)| *due <= now)
     }
 
-    /// Whether messages wait in the queue because there is no room for them.
+    /// Whether messages are parked for lack of capacity.
     pub(crate) fn is_full(&self) -> bool {
         !self.parked.is_empty()
     }
 
-    /// A prepared message.
-    pub(crate) fn prepared(&mut self, tag: u64, message: Message, now: Instant) {
+    /// Handles the delivery of a prepared message.
+    pub(crate) fn on_prepared(&mut self, tag: u64, message: Message, now: Instant) {
         let is_admitted = self.admits(&message);
         let first = self.ids.get(&message.id).and_then(|tag| self.held.get(tag));
         match first.map(|first| first.message.body == message.body) {
-            Some(true) => self.done.push_back(tag),
+            Some(true) => self.acks.push_back(tag),
             Some(false) => self.set_aside_ambiguous(tag, message, is_admitted),
             None if !self.parked.ambiguous.is_empty()
                 && self.parked.ambiguous.remove(self.fingerprinter.of_message(&message)) =>
@@ -197,13 +199,13 @@ impl Undecided {
                 let id = message.id.clone();
                 self.ids.insert(id.clone(), tag);
                 self.hold(tag, message, None);
-                self.wake(tag, now + self.interval());
+                self.schedule(tag, now + self.interval());
                 if let Some((decision_tag, decision)) = self.take_early(&id) {
-                    self.decided(decision_tag, &id, decision);
+                    self.on_decision(decision_tag, &id, decision);
                 }
             }
             // The first copy stays in the queue.
-            None if self.parked.contains(self.fingerprinter.of_message(&message)) => self.done.push_back(tag),
+            None if self.parked.contains(self.fingerprinter.of_message(&message)) => self.acks.push_back(tag),
             None if self.parked.contains_id(self.fingerprinter.of_message(&message)) => {
                 self.set_aside_ambiguous(tag, message, false);
             }
@@ -218,25 +220,24 @@ impl Undecided {
         self.set_aside(tag, message, AMBIGUOUS, is_admitted);
     }
 
-    /// A message that cannot be what the queue is for. It was confirmed to its publisher, so it is
-    /// not dropped.
-    pub(crate) fn strange(&mut self, tag: u64, message: Message, why: &'static str) {
+    /// Handles an invalid request. Its publisher has received a confirm, so it is held instead of dropped.
+    pub(crate) fn on_invalid(&mut self, tag: u64, message: Message, reason: &'static str) {
         let is_admitted = self.admits(&message);
-        self.set_aside(tag, message, why, is_admitted);
+        self.set_aside(tag, message, reason, is_admitted);
     }
 
-    fn set_aside(&mut self, tag: u64, message: Message, why: &'static str, is_admitted: bool) {
+    fn set_aside(&mut self, tag: u64, message: Message, reason: &'static str, is_admitted: bool) {
         if is_admitted {
-            self.hold(tag, message.detached(), Some(Outcome::Hold(why)));
+            self.hold(tag, message.detached(), Some(Outcome::Hold(reason)));
             self.ready.push_back(tag);
         } else {
             self.park(tag, &message);
         }
     }
 
-    /// A decision. The first one counts.
-    pub(crate) fn decided(&mut self, tag: u64, id: &Identity, decision: Decision) {
-        let (message, is_unsettled) = (self.decided_by(id), self.is_unsettled());
+    /// Handles a decision. The first decision for a message wins.
+    pub(crate) fn on_decision(&mut self, tag: u64, id: &Identity, decision: Decision) {
+        let (message, may_be_reordered) = (self.target_of(id), self.may_be_reordered());
         match message.and_then(|message| Some((message, self.held.get_mut(&message)?))) {
             Some((message, held)) if held.outcome.is_none() => {
                 (held.outcome, held.decision) = (Some(decision.into()), Some(tag));
@@ -245,14 +246,15 @@ impl Undecided {
                 }
                 self.ready.push_back(message);
             }
-            Some(_) => self.done.push_back(tag),
-            None if is_unsettled => self.keep_early(tag, id, decision),
-            None => self.done.push_back(tag),
+            Some(_) => self.acks.push_back(tag),
+            None if may_be_reordered => self.keep_early(tag, id, decision),
+            None => self.acks.push_back(tag),
         }
     }
 
-    /// The tag of the message that a decision means. One that names no attempt is never applied by guessing.
-    fn decided_by(&self, id: &Identity) -> Option<u64> {
+    /// The tag of the message that a decision refers to. A decision without an attempt applies only if it is
+    /// unambiguous.
+    fn target_of(&self, id: &Identity) -> Option<u64> {
         self.ids.get(id).copied().or_else(|| {
             let mut attempts = self.attempts(id);
             attempts.next().filter(|_| id.attempt.is_empty() && attempts.next().is_none())
@@ -276,60 +278,60 @@ impl Undecided {
         }
     }
 
-    /// Whether a decision without a message may still be one for a message that comes later.
-    fn is_unsettled(&self) -> bool {
-        self.is_full() || self.seen < self.settled
+    /// Whether the message of an unmatched decision may still arrive.
+    fn may_be_reordered(&self) -> bool {
+        self.is_full() || self.read_until < self.reordering_until
     }
 
     fn keep_early(&mut self, tag: u64, id: &Identity, decision: Decision) {
         let id = self.fingerprinter.of_id(id);
-        if self.early.first_from((id, 0, false)).is_some_and(|(found, ..)| found == id) {
-            self.done.push_back(tag);
+        if self.early_decisions.first_from((id, 0, false)).is_some_and(|(found, ..)| found == id) {
+            self.acks.push_back(tag);
         } else {
-            self.early.insert((id, tag, matches!(decision, Decision::Commit)));
+            self.early_decisions.insert((id, tag, matches!(decision, Decision::Commit)));
         }
     }
 
     fn take_early(&mut self, id: &Identity) -> Option<(u64, Decision)> {
-        let id = (!self.early.is_empty()).then(|| self.fingerprinter.of_id(id))?;
-        let (_, tag, commits) = self.early.take_from((id, 0, false), |(found, ..)| *found == id)?;
+        let id = (!self.early_decisions.is_empty()).then(|| self.fingerprinter.of_id(id))?;
+        let (_, tag, commits) = self.early_decisions.take_from((id, 0, false), |(found, ..)| *found == id)?;
         Some((tag, if commits { Decision::Commit } else { Decision::Rollback }))
     }
 
-    /// The broker has answered a publish. `arrived`: a queue has the message.
-    pub(crate) fn answered(&mut self, ticket: Ticket, arrived: bool, now: Instant) {
+    /// Handles the result of a publish.
+    pub(crate) fn on_publish_result(&mut self, ticket: Ticket, is_enqueued: bool, now: Instant) {
         let interval = self.interval();
         let Some(held) = self.held.get_mut(&ticket.tag) else { return };
-        let wait = match (ticket.purpose, arrived) {
+        let wait = match (ticket.purpose, is_enqueued) {
             // The decision came first.
-            (Purpose::Question(_), _) if held.outcome.is_some() => return,
-            (Purpose::Question(number), true) => {
-                (held.asked, held.refusals) = (number, 0);
+            (Purpose::CheckBack(_), _) if held.outcome.is_some() => return,
+            (Purpose::CheckBack(number), true) => {
+                (held.check_backs, held.failures) = (number, 0);
                 interval
             }
             (_, true) => return self.finish(ticket.tag),
             (_, false) => {
-                let delay = RETRY.build().nth(held.refusals.into());
-                held.refusals = held.refusals.saturating_add(1);
+                let delay = RETRY.build().nth(held.failures.into());
+                held.failures = held.failures.saturating_add(1);
                 delay.unwrap_or_default()
             }
         };
-        self.wake(ticket.tag, now + wait);
+        self.schedule(ticket.tag, now + wait);
     }
 
     /// The next message to acknowledge.
-    pub(crate) fn acknowledge(&mut self) -> Option<u64> {
-        self.done.pop_front()
+    pub(crate) fn next_ack(&mut self) -> Option<u64> {
+        self.acks.pop_front()
     }
 
-    /// The next step, if anything.
+    /// The next step, if any.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Step> {
-        if !self.early.is_empty() && !self.is_unsettled() {
-            // All messages have come back: these are for unknown ones.
-            self.done.extend(std::mem::take(&mut self.early).iter().map(|(_, tag, _)| tag));
+        if !self.early_decisions.is_empty() && !self.may_be_reordered() {
+            // All messages have been redelivered, so the remaining decisions match none.
+            self.acks.extend(std::mem::take(&mut self.early_decisions).iter().map(|(_, tag, _)| tag));
         }
-        if let Some(tag) = self.give_back(now) {
-            return Some(Step::Return(tag));
+        if let Some(tag) = self.next_requeue(now) {
+            return Some(Step::Requeue(tag));
         }
         loop {
             let tag = match self.ready.pop_front() {
@@ -343,9 +345,13 @@ impl Undecided {
         }
     }
 
-    /// The next message whose interval or pause is over.
+    /// The next message whose timer has expired.
     fn overdue(&mut self) -> Option<u64> {
-        self.due.first().is_some_and(|(due, _)| *due <= self.seen).then(|| self.due.pop_first())?.map(|(_, tag)| tag)
+        self.due
+            .first()
+            .is_some_and(|(due, _)| *due <= self.read_until)
+            .then(|| self.due.pop_first())?
+            .map(|(_, tag)| tag)
     }
 
     /// The purpose of a message's next publish. `None`: it is done, or has to wait.
@@ -353,12 +359,12 @@ impl Undecided {
         let Prepared { checks, end, .. } = self.settings;
         let held = self.held.get_mut(&tag)?;
         held.due = None;
-        if held.outcome.is_none() && self.seen < self.excused && (held.asked > 0 || checks == 0) {
-            self.wake(tag, self.excused);
+        if held.outcome.is_none() && self.read_until < self.alarm_until && (held.check_backs > 0 || checks == 0) {
+            self.schedule(tag, self.alarm_until);
             return None;
         }
-        if held.outcome.is_none() && held.asked < checks {
-            return Some(Purpose::Question(held.asked + 1));
+        if held.outcome.is_none() && held.check_backs < checks {
+            return Some(Purpose::CheckBack(held.check_backs + 1));
         }
         let outcome = *held.outcome.get_or_insert(match end {
             End::Hold => Outcome::Hold(UNANSWERED),
@@ -370,7 +376,7 @@ impl Undecided {
                 self.supersede(tag);
                 Some(Purpose::Commit)
             }
-            Outcome::Hold(why) => Some(Purpose::Hold(why)),
+            Outcome::Hold(reason) => Some(Purpose::Hold(reason)),
             Outcome::Rollback => {
                 self.finish(tag);
                 None
@@ -378,23 +384,23 @@ impl Undecided {
         }
     }
 
-    /// The next message to return. Returns begin when half of the room is free, and fill it.
-    fn give_back(&mut self, now: Instant) -> Option<u64> {
+    /// The next parked message to requeue. Requeuing starts when half of the capacity is free, and stops when none is.
+    fn next_requeue(&mut self, now: Instant) -> Option<u64> {
         let (messages, bytes) = (self.held.len() + self.parked.expected.0, self.bytes + self.parked.expected.1);
-        self.returns |= messages <= self.room.messages / 2 && bytes <= self.room.bytes / 2;
-        self.returns &= messages < self.room.messages && bytes < self.room.bytes;
-        let tag = self.returns.then(|| self.parked.give_back())??;
-        // Decisions that are on their way now overtake the message.
-        (self.returned, self.settled) = (now, now + UNSETTLED);
+        self.is_requeuing |= messages <= self.capacity.messages / 2 && bytes <= self.capacity.bytes / 2;
+        self.is_requeuing &= messages < self.capacity.messages && bytes < self.capacity.bytes;
+        let tag = self.is_requeuing.then(|| self.parked.next_requeue())??;
+        // Decisions in flight will overtake the requeued message.
+        (self.last_requeue, self.reordering_until) = (now, now + REORDER_WINDOW);
         Some(tag)
     }
 
-    /// Whether there is room for a message that has just arrived.
+    /// Whether a delivered message fits into memory.
     fn admits(&mut self, message: &Message) -> bool {
         // Nothing overtakes a parked message: it may have the same id.
         match self.is_full() {
-            true => self.parked.arrives(self.fingerprinter.of_message(message)),
-            false => self.held.len() < self.room.messages && self.bytes < self.room.bytes,
+            true => self.parked.take_reservation(self.fingerprinter.of_message(message)),
+            false => self.held.len() < self.capacity.messages && self.bytes < self.capacity.bytes,
         }
     }
 
@@ -413,14 +419,14 @@ impl Undecided {
             outcome,
             on_commit: Outcome::Commit,
             decision: None,
-            asked: 0,
-            refusals: 0,
+            check_backs: 0,
+            failures: 0,
             due: None,
         };
         self.held.insert(tag, held);
     }
 
-    fn wake(&mut self, tag: u64, time: Instant) {
+    fn schedule(&mut self, tag: u64, time: Instant) {
         if let Some(held) = self.held.get_mut(&tag) {
             held.due = Some(time);
             self.due.insert((time, tag));
@@ -433,10 +439,10 @@ impl Undecided {
         if self.ids.get(&held.message.id) == Some(&tag) {
             self.ids.remove(&held.message.id);
         }
-        self.done.push_back(tag);
-        self.done.extend(held.decision);
-        // The table of a full room takes tens of megabytes.
-        if self.held.is_empty() && self.held.capacity() > self.room.messages / 16 {
+        self.acks.push_back(tag);
+        self.acks.extend(held.decision);
+        // At full capacity, the table takes tens of megabytes.
+        if self.held.is_empty() && self.held.capacity() > self.capacity.messages / 16 {
             self.held.shrink_to_fit();
         }
     }

@@ -45,7 +45,7 @@ pub struct RedriveOrder {
     /// The queue that gets them; absent: each goes back to where it died first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// At most so many; absent: all that are there.
+    /// The maximum number of messages; all if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
 }

@@ -8,7 +8,7 @@ use warren_amqp10_client::{Outcome, Receiver, Sender};
 
 use super::{message, stream};
 use crate::connector::Connector;
-use crate::ends::{Answer, BACKLOG, Closing, Delivery, Source, Target};
+use crate::ends::{Answer, Closing, Delivery, MAX_UNSENT, Source, Target};
 use crate::error::LinkError;
 use crate::headers::Marks;
 use crate::plan::{AckMode, LinkPlan};
@@ -60,7 +60,7 @@ impl Source for Consumer {
         self.begin.as_ref()?.as_i64().and_then(|offset| u64::try_from(offset).ok())
     }
 
-    fn ask_length(&mut self) {
+    fn request_length(&mut self) {
         self.receiver.request_available();
     }
 
@@ -92,7 +92,7 @@ impl Source for Consumer {
         self.receiver.settle((if multiple { 0 } else { tag })..=tag, &DeliveryState::Accepted);
     }
 
-    fn refuse(&mut self, tag: u64) {
+    fn requeue(&mut self, tag: u64) {
         self.receiver.settle(tag..=tag, &DeliveryState::Released);
     }
 
@@ -146,7 +146,7 @@ impl Target for Amqp10Target {
     }
 
     fn has_room(&self) -> bool {
-        self.sender.has_credit() && self.sender.unsent() < BACKLOG
+        self.sender.has_credit() && self.sender.unsent() < MAX_UNSENT
     }
 
     fn is_flushed(&self) -> bool {

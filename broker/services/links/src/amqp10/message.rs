@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_remove_what_the_source_may_not_say_and_add_the_shovels_fields() {
+    fn marks_remove_untrusted_fields_and_add_those_of_the_shovel() {
         let [properties, own] =
             [json!({"subject": "s"}), json!({"colour": 7})].map(|it| it.as_object().cloned().unwrap());
         let additions = Additions::read(&properties, &own, &Map::new()).unwrap();

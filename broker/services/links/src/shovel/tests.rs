@@ -43,7 +43,7 @@ fn a_uri_without_a_vhost_is_the_default_one_wherever_the_shovel_is() {
 }
 
 #[test]
-fn rabbitmqs_ways_to_end_and_to_name_a_consumer_are_taken() {
+fn rabbitmqs_delete_after_and_consumer_name_are_accepted() {
     let with = |more: Json| {
         let mut value = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b"});
         value.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -62,7 +62,7 @@ fn rabbitmqs_ways_to_end_and_to_name_a_consumer_are_taken() {
 }
 
 #[test]
-fn a_shovel_that_would_feed_itself_for_ever_is_refused() {
+fn a_shovel_that_loops_is_rejected() {
     let plan = |src: &str, dest: &str, more: Json| {
         let mut value = json!({"src-uri": src, "dest-uri": dest});
         value.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -112,7 +112,7 @@ impl LinkPlan {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_by_name() {
+fn errors_name_the_invalid_key() {
     let good = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://h", "dest-queue": "b"});
     assert!(read(good.clone()).is_ok());
     for (key, value, complaint) in [

@@ -1,4 +1,4 @@
-//! The connections of each client ID, and the order in which the sweeper has to look at them.
+//! The connections of each client ID, and the order in which the sweeper visits them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

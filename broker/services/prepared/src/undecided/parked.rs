@@ -1,5 +1,5 @@
-//! The messages for which the coordinator has no room. They stay unacknowledged, and only their tags and fingerprints
-//! are kept. They are returned to the queue in order, as many as fit, so each is delivered at most twice.
+//! Messages beyond the coordinator's capacity. They stay unacknowledged, and only their tags and fingerprints are kept.
+//! They are requeued in order as capacity becomes free, so each is delivered at most twice.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -30,25 +30,25 @@ pub(super) struct Parked {
     /// Tag, fingerprint and size in bytes, oldest first.
     waiting: PackedList<(u64, Fingerprint, usize)>,
     fingerprints: PackedSet<Fingerprint>,
-    /// The messages that had the id of an earlier one. That one may be decided and gone when they return.
+    /// Messages with the id of an earlier message, which may be gone by the time they are redelivered.
     pub(super) ambiguous: PackedSet<Fingerprint>,
-    /// The number and the total size of the returned messages with each fingerprint, until they arrive again.
-    returned: FxHashMap<Fingerprint, (usize, usize)>,
-    /// The sums of those.
+    /// The count and total size of the requeued messages per fingerprint, until they are redelivered.
+    requeued: FxHashMap<Fingerprint, (usize, usize)>,
+    /// The totals of `requeued`.
     pub(super) expected: (usize, usize),
 }
 
 impl Parked {
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.returned.is_empty()
+        self.waiting.is_empty() && self.requeued.is_empty()
     }
 
-    /// Whether a message with this fingerprint is parked and has not been returned.
+    /// Whether a message with this fingerprint is parked and has not been requeued.
     pub(super) fn contains(&self, fingerprint: Fingerprint) -> bool {
         self.fingerprints.first_from(fingerprint) == Some(fingerprint)
     }
 
-    /// Whether a message with the same id is parked and has not been returned.
+    /// Whether a message with the same id is parked and has not been requeued.
     pub(super) fn contains_id(&self, (id, _): Fingerprint) -> bool {
         self.fingerprints.first_from((id, 0)).is_some_and(|(found, _)| found == id)
     }
@@ -58,30 +58,30 @@ impl Parked {
         self.fingerprints.insert(fingerprint);
     }
 
-    /// The tag of the oldest message, which the caller returns to the queue.
-    pub(super) fn give_back(&mut self) -> Option<u64> {
+    /// The tag of the oldest message, which the caller must requeue.
+    pub(super) fn next_requeue(&mut self) -> Option<u64> {
         let (tag, fingerprint, size) = self.waiting.pop_front()?;
         self.fingerprints.remove(fingerprint);
-        for (count, bytes) in [self.returned.entry(fingerprint).or_default(), &mut self.expected] {
+        for (count, bytes) in [self.requeued.entry(fingerprint).or_default(), &mut self.expected] {
             (*count, *bytes) = (*count + 1, *bytes + size);
         }
         Some(tag)
     }
 
-    /// Whether a message that arrives was returned, so that room is reserved for it.
-    pub(super) fn arrives(&mut self, fingerprint: Fingerprint) -> bool {
-        let Some((count, bytes)) = self.returned.remove(&fingerprint) else { return false };
+    /// Releases the capacity reserved for a requeued message. Returns false if the message was not requeued.
+    pub(super) fn take_reservation(&mut self, fingerprint: Fingerprint) -> bool {
+        let Some((count, bytes)) = self.requeued.remove(&fingerprint) else { return false };
         let size = bytes / count;
         if count > 1 {
-            self.returned.insert(fingerprint, (count - 1, bytes - size));
+            self.requeued.insert(fingerprint, (count - 1, bytes - size));
         }
         self.expected = (self.expected.0 - 1, self.expected.1 - size);
         true
     }
 
-    /// Stops waiting for the returned messages. They may have expired.
-    pub(super) fn forget_returned(&mut self) {
-        for (fingerprint, _) in std::mem::take(&mut self.returned) {
+    /// Stops waiting for the requeued messages. They may have expired.
+    pub(super) fn forget_requeued(&mut self) {
+        for (fingerprint, _) in std::mem::take(&mut self.requeued) {
             if !self.contains(fingerprint) {
                 self.ambiguous.remove(fingerprint);
             }

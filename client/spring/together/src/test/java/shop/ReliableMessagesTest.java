@@ -212,7 +212,7 @@ class ReliableMessagesTest {
     assertThatThrownBy(() -> OutgoingMessage.toQueue("q").header("when", Instant.EPOCH))
         .hasMessage("the header 'when' cannot be sent as a java.time.Instant");
     assertThatThrownBy(() -> sender.send(OutgoingMessage.toQueue("ä".repeat(200))))
-        .hasMessage("the routing key has 400 octets; AMQP allows 255");
+        .hasMessage("the routing key has 400 bytes; AMQP allows 255");
   }
 
   @Test

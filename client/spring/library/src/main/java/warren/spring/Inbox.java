@@ -78,7 +78,7 @@ public final class Inbox {
    */
   public static void changedOne(int rows) {
     if (rows == 0) {
-      throw new OptimisticLockingFailureException("the row was changed by somebody else meanwhile");
+      throw new OptimisticLockingFailureException("the row was changed concurrently");
     }
   }
 

@@ -102,7 +102,7 @@ final class StoredProperties {
   private static void short255(String what, String text) {
     int length = text.getBytes(StandardCharsets.UTF_8).length;
     if (length > LONGEST) {
-      throw new IllegalArgumentException(what + " has " + length + " octets; AMQP allows 255");
+      throw new IllegalArgumentException(what + " has " + length + " bytes; AMQP allows 255");
     }
   }
 
