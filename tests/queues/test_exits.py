@@ -87,8 +87,10 @@ class Exits(SharedClusterTest):
         self.channel.queue_delete("deleted")
         amqp.get(self.channel, "consumed", auto_ack=True)
         # The number of messages would also be 2 in statistics from before the third publish.
-        eventually("committed", lambda: node.get("/api/queues/restored/consumed").get("messages_removed") == {"acknowledged": 1})
+        eventually("acknowledged", lambda: node.get("/api/queues/restored/consumed").get("messages_removed") == {"acknowledged": 1})
+        # The counter rises before the commit, but a restore reads the store. A later confirm proves the commit.
+        self.channel.basic_publish("", "consumed", b"3", PERSISTENT)
         report = {queue["name"]: (queue["restored"], queue["present"]) for queue in node.report("restore", backup)["queues"]}
         self.assertEqual(report, {"untouched": (0, 3), "consumed": (1, 2), "deleted": (3, 0), "stream": (0, 3)})
-        self.assertEqual([self.bodies("untouched"), self.bodies("consumed")], [[b"0", b"1", b"2"], [b"1", b"2", b"0"]])
+        self.assertEqual([self.bodies("untouched"), self.bodies("consumed")], [[b"0", b"1", b"2"], [b"1", b"2", b"3", b"0"]])
         self.assertEqual(amqp.ready(self.channel, "stream"), 3)
