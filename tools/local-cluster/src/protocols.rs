@@ -71,7 +71,7 @@ impl Node {
 }
 
 impl Layout {
-    /// Adds a listener for each protocol that a node lacks. With `usual_ports`, the first node gets the protocol's
+    /// Adds a listener for each protocol that a node lacks. With `default_ports`, the first node gets the protocol's
     /// usual port and the other nodes the following ones, where these are free. Existing options stay.
     ///
     /// # Errors
