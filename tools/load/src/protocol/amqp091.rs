@@ -139,3 +139,52 @@ impl Receiver for Consuming {
         Box::pin(self.client.close())
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::future::pending;
+    use std::time::Duration;
+
+    use bytes::Buf;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::UnixStream;
+    use warren_amqp::{OutBuffer, channel, connection};
+    use warren_amqp_client::{ConnectOptions, Transport};
+
+    use super::*;
+    use crate::Bodies;
+
+    #[tokio::test]
+    async fn a_message_counts_with_its_first_part_and_is_acknowledged_after_its_last() {
+        let (mut frames, stamp) = (OutBuffer::new(), Stamp { run: 7, publisher: 0, sequence: 0, intended: 0 });
+        frames.arguments(0, &connection::Start::default());
+        frames.arguments(0, &connection::Tune::default());
+        frames.arguments(0, &connection::OpenOk::default());
+        frames.arguments(CHANNEL, &channel::OpenOk::default());
+        let (properties, body) = (PropertiesBuilder::default().encode(), Bodies::new(5_000).stamped(&stamp));
+        frames.content(CHANNEL, &basic::Deliver { delivery_tag: 1, ..Default::default() }, &properties, &body, 4_096);
+        let (socket, mut broker) = UnixStream::pair().unwrap();
+        broker.write_all(&frames.copy_to_bytes(frames.len() - 1)).await.unwrap();
+
+        let options = ConnectOptions { product: "test", name: None, heartbeat: 0, timeout: Duration::from_secs(60) };
+        let mut client = Client::over(Transport::Local(socket), &"amqp://".parse().unwrap(), &options).await.unwrap();
+        client.truncate_bodies();
+        let mut consumer = Consuming { client, no_ack: false, single_acks: false, last_tag: 0, acknowledged: 0 };
+        let received = loop {
+            match consumer.next().unwrap() {
+                Some(received) => break received,
+                None => consumer.client.turn(pending()).await.unwrap(),
+            }
+        };
+        assert_eq!(received, Received::Message { stamp: Some(stamp), redelivered: false });
+        assert!(!consumer.acknowledge());
+
+        broker.write_all_buf(&mut frames).await.unwrap();
+        while consumer.client.is_discarding_body() {
+            consumer.client.turn(pending()).await.unwrap();
+            assert_eq!(consumer.next().unwrap(), None);
+        }
+        assert_eq!((consumer.acknowledge(), consumer.acknowledged), (true, 1));
+    }
+}
