@@ -115,6 +115,7 @@ capabilities! {
         RabbitMq43 "The semantics of RabbitMQ 4.3.",
         OrderedTags "A user's tags keep their order.",
         QueueCreators "The catalog records the creator of each queue.",
+        Archives "Logs are archived in a bucket, and replicas offload entries to it.",
         ResumedLinks "Links find buffers by RabbitMQ's names, and continue at a shovel's position.",
     }
 }

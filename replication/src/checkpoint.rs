@@ -1,10 +1,11 @@
 //! A checkpoint (§3) holds the derived state of a queue at a committed and durable index, the base of its log, and its
-//! complete epoch history. Mirrors are rebuilt from a checkpoint at the base, where no message is live (§5.3).
+//! complete epoch history. Mirrors are rebuilt from a checkpoint at the base, where no message is live (§5.3), or at the
+//! last offloaded entry (§7.3).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::log::{Completion, Log, position_in};
+use crate::log::{Completion, Log, Offload, position_in};
 use crate::marks::Marks;
 use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
@@ -14,6 +15,8 @@ const VERSION: u8 = 4;
 /// [`VERSION`] followed by notes. Used only if there are notes, so that other checkpoints stay readable after a
 /// rollback.
 const VERSION_WITH_NOTES: u8 = 5;
+/// [`VERSION_WITH_NOTES`] followed by an [`Offload`]. Used only if the replica has offloaded entries.
+const VERSION_WITH_OFFLOAD: u8 = 6;
 
 /// An error from decoding a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,15 +43,20 @@ impl From<Malformed> for CheckpointError {
 
 /// Encodes the checkpoint of this log and queue state, at the queue state's index.
 pub(crate) fn encode(queue: QueueId, log: &Log, queue_state: &QueueState) -> Bytes {
-    encode_with(queue, log, queue_state, log.completion())
+    encode_with(queue, log, queue_state, log.completion(), log.offload)
 }
 
-fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, completion: Completion) -> Bytes {
+fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, completion: Completion, offload: Offload) -> Bytes {
     let index = queue_state.applied().index;
     let known = log.history().partition_point(|first| first.index <= index);
     let mut out = BytesMut::with_capacity(256);
     out.put_u32_le(0);
-    out.put_u8(if queue_state.notes().is_some() { VERSION_WITH_NOTES } else { VERSION });
+    let version = match queue_state.notes() {
+        None => VERSION,
+        Some(_) if offload == Offload::default() => VERSION_WITH_NOTES,
+        Some(_) => VERSION_WITH_OFFLOAD,
+    };
+    out.put_u8(version);
     out.put_u64_le(queue.0);
     out.put_position(log.base());
     out.put_varint(log.base_offset().0);
@@ -64,18 +72,37 @@ fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, completion: 
     }
     out.put_position(completion.at);
     out.put_varint(completion.from.0);
-    log.marks().up_to(index).encode(&mut out);
+    log.marks().up_to(index.max(offload.included)).encode(&mut out);
     out.put_varint(log.applied_bytes());
     queue_state.encode(&mut out);
+    if version == VERSION_WITH_OFFLOAD {
+        out.put_varint(offload.through.0);
+        out.put_varint(offload.included.0);
+    }
     let crc = crc_fast::crc32_iscsi(&out[4..]).to_le_bytes();
     out[..4].copy_from_slice(&crc);
     out.freeze()
 }
 
 /// Encodes the checkpoint from which a mirror is rebuilt. It has no live messages, and the current sessions (§5.3).
+/// Offloaded entries cannot be replayed, so if there are any, it has the whole current state instead (§7.3).
 pub(crate) fn encode_base(queue: QueueId, epoch: Epoch, log: &Log, queue_state: &QueueState) -> Bytes {
-    let completion = Completion { at: queue_state.applied(), from: epoch };
-    encode_with(queue, log, &queue_state.at_base(log.base(), log.base_offset()), completion)
+    let completion = Completion { at: rebuild_end(log, queue_state), from: epoch };
+    let through = log.local_base();
+    if through == log.base().index {
+        let at_base = queue_state.at_base(log.base(), log.base_offset());
+        return encode_with(queue, log, &at_base, completion, Offload::default());
+    }
+    let mut current = queue_state.clone();
+    current.pass(position_in(log.history(), through));
+    encode_with(queue, log, &current, completion, Offload { through, included: completion.at.index })
+}
+
+/// The entry that completes a rebuild from this leader's state. A leader that was rebuilt itself may not have applied
+/// all the entries that its state includes.
+pub(crate) fn rebuild_end(log: &Log, queue_state: &QueueState) -> Position {
+    let applied = queue_state.applied();
+    if log.is_included(applied.index.next()) { position_in(log.history(), log.offload.included) } else { applied }
 }
 
 /// A decoded checkpoint.
@@ -91,6 +118,7 @@ pub(crate) struct Checkpoint {
     pub(crate) unclean: Vec<Position>,
     /// The point at which the replica is complete. It may be after the queue state's index.
     pub(crate) completion: Completion,
+    pub(crate) offload: Offload,
     /// The sparse map of the log.
     pub(crate) marks: Marks,
     /// Bytes of log up to the queue state's index, counted as in `marks`.
@@ -106,7 +134,7 @@ impl Checkpoint {
             return Err(CheckpointError::Checksum);
         }
         let version = from.u8()?;
-        if version != VERSION && version != VERSION_WITH_NOTES {
+        if !(VERSION..=VERSION_WITH_OFFLOAD).contains(&version) {
             return Err(CheckpointError::Version(version));
         }
         let of = QueueId(from.u64()?);
@@ -138,13 +166,17 @@ impl Checkpoint {
         let marks = Marks::decode(&mut from)?;
         let bytes = from.varint()?;
         let mut queue_state = QueueState::decode(&mut from)?;
-        if version == VERSION_WITH_NOTES {
+        if version >= VERSION_WITH_NOTES {
             queue_state.decode_notes(&mut from)?;
         }
+        let offload = match version {
+            VERSION_WITH_OFFLOAD => Offload { through: Index(from.varint()?), included: Index(from.varint()?) },
+            _ => Offload::default(),
+        };
         if from.remaining() > 0 {
             return Err(CheckpointError::Malformed("bytes left over"));
         }
-        if base.index > queue_state.applied().index {
+        if base.index.max(offload.through) > queue_state.applied().index {
             return Err(CheckpointError::Malformed("base beyond the index"));
         }
         if history.first().map_or(Index(1), |first| first.index) != Index(1) {
@@ -157,14 +189,15 @@ impl Checkpoint {
         if marks.last_bytes() > bytes {
             return Err(CheckpointError::Malformed("marks beyond the bytes of the log"));
         }
-        Ok(Self { base, base_offset, history, unclean, completion, marks, bytes, queue_state })
+        Ok(Self { base, base_offset, history, unclean, completion, offload, marks, bytes, queue_state })
     }
 
     /// Returns the log, which ends at the checkpoint's index, and the queue state.
     pub(crate) fn open(self) -> (Log, QueueState) {
         let epochs = (self.history, self.unclean, self.completion);
         let end = (self.queue_state.applied(), self.queue_state.next_offset(), self.queue_state.time());
-        let log = Log::from_checkpoint(self.base, self.base_offset, epochs, self.marks, end, self.bytes);
+        let mut log = Log::from_checkpoint(self.base, self.base_offset, epochs, self.marks, end, self.bytes);
+        log.offload = self.offload;
         (log, self.queue_state)
     }
 }
@@ -191,6 +224,7 @@ mod tests {
             history: vec![at(1, 1), at(4, 7)],
             unclean: vec![at(4, 7)],
             completion: Completion { at: at(4, 20), from: Epoch(5) },
+            offload: Offload::default(),
             marks,
             bytes: 70,
             queue_state: QueueState::default().at_base(at(4, 9), Offset(12)),

@@ -80,18 +80,25 @@ impl Compaction {
     }
 
     /// Starts a pass if it would reclaim enough space. `checkpoint` is the ordinal of the write that stores
-    /// `queue_state`, which has just been issued.
-    pub(crate) fn maybe_start_pass(&mut self, log: &Log, queue_state: &QueueState, checkpoint: u64, min_bytes: u64) {
+    /// `queue_state`, which has just been issued. The pass ends at or before `limit`.
+    pub(crate) fn maybe_start_pass(
+        &mut self,
+        log: &Log,
+        queue_state: &QueueState,
+        checkpoint: u64,
+        min_bytes: u64,
+        limit: Index,
+    ) {
         let live = queue_state.live();
         self.recheck_below = Some(live.len() - live.len() / 8);
         if self.pass.is_some() || log.span() < min_bytes || live.fragments() > MAX_FRAGMENTS {
             return;
         }
         let Some(first) = live.first().map(|first| log.locate(Offset(first))) else { return };
-        let applied = queue_state.applied().index;
+        let (first, applied) = (first.max(log.local_base().next()), queue_state.applied().index);
         let fresh = first.max(self.scanned.end.next());
         let (mut bytes, mut kept, mut candidate) = (0, 0, None);
-        for part in log.sections(fresh, applied, queue_state.next_offset()) {
+        for part in log.sections(fresh, applied, queue_state.next_offset()).take_while(|part| part.last <= limit) {
             bytes += part.bytes;
             kept += part.share(live);
             if bytes >= min_bytes && kept.saturating_mul(4) <= bytes {
@@ -109,7 +116,10 @@ impl Compaction {
             let left: u64 = live.iter().map(|range| scanned.until.0.min(range.end).saturating_sub(range.start)).sum();
             let saved = u128::from(scanned.bytes) * u128::from(scanned.messages.saturating_sub(left));
             let saved = saved / u128::from(scanned.messages.max(1));
-            if first > scanned.end || left.saturating_mul(4) > scanned.messages || saved < u128::from(min_bytes) {
+            if !(first..=limit).contains(&scanned.end)
+                || left.saturating_mul(4) > scanned.messages
+                || saved < u128::from(min_bytes)
+            {
                 return;
             }
             (first, (scanned.end, scanned.until.0))
@@ -132,7 +142,7 @@ impl Compaction {
 impl ReplicaState {
     /// Requests the next read of the pass. At most one read is in flight, and at most one is issued per tick.
     pub(crate) fn continue_compaction(&mut self, out: &mut Vec<Action>) {
-        let base = self.log.base().index;
+        let base = self.log.local_base();
         if let Some(pass) =
             self.compaction.pass.as_mut().filter(|pass| !pass.reading && self.disk.is_persisted(pass.checkpoint))
         {
@@ -148,7 +158,7 @@ impl ReplicaState {
         let Some(mut pass) = self.compaction.pass.take_if(|pass| pass.reading && pass.next == first) else { return };
         pass.reading = false;
         // The entries are unreadable, so the pass is abandoned.
-        if entries.is_empty() && first > self.log.base().index {
+        if entries.is_empty() && first > self.log.local_base() {
             return;
         }
         let mutated = self.mutated_live_set(&pass);
@@ -163,7 +173,7 @@ impl ReplicaState {
             pass.next = index.next();
             // The caller has verified the checksum.
             let compacted = record::compact(entry, live).ok().flatten();
-            let compacted = compacted.filter(|_| index > self.log.base().index);
+            let compacted = compacted.filter(|_| index > self.log.local_base());
             pass.left += compacted.as_ref().unwrap_or(entry).len() as u64;
             if let Some(compacted) = compacted {
                 saved.push((index, (entry.len() - compacted.len()) as u64));
@@ -171,7 +181,7 @@ impl ReplicaState {
             }
         }
         pass.rewritten |= !replacements.is_empty();
-        let over = pass.next > pass.last || pass.last <= self.log.base().index;
+        let over = pass.next > pass.last || pass.last <= self.log.local_base();
         self.log.shrink(&saved);
         let last = pass.last;
         let part = (over && pass.rewritten).then_some((pass.first, last));

@@ -136,7 +136,7 @@ impl ReplicaState {
     /// Marks an entry as damaged. Returns false if it is already marked, or is not in the log.
     pub(crate) fn mark_damaged(&mut self, index: Index) -> bool {
         // The read may predate a rebuild, or the entry may have been released since.
-        let here = index > self.log.base().index && index <= self.log.last().index;
+        let here = index > self.log.local_base() && index <= self.log.last().index;
         if !here || self.damaged.entries.contains_key(&index) {
             return false;
         }
@@ -177,7 +177,7 @@ impl ReplicaState {
 
     /// Starts reading the entries that a peer needs for a repair, if this log has them.
     pub(crate) fn on_fetch(&mut self, from: NodeId, first: Position, last: Index, out: &mut Vec<Action>) {
-        if self.log.holds(first) && first.index > self.log.base().index {
+        if self.log.holds(first) && first.index > self.log.local_base() {
             self.damaged.wanted.insert(from, (first.index, last));
             out.push(Action::Read { reader: from, first: first.index, max_bytes: self.settings.batch_bytes });
         }

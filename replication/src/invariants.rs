@@ -25,8 +25,10 @@ impl Replica {
         let state = &self.state;
         let (log, queue) = (&state.log, &state.queue_state);
         let (base, applied, last) = (log.base().index, queue.applied().index, log.last().index);
+        let archived = queue.archive().map_or(Index(0), |archive| archive.end);
         self.first_violation([
             (base <= applied && applied <= last, "the applied index is between the log's base and its end"),
+            (log.offload.through <= archived.min(applied), "only archived and applied entries are offloaded"),
             (state.disk.durable() <= last, "the durable index is within the log"),
             (log.last().epoch <= state.known, "no entry has a higher epoch than the known one"),
             (queue.next_offset() <= log.next_offset(), "no offset is assigned twice"),

@@ -5,6 +5,7 @@
 //! [`replica::Replica`] is one replica of one queue. It takes [`step::Event`]s and returns [`step::Action`]s; [`step`]
 //! lists the obligations of its driver.
 
+pub mod archive;
 pub mod capability;
 mod checkpoint;
 mod codec;

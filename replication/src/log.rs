@@ -65,6 +65,15 @@ pub(crate) struct Completion {
     pub(crate) from: Epoch,
 }
 
+/// The effects of offloading on one replica (§7.3). Both indexes are 0 if it has never offloaded an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Offload {
+    /// The store lacks the entries up to this one, even if they are after the base.
+    pub(crate) through: Index,
+    /// An installed checkpoint has supplied the effects, marks and sizes of the entries up to this one.
+    pub(crate) included: Index,
+}
+
 /// A part of the log between two marks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Section {
@@ -105,6 +114,7 @@ pub(crate) struct Log {
     /// The epoch starts whose leader may have lacked committed entries (§6.3).
     unclean: Vec<Position>,
     completion: Completion,
+    pub(crate) offload: Offload,
     marks: Marks,
     /// The unapplied entries, without gaps up to `last`.
     pending: VecDeque<Pending>,
@@ -144,6 +154,16 @@ impl Log {
 
     pub(crate) fn base(&self) -> Position {
         self.base
+    }
+
+    /// The entry before the first one that the store holds.
+    pub(crate) fn local_base(&self) -> Index {
+        self.base.index.max(self.offload.through)
+    }
+
+    /// Whether the queue state has included this entry since its installation, so that it must not be applied again.
+    pub(crate) fn is_included(&self, index: Index) -> bool {
+        index <= self.offload.included
     }
 
     /// The offset of the first message after the base.
@@ -259,7 +279,8 @@ impl Log {
         }
         self.last = entry.position;
         self.time = self.time.max(entry.time);
-        if entry.messages > 0 {
+        let is_counted = self.is_included(entry.position.index);
+        if entry.messages > 0 && !is_counted {
             // Use the entry's own time, because the log's may come from a truncated entry.
             let (offset, index) = (entry.first_offset, entry.position.index);
             self.marks.push(Mark { offset, index, bytes: self.bytes, time: entry.time });
@@ -268,7 +289,7 @@ impl Log {
         self.grown_bytes += bytes.len() as u64;
         self.grown_entries += 1;
         self.resident_bytes += bytes.len();
-        self.bytes += counted_size(&entry, bytes.len());
+        self.bytes += if is_counted { 0 } else { counted_size(&entry, bytes.len()) };
         self.pending.push_back(Pending { entry, body: Body::Encoded(bytes), end: self.bytes });
     }
 
@@ -292,9 +313,10 @@ impl Log {
         if !self.pending.get(place).is_some_and(is_missing) {
             return;
         }
+        let size = if self.is_included(at) { 0 } else { bytes.len() as u64 };
         let behind = self.marks.marks.iter_mut().filter(|mark| mark.index > at).map(|mark| &mut mark.bytes);
         let ends = self.pending.range_mut(place..).map(|pending| &mut pending.end);
-        behind.chain(ends).chain([&mut self.bytes]).for_each(|end| *end += bytes.len() as u64);
+        behind.chain(ends).chain([&mut self.bytes]).for_each(|end| *end += size);
         if entry.is_unclean_start() {
             let place = self.unclean.partition_point(|start| start.index < at);
             self.unclean.insert(place, entry.position);
@@ -330,10 +352,10 @@ impl Log {
             0 => Position::default(),
             index => position_in(&self.history, Index(index)),
         };
-        self.marks.truncate(from);
+        self.marks.truncate(from.max(self.offload.included.next()));
         self.bytes = self.pending.back().map_or(self.applied_bytes, |pending| pending.end);
-        self.next_offset =
-            self.pending.back().map_or(applied_next_offset, |pending| Offset(pending.entry.offsets().end));
+        let pending = self.pending.back().map_or(0, |pending| pending.entry.offsets().end);
+        self.next_offset = applied_next_offset.max(Offset(pending));
     }
 
     /// The unapplied entry at this index.
@@ -387,6 +409,17 @@ impl Log {
     /// Approximately how many bytes of applied entries the log holds.
     pub(crate) fn span(&self) -> u64 {
         self.marks.marks.front().map_or(0, |mark| self.applied_bytes.saturating_sub(mark.bytes))
+    }
+
+    /// Estimates the bytes of the entries from `first` to the last applied one, by interpolation between two marks.
+    pub(crate) fn bytes_from(&self, first: Index, applied: Index) -> u64 {
+        let marks = &self.marks.marks;
+        let nth = marks.partition_point(|mark| mark.index <= first);
+        let Some(before) = nth.checked_sub(1).map(|nth| marks[nth]) else { return self.span() };
+        let after = marks.get(nth).filter(|mark| mark.index <= applied);
+        let (end, bytes) = after.map_or((applied.next(), self.applied_bytes), |mark| (mark.index, mark.bytes));
+        let mean = bytes.saturating_sub(before.bytes) / end.0.saturating_sub(before.index.0).max(1);
+        self.applied_bytes.saturating_sub(bytes) + mean * end.0.saturating_sub(first.0)
     }
 
     /// The sections of the log from this entry, or a little before it, to the last applied one.
@@ -466,13 +499,13 @@ impl Log {
     }
 }
 
-/// The bytes of an entry that count towards the size of the log. Bytes caused by readers that store or query positions
-/// are excluded; otherwise a reader could push a stream over its size limit and so remove messages.
+/// The bytes of an entry that count towards the size of the log. Bytes caused by archiving, or by readers that store or
+/// query positions, are excluded; otherwise they could push a stream over its size limit and so remove messages.
 fn counted_size(entry: &Entry, size: usize) -> u64 {
     let (mut positions, mut has_others) = (0, entry.messages > 0 || entry.records.is_empty());
     for record in &entry.records {
         match record {
-            Record::Note(note @ Note::Position { .. }) => positions += note.weight(),
+            Record::Note(note @ (Note::Position { .. } | Note::Archive(_))) => positions += note.weight(),
             Record::Watermark(Offset(0)) | Record::Note(Note::MaxTimestamp(_) | Note::Counters(_)) => {}
             _ => has_others = true,
         }

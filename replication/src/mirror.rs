@@ -218,10 +218,10 @@ impl Mirror {
     ) {
         self.leader = Some(from);
         let Ok(checkpoint) = Checkpoint::decode(state.queue, &bytes) else { return };
-        if checkpoint.base != checkpoint.queue_state.applied() {
+        let base = checkpoint.queue_state.applied();
+        if base.index != checkpoint.base.index.max(checkpoint.offload.through) {
             return;
         }
-        let base = checkpoint.base;
         let ignores_membership = mutation::on(Mutation::InstallInSync);
         let again = mutation::on(Mutation::InstallTwice);
         let left_behind = reset.is_some_and(|reset| self.left_behind || is_left_behind(state, reset.unclean));

@@ -10,12 +10,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::{Annotation, MessageState, MovedBack};
 
+use crate::archive::{self, Archive};
 use crate::counters::Counters;
 use crate::positions::{Positions, StoredPosition};
 use crate::producers::{ProducerState, Producers};
 use crate::ranges::RangeSet;
 use crate::recipients::Recipients;
-use crate::types::{Offset, Process};
+use crate::record::Entry;
+use crate::types::{Index, Offset, Process};
 
 /// The reason in a [`Note::Leaving`] for a message that exceeds a length limit.
 pub const REFUSED: u8 = 2;
@@ -78,6 +80,8 @@ pub enum Note {
     /// No message at or above this offset was delivered, unless its delivery count says so (§6.8). The next
     /// [`Note::Recipients`], watermark or unclean election ends the note. Requires storage format 4.
     Undelivered(Offset),
+    /// Replaces an archive with a lower version (§7). Requires storage format 5.
+    Archive(Box<Archive>),
 }
 
 /// Copied messages may exceed the length limits under which they arrived, for as long as any of them is live.
@@ -151,6 +155,7 @@ struct QueueNotes {
     recipients: Option<Recipients>,
     exemption: Option<Exemption>,
     undelivered: Option<Offset>,
+    archive: Option<Box<Archive>>,
 }
 
 impl QueueNotes {
@@ -171,6 +176,7 @@ impl QueueNotes {
         }));
         notes.extend(self.max_timestamp.map(Note::MaxTimestamp));
         notes.extend(self.exemption.map(Note::Exemption));
+        notes.extend(self.archive.clone().map(Note::Archive));
         // It follows the recipients, which would end it.
         notes.extend(self.undelivered.map(Note::Undelivered));
         notes
@@ -277,6 +283,20 @@ impl Notes {
         self.queue.undelivered
     }
 
+    pub(crate) fn archive(&self) -> Option<&Archive> {
+        self.queue.archive.as_deref()
+    }
+
+    /// Tracks the last entry that the archive must reach. Call it after the entry's notes have been applied.
+    pub(crate) fn track_change(&mut self, entry: &Entry) {
+        // Nothing tracks the entries before an archive's first note, so that note counts for them.
+        if let Some(archive) = &mut self.queue.archive
+            && (archive.changed == Index(0) || archive::affects_restore(entry))
+        {
+            archive.changed = archive.changed.max(entry.position.index);
+        }
+    }
+
     /// Ends the [`Note::Undelivered`].
     pub(crate) fn watermark_raised(&mut self) {
         self.queue.undelivered = None;
@@ -369,6 +389,14 @@ impl Notes {
                 (self.queue.recipients, self.queue.undelivered) = (Some(recipients.clone()), None);
             }
             Note::Undelivered(offset) => self.queue.undelivered = Some(*offset),
+            Note::Archive(next) => {
+                let archive = self.queue.archive.get_or_insert_default();
+                if archive.version < next.version {
+                    let changed = archive.changed.max(next.changed);
+                    archive.clone_from(next);
+                    archive.changed = changed;
+                }
+            }
         }
     }
 

@@ -270,7 +270,7 @@ impl Progress {
     /// Sends as many entries as the window allows, from memory or from the store.
     pub(crate) fn replicate(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let settings = &state.settings;
-        if self.next <= state.log.base().index || self.left_behind {
+        if self.next <= state.log.local_base() || self.left_behind {
             self.mark_for_rebuild(state);
         }
         if self.is_suspended(state) {
@@ -285,7 +285,7 @@ impl Progress {
             if !open {
                 return;
             }
-            if self.next <= state.log.base().index || self.left_behind {
+            if self.next <= state.log.local_base() || self.left_behind {
                 return self.install(state, now, out);
             }
             let mut entries = Vec::new();
@@ -328,7 +328,7 @@ impl Progress {
         if self.next == first && !entries.is_empty() && self.linked && !matches!(self.phase, Phase::Installing { .. }) {
             self.send(state, now, entries, out);
             self.replicate(state, now, out);
-        } else if self.next != first || first <= state.log.base().index {
+        } else if self.next != first || first <= state.log.local_base() {
             self.replicate(state, now, out);
         }
     }
@@ -365,7 +365,7 @@ impl Progress {
         if state.assignment.is_none() {
             return;
         }
-        let base = state.log.base().index;
+        let base = state.log.local_base();
         if self.is_node_counted(state) {
             if self.next <= base && now.micros_since(self.last_contact) >= state.settings.resend {
                 self.probe_base(state, now, out);
@@ -377,7 +377,7 @@ impl Progress {
         self.next = base.next();
         self.last_contact = now;
         self.kept_until = now.plus_micros(state.settings.catch_up_timeout);
-        self.complete_at = state.queue_state.applied().index;
+        self.complete_at = checkpoint::rebuild_end(&state.log, &state.queue_state).index;
         let checkpoint = checkpoint::encode_base(state.queue, state.known, &state.log, &state.queue_state);
         let (unclean, common) = (state.log.last_unclean(), self.common);
         // Set if the mirror asked for it, or if its entries after `common` may have been confirmed.
@@ -396,7 +396,7 @@ impl Progress {
 
     /// Sends an empty append that follows the log's base.
     fn probe_base(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let next = std::mem::replace(&mut self.next, state.log.base().index.next());
+        let next = std::mem::replace(&mut self.next, state.log.local_base().next());
         self.send(state, now, Vec::new(), out);
         self.next = next;
     }
@@ -414,7 +414,7 @@ impl Progress {
 
     /// Sends a message that the mirror must reply to.
     fn probe(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let lacks_base = self.next <= state.log.base().index && !mutation::on(Mutation::KeepEmptiedMember);
+        let lacks_base = self.next <= state.log.local_base() && !mutation::on(Mutation::KeepEmptiedMember);
         match self.phase {
             // An append before the base would match, and the member would never detect its loss.
             Phase::Streaming if lacks_base && self.is_node_counted(state) => self.probe_base(state, now, out),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use crate::archive::Archive;
 use crate::codec::{Malformed, Reader, Writer};
 use crate::keys::Keys;
 use crate::mutation::{self, Mutation};
@@ -120,6 +121,17 @@ impl QueueState {
     #[must_use]
     pub fn notes(&self) -> Option<&Notes> {
         self.notes.as_deref()
+    }
+
+    /// The archive, once anything has been uploaded (§7).
+    #[must_use]
+    pub fn archive(&self) -> Option<&Archive> {
+        self.notes()?.archive()
+    }
+
+    /// Moves the applied position without changing the state, which already includes the entry there (§7.3).
+    pub(crate) fn pass(&mut self, position: Position) {
+        self.applied = position;
     }
 
     /// Roughly the encoded size in bytes of the parts that grow with a backlog.
@@ -245,6 +257,7 @@ impl QueueState {
                 }
             }
         }
+        self.notes.iter_mut().for_each(|notes| notes.track_change(entry));
         self.notes.take_if(|notes| notes.is_empty());
         if let Some(effects) = effects {
             effects.watermark = self.watermark;

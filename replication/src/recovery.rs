@@ -187,7 +187,10 @@ impl Recovery {
             return None;
         }
         while let Some(pending) = log.pop() {
-            queue_state.apply(&pending.entry, None);
+            match log.is_included(pending.entry.position.index) {
+                true => queue_state.pass(pending.entry.position),
+                false => queue_state.apply(&pending.entry, None),
+            }
         }
         Some(queue_state)
     }

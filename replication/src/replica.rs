@@ -1,6 +1,7 @@
 //! One replica of one queue. It passes each event to its current role, leader or mirror, and changes roles when the
 //! applied catalog or a newer epoch requires it.
 
+mod archiving;
 mod inspect;
 mod stored;
 
@@ -113,7 +114,7 @@ impl Replica {
         out: &mut Vec<Action>,
     ) {
         let (now, log) = (self.set_clock(clock), &mut self.state.log);
-        entries.retain(|(index, ..)| *index > log.base().index);
+        entries.retain(|(index, ..)| *index > log.local_base());
         let saved = entries.iter().map(|(index, size, entry)| (*index, size.saturating_sub(entry.len()) as u64));
         log.shrink(&saved.collect::<Vec<_>>());
         if over.is_some() {

@@ -38,6 +38,8 @@ pub(crate) struct ReplicaState {
     pub(crate) wall: u64,
     /// Whether the queue is a stream, whose compacted entries may lack tombstones (§4.14).
     pub(crate) is_stream: bool,
+    /// Whether entries must stay unchanged until they are archived (§7.2).
+    pub(crate) is_archiving: bool,
     /// See [`crate::Replica::avoid`].
     pub(crate) avoided: Box<[Process]>,
     /// The epoch in which this replica began to copy its leader's log from the start, until it has caught up.
@@ -78,6 +80,7 @@ impl ReplicaState {
             format_3: false,
             wall: 0,
             is_stream: false,
+            is_archiving: recovery.queue_state.archive().is_some(),
             avoided: Box::default(),
             copying_since: None,
             known: recovery.epoch.max(recovery.log.last().epoch),
@@ -224,14 +227,48 @@ impl ReplicaState {
 
     /// Applies the entries up to `commit` to the queue state. A leader also reports each of them.
     pub(crate) fn apply(&mut self, commit: Index, mut actions: Option<&mut Vec<Action>>) {
+        let archived = self.archive_limit();
         while self.queue_state.applied().index < commit && !self.log.is_next_missing() {
-            let Some(pending) = self.log.pop() else { return };
+            let Some(pending) = self.log.pop() else { break };
+            if self.log.is_included(pending.entry.position.index) {
+                self.queue_state.pass(pending.entry.position);
+                continue;
+            }
             let mut effects = actions.as_ref().map(|_| committed(&pending));
             self.queue_state.apply(&pending.entry, effects.as_mut());
             if let (Some(out), Some(effects)) = (actions.as_deref_mut(), effects) {
                 out.push(Action::Committed(effects));
             }
         }
+        if self.archive_limit() > archived {
+            // An upload frees entries even if the log no longer grows, for example under the disk alarm.
+            self.log.grown_bytes = self.log.grown_bytes.saturating_add(self.settings.checkpoint_bytes);
+        }
+    }
+
+    /// The last entry that archiving allows this replica to release or compact (§7.2 †).
+    pub(crate) fn archive_limit(&self) -> Index {
+        if self.log.is_included(self.queue_state.applied().index.next()) {
+            // The state is ahead of the log, so it says nothing about the applied index.
+            Index(0)
+        } else if self.is_archiving {
+            self.queue_state.archive().map_or(Index(0), |archive| archive.end)
+        } else {
+            Index(u64::MAX)
+        }
+    }
+
+    /// The last entry that the store may drop because the bucket has it, if the store still holds that entry (§7.3).
+    fn offload_due(&self, release_limit: Index) -> Option<Index> {
+        let offloaded = self.queue_state.archive()?.offloaded.min(self.queue_state.applied().index);
+        (self.log.local_base() < offloaded && offloaded <= release_limit).then_some(offloaded)
+    }
+
+    /// The last entry that a checkpoint may release if no message is live and none follows that entry.
+    fn settled_end(&self) -> Option<Index> {
+        let (applied, limit) = (self.queue_state.applied().index, self.archive_limit());
+        let is_final = applied <= limit || self.queue_state.archive().is_some_and(|archive| archive.changed <= limit);
+        (self.queue_state.live().is_empty() && is_final).then_some(applied.min(limit))
     }
 
     /// Takes a checkpoint if enough has been appended since the last one, or enough of a long log
@@ -245,6 +282,7 @@ impl ReplicaState {
             || self.log.grown_entries / scale >= self.settings.checkpoint_entries
             || self.has_short_log_doubled()
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)
+            || self.offload_due(release_limit).is_some()
             || self.releases_damage();
         if due && self.may_checkpoint() {
             self.take_checkpoint(now, release_limit, out);
@@ -270,8 +308,8 @@ impl ReplicaState {
 
     /// Whether the queue is empty, and its log long enough for an early checkpoint.
     pub(crate) fn has_settled_log(&self) -> bool {
-        let entries = self.queue_state.applied().index.0.saturating_sub(self.log.base().index.0);
-        self.queue_state.live().is_empty()
+        let entries = self.settled_end().map_or(0, |end| end.0.saturating_sub(self.log.base().index.0));
+        entries > 0
             && self.may_checkpoint()
             && (entries >= self.settings.checkpoint_entries / EARLY_CHECKPOINT_DIVISOR
                 || self.log.span() >= self.settings.checkpoint_bytes / EARLY_CHECKPOINT_DIVISOR)
@@ -281,15 +319,19 @@ impl ReplicaState {
         let applied = self.queue_state.applied().index;
         self.log.grown_bytes = 0;
         self.log.grown_entries = 0;
-        let limit = applied.min(release_limit);
-        let released = match self.queue_state.live().first() {
-            None if limit == applied => self.log.release_to(applied, self.queue_state.next_offset()),
-            first => {
-                let first = first.map_or(self.queue_state.next_offset(), Offset);
-                self.log.release_before(first, limit)
+        let (next, archived) = (self.queue_state.next_offset(), self.archive_limit());
+        let mut released = match self.settled_end() {
+            Some(end) if end <= release_limit => self.log.release_to(end, next),
+            _ => {
+                let first = self.queue_state.live().first().map_or(next, Offset);
+                self.log.release_before(first, applied.min(release_limit).min(archived))
             }
         };
-        self.damaged.release(self.log.base().index);
+        // The checkpoint holds the committed note, and the store drops the entries in the same write.
+        if let Some(offloaded) = self.offload_due(release_limit) {
+            (self.log.offload.through, released) = (offloaded, Some(offloaded));
+        }
+        self.damaged.release(self.log.local_base());
         let checkpoint = checkpoint::encode(self.queue, &self.log, &self.queue_state);
         self.write(now, Write::Checkpoint { checkpoint, release: released.unwrap_or_default() }, out);
         self.compaction.maybe_start_pass(
@@ -297,15 +339,16 @@ impl ReplicaState {
             &self.queue_state,
             self.disk.issued(),
             self.settings.compaction_bytes,
+            archived,
         );
     }
 
     /// Whether a checkpoint would release a damaged entry, which then needs no repair (§5.4).
     fn releases_damage(&self) -> bool {
         self.damaged.first().is_some_and(|damaged| {
-            let applied = self.queue_state.applied().index;
+            let applied = self.queue_state.applied().index.min(self.archive_limit());
             match self.queue_state.live().first() {
-                None => damaged <= applied,
+                None => self.settled_end().is_some_and(|end| damaged <= end),
                 Some(first) => {
                     self.log.marks().release_point(Offset(first), applied).is_some_and(|m| m.index > damaged)
                 }

@@ -4,6 +4,7 @@ use bytes::{BufMut, BytesMut};
 use warren_message::Annotation;
 
 use super::{Exemption, Idle, Note, Notes, Purge, Usage};
+use crate::archive::Archive;
 use crate::codec::{Malformed, Reader, Writer, put_states};
 use crate::counters::Counters;
 use crate::positions::{Author, Role, StoredPosition};
@@ -29,6 +30,7 @@ const EXEMPTION: u8 = 14;
 /// A position followed by its author.
 const AUTHORED_POSITION: u8 = 15;
 const UNDELIVERED: u8 = 16;
+const ARCHIVE: u8 = 17;
 
 impl Note {
     /// Its approximate encoded size in bytes.
@@ -43,6 +45,7 @@ impl Note {
             Self::Annotated(_, all) => annotated(all),
             Self::Copied(states) => states.iter().map(|(_, state)| 1 + annotated(&state.annotations)).sum(),
             Self::Exemption(_) | Self::Undelivered(_) => 1,
+            Self::Archive(archive) => 8 + 2 * archive.runs.len(),
             Self::Purges(purges) => 3 * purges.len(),
             Self::Recipients(recipients) => 1 + 2 * recipients.processes.len(),
             Self::Producer { name, .. } => 2 + name.len() / 16,
@@ -131,6 +134,10 @@ impl Note {
                 out.put_optional(*max_length);
                 out.put_optional(*max_bytes);
             }
+            Self::Archive(archive) => {
+                out.put_u8(ARCHIVE);
+                archive.encode(out);
+            }
             Self::Undelivered(offset) => {
                 out.put_u8(UNDELIVERED);
                 out.put_varint(offset.0);
@@ -185,6 +192,7 @@ impl Note {
                 max_bytes: from.optional()?,
             }),
             UNDELIVERED => Self::Undelivered(Offset(from.varint()?)),
+            ARCHIVE => Self::Archive(Box::new(Archive::decode(from)?)),
             _ => return Err(Malformed("unknown note")),
         })
     }

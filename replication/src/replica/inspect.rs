@@ -201,7 +201,7 @@ impl Replica {
     /// The index of an entry in the log, at or before the one that holds the offset.
     #[must_use]
     pub fn locate(&self, offset: Offset) -> Index {
-        self.state.log.locate(offset)
+        self.state.log.locate(offset).max(self.offloaded().start)
     }
 
     /// The size of the log in bytes, without regard to compaction.
@@ -220,14 +220,19 @@ impl Replica {
     /// A range of entries that contains the one with this offset, if it is in the log.
     #[must_use]
     pub fn around(&self, offset: Offset) -> Range<Index> {
-        self.state.log.around(offset)
+        self.readable(self.state.log.around(offset))
     }
 
     /// A range of entries that contains the last one earlier than this time (milliseconds since
     /// 1970), if there is one. No entry after the range is earlier.
     #[must_use]
     pub fn around_time(&self, time: u64) -> Range<Index> {
-        self.state.log.around_time(time)
+        self.readable(self.state.log.around_time(time))
+    }
+
+    fn readable(&self, entries: Range<Index>) -> Range<Index> {
+        let first = self.offloaded().start;
+        entries.start.max(first)..entries.end.max(first)
     }
 
     /// The mirrors as their leader sees them; empty on a mirror.
@@ -246,11 +251,19 @@ impl Replica {
     }
 
     /// Whether a pass of key compaction may start: the replica is complete and undamaged, no other compaction is
-    /// running, and the write with this ordinal can be read back.
+    /// running, and the write with this ordinal can be read back. Offloaded entries cannot be rewritten, and would
+    /// outlive their tombstones.
     #[must_use]
     pub fn may_rewrite(&self, after: u64) -> bool {
         let is_intact = self.state.log.is_complete() && self.state.damage().is_none();
-        is_intact && !self.state.compaction.is_busy() && self.state.disk.is_persisted(after)
+        let is_local = self.archive().is_none_or(|archive| archive.offloaded <= self.base().index);
+        is_intact && is_local && !self.state.compaction.is_busy() && self.state.disk.is_persisted(after)
+    }
+
+    /// The last entry that key compaction may change, or take as a reason for a change (§7.2).
+    #[must_use]
+    pub fn rewrite_limit(&self) -> Index {
+        self.state.archive_limit()
     }
 
     /// Whether the store has all writes up to this ordinal, so that reads return their results.

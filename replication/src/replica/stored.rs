@@ -1,6 +1,9 @@
 //! Support for readers that bypass the shard, such as backups and the scrubber (§5.4).
 
+use std::ops::Range;
+
 use super::Replica;
+use crate::archive::Run;
 use crate::log::position_in;
 use crate::step::Action;
 use crate::types::{Clock, Damage, Index, Position};
@@ -8,8 +11,12 @@ use crate::types::{Clock, Damage, Index, Position};
 /// The log that a replica expected its store to hold at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredLog {
-    /// The entry before the first retained one.
+    /// The entry before the first one in the store.
     pub base: Index,
+    /// The entries up to `base` that readers must fetch from the bucket.
+    pub offloaded: Range<Index>,
+    /// The runs of the archive, if any entries are offloaded.
+    pub runs: Vec<Run>,
     /// The last entry that is certain to be in the store.
     pub durable: Index,
     /// The commit index, as far as the replica knows it.
@@ -39,8 +46,11 @@ impl Replica {
     /// The entries that the store must hold now.
     #[must_use]
     pub fn stored_log(&self) -> StoredLog {
+        let offloaded = self.offloaded();
         StoredLog {
-            base: self.base().index,
+            base: self.local_base(),
+            runs: self.archive().filter(|_| !offloaded.is_empty()).map_or(Vec::new(), |archive| archive.runs.clone()),
+            offloaded,
             durable: self.durable(),
             commit: self.commit(),
             damage: self.damage(),

@@ -30,8 +30,8 @@ pub use queue::{Arrival, Contender, Counts, Delivered, GroupSummary, Holder, Lea
 pub use retry::Retry;
 pub use returns::{Cause, Returns};
 pub use rules::{
-    DeadLetter, DedupCache, ExchangeDedup, GroupRules, KeyCompaction, Kind, Overflow, Priorities, QueueDedup, Reason,
-    RetentionMode, Rules, StreamRules,
+    ArchiveRules, DeadLetter, DedupCache, ExchangeDedup, GroupRules, KeyCompaction, Kind, Overflow, Priorities,
+    QueueDedup, Reason, RetentionMode, Rules, StreamRules,
 };
 pub use selections::SelectionId;
 pub use timetable::MAX_DUE;

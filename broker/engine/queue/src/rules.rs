@@ -69,6 +69,8 @@ pub struct Rules {
     pub standby: bool,
     /// An operator has paused the deliveries to consumers, gets and other sites. Browsers are served.
     pub paused: bool,
+    /// Set if the log is archived in the bucket.
+    pub archive: Option<ArchiveRules>,
     /// The events of each message are traced.
     pub traced: bool,
     /// The same as `deduplicate` for messages that come through a deduplicating exchange. Empty for most queues.
@@ -133,6 +135,13 @@ impl Rules {
     fn has_length_limit(&self) -> bool {
         self.max_length.is_some() || self.max_bytes.is_some()
     }
+}
+
+/// The rules of an archived queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveRules {
+    /// How many bytes of archived entries stay on each replica's disk; `None` if all do.
+    pub local_bytes: Option<u64>,
 }
 
 /// The priority schemes.

@@ -1,0 +1,132 @@
+//! A replica's part in archiving (§7): what the leader's node should upload, and which changes it may commit.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::Replica;
+use crate::archive::{Archive, ArchivedCheckpoint, Change, Run};
+use crate::checkpoint;
+use crate::notes::Note;
+use crate::step::{Action, Proposal};
+use crate::types::{Clock, Index, Offset};
+
+impl Replica {
+    /// Sets whether the queue is archived. The replica then keeps all entries and bodies until they are in the bucket.
+    pub fn set_archiving(&mut self, is_archiving: bool) {
+        self.state.is_archiving = is_archiving;
+    }
+
+    /// The committed state of the archive; `None` before the first upload.
+    #[must_use]
+    pub fn archive(&self) -> Option<&Archive> {
+        self.queue_state().archive()
+    }
+
+    /// The entry before the first one that the store holds.
+    #[must_use]
+    pub fn local_base(&self) -> Index {
+        self.state.log.local_base()
+    }
+
+    /// The entries that readers must fetch from the bucket. No entry before its start can be read or is needed.
+    #[must_use]
+    pub fn offloaded(&self) -> Range<Index> {
+        let (base, local) = (self.base().index, self.local_base());
+        let archive = self.archive().filter(|_| local > base);
+        archive.map_or(base, |archive| archive.base().clamp(base, local)).next()..local.next()
+    }
+
+    /// The committed entries that the archive lacks. They are in the store.
+    #[must_use]
+    pub fn unarchived(&self) -> Range<Index> {
+        self.archive().map_or(Index(0), |archive| archive.end).max(self.base().index).next()..self.commit().next()
+    }
+
+    /// The approximate size of [`Self::unarchived`] in bytes.
+    #[must_use]
+    pub fn unarchived_bytes(&self) -> u64 {
+        self.bytes_from(self.unarchived().start)
+    }
+
+    /// The approximate size in bytes of the committed entries from this one on.
+    #[must_use]
+    pub fn bytes_from(&self, first: Index) -> u64 {
+        self.state.log.bytes_from(first, self.commit())
+    }
+
+    /// Whether a restore from the archive would miss something that is committed.
+    #[must_use]
+    pub fn has_unarchived_changes(&self) -> bool {
+        let state = self.queue_state();
+        match state.archive() {
+            Some(archive) => archive.changed > archive.end,
+            None => state.next_offset() > Offset(0) || state.notes().is_some_and(|it| it.positions().iter().len() > 0),
+        }
+    }
+
+    /// Whether [`Change::Offload`] would have an effect under this limit on local bytes.
+    #[must_use]
+    pub fn can_offload(&self, local_bytes: u64) -> bool {
+        self.archive().is_some_and(|archive| archive.offload_point(local_bytes, self.offloadable()).is_some())
+    }
+
+    /// A new leader reads all special messages before it serves clients (§4.7), so they stay local.
+    fn offloadable(&self) -> Range<Index> {
+        let special = self.queue_state().expiring().first().filter(|_| !self.state.is_stream);
+        self.base().index.next()..special.map_or(Index(u64::MAX), |offset| self.locate(Offset(offset)))
+    }
+
+    /// Whether this process leads, and has committed everything that earlier leaders have recorded about the archive.
+    #[must_use]
+    pub fn may_archive(&self) -> bool {
+        self.is_leading() && self.queue_state().applied().epoch == self.state.known
+    }
+
+    /// Encodes the committed state for the bucket. `None` unless [`Self::may_archive`].
+    #[must_use]
+    pub fn archive_checkpoint(&self, clock: Clock) -> Option<(ArchivedCheckpoint, Bytes)> {
+        let (state, log) = (self.queue_state(), &self.state.log);
+        let needed = state.live().first().map_or(self.commit().next(), |first| self.locate(Offset(first)));
+        // Replicas locate offsets differently, and the next leader must not need what this one lets expire.
+        let needed = self.archive().and_then(|it| it.checkpoint).map_or(needed, |last| needed.max(last.needed));
+        let taken = ArchivedCheckpoint { at: state.applied(), time: clock.after(log.time()), needed };
+        self.may_archive().then(|| (taken, checkpoint::encode(self.state.queue, log, state)))
+    }
+
+    /// Proposes a change of the archive, and offloads the archived entries beyond `local_bytes`. A change that does not
+    /// fit the committed archive is ignored, and so is one that follows an uncommitted change. The caller therefore
+    /// acts only on what [`Self::archive`] shows.
+    pub fn change_archive(&mut self, clock: Clock, change: &Change, local_bytes: Option<u64>, out: &mut Vec<Action>) {
+        let Some(mut archive) = self.changed_archive(change).filter(|_| self.may_archive()) else { return };
+        let offloaded = local_bytes.and_then(|max_bytes| archive.offload_point(max_bytes, self.offloadable()));
+        archive.offloaded = archive.offloaded.max(offloaded.unwrap_or_default());
+        archive.forget_local(archive.offloaded.max(self.base().index));
+        archive.version += 1;
+        self.propose(clock, Proposal::Note(Note::Archive(Box::new(archive))), out);
+    }
+
+    fn changed_archive(&self, change: &Change) -> Option<Archive> {
+        let mut archive = self.archive().cloned().unwrap_or_default();
+        let is_committed = |position| self.holds(position) && position.index <= self.commit();
+        match *change {
+            Change::Uploaded { writer, first, last, time, bytes } => {
+                // §7.2 †: only released entries, which hold no live messages, may be left out.
+                let continues = archive.end < first && first <= self.unarchived().start && first <= last.index;
+                (continues && is_committed(last)).then_some(())?;
+                archive.extend(Run { writer, first, last: last.index }, time, bytes);
+            }
+            Change::Checkpointed(checkpoint) => {
+                archive.checkpoint = Some(is_committed(checkpoint.at).then_some(checkpoint)?)
+            }
+            Change::Offload => {}
+            Change::Expire(ArchivedCheckpoint { at, needed, .. }) => {
+                // The checkpoint comes from the bucket, so the log must vouch for it.
+                (is_committed(at) && needed <= archive.checkpoint?.needed).then_some(())?;
+                archive.expire(needed.before().min(archive.end));
+            }
+            Change::Swept(through) => archive.swept = archive.swept.max(through.min(archive.expired)),
+        }
+        Some(archive)
+    }
+}
