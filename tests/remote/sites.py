@@ -79,9 +79,13 @@ class Relay:
             for one, other in ((near, far), (far, near)):
                 threading.Thread(target=self.forward, args=(one, other), daemon=True).start()
 
+    def observe(self, data: bytes) -> None:
+        """Receives the traffic in both directions, for subclasses."""
+
     def forward(self, one: socket.socket, other: socket.socket) -> None:
         try:
             while data := one.recv(65536):
+                self.observe(data)
                 other.sendall(data)
         except OSError:
             pass
