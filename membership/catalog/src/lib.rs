@@ -13,6 +13,7 @@
 //! - `topics.rs`: streams and super streams as topics; `assigned.rs`: streams whose replicas a client chooses
 //! - `distribution.rs`: the arguments and policy keys for message groups and partitions
 //! - `partitions.rs`: partitioned queues (§6.11); `standby.rs`: whether this site is a standby
+//! - `archiving.rs`: which queues are archived, and which stay on local disks (§7)
 //! - `sharing.rs`: shares equal plans, arguments and assignments between queues
 //! - `replication.rs`: leaders and in-sync sets (§4.3, §6)
 //! - `unclean.rs`: plans that may lose messages, and elections under them (§6.3)
@@ -40,6 +41,7 @@ use warren_policy::Group;
 use warren_replication::types::{Member, NodeId, Process, QueueId};
 
 mod apply;
+mod archiving;
 mod arguments;
 mod assigned;
 pub mod balance;
@@ -98,6 +100,7 @@ pub mod users;
 pub mod value;
 pub mod version;
 
+pub use archiving::KeptLocal;
 pub use arguments::queue_type;
 pub use assigned::Reassignment;
 pub use command::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName, Owner};

@@ -342,7 +342,7 @@ impl State {
     }
 
     /// Reports the queues whose rules may have changed although their plan is the same. Maximum
-    /// age, tracing, retry delays, the dead-letter strategy, message groups, partitions and de-duplicating
+    /// age, tracing, retry delays, the dead-letter strategy, message groups, partitions, archiving and de-duplicating
     /// exchanges are not part of the plan.
     fn report_rule_changes(&self, before: &Policies, changes: &mut Vec<Change>) {
         let deduplicates = |queue: &Queue| self.vhost(&queue.vhost).is_ok_and(|vhost| !vhost.deduplicating.is_empty());
@@ -352,7 +352,9 @@ impl State {
             let pauses = before.delayed_retry(queue) != self.policies.delayed_retry(queue);
             let keeps = before.keeps_dead_letters(queue) != self.policies.keeps_dead_letters(queue);
             let distributes = before.distribution(queue) != self.policies.distribution(queue);
-            if aged || traced || pauses || keeps || distributes || deduplicates(queue) {
+            // Other keys of its policy decide whether an archived queue stays local.
+            let archives = before.archiving(queue).is_some() || self.policies.archiving(queue).is_some();
+            if aged || traced || pauses || keeps || distributes || archives || deduplicates(queue) {
                 changes.push(Change::Queue(*id));
             }
         }

@@ -13,7 +13,7 @@ use super::link::Link;
 use super::measure;
 use super::retry::{DelayedRetry, RetryType};
 use super::source::UNCLEAN_AFTER;
-use super::{Leaders, MinInSync, Mirror, Mode, PolicyError, Prepared, Replicas, Synchronization};
+use super::{Archiving, Leaders, MinInSync, Mirror, Mode, PolicyError, Prepared, Replicas, Synchronization};
 
 /// A policy's definition, from RabbitMQ's JSON or our TOML.
 pub type Definition = BTreeMap<String, Setting>;
@@ -59,6 +59,7 @@ pub(super) struct PolicySettings {
     pub(super) delayed_retry: DelayedRetry,
     pub(super) keeps_dead_letters: bool,
     pub(super) distribution: Distribution,
+    pub(super) archiving: Option<Archiving>,
 }
 
 /// Keys that are accepted but have no effect, each with the reason.
@@ -103,6 +104,8 @@ const ACTIVE: &[&str] = &[
     "message-groups",
     "message-group-key",
     "partitions",
+    "archive",
+    "local-bytes",
     "alternate-exchange",
     "max-age",
     "federation-upstream",
@@ -141,6 +144,7 @@ pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyE
     let mut leaders = None;
     let mut members = None;
     let (mut message_groups, mut group_key, mut partitions) = (None, None, None);
+    let (mut archive, mut local_bytes) = (false, None);
     let mut unclean_after = None;
     let mut unclean_after_stop = None;
     let mut synchronization = Synchronization::default();
@@ -209,6 +213,8 @@ pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyE
             "message-groups" => message_groups = Some(flag(key, value)?),
             "message-group-key" => group_key = Some(text(key, value)?),
             "partitions" => partitions = Some(number(key, value)?.cast_signed()),
+            "archive" => archive = flag(key, value)?,
+            "local-bytes" => local_bytes = Some(size(key, value)?),
             "alternate-exchange" => meaning.alternate_exchange = Some(text(key, value)?),
             "max-age" => {
                 let age = measure::age(&text(key, value)?);
@@ -253,6 +259,7 @@ pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyE
     }
     meaning.distribution = Distribution::new(message_groups, group_key.as_deref(), partitions)
         .map_err(|(key, problem)| invalid_key(key, &problem))?;
+    meaning.archiving = Archiving::new(archive, local_bytes).map_err(|(key, problem)| invalid_key(key, problem))?;
     Ok(meaning)
 }
 
@@ -297,6 +304,14 @@ fn number(key: &str, value: &Setting) -> Result<u64, PolicyError> {
         _ => None,
     }
     .ok_or_else(|| invalid_key(key, &format!("is {value}, expected a non-negative number")))
+}
+
+fn size(key: &str, value: &Setting) -> Result<u64, PolicyError> {
+    match value {
+        Setting::Text(text) => measure::bytes(text),
+        _ => number(key, value).ok(),
+    }
+    .ok_or_else(|| invalid_key(key, &format!("is {value}, expected a number of bytes or a size such as \"1GB\"")))
 }
 
 fn text(key: &str, value: &Setting) -> Result<String, PolicyError> {

@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use warren_replication::types::{Durability, Lag, Span};
 
+mod archiving;
 mod counts;
 mod definition;
 mod distribution;
@@ -23,6 +24,7 @@ mod stored;
 mod to_definition;
 mod validate;
 
+pub use archiving::Archiving;
 pub use definition::{Definition, Setting, definition_keys, idle};
 pub use distribution::{Distribution, PARTITIONS};
 pub use limits::{Limits, Overflow};
@@ -80,6 +82,8 @@ pub struct Policy {
     pub waits_for_slow_replicas: bool,
     /// Message groups and partitions.
     pub distribution: Distribution,
+    /// Set if its queues are archived in the bucket.
+    pub archiving: Option<Archiving>,
 }
 
 /// Which resources a policy applies to.

@@ -71,6 +71,12 @@ pub struct PolicySource {
     /// The number of partitions of each queue.
     #[serde(default)]
     pub partitions: Option<i64>,
+    /// Whether the queues are archived in the bucket.
+    #[serde(default)]
+    pub archive: bool,
+    /// How much of each archived queue stays on local disks.
+    #[serde(default)]
+    pub local_bytes: Option<ByteSize>,
 }
 
 fn root() -> String {

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use warren_replication::capability::Capability;
 
-use super::{ApplyTo, DelayedRetry, Distribution, Limits, Link, Mode, Policy, Prepared, Sites};
+use super::{ApplyTo, Archiving, DelayedRetry, Distribution, Limits, Link, Mode, Policy, Prepared, Sites};
 
 /// The fields of the first version, in their order.
 #[derive(Serialize, Deserialize)]
@@ -53,6 +53,8 @@ enum Further {
     WaitsForSlowReplicas,
     /// Since version 10 of the catalog.
     DisconnectedTimeout(u64),
+    /// Since version 10 of the catalog.
+    Archiving(Archiving),
 }
 
 impl From<Policy> for Stored {
@@ -69,6 +71,7 @@ impl From<Policy> for Stored {
             policy.allows_single_copy.then_some(Further::AllowsSingleCopy),
             policy.waits_for_slow_replicas.then_some(Further::WaitsForSlowReplicas),
             policy.disconnected_timeout.map(Further::DisconnectedTimeout),
+            policy.archiving.map(Further::Archiving),
         ];
         let further: Vec<Further> = further.into_iter().flatten().collect();
         let link = match policy.link {
@@ -129,6 +132,7 @@ impl From<Stored> for Policy {
                 Further::WaitsForSlowReplicas => policy.waits_for_slow_replicas = true,
                 Further::DisconnectedTimeout(timeout) => policy.disconnected_timeout = Some(timeout),
                 Further::Distribution(distribution) => policy.distribution = distribution,
+                Further::Archiving(archiving) => policy.archiving = Some(archiving),
             }
         }
         policy
@@ -152,6 +156,7 @@ impl Policy {
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
+            _ if self.archiving.is_some() => Capability::Archives.since(),
             _ if self.waits_for_slow_replicas || self.disconnected_timeout.is_some() => 10,
             _ if self.allows_single_copy => 9,
             _ if self.keeps_dead_letters || !self.distribution.is_empty() || self.operator && self.mode.is_some() => 8,

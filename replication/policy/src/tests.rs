@@ -404,3 +404,26 @@ fn groups_and_partitions_are_validated_and_stored() {
         assert!(error.contains(problem), "{error}");
     }
 }
+
+#[test]
+fn archiving_is_validated_and_stored() {
+    use Toml::{Flag, Number, Table, Text};
+    let archive = || ("archive", Flag(true));
+    let keys = vec![archive(), ("local-bytes", Text("1GB"))];
+    let policy = read(keys.clone()).unwrap();
+    assert_eq!((policy.archiving, policy.version()), (Some(Archiving { local_bytes: Some(1_000_000_000) }), 10));
+    assert_eq!(read(vec![("definition", Table(keys))]).unwrap(), policy);
+    assert_eq!(Policy::from(stored::Stored::from(policy.clone())), policy);
+    for (entries, problem) in [
+        (vec![("local-bytes", Number(1))], "`local-bytes`: requires archive = true"),
+        (vec![("definition", Table(vec![("local-bytes", Number(1))]))], "`local-bytes` requires archive = true"),
+        (vec![("definition", Table(vec![archive(), ("local-bytes", Number(-1))]))], "expected a number of bytes"),
+        (vec![archive(), ("local-bytes", Text("9000000TiB"))], "is too large"),
+        (vec![archive(), ("definition", Table(vec![]))], "move the key into the definition"),
+        (vec![archive(), ("apply-to", Text("exchanges"))], "`archive` is for queues and streams"),
+        (vec![archive(), ("operator", Flag(true))], "an operator policy can only"),
+    ] {
+        let error = read(entries).unwrap_err();
+        assert!(error.contains(problem), "{error}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Translates a policy into RabbitMQ's keys, for tools that support only those.
 
 use super::definition::{Definition, Setting};
-use super::{Leaders, Link, Mirror, Mode, Policy, Replicas, Synchronization};
+use super::{Archiving, Leaders, Link, Mirror, Mode, Policy, Replicas, Synchronization};
 
 /// Units of a stream's age, in milliseconds.
 const AGES: [(u64, char); 4] = [(86_400_000, 'D'), (3_600_000, 'h'), (60_000, 'm'), (1_000, 's')];
@@ -63,6 +63,7 @@ impl Policy {
             set(key, text(name));
         }
         self.distribution.listed().for_each(|(key, value)| set(key, value));
+        self.archiving.into_iter().flat_map(Archiving::listed).for_each(|(key, value)| set(key, value));
         if self.trace {
             set("trace", Setting::Flag(true));
         }
@@ -132,6 +133,7 @@ mod tests {
                 ("message-group-key", text("header:tenant")),
                 ("partitions", Setting::Number(8)),
             ],
+            vec![("archive", Setting::Flag(true)), ("local-bytes", Setting::Number(1_000))],
             vec![("dead-letter-strategy", text("at-least-once"))],
             vec![("federation-upstream-set", text("all")), ("alternate-exchange", text("x"))],
             vec![("max-age", text("7D")), ("dead-letter-exchange", text("d")), ("overflow", text("drop-head"))],

@@ -12,7 +12,7 @@ use super::source::{
     ApplyToSource, ClientsSource, FailBackSource, LagSource, LeadersSource, MirrorSource, ModeSource, PolicySource,
     PrimaryBackupSource, PromoteSource, ReplicationSource, SlowReplicasSource, UNCLEAN_AFTER,
 };
-use super::{Clients, FailBack, Leaders, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas};
+use super::{Archiving, Clients, FailBack, Leaders, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas};
 
 /// The default of `max-lag`, which bounds the data lost in a failure of the primary.
 const MAX_LAG: Lag = Lag { messages: 10_000, bytes: 64 << 20, micros: 2_000_000 };
@@ -63,7 +63,10 @@ impl TryFrom<PolicySource> for Policy {
             Distribution::new(source.message_groups, source.message_group_key.as_deref(), source.partitions)
                 .map_err(|(key, problem)| PolicyError::Invalid { key, problem })?;
         let has_definition = source.definition.is_some();
-        if let Some((key, _)) = distribution.listed().next().filter(|_| has_definition) {
+        let archiving = Archiving::new(source.archive, source.local_bytes.map(|size| size.0))
+            .map_err(|(key, problem)| PolicyError::Invalid { key, problem: problem.to_owned() })?;
+        let outer_key = distribution.listed().next().map(|(key, _)| key).or(archiving.map(|_| "archive"));
+        if let Some(key) = outer_key.filter(|_| has_definition) {
             return invalid(key, "cannot be combined with `definition`: move the key into the definition");
         }
         let is_definition_empty = source.definition.as_ref().is_none_or(Definition::is_empty);
@@ -116,6 +119,7 @@ impl TryFrom<PolicySource> for Policy {
                     prepared,
                     delayed_retry,
                     distribution,
+                    archiving,
                     keeps_dead_letters: limits.keeps_dead_letters(),
                     limits: limits.into(),
                 }
@@ -127,6 +131,9 @@ impl TryFrom<PolicySource> for Policy {
                 false => PolicyError::Invalid { key, problem },
             },
         )?;
+        if meaning.archiving.is_some() && matches!(source.apply_to, ApplyToSource::Exchanges) {
+            return invalid("apply-to", "`archive` is for queues and streams: expected apply-to = \"queues\"");
+        }
         let mode = meaning.mode.clone().filter(|mode| !matches!(mode, Mode::Mirror(_)));
         if source.operator
             && (PolicySettings { limits: Limits::default(), mode, ..meaning.clone() }) != PolicySettings::default()
@@ -159,6 +166,7 @@ impl TryFrom<PolicySource> for Policy {
             delayed_retry: meaning.delayed_retry,
             keeps_dead_letters: meaning.keeps_dead_letters,
             distribution: meaning.distribution,
+            archiving: meaning.archiving,
         })
     }
 }

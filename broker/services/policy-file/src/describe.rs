@@ -3,7 +3,7 @@
 use warren_catalog::State;
 use warren_catalog::policies::Policies;
 use warren_http_client::model::{Change, PolicyDiff, PolicyRow};
-use warren_policy::{Clients, FailBack, Leaders, Link, Mode, Policy, Prepared, Synchronization};
+use warren_policy::{Archiving, Clients, FailBack, Leaders, Link, Mode, Policy, Prepared, Synchronization};
 use warren_replication::types::Durability;
 
 use crate::effects;
@@ -72,6 +72,8 @@ pub(crate) fn beyond_plan(policy: &Policy) -> Vec<String> {
     definition.extend(policy.disconnected_timeout.map(|timeout| format!("consumer-disconnected-timeout {timeout} ms")));
     definition.extend(policy.delayed_retry.listed().map(|(key, value)| format!("{key} {value}")));
     definition.extend(policy.distribution.listed().map(|(key, value)| format!("{key} {value}")));
+    definition
+        .extend(policy.archiving.into_iter().flat_map(Archiving::listed).map(|(key, value)| format!("{key} {value}")));
     definition.extend(policy.trace.then(|| "messages are traced".to_owned()));
     definition.extend(policy.prepared.as_ref().map(Prepared::explain));
     definition

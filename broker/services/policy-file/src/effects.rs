@@ -17,7 +17,7 @@ const MAX_NAMED: usize = 20;
 /// Adds the effects of replacing the catalog's policies with `wanted` in the visible virtual hosts.
 pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&str) -> bool, diff: &mut PolicyDiff) {
     let current = Policies::new(0, catalog.policies().iter().filter(|it| is_visible(&it.vhost)).cloned().collect());
-    let (mut shortened, mut expiring, mut split, mut relinked) = (0, 0, 0, 0);
+    let (mut shortened, mut expiring, mut split, mut relinked, mut unarchived) = (0, 0, 0, 0, 0);
     for (id, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
         let plan = catalog.plan_under(wanted, queue);
         let (now, then) = (explain(&queue.plan, &current, queue), explain(&plan, wanted, queue));
@@ -27,6 +27,7 @@ pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&
         let partitions = wanted.distribution(queue).partitions.unwrap_or(1);
         split += usize::from(partitions > catalog.partitioning(id).count().into());
         relinked += usize::from(current.queue_link(queue) != wanted.queue_link(queue));
+        unarchived += usize::from(current.archiving(queue).is_some() && wanted.archiving(queue).is_none());
         if plan != *queue.plan || now != then {
             diff.queues.push(PlanDiff { queue: queue.name.clone(), vhost: queue.vhost.clone(), now, then });
         }
@@ -42,6 +43,10 @@ pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&
         let queues = plural(expiring, "queue");
         diff.effects
             .push(format!("`expires` deletes unused queues with their messages, and applies sooner to {queues}"));
+    }
+    if unarchived > 0 {
+        diff.effects
+            .push(format!("archiving stops for {}: later messages cannot be restored", plural(unarchived, "queue")));
     }
     if split > 0 {
         diff.effects.push(format!("partitions are added to {}, which cannot be undone", plural(split, "queue")));

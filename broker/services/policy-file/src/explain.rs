@@ -1,8 +1,10 @@
 //! Explains which policy applies to a queue, why, and what the resulting plan is.
 
 use warren_catalog::policies::Policies;
-use warren_catalog::{Pattern, Queue, State};
-use warren_policy::{Clients, DelayedRetry, Distribution, FailBack, GroupKey, Link, Plan, Policy, QueueType};
+use warren_catalog::{KeptLocal, Pattern, Queue, State};
+use warren_policy::{
+    Archiving, Clients, DelayedRetry, Distribution, FailBack, GroupKey, Link, Plan, Policy, QueueType,
+};
 
 use warren_http_client::model::Explanation;
 
@@ -16,8 +18,8 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
     if because.is_empty() {
         because.push("there are no policies".to_owned());
     }
-    let mut plan =
-        describe_plan(policies, &policies.plan(vhost, queue, kind, true), winner.and_then(|it| it.link.as_ref()));
+    let planned = policies.plan(vhost, queue, kind, true);
+    let mut plan = describe_plan(policies, &planned, winner.and_then(|it| it.link.as_ref()));
     plan.extend(winner.is_some_and(|policy| policy.waits_for_slow_replicas).then_some(WAITS));
     plan.extend(winner.and_then(|policy| retry_delay(&policy.delayed_retry)));
     plan.extend(
@@ -27,6 +29,11 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
             .map(|key| groups(&key, None)),
     );
     plan.extend(winner.filter(|_| kind != QueueType::Stream).and_then(|policy| partitions(&policy.distribution)));
+    if let Some(Policy { archiving: Some(requested), distribution, prepared, .. }) = winner {
+        let has_groups = distribution.message_groups.unwrap_or(distribution.partitions > Some(1));
+        let kept_local = KeptLocal::by_settings(kind, &planned.limits, has_groups, prepared.is_some());
+        plan.push_str(&archiving(*requested, kept_local));
+    }
     if let Some(policy) = policies.of_exchange(vhost, queue) {
         let link = policy.link.as_ref().map(|link| format!(" An exchange with this name is {}.", link.explain()));
         let alternate = policy.alternate_exchange.as_ref().map(|alternate| {
@@ -55,7 +62,23 @@ pub fn explain_queue(catalog: &State, policies: &Policies, queue: &Queue) -> Exp
     plan.extend(retry_delay(&catalog.with_retry_defaults(queue, policies.delayed_retry(queue))));
     plan.extend(policies.message_groups(queue).map(|key| groups(&key, policies.queue_link(queue))));
     plan.extend(partitions(&policies.distribution(queue)));
+    let kept_local = || catalog.kept_local(catalog.queue_named(&queue.vhost, &queue.name).ok()?.0);
+    plan.extend(policies.archiving(queue).map(|requested| archiving(requested, kept_local())));
     Explanation { policy: queue.plan.policy.clone(), plan, ..explanation }
+}
+
+/// The effect of `archive` and `local-bytes`, as further sentences.
+fn archiving(requested: Archiving, kept_local: Option<KeptLocal>) -> String {
+    let local = match (requested.local_bytes, kept_local) {
+        (None, _) => "All messages also stay on local disks".to_owned(),
+        (Some(_), Some(feature)) => {
+            format!("local-bytes has no effect: the queue stays on local disks because of {feature}")
+        }
+        (Some(bytes), None) => format!(
+            "Each replica keeps about {bytes} bytes of archived messages, and older ones are read from the bucket"
+        ),
+    };
+    format!(" The queue is archived in the bucket. {local}.")
 }
 
 /// The effect of message groups, as a further sentence.
@@ -160,6 +183,18 @@ mod tests {
             assert!(because.contains(expected), "{because}");
         }
         assert!(explanation.plan.contains("Policy 'a' applies"), "{}", explanation.plan);
+    }
+
+    #[test]
+    fn the_feature_that_keeps_a_queue_local_is_named() {
+        let text = "[[policy]]\nname = 'a'\npattern = ''\narchive = true\nlocal-bytes = '1kB'\nlimits.max-length-bytes = '1TB'";
+        let policies = Policies::new(1, crate::parse(Path::new("p"), text.to_owned()).unwrap().policies);
+        for (kind, expected) in
+            [(QueueType::Quorum, "because of max-length-bytes"), (QueueType::Stream, "about 1000 bytes")]
+        {
+            let plan = explain(&policies, "/", "q", kind).plan;
+            assert!(plan.contains(expected), "{plan}");
+        }
     }
 
     #[test]

@@ -45,7 +45,8 @@ pub(crate) fn table(policy: &Policy) -> Value {
     let unplaced = Policy { mode: None, link: None, max_age: None, ..policy.clone() };
     for (key, value) in unplaced.definition() {
         match key.as_str() {
-            "alternate-exchange" | "trace" | "message-groups" | "message-group-key" | "partitions" => {
+            "alternate-exchange" | "trace" | "message-groups" | "message-group-key" | "partitions" | "archive"
+            | "local-bytes" => {
                 table[key] = json!(value);
             }
             // `prepared` implies it.

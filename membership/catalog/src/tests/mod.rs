@@ -1,5 +1,6 @@
 //! A small cluster state to apply commands to. The tests are grouped by topic.
 
+mod archiving;
 mod balance;
 mod conditional;
 mod coordinator;
