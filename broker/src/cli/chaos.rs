@@ -26,7 +26,8 @@ pub(super) struct Args {
     /// One of three-nodes, five-nodes, witness, primary-backup, sites and standby. [default: chosen by the seed]
     #[arg(long, value_name = "NAME", value_parser = named::<Topology>)]
     topology: Option<Topology>,
-    /// Any of queues, idle, large, features, limits, stomp, amqp10, stream, kafka and mqtt. [default: chosen by the seed]
+    /// Any of queues, idle, large, features, limits, stomp, amqp10, stream, kafka, mqtt and archive, which adds a bucket
+    /// and its faults. [default: chosen by the seed]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = named::<Workload>)]
     workloads: Vec<Workload>,
     /// Instead of random steps, inject each partial failure into each role.

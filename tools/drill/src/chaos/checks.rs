@@ -10,11 +10,12 @@ use warren_http_client::model::{BalanceView, IncidentsView};
 use warren_local_cluster::{Node, process};
 use warren_replication::plural;
 
+use super::archive::Archive;
 use super::goals::Goal;
 use super::operations::Backup;
 use super::run::{Run, definitions};
 use super::site::{Site, supports};
-use super::workload::{Clients, Running};
+use super::workload::{Clients, Flow, Running};
 use super::{Chaos, Topology};
 use crate::local::{files, last_rebalance, memory};
 use crate::{Cluster, DrillError, Evidence, Fault, Local};
@@ -50,8 +51,23 @@ fn check_ledgers(flows: &[Arc<Running>]) -> Result<(), DrillError> {
 }
 
 impl Chaos {
+    /// Starts an empty cluster of one node with these further options, and declares the flows' objects.
+    pub(super) fn restore_target<'a>(
+        &self,
+        flows: impl IntoIterator<Item = &'a Flow>,
+        settings: &[(String, String)],
+    ) -> Result<Site, DrillError> {
+        let mut setup = self.plain_setup(1);
+        setup.settings.extend_from_slice(settings);
+        let (site, file) = (Site::new(Local::set_up(setup, self.say)?, self.say), definitions(flows));
+        self.await_value("the definitions of the restore", || {
+            site.client(0).post::<IgnoredAny>("/api/definitions", &file).map_err(|it| it.to_string())
+        })?;
+        Ok(site)
+    }
+
     /// Waits until `lacks` has nothing to report for any flow.
-    fn await_flows(
+    pub(super) fn await_flows(
         &self,
         what: &str,
         flows: &[Arc<Running>],
@@ -124,7 +140,7 @@ impl Site {
     }
 
     /// Acknowledges the expected incidents. The inner error says why some may be missing.
-    fn review_incidents(&self) -> Result<Result<(), String>, DrillError> {
+    fn review_incidents(&mut self) -> Result<Result<(), String>, DrillError> {
         let client = self.client(0);
         let view: IncidentsView = match client.get("/api/incidents", &[]) {
             Ok(view) => view,
@@ -133,13 +149,19 @@ impl Site {
         for incident in view.incidents {
             // After a crash of all nodes, a leader can remove a mirror before that is elected for its longer log (§5.2). The
             // mirror cannot know that its last entries were never confirmed. The ledgers do.
-            if !self.was_damaged && !incident.text.contains("possibly committed") {
+            let is_expected = self.was_damaged || incident.text.contains("possibly committed");
+            let is_of_victim = self.victims.explain(&incident);
+            if !is_of_victim.unwrap_or(is_expected) {
                 let (node, kind, text) = (incident.node, incident.kind, incident.text);
                 return Err(DrillError::Violation(format!(
                     "{node} reports an incident without damage: {kind}: {text}"
                 )));
             }
             let _ = client.delete::<IgnoredAny>(&format!("/api/incidents/{}", encode(&incident.id)), &[]);
+            if is_of_victim.is_some() {
+                let observed = format!("{} reports an incident: {}", incident.node, incident.text);
+                self.record(Evidence { fault: "lost or damaged object".to_owned(), observed });
+            }
         }
         Ok(view.unanswered.first().map_or(Ok(()), |node| Err(format!("{node} does not report its incidents"))))
     }
@@ -172,7 +194,7 @@ impl Site {
         Ok(())
     }
 
-    fn check_logs(&self) -> Result<(), DrillError> {
+    pub(super) fn check_logs(&self) -> Result<(), DrillError> {
         if let Some(bug) = self.local.bugs().into_iter().next() {
             return Err(DrillError::Violation(bug));
         }
@@ -218,6 +240,7 @@ impl Site {
 impl Run<'_> {
     pub(super) fn check_safety(&self) -> Result<(), DrillError> {
         self.sites.iter().try_for_each(|site| site.check_logs().and_then(|()| site.check_exits()))?;
+        self.archive.iter().try_for_each(Archive::check)?;
         check_ledgers(&self.flows)
     }
 
@@ -273,7 +296,7 @@ impl Run<'_> {
             (site.damaged, site.is_applying) = (None, false);
         }
         self.publish_endpoints();
-        Ok(())
+        self.settle_archive()
     }
 
     fn await_health(&mut self, is_current: bool) -> Result<(), DrillError> {
@@ -331,15 +354,11 @@ impl Run<'_> {
     pub(super) fn finish(&mut self, baseline: &Usage) -> Result<(), DrillError> {
         self.settle()?;
         self.await_backups()?;
-        for running in &self.flows {
-            running.drain_from.send_replace(Some(running.ledger.lock().published()));
-        }
+        let restore = self.restore_archive()?;
+        self.flows.iter().for_each(|running| running.begin_drain());
         let orphans = if self.schedule.topology == Topology::Standby { ORPHAN_TIMEOUT } else { Duration::ZERO };
         let chaos = Chaos { timeout: self.chaos.timeout + orphans, ..self.chaos.clone() };
-        chaos.await_flows("all confirmed messages", &self.flows, |running| {
-            let stalled = || (!running.has_recovered()).then(|| "the publisher gets no confirms".to_owned());
-            stalled().or_else(|| running.ledger.lock().missing())
-        })?;
+        chaos.await_flows("all confirmed messages", &self.flows, Running::undrained)?;
         self.clients.stop();
         if self.is_current() {
             for site in &mut self.sites {
@@ -350,6 +369,7 @@ impl Run<'_> {
         } else {
             self.skipped.insert("verification and incidents".to_owned(), "the nodes' release lacks them".to_owned());
         }
+        self.check_archive(restore)?;
         self.check_restore()?;
         self.chaos.eventually("resources to be released", || {
             self.sites.iter().for_each(Site::delete_queues);
@@ -370,11 +390,8 @@ impl Run<'_> {
             Running::new(original.flow.clone(), ledger)
         };
         let flows: Vec<Arc<Running>> = std::mem::take(&mut backup.ledgers).into_iter().map(restored).collect();
-        let site = Site::new(Local::set_up(self.chaos.plain_setup(1), self.chaos.say)?, self.chaos.say);
-        let (file, directory) = (definitions(flows.iter().map(|it| &it.flow)), backup.directory.to_string_lossy());
-        self.chaos.eventually("the definitions of the restore", || {
-            Ok(site.client(0).post::<IgnoredAny>("/api/definitions", &file).map(drop).map_err(|it| it.to_string()))
-        })?;
+        let site = self.chaos.restore_target(flows.iter().map(|it| &it.flow), &[])?;
+        let directory = backup.directory.to_string_lossy();
         let mut clients = Clients::new(&self.chaos.runtime, 0);
         clients.connect_to(site.endpoints(0));
         for running in &flows {

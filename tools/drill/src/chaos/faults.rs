@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::run::Run;
+use super::run::{NO_ARCHIVES, Run};
 use super::schedule::{Action, Step};
 use super::site::Site;
 use crate::local::reports_clock;
@@ -10,7 +10,9 @@ use crate::{Damage, DrillError, Evidence, Fault, FaultError};
 
 /// The offsets of a wall clock in seconds that any number of nodes may have. A majority with a larger one would postpone
 /// scheduled messages beyond the end of a run, or expire messages.
-const JUMPS: [i64; 4] = [-20, -2, 2, 20];
+const JUMPS: [i64; 4] = [-MAX_JUMP, -2, 2, MAX_JUMP];
+/// The largest error of the cluster's time in seconds.
+pub(super) const MAX_JUMP: i64 = 20;
 /// The offsets that one node of a site may have, as long as all nodes compare their clocks.
 const LARGE_JUMPS: [i64; 3] = [-2 * 86_400, 86_400, 30 * 86_400];
 /// How long a rolled-back node runs before the others start, if it starts first.
@@ -73,6 +75,9 @@ impl Site {
 impl Run<'_> {
     /// Why a step cannot run on this machine or with its node's release.
     pub(super) fn obstacle(&self, step: &Step) -> Option<String> {
+        if Action::BUCKET_FAULTS.contains(&step.action) && self.archive.is_none() {
+            return Some(NO_ARCHIVES.to_owned());
+        }
         let missing = self.missing.iter().find(|(facility, _)| Some(*facility) == step.facility());
         let site = &self.sites[step.site];
         let is_earlier = site.local.program(&site.node(step.node).name) != self.chaos.program;

@@ -12,7 +12,7 @@ use warren_http_client::model::{
 use warren_http_client::{Client, ClientError};
 
 use super::site::Site;
-use super::workload::PROBE;
+use super::workload::{OFFLOADED, PROBE};
 use crate::local::last_rebalance;
 use crate::{Evidence, FaultError};
 
@@ -64,7 +64,10 @@ impl Goal {
             Self::Primary { node, epoch } => {
                 let queues: Vec<QueueRow> = client.get("/api/queues", &[("vhost", "/")])?;
                 let is_main = |queue: &&QueueRow| {
-                    queue.mode == "primary-backup" && queue.name != "partitioned" && !queue.name.starts_with(PROBE)
+                    queue.mode == "primary-backup"
+                        && queue.name != "partitioned"
+                        && !queue.name.starts_with(PROBE)
+                        && !queue.name.ends_with(OFFLOADED)
                 };
                 let Some(queue) = queues.iter().filter(is_main).min_by_key(|queue| queue.id) else {
                     return Ok((true, "the policy has no queues to move".to_owned()));

@@ -2,9 +2,11 @@
 //!
 //! - `schedule`: what a seed generates; `topology`: the clusters and their policies
 //! - `run`: executes a schedule, with `faults`, `fork`, `partial` and `operations` on a `site`; `relay`: the network between sites
+//! - `archive`: the bucket, its faults, and the restore to a random time
 //! - `goals`: the effects that operations must have
 //! - `workload`: the clients; `ledger`: checks what they saw; `verify`: compares replicas; `checks`: all other checks
 
+mod archive;
 mod checks;
 mod faults;
 mod fork;
@@ -99,6 +101,7 @@ impl Chaos {
         run.sites.iter().flat_map(site::Site::log_tails).for_each(|tail| (self.say)(&tail));
         (self.say)(&format!("failed: {failure}"));
         run.sites.iter_mut().for_each(|site| site.local.keep());
+        run.archive.iter_mut().for_each(|archive| archive.keep(self.say));
         let (path, mut executed) = (run.sites[0].directory().join("schedule.toml"), schedule.clone());
         executed.step.truncate(run.executed);
         drop(run);

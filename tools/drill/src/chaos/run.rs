@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use warren_http_client::model::SitesView;
 
 use super::Chaos;
+use super::archive::{self, Archive};
 use super::ledger::Ledger;
 use super::operations::{Backup, MAX_NODES};
 use super::relay::Relay;
@@ -26,6 +27,8 @@ const DISK_SIZE: u64 = 2 << 30;
 const SPILLING: (&str, &str) = ("node.backlog-memory", "1KiB");
 /// The options that only builds with the chaos drill have.
 const RECENT_OPTIONS: [&str; 3] = ["cluster.snapshot-interval", "node.segment-size", "balancing.retain-moved"];
+/// Why the workload `archive` and its faults are skipped.
+pub(super) const NO_ARCHIVES: &str = "the release that the nodes start with cannot archive";
 
 pub(super) struct Run<'a> {
     pub(super) chaos: &'a Chaos,
@@ -37,6 +40,8 @@ pub(super) struct Run<'a> {
     /// For each site, the URIs that lead to the other one.
     pub(super) peers: Vec<Vec<String>>,
     pub(super) sites: Vec<Site>,
+    /// It is dropped after the nodes that write to it.
+    pub(super) archive: Option<Archive>,
     /// Whether the nodes move the state of a backlog to disk. Earlier releases have no option for it.
     spills: bool,
     /// The number of steps that have begun.
@@ -139,7 +144,14 @@ impl<'a> Run<'a> {
             setup.namespaces = 0;
         }
         let is_recent = supports(&setup.program, &["drill", "chaos"]);
-        let is_known = |(key, _): &(String, String)| is_recent || !RECENT_OPTIONS.contains(&key.as_str());
+        let wants_archive = schedule.workloads.contains(&Workload::Archive);
+        let archives = wants_archive && has_option(&setup.program, archive::INTERVAL);
+        let skipped = (wants_archive && !archives).then(|| ("archive".to_owned(), NO_ARCHIVES.to_owned()));
+        let mut archive = archives.then(|| Archive::start(&chaos.runtime)).transpose()?;
+        setup.settings.extend(archive.iter().flat_map(Archive::settings));
+        let is_known = |(key, _): &(String, String)| {
+            (is_recent || !RECENT_OPTIONS.contains(&key.as_str())) && (archives || !key.starts_with("archive."))
+        };
         setup.settings.extend(schedule.settings.clone().into_iter().filter(is_known));
         let spills = schedule.workloads.contains(&Workload::Idle) && has_option(&setup.program, SPILLING);
         setup.settings.extend(spills.then(|| (SPILLING.0.to_owned(), SPILLING.1.to_owned())));
@@ -148,6 +160,10 @@ impl<'a> Run<'a> {
             setup.settings.push(("cluster.name".to_owned(), (*name).to_owned()));
             let mut site = Site::new(Local::set_up(setup, chaos.say)?, chaos.say);
             site.has_standby = topology == Topology::Standby;
+            if let Some(archive) = &mut archive {
+                site.victims = archive.attach(&site.local, &chaos.runtime)?;
+                site.policies.is_archived = true;
+            }
             Ok::<_, DrillError>(site)
         };
         let sites = topology.sites().iter().map(site).collect::<Result<_, _>>()?;
@@ -176,11 +192,12 @@ impl<'a> Run<'a> {
             relay: Relay::default(),
             peers: Vec::new(),
             sites,
+            archive,
             spills,
             executed: 0,
             applied: 0,
             missing,
-            skipped: BTreeMap::new(),
+            skipped: skipped.into_iter().collect(),
         })
     }
 
@@ -198,6 +215,7 @@ impl<'a> Run<'a> {
             let evidence = self.chaos.await_value("a backlog to spill", || self.sites[0].spilled())?;
             self.sites[0].record(evidence);
         }
+        self.await_offloading()?;
         let (begin, mut tested) = (Instant::now(), Vec::new());
         for step in &self.schedule.step {
             self.executed += 1;
@@ -208,6 +226,7 @@ impl<'a> Run<'a> {
                 self.skipped.insert(step.action.to_string(), reason);
             } else if self.step(step)? {
                 tested.push(step.action);
+                self.archive.iter_mut().for_each(|archive| archive.note(step.action, self.schedule.topology));
                 self.applied += usize::from(!step.action.is_repair());
                 self.chaos.pause(Duration::from_millis(step.pause_ms))?;
             } else {
@@ -237,6 +256,7 @@ impl<'a> Run<'a> {
             Action::Wipe => return self.damage(step, None),
             Action::PartialFailure => return self.fail_partially(step),
             Action::RestoreMajority => return self.restore_majority(step),
+            action if Action::BUCKET_FAULTS.contains(&action) => return self.fault_bucket(step),
             _ => {
                 let site = &mut self.sites[step.site];
                 let is_upgraded = site.nodes().iter().all(|node| site.local.program(&node.name) == self.chaos.program);
@@ -248,6 +268,7 @@ impl<'a> Run<'a> {
 
     pub(super) fn heal(&mut self) -> Result<(), DrillError> {
         self.relay.set_cut(false);
+        self.archive.iter_mut().for_each(Archive::heal);
         self.sites.iter_mut().try_for_each(Site::heal)
     }
 

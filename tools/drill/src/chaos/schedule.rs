@@ -16,6 +16,8 @@ use crate::local::Facility;
 
 /// The most faults between two repairs. More would leave the cluster unavailable for most of a run.
 const MAX_OPEN_FAULTS: usize = 3;
+/// The seeds that are multiples of this number add the workload `archive`.
+const ARCHIVING_SEEDS: u32 = 4;
 /// The pauses after a step in milliseconds, with their weights. The longest exceeds all timeouts between nodes.
 const PAUSES: [(u64, u32); 6] = [(0, 20), (100, 20), (400, 30), (1200, 20), (3500, 9), (35_000, 1)];
 
@@ -82,6 +84,12 @@ pub(super) enum Action {
     FailDisk,
     PartialFailure,
 
+    BucketOutage,
+    BucketDelay,
+    AmbiguousWrite,
+    LoseObject,
+    DamageObject,
+
     FlipLogTail,
     FlipBit,
     MisplaceBlock,
@@ -123,6 +131,9 @@ impl Action {
         Self::FailDisk,
         Self::PartialFailure,
     ];
+    /// The same for the bucket. All belong to every schedule with the workload `archive`.
+    pub(super) const BUCKET_FAULTS: [Self; 5] =
+        [Self::BucketOutage, Self::BucketDelay, Self::AmbiguousWrite, Self::LoseObject, Self::DamageObject];
     const DAMAGE: [Self; 7] = [
         Self::FlipLogTail,
         Self::FlipBit,
@@ -150,6 +161,10 @@ impl Action {
 
     pub(super) const fn is_repair(self) -> bool {
         matches!(self, Self::Heal | Self::Settle)
+    }
+
+    fn needs_repair(self) -> bool {
+        Self::FAULTS.contains(&self) || Self::BUCKET_FAULTS.contains(&self)
     }
 
     fn fits(self, topology: Topology, upgrades: bool) -> bool {
@@ -200,25 +215,31 @@ impl Schedule {
     ) -> Self {
         let random = &mut StdRng::seed_from_u64(seed.into());
         let topology = topology.unwrap_or(Topology::ALL[random.random_range(0..Topology::ALL.len())]);
-        let subset =
-            Workload::ALL.into_iter().filter(|it| random.random_ratio(2, 3) || *it == Workload::Idle).collect();
+        let mut subset: Vec<Workload> =
+            Workload::LOCAL.into_iter().filter(|it| random.random_ratio(2, 3) || *it == Workload::Idle).collect();
+        subset.extend((seed.is_multiple_of(ARCHIVING_SEEDS) && !upgrades).then_some(Workload::Archive));
         let workloads = if workloads.is_empty() { subset } else { workloads.to_vec() };
+        let archives = workloads.contains(&Workload::Archive);
         let settings = [
             ("cluster.snapshot-interval", &["10", "50", "5000"][..]),
             ("node.segment-size", &["1MiB", "4MiB", "32MiB"]),
             ("node.shards", &["1", "2", "3"]),
             ("balancing.retain-moved", &["0s", "5s"]),
+            ("archive.object-size", &["32KiB", "64KiB", "1MiB"]),
+            ("archive.restore-window", &["2m", "7d"]),
         ];
         let pick = |(key, values): (&str, &[&str])| Some((key.to_owned(), (*values.choose(random)?).to_owned()));
-        let settings = settings.into_iter().filter_map(pick).collect();
+        let settings =
+            settings.into_iter().filter(|(key, _)| archives || !key.starts_with("archive.")).filter_map(pick).collect();
 
         let mut actions = [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat();
         actions
             .retain(|it| it.fits(topology, upgrades) && (random.random() || it.is_essential() || *it == Action::Kill));
+        actions.extend(Action::BUCKET_FAULTS.into_iter().filter(|_| archives));
         let (mut step, mut open_faults) = (Vec::new(), 0);
-        let mut push = |action, random: &mut StdRng| {
+        let mut push = |action: Action, random: &mut StdRng| {
             let pause_ms = PAUSES.choose_weighted(random, |pause| pause.1).map_or(0, |pause| pause.0);
-            let pause_ms = if Action::FAULTS.contains(&action) { pause_ms } else { pause_ms.min(1200) };
+            let pause_ms = if action.needs_repair() { pause_ms } else { pause_ms.min(1200) };
             let (site, node) = (random.random_range(0..topology.sites().len()), random.random_range(0..60));
             step.push(Step { action, site, node, choice: random.random_range(0..1_000_000), pause_ms });
         };
@@ -237,7 +258,7 @@ impl Schedule {
                     open_faults = 0;
                 }
             }
-            open_faults += usize::from(Action::FAULTS.contains(&action));
+            open_faults += usize::from(action.needs_repair());
             if open_faults == MAX_OPEN_FAULTS || (open_faults > 0 && random.random()) {
                 push(if random.random() { Action::Heal } else { Action::Settle }, random);
                 open_faults = 0;
@@ -271,11 +292,15 @@ impl Schedule {
 
     fn checked(self) -> Result<Self, DrillError> {
         let misfit = |step: &Step| step.site >= self.topology.sites().len() || !step.action.fits(self.topology, true);
+        let faults_bucket = self.step.iter().any(|step| Action::BUCKET_FAULTS.contains(&step.action));
         match (1..).zip(&self.step).find(|(_, step)| misfit(step)) {
             Some((number, Step { action, site, .. })) => Err(DrillError::Plan(format!(
                 "step {number} does not fit the topology, which has no action '{action}' at site {site}"
             ))),
             None if self.workloads.is_empty() => Err(DrillError::Plan("the schedule has no workloads".to_owned())),
+            None if faults_bucket && !self.workloads.contains(&Workload::Archive) => {
+                Err(DrillError::Plan("bucket faults need the workload 'archive'".to_owned()))
+            }
             None => Ok(self),
         }
     }
@@ -333,6 +358,19 @@ mod tests {
         for action in [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat() {
             assert!(steps.iter().any(|step| step.action == action), "{action}");
         }
+    }
+
+    #[test]
+    fn bucket_faults_come_with_the_archiving_workload() {
+        let faults = |schedule: &Schedule| {
+            Action::BUCKET_FAULTS.map(|fault| schedule.step.iter().any(|step| step.action == fault))
+        };
+        assert_eq!(faults(&Schedule::generate(4, 300, None, &[], false)), [true; 5]);
+        assert_eq!(faults(&Schedule::generate(4, 300, None, &[], true)), [false; 5]);
+        assert_eq!(faults(&Schedule::generate(5, 300, None, &[], false)), [false; 5]);
+        let forced = Schedule::generate(5, 300, None, &[Workload::Archive], false);
+        assert_eq!(faults(&forced), [true; 5]);
+        assert!(Schedule { workloads: vec![Workload::Idle], ..forced }.checked().is_err());
     }
 
     #[test]

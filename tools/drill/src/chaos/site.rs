@@ -13,6 +13,7 @@ use warren_http_client::Client;
 use warren_http_client::model::VerifyRequest;
 use warren_local_cluster::{Node, process};
 
+use super::archive::Victims;
 use super::goals::Operation;
 use super::topology::Policies;
 use super::workload::Endpoint;
@@ -37,6 +38,7 @@ pub(super) struct Site {
     pub(super) damaged: Option<String>,
     /// Incidents are expected from the first damage on, because damage can go unnoticed for long.
     pub(super) was_damaged: bool,
+    pub(super) victims: Victims,
     pub(super) drained: BTreeSet<String>,
     /// Whether the decommissioning of the last node has been requested.
     pub(super) is_shrinking: bool,
@@ -67,7 +69,11 @@ pub(super) fn supports(program: &Path, subcommand: &[&str]) -> bool {
 /// Whether this build of Warren accepts an option with this value.
 pub(super) fn has_option(program: &Path, (key, value): (&str, &str)) -> bool {
     let shown = Command::new(program).args(["config", "show", "--set", &format!("{key}={value}")]).output();
-    shown.is_ok_and(|output| !String::from_utf8_lossy(&output.stderr).contains(&format!("{key}: unknown key")))
+    let section = key.split_once('.').map_or(key, |(section, _)| section);
+    shown.is_ok_and(|output| {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ![key, section].iter().any(|name| errors.contains(&format!("{name}: unknown key")))
+    })
 }
 
 fn last_lines(node: &Node, count: usize) -> String {
@@ -81,13 +87,14 @@ impl Site {
     pub(super) fn new(local: Local, say: fn(&str)) -> Self {
         Self {
             local,
-            policies: Policies { placement: 0, partitions: 2, is_federated: false },
+            policies: Policies { placement: 0, partitions: 2, is_federated: false, is_archived: false },
             repairs: Vec::new(),
             commands: Vec::new(),
             faulty_disks: BTreeSet::new(),
             had_faulty_disk: false,
             damaged: None,
             was_damaged: false,
+            victims: Victims::default(),
             drained: BTreeSet::new(),
             is_shrinking: false,
             is_applying: false,

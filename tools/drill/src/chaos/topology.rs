@@ -4,7 +4,7 @@ use std::fmt::{self, Write};
 
 use serde::{Deserialize, Serialize};
 
-use super::workload::PROBE;
+use super::workload::{OFFLOADED, PROBE};
 
 /// The placements that a cluster alternates between. Each confirms on two disks, and fits any three nodes.
 const PLACEMENTS: [&str; 7] = [
@@ -43,6 +43,7 @@ pub(super) struct Policies {
     pub(super) placement: usize,
     pub(super) partitions: u32,
     pub(super) is_federated: bool,
+    pub(super) is_archived: bool,
 }
 
 impl fmt::Display for Topology {
@@ -86,7 +87,12 @@ impl Topology {
             }
             _ => format!("mode = 'mirror'\n{mirror}"),
         };
-        let mut file = format!("[[policy]]\nname = '{MAIN_POLICY}'\npattern = '.*'\n{mode}\n");
+        let archive = if policies.is_archived { "archive = true\n" } else { "" };
+        let mut file = format!("[[policy]]\nname = '{MAIN_POLICY}'\npattern = '.*'\n{archive}{mode}\n");
+        if policies.is_archived {
+            let head = format!("[[policy]]\nname = '{OFFLOADED}'\npattern = '{OFFLOADED}$'\npriority = 1");
+            let _ = writeln!(file, "{head}\n{archive}local-bytes = '64KiB'\n{mode}");
+        }
         // Unlike some placements, this one can do without any one node.
         let probe = if self.has_witness() {
             mode.clone()
@@ -99,7 +105,7 @@ impl Topology {
                 format!("[[policy]]\nname = '{name}'\npattern = '^{name}$'\napply-to = '{target}'\npriority = 1");
             let _ = writeln!(file, "{head}\n{keys}");
         };
-        add("partitioned", "queues", &format!("partitions = {}\n{mode}", policies.partitions));
+        add("partitioned", "queues", &format!("partitions = {}\n{archive}{mode}", policies.partitions));
         if self == Self::Sites {
             let other = self.sites()[1 - site];
             let shared = |scope: &str| {

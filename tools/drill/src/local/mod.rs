@@ -15,6 +15,7 @@ mod setup;
 mod slow_sync;
 
 use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
@@ -147,6 +148,11 @@ impl Local {
     /// Makes a node run this program from its next start.
     pub(crate) fn install(&mut self, node: &str, program: &Path) {
         self.programs.insert(node.to_owned(), program.to_owned());
+    }
+
+    /// Listens on a loopback address in the namespace of each present or future node, if nodes have namespaces.
+    pub(crate) fn listen_in_namespaces(&self, address: SocketAddr) -> std::io::Result<Vec<TcpListener>> {
+        self.network.as_ref().map_or(Ok(Vec::new()), |network| network.listen_in_all(address))
     }
 
     fn down(&mut self) {

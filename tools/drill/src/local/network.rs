@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
@@ -256,13 +256,28 @@ impl Network {
         }))
     }
 
+    /// Listens on this address in every namespace.
+    pub(super) fn listen_in_all(&self, address: SocketAddr) -> io::Result<Vec<TcpListener>> {
+        (0..self.addresses.len()).map(|node| self.open_in(node, move || TcpListener::bind(address))).collect()
+    }
+
+    /// Opens a socket in a node's namespace. Any thread can then use it.
+    fn open_in<T: Send + 'static>(
+        &self,
+        node: usize,
+        open: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let namespace = self.namespace(node);
+        let thread = std::thread::spawn(move || enter(&namespace).and_then(|()| open()));
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
     /// Sends a probe to a node, from another node or from outside.
     fn send_probe(&self, from: Option<usize>, to: usize) -> Result<Option<Arrival>, FaultError> {
         let bind = |node: Option<usize>| {
             let Some(node) = node else { return Probe::bind(host(self.subnet, HOST_OCTET)) };
-            let (namespace, address) = (self.namespace(node), node_address(self.subnet, node));
-            let thread = std::thread::spawn(move || enter(&namespace).and_then(|()| Probe::bind(address)));
-            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            let address = node_address(self.subnet, node);
+            self.open_in(node, move || Probe::bind(address))
         };
         let send = || bind(from)?.send(&bind(Some(to))?, &bind(None)?, self.max_delay + PROBE_TIMEOUT);
         send().map_err(|error| FaultError::Observation("probe the network", error))

@@ -11,7 +11,8 @@ use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Connection 
 use super::flow::{Client, OPTIONS};
 use crate::chaos::ledger::{Delivery, Message};
 
-const PREFETCH: u16 = 32;
+/// The most unacknowledged deliveries of a consumer.
+pub(in crate::chaos) const PREFETCH: u16 = 32;
 const DIRECT: ShortStr = ShortStr::from_static("amq.direct");
 /// The longest delay of a scheduled message in milliseconds.
 const MAX_DELAY: u64 = 2000;
@@ -37,6 +38,8 @@ pub(super) enum Mode {
     Slow,
     /// The same, for the flow's dead letters.
     SlowDeadLetters,
+    /// Until the faults have ended, falls behind the publisher, but stays connected.
+    Lagging,
     /// Rejects a third of the messages, without recording them.
     Unreliable,
     /// Reads a stream from its start.
@@ -197,9 +200,9 @@ pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), Client
     loop {
         let (deliver, Content { properties, body }) = next_delivery(&mut connection).await?;
         let delivery_tag = deliver.delivery_tag;
-        if matches!(mode, Mode::Slow | Mode::SlowDeadLetters) && !client.running.is_draining() {
+        if matches!(mode, Mode::Slow | Mode::SlowDeadLetters | Mode::Lagging) && !client.running.is_draining() {
             tokio::time::sleep(SLOW.0).await;
-            if client.random.random_ratio(1, SLOW.1) {
+            if mode != Mode::Lagging && client.random.random_ratio(1, SLOW.1) {
                 return Err(connection.socket().failed("disconnected on purpose"));
             }
         }
@@ -217,7 +220,7 @@ pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), Client
     }
 }
 
-fn stream_offset(properties: &Bytes) -> Option<u64> {
+pub(super) fn stream_offset(properties: &Bytes) -> Option<u64> {
     Properties::parse(properties).ok()?.headers()?.get("x-stream-offset")?.as_i64()?.try_into().ok()
 }
 

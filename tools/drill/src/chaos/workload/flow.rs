@@ -124,6 +124,21 @@ impl Running {
         Arc::new(Self { flow, ledger, drain_from, last_error: Mutex::default() })
     }
 
+    /// Enters [`Phase::Drain`].
+    pub(in crate::chaos) fn begin_drain(&self) {
+        let published = self.ledger.lock().published();
+        self.drain_from.send_replace(Some(published));
+    }
+
+    /// Why the drain is not complete yet, if it is not.
+    pub(in crate::chaos) fn undrained(&self) -> Option<String> {
+        if self.has_recovered() {
+            self.ledger.lock().missing()
+        } else {
+            Some("the publisher gets no confirms".to_owned())
+        }
+    }
+
     pub(super) fn is_draining(&self) -> bool {
         self.drain_from.borrow().is_some()
     }

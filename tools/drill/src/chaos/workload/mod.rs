@@ -1,6 +1,7 @@
 //! The clients of the chaos drill. Each protocol's file describes flows, and [`Clients`] keeps them connected.
 
 mod amqp;
+mod archive;
 mod flow;
 mod kafka;
 mod limits;
@@ -24,6 +25,8 @@ use tokio::task::JoinSet;
 use warren_amqp_client::Uri;
 use warren_http_client::Target;
 
+pub(super) use self::amqp::PREFETCH;
+pub(super) use self::archive::{OFFLOADED, restored};
 use self::flow::{Client, Phase, Session};
 pub(super) use self::flow::{Flow, Running};
 pub(super) use self::probe::{PROBE, probe};
@@ -57,10 +60,13 @@ pub enum Workload {
     Kafka,
     /// A persistent session and retained messages.
     Mqtt,
+    /// Two backlogs and a stream that are offloaded to a bucket. It adds bucket faults, and archives the other workloads.
+    Archive,
 }
 
 impl Workload {
-    pub(super) const ALL: [Self; 10] = [
+    /// The workloads that need no bucket.
+    pub(super) const LOCAL: [Self; 10] = [
         Self::Queues,
         Self::Idle,
         Self::Large,
@@ -85,6 +91,7 @@ impl Workload {
             Self::Stream => [vec![queues::stream()], stream::flows()].concat(),
             Self::Kafka => kafka::flows(),
             Self::Mqtt => mqtt::flows(),
+            Self::Archive => archive::flows(),
         }
     }
 }

@@ -3,6 +3,8 @@
 //! A message is published once and never retried, so every duplicate comes from the broker. A message without a
 //! confirm may or may not have been stored, at any later time.
 
+mod past;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -10,6 +12,9 @@ use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use warren_load::{Bodies, STAMP_SIZE, Stamp};
 use warren_replication::plural;
+
+use self::past::Times;
+pub(super) use self::past::{Moment, now};
 
 /// The maximum number of violations that a ledger describes. One bug often causes thousands.
 const MAX_VIOLATIONS: usize = 3;
@@ -86,6 +91,7 @@ pub(super) struct Ledger {
     /// Messages below this sequence number may have been deleted on request.
     deletable_below: u64,
     violations: Vec<String>,
+    times: Times,
 }
 
 /// The body of a message. It is incompressible, and its stamp determines all its bytes.
@@ -102,7 +108,15 @@ fn body(flow: u32, sequence: u64, size: usize) -> Bytes {
 impl Ledger {
     pub(super) fn new(flow: u32, guarantees: Guarantees, copies: usize) -> Self {
         let copies = vec![Vec::new(); copies];
-        Self { flow, guarantees, outcomes: Vec::new(), copies, deletable_below: 0, violations: Vec::new() }
+        Self {
+            flow,
+            guarantees,
+            outcomes: Vec::new(),
+            copies,
+            deletable_below: 0,
+            violations: Vec::new(),
+            times: Times::default(),
+        }
     }
 
     /// The number of messages so far, which is the next sequence number.
@@ -127,11 +141,13 @@ impl Ledger {
     pub(super) fn publish(&mut self, size: usize) -> Message {
         let sequence = self.published();
         self.outcomes.push(Outcome::Unknown);
+        self.times.sent.push(now());
         Message { sequence, key: self.key(sequence), body: body(self.flow, sequence, size) }
     }
 
     pub(super) fn confirm(&mut self, sequence: u64) {
         self.outcomes[sequence as usize] = Outcome::Confirmed;
+        self.times.confirmed.entry(sequence).or_insert_with(now);
     }
 
     /// Records that a message must never be delivered.
@@ -162,10 +178,19 @@ impl Ledger {
         match stamp {
             Some(stamp) if stamp.run == self.flow && stamp.sequence < self.published() => {
                 self.copies[copy].push((stamp.sequence, delivery));
+                if !matches!(delivery, Delivery::At(_)) {
+                    self.times.consumed.push((stamp.sequence, now()));
+                }
             }
             Some(_) => self.violate("received a message of another flow".to_owned()),
             None => self.violate("received a corrupt message".to_owned()),
         }
+    }
+
+    /// The offset after the highest one that a copy has received.
+    pub(super) fn next_offset(&self, copy: usize) -> u64 {
+        let next = |(_, delivery): &(u64, Delivery)| if let Delivery::At(offset) = delivery { offset + 1 } else { 0 };
+        self.copies[copy].iter().map(next).max().unwrap_or(0)
     }
 
     /// A ledger with the outcomes so far and one empty copy, to check a backup that begins now.

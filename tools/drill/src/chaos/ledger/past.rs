@@ -1,0 +1,140 @@
+//! Compares a restored queue with the ledger's state at an earlier time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use super::{Delivery, Ledger};
+use crate::chaos::workload::PREFETCH;
+
+/// The time of this process in milliseconds since 1970. Clock faults do not affect it.
+pub(in crate::chaos) fn now() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)
+}
+
+/// The times of a flow's events, from [`now`].
+#[derive(Debug, Default)]
+pub(super) struct Times {
+    /// By sequence number.
+    pub(super) sent: Vec<u64>,
+    /// By sequence number.
+    pub(super) confirmed: BTreeMap<u64, u64>,
+    /// The sequence number and the time of each delivery whose acknowledgement removes the message.
+    pub(super) consumed: Vec<(u64, u64)>,
+}
+
+/// The bounds of a restore's time, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::chaos) struct Moment {
+    /// The restore includes the acknowledgements that were committed before this time.
+    pub(in crate::chaos) settled: u64,
+    /// It includes the publishes before this time.
+    pub(in crate::chaos) earliest: u64,
+    /// It includes no event after this time.
+    pub(in crate::chaos) latest: u64,
+}
+
+/// The numbers of messages that a restore had to contain or omit.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::chaos) struct Checked {
+    pub(in crate::chaos) live: usize,
+    pub(in crate::chaos) acknowledged: usize,
+    pub(in crate::chaos) later: usize,
+}
+
+impl Times {
+    /// The messages whose acknowledgements were committed before `time`.
+    ///
+    /// An acknowledgement has no reply, and a fault can delay or lose it. It was not lost if the message never came
+    /// again. It has reached the leader once deliveries beyond the prefetch limit arrive, and is committed with the next
+    /// publish.
+    fn acknowledged(&self, time: u64) -> BTreeSet<u64> {
+        let last = self.confirmed.iter().rfind(|(_, confirmed)| **confirmed < time);
+        let sent = last.map_or(0, |(sequence, _)| self.sent[*sequence as usize]);
+        let count = self.consumed.partition_point(|(_, at)| *at < sent).saturating_sub(2 * usize::from(PREFETCH));
+        let sequences = |part: &[(u64, u64)]| part.iter().map(|it| it.0).collect::<BTreeSet<u64>>();
+        &sequences(&self.consumed[..count]) - &sequences(&self.consumed[count..])
+    }
+}
+
+impl Ledger {
+    /// An empty ledger for a restored queue. It accepts this flow's messages, and continues their sequence numbers.
+    pub(in crate::chaos) fn continued(&self) -> Self {
+        let mut ledger = Self::new(self.flow, self.guarantees, 1);
+        ledger.extend_to(self.published());
+        ledger
+    }
+
+    /// Checks the complete deliveries of a restored queue. The original queue must have been drained.
+    pub(in crate::chaos) fn check_restored(&self, restored: &Self, moment: Moment) -> Result<Checked, String> {
+        let Times { sent, confirmed, consumed } = &self.times;
+        let acknowledged = self.times.acknowledged(moment.settled);
+        let is_offset = |(_, delivery): &&(u64, Delivery)| matches!(delivery, Delivery::At(_));
+        let offsets: BTreeMap<u64, Delivery> = self.copies[0].iter().filter(is_offset).copied().collect();
+        let (mut found, mut previous) = (BTreeSet::new(), None);
+        for &(sequence, delivery) in restored.copies[0].iter().filter(|it| it.0 < self.published()) {
+            let problem = if !found.insert(sequence) {
+                "twice"
+            } else if sent[sequence as usize] > moment.latest {
+                "although it was sent later"
+            } else if acknowledged.contains(&sequence) {
+                "although it had been acknowledged"
+            } else if confirmed.contains_key(&sequence) && previous.replace(sequence) > Some(sequence) {
+                "out of order"
+            } else if offsets.get(&sequence).is_some_and(|original| *original != delivery) {
+                "at another offset"
+            } else {
+                continue;
+            };
+            return Err(format!("message {sequence} was restored {problem}"));
+        }
+        let delivered: BTreeSet<u64> = consumed.iter().filter(|it| it.1 <= moment.latest).map(|it| it.0).collect();
+        let live = confirmed.iter().filter(|(sequence, at)| **at < moment.earliest && !delivered.contains(sequence));
+        if let Some((sequence, at)) = live.clone().find(|(sequence, _)| !found.contains(sequence)) {
+            let lead = moment.earliest - at;
+            return Err(format!("message {sequence} is missing although it was confirmed at least {lead} ms earlier"));
+        }
+        let later = sent.iter().filter(|at| **at > moment.latest).count();
+        Ok(Checked { live: live.count(), acknowledged: acknowledged.len(), later })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::ledger::Guarantees;
+
+    /// Message `n` is sent at `n`, confirmed at `n + 1`, and consumed at `n + 100`. Message 7 comes again at the end.
+    fn check(restored: impl IntoIterator<Item = u64>) -> Result<Checked, String> {
+        let mut ledger = Ledger::new(1, Guarantees::QUEUE, 1);
+        ledger.extend_to(400);
+        ledger.times = Times {
+            sent: (0..400).collect(),
+            confirmed: (0..400).map(|n| (n, n + 1)).collect(),
+            consumed: (0..400).map(|n| (n, n + 100)).chain([(7, 500)]).collect(),
+        };
+        let mut copy = ledger.continued();
+        copy.copies[0].extend(restored.into_iter().map(|sequence| (sequence, Delivery::Redelivered)));
+        ledger.check_restored(&copy, Moment { settled: 266, earliest: 290, latest: 310 })
+    }
+
+    #[test]
+    fn messages_near_the_time_and_those_with_a_lost_acknowledgement_are_optional() {
+        let expected = Ok(Checked { live: 78, acknowledged: 99, later: 89 });
+        assert_eq!(check(211..=288), expected);
+        assert_eq!(check([7].into_iter().chain(100..=310)), expected);
+    }
+
+    #[test]
+    fn each_anomaly_of_a_restore_is_reported() {
+        for (result, expected) in [
+            (check(212..=288), "211 is missing"),
+            (check(211..=287), "288 is missing"),
+            (check(211..=311), "311 was restored although it was sent later"),
+            (check(99..=288), "99 was restored although it had been acknowledged"),
+            (check((211..=288).chain([288])), "288 was restored twice"),
+            (check((211..=288).chain([210])), "210 was restored out of order"),
+        ] {
+            assert!(result.as_ref().is_err_and(|error| error.contains(expected)), "{result:?}");
+        }
+    }
+}
