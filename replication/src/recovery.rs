@@ -1,6 +1,8 @@
 //! Restores a replica's log and queue state from the store at startup. Unreadable data is recorded as damage (§5.4).
 //! Only data that is readable but invalid is an error.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::checkpoint::{Checkpoint, CheckpointError};
@@ -10,7 +12,7 @@ use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
 use crate::record::{self, Entry, Record, RecordError};
 use crate::settings::Settings;
-use crate::types::{Boot, Epoch, Index, Position, QueueId};
+use crate::types::{Boot, Epoch, Index, Offset, Position, QueueId};
 
 /// A stored log is invalid, or was written by a later version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -116,10 +118,17 @@ impl Recovery {
         if self.log.span() <= VERIFIED_BYTES { Index(0) } else { self.first() }
     }
 
-    /// The entry before the first one that the log holds.
+    /// The entries that the store lacks, and that may hold live messages from this offset on (§7.3).
+    #[must_use]
+    pub fn offloaded(&self, from: Offset) -> Range<Index> {
+        let archived = self.queue_state.archive().map_or(Index(0), |archive| archive.base().next());
+        self.log.locate(from).max(archived)..self.log.local_base().next()
+    }
+
+    /// The entry before the first one that the store holds.
     #[cfg(test)]
     pub(crate) fn base(&self) -> Index {
-        self.log.base().index
+        self.log.local_base()
     }
 
     /// The queue state in the checkpoint.

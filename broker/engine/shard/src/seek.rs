@@ -1,7 +1,8 @@
 //! Finds one message in a queue's log by reading sequentially until its entry is reached.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::Index;
+use warren_replication::replica::Replica;
+use warren_replication::types::{Index, Offset};
 
 /// The next read of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub(crate) struct Seek {
     /// The number of the pending read, and the offset that it looks for.
     reading: Option<(u64, u64)>,
     next: Option<(Index, u64)>,
+    /// The first entry of the last read, and the offset that it looked for, if the bucket has not served it.
+    interrupted: Option<(Index, u64)>,
 }
 
 impl Seek {
@@ -28,6 +31,23 @@ impl Seek {
     /// Where to continue if the last read did not reach the message. Returned only once.
     pub(crate) fn next(&mut self) -> Option<ReadTarget> {
         self.next.take().map(|(index, offset)| ReadTarget::Index(index, offset))
+    }
+
+    /// The read from entry `first` on has returned nothing, because that entry is offloaded.
+    pub(crate) fn interrupt(&mut self, request: u64, first: Index) {
+        self.interrupted = self.reading.filter(|(asked, _)| *asked == request).map(|(_, want)| (first, want));
+    }
+
+    /// The entry at which the read of a target begins. An interrupted search resumes, because with a slow bucket it
+    /// might never get from the last mark to its message in one attempt.
+    pub(crate) fn first_entry(&mut self, wanted: ReadTarget, replica: &Replica) -> Index {
+        let (known, offset) = match wanted {
+            ReadTarget::Offset(offset) => (Index(0), offset),
+            ReadTarget::Index(index, offset) => (index, offset),
+        };
+        let resumed = self.interrupted.take().filter(|(_, want)| *want <= offset).map_or(known, |(index, _)| index);
+        // The offset may be far ahead, and the entry may have been released since.
+        known.max(resumed).max(replica.locate(Offset(offset)))
     }
 
     /// The read was started under this number.

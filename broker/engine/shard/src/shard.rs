@@ -1,6 +1,7 @@
 //! A shard passes each input to its queue, puts all writes of a turn under one ticket, and handles the inputs that
 //! concern many queues: links, membership and the lease.
 
+mod archive;
 mod invariants;
 mod links;
 mod partitions;
@@ -70,6 +71,8 @@ pub struct Shard {
     gathering: Vec<QueueId>,
     due: Option<Moment>,
     actions: Vec<Action>,
+    /// See [`Self::take_archive_changes`].
+    archive_changes: BTreeSet<QueueId>,
 }
 
 impl Shard {
@@ -97,6 +100,7 @@ impl Shard {
             gathering: Vec::new(),
             due: None,
             actions: Vec::new(),
+            archive_changes: BTreeSet::new(),
         }
     }
 
@@ -208,6 +212,9 @@ impl Shard {
             };
             local.finish(&mut turn);
             invariants::assert_positions(*queue, local);
+            if local.may_have_changed_archive() {
+                self.archive_changes.insert(*queue);
+            }
             if local.used.replace(now).is_none() {
                 self.awake.push_back((now, *queue));
             }
@@ -355,6 +362,9 @@ impl Shard {
             Input::Follow(queue, update) => {
                 self.with_existing(queue, effects, |local, turn| local.follow(*update, turn))
             }
+            Input::Archive(queue, epoch, change) => {
+                self.with_existing(queue, effects, |local, turn| local.change_archive(epoch, &change, turn))
+            }
             Input::Read { request, entries } => {
                 effects.reads.extend(self.reads.next_background(request));
                 let Some(asked) = self.reads.answered(request) else { return };
@@ -379,6 +389,7 @@ impl Shard {
                 self.delete_partition(queue);
                 if let Some(local) = self.queues.remove(&queue) {
                     self.timers.cancel(queue, local.timer);
+                    self.archive_changes.extend(local.has_archive_progress.then_some(queue));
                     self.with_turn(queue, effects, |_, turn| local.deleted(turn));
                 }
             }

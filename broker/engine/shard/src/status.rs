@@ -11,7 +11,7 @@ use crate::leader::queue::{Backlog, Blocker};
 use crate::leader::stream::Stream;
 use crate::local_queue::{LocalQueue, LocalReplica};
 use crate::sleeper::Sleeper;
-use crate::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
+use crate::step::{ArchiveStatus, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 
 /// The part of a status that changes only in a turn. A sleeping queue caches it, because all queues are polled every
 /// few seconds.
@@ -20,6 +20,7 @@ pub(crate) struct Summary {
     counts: Counts,
     live_log: u64,
     log_bytes: u64,
+    archive: Option<ArchiveStatus>,
     tables: Tables,
     deferred: u64,
     groups: u64,
@@ -51,6 +52,7 @@ impl Summary {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
             live_log: replica.map_or(0, live_log),
             log_bytes: replica.map_or(0, log_bytes),
+            archive: local.archive_status(),
             tables: replica.and_then(|replica| replica.queue_state().notes()).map(tables).unwrap_or_default(),
             deferred: leader.map_or(0, |leader| leader.deferred_count()),
             groups: leader.and_then(|leader| leader.queue()).map_or(0, Queue::group_count),
@@ -169,6 +171,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
         bytes,
         stored: bytes.max(summary.live_log),
         log_bytes: summary.log_bytes,
+        archive: summary.archive,
         tables: summary.tables,
         deferred: summary.deferred,
         groups: summary.groups,

@@ -1,6 +1,7 @@
 //! The inputs of a shard, and the effects of its turns.
 
 mod alarm;
+mod archive;
 mod channel;
 mod job;
 mod listing;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Reason, Rules};
 use warren_queue_messages::{ConsumerKey, QueueMessage};
+use warren_replication::archive::{Change, Run};
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
@@ -26,6 +28,7 @@ use warren_replication::types::{
 
 use crate::standby::Update;
 pub use alarm::{AlarmKind, IncidentKind};
+pub use archive::{ArchiveProgress, ArchiveStatus};
 pub use channel::{Local, Refusal, ToChannel};
 pub use listing::{Listed, MessageState, Selection};
 pub use status::{BacklogStatus, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
@@ -90,6 +93,8 @@ pub enum Input {
     /// An operator deletes these messages, or has moved them. It is ignored unless this process leads the queue and may
     /// deliver, so the sender repeats it until [`Shard::list`](crate::Shard::list) no longer has them.
     Remove(QueueId, Vec<Offset>, Exit),
+    /// Proposes a change of the queue's archive (§7). It is ignored unless this process leads the queue in this epoch.
+    Archive(QueueId, Epoch, Change),
     /// Answer to a [`ReadRequest`].
     Read {
         /// [`ReadRequest::request`].
@@ -197,6 +202,9 @@ pub struct ReadRequest {
     pub max_bytes: usize,
     /// Set if the entries are for a mirror that is not in sync.
     pub mirror: Option<CatchUp>,
+    /// Set if `first` is offloaded, so that the bucket must serve the read (§7.4). After a failure, the driver waits and
+    /// then answers without entries. The shard asks again if it still needs them.
+    pub run: Option<Run>,
 }
 
 /// The mirror that a read is for.

@@ -133,7 +133,9 @@ impl Sampler {
         let last = self.last_statuses();
         let weigh = |status: &QueueStatus| {
             let Rates { publish, deliver, .. } = self.rates(status.queue);
-            (status.queue, Weight { bytes: status.bytes, rate: (publish + deliver).round() as u64 })
+            // A move copies only the local entries.
+            let bytes = status.archive.map_or(status.bytes, |archive| status.bytes.min(archive.local_bytes));
+            (status.queue, Weight { bytes, rate: (publish + deliver).round() as u64 })
         };
         Weights::summarize(last.iter().filter(|status| status.leading).map(weigh).collect())
     }

@@ -1,5 +1,7 @@
 //! The interfaces through which the service reaches queues and other nodes.
 
+use std::time::Instant;
+
 use warren_broker::shard::Shards;
 use warren_broker::storage::backup::Saved;
 use warren_replication::types::{NodeId, QueueId};
@@ -16,8 +18,15 @@ pub trait Replicas: Send + Sync {
     /// See [`Shards::snapshot`].
     fn snapshot(&self, query: Query) -> BoxFuture<'_, Option<Snapshot>>;
 
-    /// See [`Shards::read_live`]. Blocks on the disk.
-    fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> (Vec<Saved>, bool);
+    /// See [`Shards::read_live`]. Blocks.
+    fn read_live(
+        &self,
+        queue: QueueId,
+        contents: &Contents,
+        from: u64,
+        budget: &mut usize,
+        deadline: Instant,
+    ) -> (Vec<Saved>, bool);
 
     /// See [`Shards::follow`].
     fn follow(&self, queue: QueueId, update: Update);
@@ -32,8 +41,15 @@ impl Replicas for Shards {
         Box::pin(Self::snapshot(self, query))
     }
 
-    fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> (Vec<Saved>, bool) {
-        Self::read_live(self, queue, contents, from, budget)
+    fn read_live(
+        &self,
+        queue: QueueId,
+        contents: &Contents,
+        from: u64,
+        budget: &mut usize,
+        deadline: Instant,
+    ) -> (Vec<Saved>, bool) {
+        Self::read_live(self, queue, contents, from, budget, deadline)
     }
 
     fn follow(&self, queue: QueueId, update: Update) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,8 @@ use crate::versions::Known;
 pub(crate) const PAGE: usize = 1_000;
 /// About how many bytes of logs a node reads for one response.
 const BUDGET: usize = 4 << 20;
+/// How long a response waits for offloaded entries. All other queues wait with it.
+const BUCKET_WAIT: Duration = Duration::from_millis(100);
 
 /// A standby's request.
 #[derive(Debug, Serialize, Deserialize)]
@@ -187,11 +190,11 @@ async fn read_local(
     let queries = wanted.iter().take(PAGE).enumerate().map(query).collect();
     let found = std::iter::zip(wanted, snapshot::take(&*replicas, queries).await).enumerate();
     let reading = tokio::task::spawn_blocking(move || {
-        let mut budget = BUDGET;
+        let (mut budget, deadline) = (BUDGET, Instant::now() + BUCKET_WAIT);
         let original = |(nth, (wanted, snapshot)): (usize, (QueueRequest, Option<Snapshot>))| {
             let mut snapshot = snapshot?;
             snapshot.state.take_if(|state| digests.get(&nth) == Some(&snapshot::digest(state)));
-            Some(read(&*replicas, wanted, known.get(&nth), snapshot, &mut budget))
+            Some(read(&*replicas, wanted, known.get(&nth), snapshot, &mut budget, deadline))
         };
         found.map(original).collect()
     });
@@ -227,11 +230,12 @@ fn read(
     known: Option<&Known>,
     snapshot: Snapshot,
     budget: &mut usize,
+    deadline: Instant,
 ) -> Original {
     let (QueueRequest { queue, from, has_room, is_room }, Snapshot { contents, state, saved }) = (wanted, snapshot);
     let (mut messages, now) = (BytesMut::new(), clock::wall());
     let (found, is_complete) =
-        if has_room { replicas.read_live(queue, &contents, from, budget) } else { (Vec::new(), false) };
+        if has_room { replicas.read_live(queue, &contents, from, budget, deadline) } else { (Vec::new(), false) };
     for saved in found {
         match is_room {
             true => encode_aged(saved, now, known.is_some(), &mut messages),

@@ -1,5 +1,6 @@
 //! One comparison of a queue's replicas. The leader chooses a committed entry. Each replica derives its live offsets
-//! at that entry from its disk, and then the logs up to it are merged page by page.
+//! at that entry from its disk, and then the logs up to it are merged page by page. Finally the leader reads its
+//! offloaded entries from the bucket.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -61,6 +62,8 @@ impl Placement {
 pub(crate) enum Skipped {
     Unreachable(PeerError),
     Unreadable(String),
+    /// An offloaded entry is missing or damaged.
+    Lost(String),
     NoReplica,
     NoLeader,
     Lagging,
@@ -108,6 +111,8 @@ struct Cursor {
     /// The entries that follow `entries`.
     next: Index,
     last: Index,
+    /// The replica may lack the entries up to this one, because the bucket has them.
+    offloaded: Index,
     /// If not set, the replica only checks its disk.
     is_compared: bool,
 }
@@ -146,6 +151,7 @@ impl<'a> Comparison<'a> {
             tokio::time::sleep(STATE_DELAY).await;
         }
         this.compare_logs().await;
+        this.check_offloaded().await;
         for (pair, [one, other]) in pairs(&states) {
             if one != other {
                 this.outcome.differences.entry(pair).or_insert((one.position.index, Difference::LiveOffsets));
@@ -189,8 +195,8 @@ impl<'a> Comparison<'a> {
             };
             should_retry |= is_checkpoint_damaged || report.state == StateAt::Passed;
             let last = at.map_or(report.durable, |at| at.index);
-            self.cursors
-                .insert(node, Cursor { entries: VecDeque::new(), next: Index(1), last, is_compared: at.is_some() });
+            let (entries, is_compared) = (VecDeque::new(), at.is_some());
+            self.cursors.insert(node, Cursor { entries, next: Index(1), last, offloaded: Index(0), is_compared });
             if let (Some(_), StateAt::Known(state)) = (at, report.state) {
                 if Some(node) == placement.leader {
                     self.live = state.live.iter().cloned().collect();
@@ -213,7 +219,8 @@ impl<'a> Comparison<'a> {
                 if entry.is_some() {
                     result.is_intact(index);
                 }
-                if cursor.is_compared && !result.damaged.contains(index.0) {
+                let is_offloaded = entry.is_none() && index <= cursor.offloaded;
+                if cursor.is_compared && !is_offloaded && !result.damaged.contains(index.0) {
                     entries.insert(*node, entry);
                 }
             }
@@ -234,6 +241,18 @@ impl<'a> Comparison<'a> {
                     };
                 self.outcome.differences.extend(difference.map(|difference| (pair, (index, difference))));
             }
+        }
+    }
+
+    /// All replicas share the offloaded entries, so only the leader reads them.
+    async fn check_offloaded(&mut self) {
+        let Some(leader) = self.placement.leader else { return };
+        let (mut first, mut last) = (Index(1), self.cursors.get(&leader).map_or(Index(0), |cursor| cursor.offloaded));
+        while first <= last {
+            let request = Request::Offloaded { queue: self.queue, first };
+            let Some((_, Reply::Entries(page))) = self.ask([(leader, request)]).await.pop() else { return };
+            self.result(leader).add(&page.findings);
+            (first, last) = (page.next, last.min(page.offloaded));
         }
     }
 
@@ -262,7 +281,7 @@ impl<'a> Comparison<'a> {
             self.is_live_current = false;
             for (node, reply) in self.ask(requests).await {
                 let (Reply::Entries(page), Some(cursor)) = (reply, self.cursors.get_mut(&node)) else { continue };
-                (cursor.entries, cursor.next) = (page.entries.into(), page.next);
+                (cursor.entries, cursor.next, cursor.offloaded) = (page.entries.into(), page.next, page.offloaded);
                 self.result(node).add(&page.findings);
             }
         }
@@ -303,6 +322,7 @@ impl<'a> Comparison<'a> {
             self.result(node).skipped = Some(match reply {
                 Ok(Reply::NoReplica) => Skipped::NoReplica,
                 Ok(Reply::Failed(reason)) => Skipped::Unreadable(reason),
+                Ok(Reply::Lost(reason)) => Skipped::Lost(reason),
                 Err(error) => Skipped::Unreachable(error),
                 Ok(reply) => {
                     replies.push((node, reply));

@@ -58,6 +58,7 @@ fn verdict(result: &ReplicaResult, differs: bool) -> (ReplicaVerdict, String) {
         _ if !result.damaged.is_empty() => {
             (ReplicaVerdict::Damaged, format!("no other replica has repaired {} yet", entries(&result.damaged)))
         }
+        Some(lost @ Skipped::Lost(_)) => (ReplicaVerdict::Damaged, reason(lost)),
         _ if differs => (ReplicaVerdict::Different, "it differs from another replica".to_owned()),
         Some(skipped) => (ReplicaVerdict::NotVerified, reason(skipped)),
         None if !result.repaired.is_empty() => {
@@ -79,6 +80,7 @@ fn reason(skipped: &Skipped) -> String {
     match skipped {
         Skipped::Unreachable(error) => format!("the node {error}"),
         Skipped::Unreadable(reason) => format!("the node cannot read it: {reason}"),
+        Skipped::Lost(reason) => format!("the node {reason}"),
         Skipped::NoReplica => "the node does not have the replica yet".to_owned(),
         Skipped::NoLeader => "its checksums are valid, but no leader is available for the comparison".to_owned(),
         Skipped::Lagging => "its checksums are valid, but it lags behind the leader".to_owned(),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use warren_broker::storage::integrity::{EntryPage, Inspector, StateReport};
+use warren_broker::storage::offloaded::OffloadedError;
 use warren_replication::types::{Index, Position, QueueId};
 
 /// A request about one replica.
@@ -26,6 +27,13 @@ pub enum Request {
         /// Whether each message gets a digest.
         with_messages: bool,
     },
+    /// See [`Inspector::offloaded`].
+    Offloaded {
+        /// The queue.
+        queue: QueueId,
+        /// The first index.
+        first: Index,
+    },
 }
 
 /// The reply to a [`Request`].
@@ -34,17 +42,19 @@ pub enum Request {
 pub enum Reply {
     /// The reply to [`Request::State`].
     State(StateReport),
-    /// The reply to [`Request::Entries`].
+    /// The reply to [`Request::Entries`] and [`Request::Offloaded`].
     Entries(EntryPage),
     /// The node has no replica of the queue.
     NoReplica,
     /// The node cannot read the replica, for this reason.
     Failed(String),
+    /// An offloaded entry is missing or damaged, as described.
+    Lost(String),
 }
 
 /// The replicas on this node.
 pub trait LocalReplicas: Send + Sync {
-    /// Answers a request. Blocks on the disk.
+    /// Answers a request. Blocks on the disk or the bucket.
     fn inspect(&self, request: Request) -> Reply;
 }
 
@@ -55,6 +65,11 @@ impl LocalReplicas for Inspector {
             Request::Entries { queue, first, last, with_messages } => {
                 self.entries(queue, first..=last, with_messages).map(|page| page.map(Reply::Entries))
             }
+            Request::Offloaded { queue, first } => match self.offloaded(queue, first) {
+                Ok(page) => Ok(page.map(Reply::Entries)),
+                Err(error @ OffloadedError::Lost(..)) => return Reply::Lost(error.to_string()),
+                Err(error) => return Reply::Failed(error.to_string()),
+            },
         };
         reply.map_or_else(|error| Reply::Failed(error.to_string()), |reply| reply.unwrap_or(Reply::NoReplica))
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use warren_broker::storage::integrity::{EntryDigest, EntryPage, Findings, LiveOffsets, StateAt, StateReport};
-use warren_http_client::model::ReplicaVerdict::{self, Different, NotVerified, Verified};
+use warren_http_client::model::ReplicaVerdict::{self, Damaged, Different, NotVerified, Verified};
 use warren_message::Message;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record::{self, Entry, Layout, Record};
@@ -46,6 +46,9 @@ struct Queue {
     pages: AtomicU64,
     /// If set, the epoch increases whenever it is read.
     epochs: Option<AtomicU64>,
+    /// The last entry that each node has offloaded, and an entry that the bucket has lost.
+    offloaded: [u64; 3],
+    lost: Option<Index>,
 }
 
 fn live(ranges: &[(u64, u64)]) -> StateAt {
@@ -60,7 +63,15 @@ impl Queue {
     fn new() -> Self {
         let entries = || (1..=6).map(|index| (index, entry(index, 1, 0))).collect();
         let replicas = (1..=3).map(|node| (node, Replica { entries: entries(), state: live(&[(6, 9), (10, 14)]) }));
-        Self { replicas: replicas.collect(), may_lack_bodies: false, live_later: None, pages: 0.into(), epochs: None }
+        Self {
+            replicas: replicas.collect(),
+            may_lack_bodies: false,
+            live_later: None,
+            pages: 0.into(),
+            epochs: None,
+            offloaded: [0; 3],
+            lost: None,
+        }
     }
 
     fn node(&mut self, node: u64) -> &mut Replica {
@@ -90,6 +101,7 @@ impl Replicas for Queue {
     }
 
     fn inspect(&self, node: NodeId, request: Request) -> BoxFuture<'static, Result<Reply, PeerError>> {
+        let offloaded = Index(self.offloaded[node.0 as usize - 1]);
         let reply = self.replicas.get(&node.0).ok_or(PeerError::Down).map(|replica| match request {
             Request::State { .. } => {
                 let later = self.live_later.clone().filter(|_| self.pages.load(Relaxed) > 0);
@@ -103,8 +115,15 @@ impl Replicas for Queue {
                 let entries: Vec<_> =
                     entries.map(|(_, entry)| EntryDigest::of(entry, with_messages).unwrap()).collect();
                 let next = entries.last().map_or(last, |entry| entry.index).next();
-                Reply::Entries(EntryPage { entries, next, findings: Findings::default() })
+                Reply::Entries(EntryPage { entries, next, offloaded, findings: Findings::default() })
             }
+            Request::Offloaded { first, .. } if Some(first) == self.lost => Reply::Lost(String::new()),
+            Request::Offloaded { first, .. } => Reply::Entries(EntryPage {
+                entries: vec![],
+                next: first.next(),
+                offloaded,
+                findings: Findings::default(),
+            }),
         });
         Box::pin(async { reply })
     }
@@ -117,6 +136,16 @@ async fn different_bases_and_compacted_forms_are_equal() {
     queue.node(2).entries.retain(|index, _| *index > 2);
     queue.node(3).entries.insert(4, compacted(&entry(4, 1, 0)));
     assert_eq!(queue.verify().await, (vec![Verified; 3], vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn offloaded_entries_are_checked_in_the_bucket_by_the_leader() {
+    let mut queue = Queue { offloaded: [4, 0, 5], ..Queue::new() };
+    queue.node(1).entries.retain(|index, _| *index > 4);
+    queue.node(3).entries.retain(|index, _| *index > 5);
+    assert_eq!(queue.verify().await, (vec![Verified; 3], vec![]));
+    queue.lost = Some(Index(4));
+    assert_eq!(queue.verify().await, (vec![Damaged, Verified, Verified], vec![]));
 }
 
 #[tokio::test(start_paused = true)]

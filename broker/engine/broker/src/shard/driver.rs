@@ -239,7 +239,7 @@ impl Driver {
             }
             Mail::Inspect(inspect) => {
                 self.turn();
-                inspect(&self.shard);
+                inspect(&mut self.shard);
             }
             Mail::Stop => {}
         }
@@ -297,7 +297,10 @@ impl Driver {
         self.reply(&mut replies);
         (self.effects.messages, self.effects.replies) = (reusable(messages), reusable(replies));
         for request in reads {
-            self.readers.read(self.number, request);
+            match request.run.and_then(|_| self.shard.stored_log(request.queue)) {
+                Some(log) => self.readers.read_offloaded(self.number, &request, log),
+                None => self.readers.read(self.number, request),
+            }
         }
         for job in jobs {
             self.readers.run(self.number, job);

@@ -9,15 +9,14 @@ use warren_message::Message;
 use warren_replication::record;
 use warren_replication::replica::StoredLog;
 use warren_replication::types::{Index, QueueId};
-use warren_store::StoreError;
 
 use super::Shards;
-use crate::storage::integrity::LogReader;
+use crate::storage::integrity::{LogReader, ReadError};
 
 /// The size of one read of the log, in bytes. A read returns at least one entry.
 pub(super) const READ_BYTES: usize = 1 << 20;
-/// How long to wait for the repair of an entry. The node that forwarded the request waits a little longer.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a repair or the bucket. The node that forwarded the request waits a little longer.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message that was found, and when it was stored, in milliseconds since 1970.
 pub(super) type Found = (Message, u64);
@@ -28,11 +27,12 @@ impl Shards {
         &self,
         queue: QueueId,
         log: StoredLog,
-        read: impl FnOnce(LogReader<'_>) -> Result<T, StoreError> + Send + 'static,
+        read: impl FnOnce(LogReader<'_>) -> Result<T, ReadError> + Send + 'static,
     ) -> Option<T> {
         let shards = self.clone();
         let reading = tokio::task::spawn_blocking(move || {
-            read(LogReader::new(&*shards.inner.store, &shards, queue, log).with_repair_timeout(REPAIR_TIMEOUT))
+            let reader = LogReader::new(&*shards.inner.store, &shards, queue, log);
+            read(reader.with_repair_timeout(TIMEOUT).with_bucket_timeout(TIMEOUT))
         });
         reading.await.ok()?.ok()
     }
@@ -45,7 +45,7 @@ pub(super) fn look_up<T>(
     wanted: impl IntoIterator<Item = T>,
     place: impl Fn(&T) -> (u64, Index),
     mut visit: impl FnMut(T, Option<Found>) -> ControlFlow<()>,
-) -> Result<(), StoreError> {
+) -> Result<(), ReadError> {
     // One read serves all messages that are close together.
     let (mut window, mut next) = (VecDeque::<(u64, Found)>::new(), Index(0));
     for item in wanted {

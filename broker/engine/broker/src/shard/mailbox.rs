@@ -31,7 +31,7 @@ pub(super) enum Mail {
     /// A request for the status of these queues, or of all.
     Status(Option<Vec<QueueId>>, oneshot::Sender<Vec<QueueStatus>>),
     /// Runs a closure on the shard, after all earlier items have taken effect.
-    Inspect(Box<dyn FnOnce(&Shard) + Send>),
+    Inspect(Box<dyn FnOnce(&mut Shard) + Send>),
     /// Stops the task.
     Stop,
 }
@@ -53,12 +53,12 @@ impl Mailbox {
         let _ = self.sender.send(mail);
     }
 
-    /// Runs a read-only closure on the shard; `None` if it has stopped. The request is sent before the future is
+    /// Runs a query on the shard; `None` if it has stopped. The request is sent before the future is
     /// polled.
     pub(super) fn inspect<T, F>(&self, query: F) -> impl Future<Output = Option<T>> + use<T, F>
     where
         T: Send + 'static,
-        F: FnOnce(&Shard) -> Option<T> + Send + 'static,
+        F: FnOnce(&mut Shard) -> Option<T> + Send + 'static,
     {
         let (answer, answered) = oneshot::channel();
         self.put(Mail::Inspect(Box::new(|shard| drop(answer.send(query(shard))))));

@@ -9,7 +9,9 @@
 //! - `repairs.rs`: reports the damage that other readers of logs find
 //! - `lookup.rs`: reads chosen messages, for `browsing.rs` and for the delay queues that `scheduled.rs` lists
 //! - `standby.rs`: reads queues for a standby site, and updates its copies
+//! - `archive.rs`: the archiver's view of the queues
 
+mod archive;
 pub mod batch;
 mod browsing;
 mod driver;
@@ -32,6 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use warren_bucket::Bucket;
 use warren_membership::clock::read as clock;
 use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
@@ -43,6 +46,7 @@ use crate::monitoring::incidents::{IncidentKind, Incidents};
 use crate::monitoring::traces::Traces;
 use crate::peer::{LinkEvents, LinkHandle};
 use crate::process::restart;
+use crate::storage::offloaded::OffloadedReader;
 use crate::transfer::{Reports, ToMover};
 use driver::{Driver, NodeContext};
 use longest_turn::LongestTurn;
@@ -77,6 +81,8 @@ pub struct ShardsConfig {
     pub settings: warren_shard::Settings,
     /// Where logs are stored.
     pub store: Arc<dyn LogStore>,
+    /// Where offloaded entries are read from.
+    pub bucket: Option<Bucket>,
     /// Receives the shards' requests to the catalog.
     pub catalog: Arc<dyn CatalogRequests>,
     /// Receives dead letters and other messages that must move to other queues.
@@ -108,6 +114,7 @@ pub struct Shards {
 struct Inner {
     mailboxes: Vec<Mailbox>,
     commit: GroupCommit,
+    offloaded: OffloadedReader,
     store: Arc<dyn LogStore>,
     catalog: Arc<dyn CatalogRequests>,
     /// The expiry of the node's lease, as last renewed. A shard checks it immediately before it sends anything (§6.7).
@@ -118,6 +125,7 @@ struct Inner {
     throttle: Arc<Throttle>,
     longest_turn: Arc<LongestTurn>,
     removals: browsing::RemovalLocks,
+    bookmarks: standby::Bookmarks,
 }
 
 impl Shards {
@@ -153,7 +161,9 @@ impl Shards {
             |error| fatal("a write to the store failed", &error),
         )?;
         let throttle = Arc::<Throttle>::default();
-        let readers = Readers::start(config.store.clone(), mailboxes.clone(), Arc::clone(&throttle))?;
+        let offloaded = OffloadedReader::new(config.bucket, config.incidents.clone());
+        let readers =
+            Readers::start(config.store.clone(), offloaded.clone(), mailboxes.clone(), Arc::clone(&throttle))?;
         let lease = Arc::new(AtomicU64::new(0));
         let (traces, longest_turn) = (Arc::<Traces>::default(), Arc::<LongestTurn>::default());
         let node = NodeContext {
@@ -181,9 +191,11 @@ impl Shards {
         Ok(Self {
             inner: Arc::new(Inner {
                 removals: browsing::RemovalLocks::default(),
+                bookmarks: standby::Bookmarks::default(),
                 mailboxes,
                 longest_turn,
                 commit,
+                offloaded,
                 store: config.store,
                 catalog: config.catalog,
                 lease,

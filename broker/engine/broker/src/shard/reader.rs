@@ -1,6 +1,6 @@
 //! Reads log entries that are no longer in memory, for lagging mirrors and for consumers of long queues. Two threads
 //! serve the whole node, so that a turn never waits for the disk and the number of concurrent reads is bounded. A third
-//! thread performs the reads that are subject to the bandwidth limit of moves.
+//! thread performs the reads that are subject to the bandwidth limit of moves. Reads of the bucket use no thread.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -8,21 +8,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use warren_replication::replica::StoredLog;
 use warren_shard::step::{Input, Job, ReadRequest};
 use warren_store::{LogStore, is_shortage};
 
 use super::fatal;
 use super::mailbox::{Mail, Mailbox};
 use super::throttle::{Read, Throttle};
+use crate::storage::offloaded::{self, OffloadedError, OffloadedReader};
 
 const THREADS: usize = 2;
 /// The retry delay after a read has failed because of a resource shortage.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a queue waits for the bucket before it reconsiders its read, which a purge may have made unnecessary.
+const BUCKET_WAIT: Duration = Duration::from_secs(1);
 
 /// Receives the shards' read requests.
 #[derive(Clone)]
 pub(super) struct Readers {
     store: Arc<dyn LogStore>,
+    offloaded: OffloadedReader,
     requests: Sender<Read>,
     throttle: Arc<Throttle>,
     mailboxes: Arc<[Mailbox]>,
@@ -33,6 +38,7 @@ impl Readers {
     /// handle is dropped.
     pub(super) fn start(
         store: Arc<dyn LogStore>,
+        offloaded: OffloadedReader,
         mailboxes: Vec<Mailbox>,
         throttle: Arc<Throttle>,
     ) -> std::io::Result<Self> {
@@ -49,7 +55,7 @@ impl Readers {
                 .name(format!("log-reader-{number}"))
                 .spawn(move || run(&*store, next, &mailboxes, &throttle))?;
         }
-        Ok(Self { store, requests, throttle, mailboxes: mailboxes.into() })
+        Ok(Self { store, offloaded, requests, throttle, mailboxes: mailboxes.into() })
     }
 
     /// Makes the store keep new entries in the page cache.
@@ -63,6 +69,21 @@ impl Readers {
         tokio::spawn(async move {
             crate::process::heavy::run(work).await;
             mailbox.put(Mail::Input(Input::Read { request, entries: Vec::new() }));
+        });
+    }
+
+    /// Serves a shard's read from the bucket. The shard may repeat a failed read immediately, so that answer is delayed.
+    pub(super) fn read_offloaded(&self, shard: usize, read: &ReadRequest, log: StoredLog) {
+        let ReadRequest { request, queue, first, max_bytes, .. } = *read;
+        let (reader, mailbox) = (self.offloaded.clone(), self.mailboxes[shard].clone());
+        tokio::spawn(async move {
+            let read = reader.read((queue, &log), first, max_bytes, BUCKET_WAIT).await;
+            if let Some(error) = read.as_ref().err().filter(|error| **error != OffloadedError::Slow) {
+                let log = mailbox.inspect(move |shard| shard.stored_log(queue)).await.unwrap_or_default();
+                reader.report((queue, &log), error);
+                tokio::time::sleep(offloaded::RETRY_DELAY).await;
+            }
+            mailbox.put(Mail::Input(Input::Read { request, entries: read.unwrap_or_default() }));
         });
     }
 

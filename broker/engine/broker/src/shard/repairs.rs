@@ -7,6 +7,7 @@ use warren_shard::step::Input;
 use super::Shards;
 use super::mailbox::Mail;
 use crate::storage::integrity::Repairs;
+use crate::storage::offloaded::OffloadedReader;
 
 impl Shards {
     /// The queues that have a replica on this node, in no particular order.
@@ -33,6 +34,10 @@ impl Repairs for Shards {
 
     fn checkpoint_damaged(&self, queue: QueueId) {
         self.of(queue).put(Mail::Input(Input::CheckpointDamaged(queue)));
+    }
+
+    fn offloaded(&self) -> Option<&OffloadedReader> {
+        Some(&self.inner.offloaded)
     }
 
     fn name(&self, queue: QueueId) -> String {

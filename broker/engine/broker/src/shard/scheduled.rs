@@ -7,11 +7,10 @@ use bytes::Bytes;
 use warren_message::Message;
 use warren_replication::types::QueueId;
 use warren_shard::step::Scheduled;
-use warren_store::StoreError;
 
 use super::Shards;
 use super::lookup::look_up;
-use crate::storage::integrity::LogReader;
+use crate::storage::integrity::{LogReader, ReadError};
 
 /// A message in a delay queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +39,7 @@ impl Shards {
 }
 
 /// Reads the remaining fields of these messages. Skips messages that have left the queue meanwhile.
-fn read(reader: LogReader<'_>, mut wanted: Vec<Scheduled>) -> Result<Vec<ScheduledMessage>, StoreError> {
+fn read(reader: LogReader<'_>, mut wanted: Vec<Scheduled>) -> Result<Vec<ScheduledMessage>, ReadError> {
     wanted.sort_unstable_by_key(|wanted| wanted.offset);
     let mut all = Vec::with_capacity(wanted.len());
     let visit = |Scheduled { due, offset, .. }, found: Option<(Message, u64)>| {

@@ -1,7 +1,10 @@
 //! Reads queues for a standby site, and updates the copies there.
 
+use std::collections::BTreeMap;
+use std::time::Instant;
+
 use warren_replication::record;
-use warren_replication::types::QueueId;
+use warren_replication::types::{Position, QueueId};
 use warren_shard::standby::{Contents, Query, Snapshot, Update};
 use warren_shard::step::Input;
 
@@ -12,6 +15,11 @@ use crate::storage::integrity::LogReader;
 
 /// How many bytes of a log are read at a time.
 const READ_BYTES: usize = 256 << 10;
+const MAX_BOOKMARKS: usize = 4_096;
+
+/// For each queue that is read from the bucket: the last entry that was read, and the offset after it. One request may be
+/// too short to get from a mark of the log to the wanted message.
+pub(super) type Bookmarks = parking_lot::Mutex<BTreeMap<QueueId, (Position, u64)>>;
 
 impl Shards {
     /// The committed contents of each of these queues; see [`warren_shard::Shard::contents`].
@@ -37,15 +45,26 @@ impl Shards {
 
     /// Reads consecutive live messages, starting at offset `from`. Stops at an entry that is damaged or has been
     /// released, or when `budget` bytes are used up. Also returns whether it has reached the end: the last live
-    /// offsets of a stream may have no message. Blocks.
-    pub fn read_live(&self, queue: QueueId, contents: &Contents, from: u64, budget: &mut usize) -> (Vec<Saved>, bool) {
+    /// offsets of a stream may have no message. Blocks on the disk, and until `deadline` on the bucket.
+    pub fn read_live(
+        &self,
+        queue: QueueId,
+        contents: &Contents,
+        from: u64,
+        budget: &mut usize,
+        deadline: Instant,
+    ) -> (Vec<Saved>, bool) {
         let (live, mut index) = (&contents.live, contents.entry);
         let (mut found, mut wanted) = (Vec::new(), live.first_from(from));
+        let is_usable = |(last, end): &(Position, u64)| Some(*end) <= wanted && !contents.log.contradicts(*last);
+        let mut bookmark = self.inner.bookmarks.lock().remove(&queue).filter(is_usable);
+        index = bookmark.map_or(index, |(last, _)| index.max(last.index.next()));
         let mut reader = LogReader::new(&*self.inner.store, self, queue, contents.log.clone());
         let mut entries = Vec::new().into_iter();
         while let Some(first) = wanted.filter(|_| *budget > 0) {
             if entries.len() == 0 {
-                // The standby's next request finds the entry repaired, or goes to another leader.
+                reader = reader.with_bucket_timeout(deadline.saturating_duration_since(Instant::now()));
+                // The standby's next request finds the entry repaired or downloaded, or goes to another leader.
                 entries = reader.read(index, READ_BYTES).unwrap_or_default().into_iter();
             }
             let Some(entry) = entries.next() else { break };
@@ -60,10 +79,18 @@ impl Shards {
                 found.extend(messages.map(|(offset, message)| Saved { offset, time, message }));
                 wanted = live.first_from(offsets.end);
             }
+            bookmark = record::position(&entry).ok().map(|last| (last, offsets.end));
             // The search for the first message is free, so that every call makes progress.
             if !found.is_empty() {
                 *budget = budget.saturating_sub(entry.len());
             }
+        }
+        if let Some(bookmark) = bookmark.filter(|(last, _)| contents.log.offloaded.contains(&last.index)) {
+            let mut bookmarks = self.inner.bookmarks.lock();
+            if bookmarks.len() >= MAX_BOOKMARKS {
+                bookmarks.pop_first();
+            }
+            bookmarks.insert(queue, bookmark);
         }
         (found, wanted.is_none())
     }

@@ -150,6 +150,7 @@ struct Node {
 impl Node {
     async fn start(catalog: &Arc<Catalog>, me: Process, store: Arc<dyn LogStore>, address: Option<SocketAddr>) -> Self {
         let shards = Shards::start(ShardsConfig {
+            bucket: None,
             me,
             count: 2,
             settings: warren_shard::Settings::new(warren_convert::CODEC),

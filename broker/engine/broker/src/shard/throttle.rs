@@ -126,7 +126,7 @@ mod tests {
 
     fn read(queue: u64, node: u64, is_close: bool) -> Read {
         let mirror = Some(CatchUp { node: NodeId(node), is_close });
-        (0, ReadRequest { request: queue, queue: QueueId(queue), first: Index(1), max_bytes: 1, mirror })
+        (0, ReadRequest { request: queue, queue: QueueId(queue), first: Index(1), max_bytes: 1, mirror, run: None })
     }
 
     #[test]

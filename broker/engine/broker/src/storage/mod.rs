@@ -2,4 +2,5 @@
 
 pub mod backup;
 pub mod integrity;
+pub mod offloaded;
 pub mod spill;

@@ -96,8 +96,8 @@ impl Pass {
     pub(super) fn new(clean: Clean, expired: Offset, newest: u64, compacts_batches: bool, replica: &Replica) -> Self {
         Self {
             next: clean.last.index.next().max(replica.locate(bounds(replica.queue_state()).first)),
-            // A record may supersede another only if it survives a crash.
-            last: replica.commit().min(replica.durable()),
+            // A record may supersede another only if it survives a crash, and a restore from the archive has it.
+            last: replica.commit().min(replica.durable()).min(replica.rewrite_limit()),
             from: clean.end,
             newest,
             rewrites_from: None,
@@ -112,13 +112,14 @@ impl Pass {
 
     /// The entry to read next.
     pub(super) fn next(&self, replica: &Replica) -> Index {
-        self.next.max(replica.base().index.next())
+        self.next.max(replica.local_base().next())
     }
 
-    /// Whether the entries are still those of the replica's log.
+    /// Whether the entries are still those of the replica's log, and the pass may still rewrite its part of that log.
     fn is_current(&self, entries: &[Bytes], replica: &Replica) -> bool {
         let is_held = |entry: &Bytes| record::position(entry).is_ok_and(|position| replica.holds(position));
-        !entries.is_empty() && entries.iter().all(is_held) && replica.commit() >= self.last
+        let may_rewrite = self.last <= replica.commit().min(replica.rewrite_limit()) && replica.offloaded().is_empty();
+        !entries.is_empty() && entries.iter().all(is_held) && may_rewrite
     }
 
     pub(super) fn load(&mut self, entries: &[Bytes], replica: &Replica) {

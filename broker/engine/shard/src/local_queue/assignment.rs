@@ -20,6 +20,7 @@ impl LocalQueue {
         self.generation = generation;
         self.auto_delete = auto_delete && !rules.standby;
         let has_grown = rules.partition.count > self.rules.partition.count;
+        let stops_archiving = self.rules.archive.is_some() && rules.archive.is_none();
         self.rules = rules;
         let before = self.assignment.replace(Arc::clone(&assignment));
         let me = turn.cluster.me;
@@ -49,9 +50,14 @@ impl LocalQueue {
         if let Some(copy) = &mut self.copy {
             copy.replica.allow_format_3(self.rules.supports(Capability::Envelopes));
             copy.replica.avoid(avoided);
+            copy.replica.set_archiving(self.rules.archive.is_some() && self.retained_until.is_none());
             copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream(_)));
         }
         self.step(Event::Assigned(Arc::clone(&assignment)), turn);
+        if stops_archiving {
+            // An idle replica gets no ticks, and would keep the entries that awaited their upload.
+            self.step(Event::Tick, turn);
+        }
         match (&mut self.leading, &mut self.copy) {
             (Some(LeaderSide::Queue(leader)), Some(copy)) => {
                 leader.assigned(&assignment, generation);

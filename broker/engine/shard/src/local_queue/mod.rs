@@ -1,8 +1,9 @@
 //! One queue on one node: the replica, if the node has one; the leader side, if it leads the queue; and the client side
 //! for the node's clients. The submodules run the replica's `actions`, route `reads` of the store, follow the catalog's
-//! `assignment`, and handle `idle` queues, the `retention` of moved replicas, `damage` and `counters`.
+//! `assignment`, and handle `idle` queues, the `retention` of moved replicas, `damage`, `counters` and the `archive`.
 
 mod actions;
+mod archive;
 mod assignment;
 mod counters;
 mod damage;
@@ -91,6 +92,8 @@ pub(crate) struct LocalQueue {
     /// Messages about an epoch that the applied catalog does not show yet.
     early: VecDeque<(Process, QueueMessage)>,
     early_bytes: usize,
+    /// Whether its last turn left it with progress to report to the archiver.
+    pub(crate) has_archive_progress: bool,
     /// It is on the list of queues touched in this turn.
     pub(crate) touched: bool,
     /// It is on the list of queues that get ticks.

@@ -1,4 +1,7 @@
-//! Starts reads of the store, and routes their results.
+//! Starts reads of the store and of the bucket, and routes their results.
+//!
+//! A read of an offloaded entry may return nothing: the bucket is slow or has failed, or the entry was offloaded while
+//! the store was being read. No reader advances on such an answer, and each asks again if it still needs the entry (§7.4).
 
 use std::collections::VecDeque;
 
@@ -6,13 +9,12 @@ use warren_queue::Capability;
 use warren_replication::record;
 use warren_replication::replica::Replica;
 use warren_replication::step::Event;
-use warren_replication::types::{Index, NodeId, Offset, QueueId};
+use warren_replication::types::{Index, NodeId, QueueId};
 
 use super::{LocalQueue, LocalReplica, Turn};
 use crate::cleaner::CleanerSlot;
 use crate::formats;
 use crate::leader::{LeaderSide, Log};
-use crate::seek::ReadTarget;
 use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
 
 /// The part of a queue that needs a read.
@@ -44,6 +46,7 @@ pub(crate) struct PendingRead {
     first: Index,
     /// The last entry that was committed and on disk. Later ones may be replaced before the answer arrives.
     settled: Index,
+    is_from_bucket: bool,
 }
 
 /// The pending reads.
@@ -65,6 +68,10 @@ impl Reads {
 
     /// Returns a background read if it may start now, and queues it otherwise.
     pub(super) fn start_background(&mut self, read: ReadRequest) -> Option<ReadRequest> {
+        // The bucket must not delay the local reads of other queues. The driver bounds its reads.
+        if read.run.is_some() {
+            return Some(read);
+        }
         if self.background.is_some() {
             self.queued_background.push_back(read);
             return None;
@@ -91,8 +98,12 @@ impl Reads {
     ) -> ReadRequest {
         self.next += 1;
         let settled = replica.commit().min(replica.durable());
-        self.waiting.insert(self.next, PendingRead { queue, life, reader, first, settled });
-        ReadRequest { request: self.next, queue, first, max_bytes, mirror: None }
+        // Replication and compaction concern only the store.
+        let is_from_bucket =
+            !matches!(reader, Reader::Replica(_) | Reader::Cleaner) && replica.offloaded().contains(&first);
+        let run = replica.archive().filter(|_| is_from_bucket).and_then(|archive| archive.run_of(first));
+        self.waiting.insert(self.next, PendingRead { queue, life, reader, first, settled, is_from_bucket });
+        ReadRequest { request: self.next, queue, first, max_bytes, mirror: None, run }
     }
 }
 
@@ -106,7 +117,7 @@ impl LocalQueue {
         mut entries: Vec<bytes::Bytes>,
         turn: &mut Turn<'_>,
     ) {
-        let PendingRead { reader, first, settled, .. } = pending;
+        let PendingRead { reader, first, settled, is_from_bucket, .. } = pending;
         let mut damaged = self.copy.as_ref().and_then(|copy| copy.replica.first_damaged(first, &entries));
         let index_of = |nth: usize| Index(first.0 + nth as u64);
         let was_replaced =
@@ -119,7 +130,9 @@ impl LocalQueue {
         }
         if let Some(nth) = damaged {
             entries.truncate(nth);
-            self.step(Event::Damaged(index_of(nth)), turn);
+            if !is_from_bucket && self.copy().is_some_and(|copy| index_of(nth) > copy.replica.local_base()) {
+                self.step(Event::Damaged(index_of(nth)), turn);
+            }
         }
         // The readers below stop at an entry that they cannot decode, or skip it. With a valid checksum it was written
         // that way, so no other replica can repair it.
@@ -148,6 +161,10 @@ impl LocalQueue {
             }
             Reader::Intake | Reader::Bodies | Reader::Scan | Reader::Statistics => {
                 if let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) {
+                    let is_interrupted = entries.is_empty() && copy.replica.offloaded().contains(&first);
+                    if let Some(seek) = leader.seek(reader).filter(|_| is_interrupted) {
+                        seek.interrupt(request, first);
+                    }
                     leader.read((reader, request), &entries, &copy.replica, turn.budget, &turn.cluster.settings);
                 }
             }
@@ -197,14 +214,11 @@ impl LocalQueue {
             let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, turn.cluster) else {
                 continue;
             };
-            let first = match wanted {
-                ReadTarget::Offset(offset) => copy.replica.locate(Offset(offset)),
-                // The offset may be far ahead, and the entry may have been released since.
-                ReadTarget::Index(index, offset) => index.max(copy.replica.locate(Offset(offset))),
-            };
+            let Some(seek) = leader.seek(reader) else { continue };
+            let first = seek.first_entry(wanted, &copy.replica);
             let is_statistics = matches!(reader, Reader::Statistics);
             let read = turn.reads.start(of, reader, first, max_bytes);
-            leader.asked(reader, read.request, wanted);
+            seek.asked(read.request, wanted);
             // After a failover of many queues, their statistics must not delay their deliveries.
             turn.effects.reads.extend(if is_statistics { turn.reads.start_background(read) } else { Some(read) });
         }

@@ -7,6 +7,8 @@ use warren_replication::exit::Exits;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Damage, Lag, NodeId, QueueId};
 
+use super::ArchiveStatus;
+
 /// A queue as one shard sees it, for status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueStatus {
@@ -24,8 +26,10 @@ pub struct QueueStatus {
     pub bytes: u64,
     /// The bytes that count against a quota: an estimate that also includes properties, and is at least `bytes`.
     pub stored: u64,
-    /// The bytes of the log here, from the section that holds the oldest message.
+    /// The bytes of the log from the section that holds the oldest message, including offloaded entries.
     pub log_bytes: u64,
+    /// Set if the queue is archived, or has offloaded entries.
+    pub archive: Option<ArchiveStatus>,
     /// Leader only: dead letters, due messages and notifications that wait for a target queue or a route.
     pub deferred: u64,
     /// Leader only: the message groups that have messages in the queue.
@@ -60,6 +64,14 @@ pub struct QueueStatus {
     pub totals: Totals,
     /// The part of `totals` that earlier leaders counted.
     pub inherited: Totals,
+}
+
+impl QueueStatus {
+    /// The approximate bytes of the log on this node's disk.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        self.archive.map_or(self.log_bytes, |archive| archive.local_bytes)
+    }
 }
 
 /// The signs of a backlog, and of its cause.

@@ -11,8 +11,9 @@ mod streams;
 use std::sync::Arc;
 
 use warren_queue::Rules;
+use warren_replication::archive::{Change, WriterId};
 use warren_replication::types::{Assignment, Boot, Epoch, Incarnation, NodeId, Process, QueueId, Version};
-use warren_shard::step::QueueInfo;
+use warren_shard::step::{Input, QueueInfo};
 
 const QUEUE: QueueId = QueueId(1);
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
@@ -41,6 +42,19 @@ fn queue_info(leader: Process, epoch: u64, version: u64, rules: &Rules) -> Queue
         auto_delete: false,
         rules,
     }
+}
+
+/// Rules under which every archived entry is offloaded.
+fn offloading() -> Rules {
+    Rules { archive: Some(warren_queue::ArchiveRules { local_bytes: Some(0) }), ..Rules::default() }
+}
+
+/// The archiver's report that it has uploaded all committed entries.
+fn uploaded(shard: &warren_shard::Shard) -> Input {
+    let progress = shard.archive_progress(QUEUE).unwrap();
+    let (first, last) = (progress.unarchived.start, shard.replica(QUEUE).unwrap().queue_state().applied());
+    let (writer, bytes) = (WriterId { cluster: 1, nonce: progress.epoch.0 }, progress.unarchived_bytes);
+    Input::Archive(QUEUE, progress.epoch, Change::Uploaded { writer, first, last, time: 1, bytes })
 }
 
 fn settings() -> warren_shard::Settings {

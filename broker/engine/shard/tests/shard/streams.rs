@@ -4,6 +4,7 @@
 mod batches;
 mod copies;
 mod imports;
+mod offloaded;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,8 @@ struct Node {
     published: u64,
     read: BTreeMap<u64, Vec<u64>>,
     reads: usize,
+    /// The unanswered reads of the bucket.
+    bucket_reads: Vec<ReadRequest>,
     fetched: Vec<Fetched>,
     answers: Vec<NamedAnswer>,
     /// Readers that neither write nor acknowledge.
@@ -55,6 +58,7 @@ impl Node {
             published: 0,
             read: BTreeMap::new(),
             reads: 0,
+            bucket_reads: Vec::new(),
             fetched: Vec::new(),
             answers: Vec::new(),
             idle: BTreeSet::new(),
@@ -90,6 +94,7 @@ impl Node {
             if written {
                 inputs.push(Input::Persisted(effects.ticket));
             }
+            self.bucket_reads.extend(effects.reads.extract_if(.., |read| read.run.is_some()));
             for ReadRequest { request, first, max_bytes, .. } in effects.reads {
                 self.reads += 1;
                 inputs.push(Input::Read { request, entries: self.entries(first.0, max_bytes) });

@@ -1,27 +1,23 @@
-//! Reads queues directly from the store. A log also holds its leader's state, so the shard is not involved.
+//! Reads queues from the store and the bucket. A log also holds its leader's state, so the shard is not involved.
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use warren_convert::CODEC;
-use warren_message::Message;
-use warren_replication::queue_state::QueueState;
-use warren_replication::ranges::RangeSet;
-use warren_replication::record;
 use warren_replication::recovery::RecoveryError;
-use warren_replication::saved_state::SavedState;
-use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Offset, Position, QueueId};
-use warren_shard::schedule::DueTimes;
+use warren_replication::types::{Offset, QueueId};
 use warren_store::{Database, StoreError, StoreSnapshot};
 
-use super::record::{Note, Record, Saved};
+use super::Extraction;
+use super::record::{Note, Record};
 use crate::storage::integrity::{Checked, LogReader, Repairs};
+use crate::storage::offloaded::OffloadedError;
 
 /// The target size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 /// How long to wait for the repair of a damaged entry.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a read of the bucket.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The suffix of every [`Note::Failed`] reason that a retry may resolve.
 pub const TRY_AGAIN: &str = ": try again";
@@ -33,9 +29,9 @@ pub struct Wanted {
     pub queue: QueueId,
     /// Whether it is the delay queue of a delayed-message exchange.
     pub is_delay_queue: bool,
-    /// Whether it is a stream whose [`StreamState`] is wanted.
+    /// Whether it is a stream whose [`StreamState`](warren_replication::stream_state::StreamState) is wanted.
     pub has_state: bool,
-    /// Whether its [`SavedState`] is wanted.
+    /// Whether its [`SavedState`](warren_replication::saved_state::SavedState) is wanted.
     pub has_saved_state: bool,
 }
 
@@ -46,6 +42,8 @@ enum Unreadable {
     Store(#[from] StoreError),
     #[error(transparent)]
     Log(#[from] RecoveryError),
+    #[error(transparent)]
+    Offloaded(#[from] OffloadedError),
     #[error("its replica on {0} is damaged")]
     Damaged(String),
     #[error("its replica on {0} is damaged and is being repaired{TRY_AGAIN}")]
@@ -72,7 +70,9 @@ pub fn read(
     for wanted in queues {
         out.queue = Some(wanted.queue);
         let log = repairs.stored_log(wanted.queue).unwrap_or_default();
-        let reader = LogReader::new(database, repairs, wanted.queue, log).with_repair_timeout(REPAIR_TIMEOUT);
+        let reader = LogReader::new(database, repairs, wanted.queue, log)
+            .with_repair_timeout(REPAIR_TIMEOUT)
+            .with_bucket_timeout(BUCKET_TIMEOUT);
         let note = match messages(&moment, reader, database.name(), *wanted, &mut out) {
             Ok(note) => note,
             Err(error) => Note::Failed(error.to_string()),
@@ -122,13 +122,14 @@ fn messages<F: FnMut(Bytes) -> bool>(
     moment: &StoreSnapshot<'_>,
     mut reader: LogReader<'_>,
     node: &str,
-    Wanted { is_delay_queue, has_state, has_saved_state, .. }: Wanted,
+    wanted: Wanted,
     out: &mut Outgoing<F>,
 ) -> Result<Note, Unreadable> {
     let (mut recovery, first) = reader.checkpoint(moment).map_err(|error| match error {
         StoreError::Damaged { .. } => Unreadable::Repairing(node.to_owned()),
         other => other.into(),
     })?;
+    let checkpoint = (!recovery.offloaded(Offset(0)).is_empty()).then(|| recovery.clone());
     let mut log_error = None;
     reader.scan(moment, recovery.first(), |index, checked| {
         log_error = recovery.push(index, checked.entry().unwrap_or_default()).err();
@@ -141,81 +142,32 @@ fn messages<F: FnMut(Bytes) -> bool>(
         true => Unreadable::Repairing(node.to_owned()),
         false => Unreadable::Damaged(node.to_owned()),
     })?;
-    let mut missing = state.live().clone();
-    let (mut due, mut compacted) = (DueTimes::default(), RangeSet::new());
-    let (mut stream, start) = (has_state.then(|| StreamState::of(&state)), state.live().first().unwrap_or(0));
-    if is_delay_queue {
-        reader.scan(moment, first, |_, checked| {
-            let Some(entry) = checked.entry() else { return true };
-            for_each_live(&entry, state.live(), |_, time, message| due.learn(time, message));
+    let offloaded = checkpoint.zip(state.live().first()).map(|(it, oldest)| it.offloaded(Offset(oldest)));
+    let mut scan = |visit: &mut dyn FnMut(Bytes, bool) -> bool| -> Result<(), Unreadable> {
+        if let Some((offloaded, archive)) = offloaded.clone().zip(state.archive()) {
+            reader.scan_offloaded(offloaded, &archive.runs, |entry| visit(entry, true))?;
+        }
+        Ok(reader.scan(moment, first, |_, checked| {
+            let is_original = matches!(checked, Checked::Intact(_));
+            // The messages of an entry that cannot be read stay missing.
+            checked.entry().is_none_or(|entry| visit(entry, is_original))
+        })?)
+    };
+    let mut extraction = Extraction::new(&state, wanted);
+    if wanted.is_delay_queue {
+        scan(&mut |entry, _| {
+            extraction.learn(&entry);
             true
         })?;
     }
-    reader.scan(moment, first, |_, checked| {
-        // A replacement may lack the bodies of messages that were settled after the snapshot. They count as missing,
-        // except in a stream, where only key compaction removes bodies.
-        let may_lack_bodies = has_state || matches!(checked, Checked::Intact(_));
-        // The messages of an entry that cannot be read stay in `missing`.
-        let Some(mut entry) = checked.entry() else { return true };
-        record::add_envelopes(&mut entry, CODEC);
-        // Key compaction has removed these messages. In a queue, they were settled by a leader that an unclean election
-        // superseded (§6.3).
-        for gone in record::gone(&entry).into_iter().flatten().filter(|_| may_lack_bodies) {
-            missing.take(gone, |live| compacted.insert(live));
-        }
-        for_each_live(&entry, state.live(), |offset, time, message| {
-            missing.remove(offset..offset + message.span());
-            if let Some(stream) = stream.as_mut().filter(|_| offset < start) {
-                stream.set_deleted(Offset(offset), state.live());
-            }
-            let time = if is_delay_queue { due.of(offset, time, message) } else { Some(time) };
-            if let Some(time) = time {
-                out.add(&Record::Message(Saved { offset: Offset(offset), time, message: message.clone() }));
-            }
-        });
+    scan(&mut |entry, is_original| {
+        extraction.messages(entry, is_original, |saved| out.add(&Record::Message(saved)));
         out.is_open
     })?;
-    if !missing.is_empty() && reader.is_recovering() {
+    if !extraction.is_complete() && reader.is_recovering() {
         return Err(Unreadable::Repairing(node.to_owned()));
     }
-    let missing = missing.iter().map(|range| (range.start, range.end - 1)).collect();
-    let (next, mut records) = (state.next_offset().0, BytesMut::new());
-    // Earlier releases can restore a stream whose messages imply its state.
-    let lacks_last = next > 0 && (!state.live().contains(next - 1) || compacted.contains(next - 1));
-    let stream = stream.filter(|stream| !stream.is_empty() || lacks_last);
-    stream.into_iter().flat_map(StreamState::split).for_each(|part| Record::State(part).encode(&mut records));
-    let compacted = if has_state { compacted } else { RangeSet::new() };
-    let saved_state = if has_saved_state { saved_state(&state, compacted) } else { Vec::new() };
-    Ok(Note::Read { next, missing, state: records.into(), saved_state })
-}
-
-/// The record of a queue's [`SavedState`]; empty if its messages imply it.
-fn saved_state(state: &QueueState, compacted: RangeSet) -> Vec<u8> {
-    // Without a version, an unchanged state stays in an unchanged file.
-    let mut saved = SavedState { version: Position::default(), compacted, ..SavedState::of(state) };
-    saved.close_gaps(state.live());
-    let mut record = BytesMut::new();
-    if !saved.is_empty() {
-        Record::SavedState(saved).encode(&mut record);
-    }
-    record.into()
-}
-
-/// Whether a message, or any part of a batch, is live.
-pub(crate) fn is_live(live: &RangeSet, offset: Offset, message: &Message) -> bool {
-    live.first_from(offset.0).is_some_and(|first| first < offset.0 + message.span())
-}
-
-/// Calls `take` for each live message of a verified entry, with its offset and the entry's time.
-fn for_each_live(entry: &Bytes, live: &RangeSet, mut take: impl FnMut(u64, u64, &Message)) {
-    let offsets = record::offsets(entry).unwrap_or_default();
-    if live.first_from(offsets.start).is_none_or(|next| next >= offsets.end) {
-        return;
-    }
-    let (Ok(time), Ok(messages)) = (record::time(entry), record::messages(entry)) else { return };
-    for (offset, message) in messages.iter().filter(|(offset, message)| is_live(live, *offset, message)) {
-        take(offset.0, time, message);
-    }
+    Ok(extraction.finish())
 }
 
 #[cfg(test)]
@@ -223,6 +175,7 @@ fn for_each_live(entry: &Bytes, live: &RangeSet, mut take: impl FnMut(u64, u64, 
 mod tests {
     use std::sync::Arc;
 
+    use warren_message::Message;
     use warren_replication::exit::Exit;
     use warren_replication::recovery::Recovery;
     use warren_replication::replica::Replica;

@@ -13,6 +13,7 @@ use warren_replication::types::{Index, Position, QueueId};
 use warren_store::{Database, StoreError};
 
 use super::{Checked, EntryDigest, LogReader, Repairs};
+use crate::storage::offloaded::OffloadedError;
 
 /// The maximum number of entries in one step.
 const MAX_ENTRIES: u64 = 4096;
@@ -21,6 +22,8 @@ const PAGE_BYTES: usize = 4 << 20;
 const PAGE_MESSAGES: usize = 16_384;
 /// How long a comparison waits for the repair of an entry.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it waits for a read of the bucket.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a comparison waits for a replica to reach the requested entry, and its polling interval.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(5);
@@ -87,10 +90,13 @@ pub struct StateReport {
 /// The result of [`Inspector::entries`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryPage {
-    /// The entries before `next` that are neither released nor damaged, ascending.
+    /// The entries before `next` that are in the store and undamaged, ascending.
     pub entries: Vec<EntryDigest>,
     /// The first entry of the next page.
     pub next: Index,
+    /// The last entry that the replica had offloaded after the page was read; 0 if there is none.
+    #[serde(default)]
+    pub offloaded: Index,
     /// The damage that was found.
     pub findings: Findings,
 }
@@ -193,7 +199,22 @@ impl Inspector {
             }
             malformed.is_none() && messages < PAGE_MESSAGES
         })?;
-        malformed.map_or(Ok(Some(EntryPage { entries, next, findings })), Err)
+        let offloaded = self.stored_log(queue).filter(|log| !log.offloaded.is_empty()).map_or(Index(0), |log| log.base);
+        malformed.map_or(Ok(Some(EntryPage { entries, next, offloaded, findings })), Err)
+    }
+
+    /// Verifies some of the offloaded entries from `first` on in the bucket. The page has no digests, because the
+    /// replicas share these entries. `None` if this node has no replica.
+    ///
+    /// # Errors
+    /// The bucket does not return the first of the entries.
+    pub fn offloaded(&self, queue: QueueId, first: Index) -> Result<Option<EntryPage>, OffloadedError> {
+        let Some(log) = self.stored_log(queue) else { return Ok(None) };
+        let (first, offloaded) = (first.max(log.offloaded.start), log.base);
+        let reader = self.reader(queue, log, Duration::ZERO).with_bucket_timeout(BUCKET_TIMEOUT);
+        let read = if first <= offloaded { reader.check_offloaded(first)? } else { Vec::new() };
+        let findings = Findings { bytes: read.iter().map(|entry| entry.len() as u64).sum(), ..Findings::default() };
+        Ok(Some(EntryPage { entries: Vec::new(), next: Index(first.0 + read.len() as u64), offloaded, findings }))
     }
 
     pub(super) fn stored_log(&self, queue: QueueId) -> Option<StoredLog> {

@@ -14,5 +14,5 @@ pub(crate) mod testing;
 
 pub use digest::{EntryDigest, MessageDigest};
 pub use inspector::{EntryPage, Findings, Inspector, LiveOffsets, StateAt, StateReport};
-pub use reader::{Checked, LogReader, Repairs};
+pub use reader::{Checked, LogReader, ReadError, Repairs};
 pub use scrubber::{ScrubSettings, ScrubStats, Scrubber};

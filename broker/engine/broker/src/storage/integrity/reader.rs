@@ -5,14 +5,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tracing::error;
+use warren_replication::archive::Run;
 use warren_replication::record;
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::StoredLog;
 use warren_replication::types::{Epoch, Index, Position, QueueId};
 use warren_store::{LogStore, StoreError, StoreSnapshot, is_shortage};
 
+use crate::storage::offloaded::{OffloadedError, OffloadedReader, RETRY_DELAY};
+
 /// How often a reader checks whether an entry has been repaired.
 const POLL: Duration = Duration::from_millis(10);
+/// How many bytes of offloaded entries a scan reads at a time.
+const SCAN_BYTES: usize = 256 << 10;
 
 /// The replicas of this node, as readers of their logs see them. Calls may block, and take effect in order.
 pub trait Repairs: Send + Sync {
@@ -25,8 +30,24 @@ pub trait Repairs: Send + Sync {
     /// Reports that the stored checkpoint is damaged.
     fn checkpoint_damaged(&self, queue: QueueId);
 
+    /// The reader of the entries that the replicas have offloaded.
+    fn offloaded(&self) -> Option<&OffloadedReader> {
+        None
+    }
+
     /// The queue's name for log lines.
     fn name(&self, queue: QueueId) -> String;
+}
+
+/// Why a log could not be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// Local entries are unreadable.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Offloaded entries are unreadable.
+    #[error(transparent)]
+    Offloaded(#[from] OffloadedError),
 }
 
 /// The result of reading one entry.
@@ -38,7 +59,7 @@ pub enum Checked {
     Repaired(Bytes),
     /// The entry is damaged, and was not repaired in time.
     Damaged,
-    /// The log no longer has the entry.
+    /// The store no longer has the entry. It may have been offloaded.
     Released,
 }
 
@@ -61,13 +82,14 @@ pub struct LogReader<'a> {
     log: StoredLog,
     /// How long to wait for the repair of an entry. It is zero after one wait has timed out.
     repair_timeout: Duration,
+    bucket_timeout: Duration,
     /// The last run of entries that was reported.
     reported: Range<Index>,
     is_recovering: bool,
 }
 
 impl<'a> LogReader<'a> {
-    /// A reader that expects the entries of `log`, and does not wait for repairs.
+    /// A reader that expects the entries of `log`, and waits neither for repairs nor for the bucket.
     #[must_use]
     pub fn new(store: &'a dyn LogStore, repairs: &'a dyn Repairs, queue: QueueId, log: StoredLog) -> Self {
         Self {
@@ -76,6 +98,7 @@ impl<'a> LogReader<'a> {
             queue,
             log,
             repair_timeout: Duration::ZERO,
+            bucket_timeout: Duration::ZERO,
             reported: Index(0)..Index(0),
             is_recovering: false,
         }
@@ -85,6 +108,12 @@ impl<'a> LogReader<'a> {
     #[must_use]
     pub fn with_repair_timeout(self, repair_timeout: Duration) -> Self {
         Self { repair_timeout, ..self }
+    }
+
+    /// Waits up to this long for each read of the bucket.
+    #[must_use]
+    pub fn with_bucket_timeout(self, bucket_timeout: Duration) -> Self {
+        Self { bucket_timeout, ..self }
     }
 
     /// Whether a later reader may succeed where this one found damage: the entry was replaced or released, or its
@@ -98,8 +127,77 @@ impl<'a> LogReader<'a> {
     /// empty if the log does not have `first`.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if `first` is damaged; otherwise the node is short of a resource.
-    pub fn read(&mut self, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError> {
+    /// [`StoreError::Damaged`] if `first` is damaged; otherwise the bucket fails, or the node is short of a resource.
+    pub fn read(&mut self, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, ReadError> {
+        if !self.log.offloaded.contains(&first) {
+            let entries = self.read_store(first, max_bytes)?;
+            if !entries.is_empty() {
+                return Ok(entries);
+            }
+            // The entry may have been offloaded meanwhile.
+            self.refresh();
+            if !self.log.offloaded.contains(&first) {
+                return Ok(entries);
+            }
+        }
+        Ok(self.read_bucket(&self.log, first, max_bytes)?)
+    }
+
+    /// Passes the entries that a snapshot lacks to `visit`, until it returns false. The snapshot supplies the `runs`,
+    /// because the replica may have released the entries since.
+    ///
+    /// # Errors
+    /// The bucket does not return one of the entries.
+    pub fn scan_offloaded(
+        &self,
+        offloaded: Range<Index>,
+        runs: &[Run],
+        mut visit: impl FnMut(Bytes) -> bool,
+    ) -> Result<(), OffloadedError> {
+        let log = StoredLog { offloaded, runs: runs.to_vec(), ..self.log.clone() };
+        // Entries before the first run have expired, so they hold no live message.
+        let mut next = runs.first().map_or(Index(0), |run| run.first).max(log.offloaded.start);
+        while next < log.offloaded.end {
+            let entries = self.read_bucket(&log, next, SCAN_BYTES)?;
+            next.0 += entries.len() as u64;
+            if !entries.into_iter().all(&mut visit) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Downloads and verifies some offloaded entries from `first` on, even if they are cached.
+    pub(super) fn check_offloaded(&self, first: Index) -> Result<Vec<Bytes>, OffloadedError> {
+        self.with_retries(|reader, wait| reader.block_on(reader.read_uncached((self.queue, &self.log), first, wait)))
+    }
+
+    fn read_bucket(&self, log: &StoredLog, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, OffloadedError> {
+        self.with_retries(|reader, wait| reader.block_on(reader.read((self.queue, log), first, max_bytes, wait)))
+    }
+
+    /// Repeats a read while the bucket is unavailable and time remains. Reports a lost entry.
+    fn with_retries(
+        &self,
+        read: impl Fn(&OffloadedReader, Duration) -> Result<Vec<Bytes>, OffloadedError>,
+    ) -> Result<Vec<Bytes>, OffloadedError> {
+        let reader = self.repairs.offloaded().ok_or_else(|| OffloadedError::Unavailable("no bucket".to_owned()))?;
+        let deadline = Instant::now() + self.bucket_timeout;
+        loop {
+            match read(reader, deadline.saturating_duration_since(Instant::now())) {
+                Err(OffloadedError::Unavailable(_)) if Instant::now() + RETRY_DELAY < deadline => {
+                    std::thread::sleep(RETRY_DELAY);
+                }
+                Err(error @ OffloadedError::Lost(..)) => {
+                    reader.report((self.queue, &self.repairs.stored_log(self.queue).unwrap_or_default()), &error);
+                    return Err(error);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn read_store(&mut self, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError> {
         let mut entries = match self.store.read(self.queue, first, max_bytes) {
             Err(error) if !is_shortage(&error) => vec![Bytes::new()],
             read => read?,
@@ -118,7 +216,7 @@ impl<'a> LogReader<'a> {
         Ok(entries)
     }
 
-    /// Passes the entries of a snapshot from `first` on to `visit`, until it returns false.
+    /// Passes the local entries of a snapshot from `first` on to `visit`, until it returns false.
     ///
     /// # Errors
     /// The node is short of a resource, or the store fails beyond the durable entries.
@@ -280,7 +378,7 @@ mod tests {
             repairs.replace(Index(3), wrong);
             assert_eq!(repairs.reader().read(Index(1), 1 << 20).unwrap(), [entry(2, 1), entry(2, 2)]);
             let read = repairs.reader().read(Index(3), 1 << 20);
-            assert!(matches!(read, Err(StoreError::Damaged { index: Index(3), .. })), "{read:?}");
+            assert!(matches!(read, Err(ReadError::Store(StoreError::Damaged { index: Index(3), .. }))), "{read:?}");
             assert_eq!(repairs.reported(), [Index(3)]);
         }
     }

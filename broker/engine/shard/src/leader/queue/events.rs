@@ -16,7 +16,7 @@ use crate::bodies::{Budget, Destination};
 use crate::cluster::Cluster;
 use crate::leader::Log;
 use crate::local_queue::Reader;
-use crate::seek::ReadTarget;
+use crate::seek::{ReadTarget, Seek};
 use crate::settings::Settings;
 use crate::step::Deferral;
 
@@ -159,15 +159,14 @@ impl Leader {
         }
     }
 
-    /// The read was started under this request number.
-    pub(crate) fn asked(&mut self, reader: Reader, request: u64, wanted: ReadTarget) {
-        let seek = match reader {
+    /// This reader's position in the log, if the reader exists.
+    pub(crate) fn seek(&mut self, reader: Reader) -> Option<&mut Seek> {
+        Some(match reader {
             Reader::Intake => &mut self.shared.intake.seek,
-            Reader::Scan => &mut self.dispatch.scan.get_or_insert_default().seek,
+            Reader::Scan => &mut self.dispatch.scan.as_mut()?.seek,
             Reader::Statistics => &mut self.shared.statistics.seek,
             _ => &mut self.shared.bodies.seek,
-        };
-        seek.asked(request, wanted);
+        })
     }
 
     /// Passes the result of a read to its reader.

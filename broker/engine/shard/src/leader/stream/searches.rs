@@ -18,7 +18,7 @@ use super::fetches::FetchKey;
 use super::last::{Last, Scanned};
 use crate::pages::{Page, Pages};
 
-/// The maximum number of concurrent reads per stream.
+/// The maximum number of concurrent reads per stream: of the store, and separately of the bucket.
 const MAX_READS: usize = 4;
 /// Up to this many entries are read in order instead of by binary search.
 const MAX_LINEAR_SEARCH: u64 = 8;
@@ -80,11 +80,26 @@ struct Search {
     bytes: usize,
 }
 
+impl Search {
+    /// The entry to read next, and whether that is a probe.
+    fn next_read(&mut self, offloaded: &Range<Index>) -> (Index, bool) {
+        self.among.start = self.among.start.max(offloaded.start);
+        // The first local entry shows whether the search needs the bucket at all.
+        if offloaded.contains(&self.among.start) && self.among.contains(&offloaded.end) {
+            return (offloaded.end, true);
+        }
+        let span = self.among.end.0.saturating_sub(self.among.start.0);
+        let is_probe = span > MAX_LINEAR_SEARCH;
+        (Index(self.among.start.0 + if is_probe { span / 2 } else { 0 }), is_probe)
+    }
+}
+
 #[derive(Debug)]
 struct Read {
     first: Index,
     /// A step of a binary search, which needs only the head of one entry.
     is_probe: bool,
+    is_from_bucket: bool,
     searches: Vec<Search>,
 }
 
@@ -128,21 +143,29 @@ impl Searches {
     /// Starts reads for waiting searches, up to the limit. `ask` gets the first entry and the number of bytes, and
     /// returns the number of the request.
     pub(super) fn read(&mut self, replica: &Replica, mut ask: impl FnMut(Index, usize) -> u64) {
-        while self.reads.len() < MAX_READS {
-            let Some(mut search) = self.waiting.pop_front() else { return };
-            search.among.start = search.among.start.max(replica.base().index.next());
-            let span = search.among.end.0.saturating_sub(search.among.start.0);
-            let is_probe = span > MAX_LINEAR_SEARCH;
-            let first = Index(search.among.start.0 + if is_probe { span / 2 } else { 0 });
+        let offloaded = replica.offloaded();
+        let mut blocked = Vec::new();
+        while self.has_room(false)
+            && let Some(mut search) = self.waiting.pop_front()
+        {
+            let (first, is_probe) = search.next_read(&offloaded);
+            let is_from_bucket = offloaded.contains(&first);
+            let has_room = self.has_room(is_from_bucket);
             match self.reads.values_mut().find(|read| (read.first, read.is_probe) == (first, is_probe)) {
                 Some(read) => read.searches.push(search),
+                None if !has_room => blocked.push(search),
                 None => {
                     // At least one entry is returned, so one byte asks for exactly one entry.
                     let request = ask(first, if is_probe { 1 } else { search.bytes });
-                    self.reads.insert(request, Read { first, is_probe, searches: vec![search] });
+                    self.reads.insert(request, Read { first, is_probe, is_from_bucket, searches: vec![search] });
                 }
             }
         }
+        blocked.into_iter().rev().for_each(|search| self.waiting.push_front(search));
+    }
+
+    fn has_room(&self, is_from_bucket: bool) -> bool {
+        self.reads.values().filter(|read| read.is_from_bucket == is_from_bucket).count() < MAX_READS
     }
 
     /// Handles the answer to a read, and returns its page. `found` gets the offset for each search that has ended; it
@@ -155,7 +178,16 @@ impl Searches {
         codec: &dyn Codec,
         mut found: impl FnMut(Searcher, Target, u64),
     ) -> Option<Page> {
-        let Read { first, is_probe, searches } = self.reads.remove(&request)?;
+        let Read { first, is_probe, searches, .. } = self.reads.remove(&request)?;
+        if entries.is_empty() && replica.offloaded().contains(&first) {
+            // The entry exists, so the searches ask again, unless retention has removed its messages meanwhile.
+            let oldest = replica.locate(bounds(replica.queue_state()).first);
+            for mut search in searches.into_iter().filter(|search| search.by != Searcher::ReadAhead) {
+                search.among.start = search.among.start.max(oldest);
+                self.waiting.push_back(search);
+            }
+            return None;
+        }
         if is_probe {
             let entry = entries.first().and_then(|entry| Entry::decode(entry).ok());
             for mut search in searches {

@@ -7,6 +7,7 @@ mod copies;
 mod deliveries;
 mod groups;
 mod messages;
+mod offloaded;
 mod publishes;
 mod scheduled;
 mod selectors;
@@ -52,6 +53,8 @@ struct Node {
     log: Vec<Bytes>,
     ticket: u64,
     reads: Vec<ReadRequest>,
+    /// The unanswered reads of the bucket.
+    bucket_reads: Vec<ReadRequest>,
     /// The number of reads so far.
     log_reads: usize,
     /// The bytes that they returned, and the buffers that held them.
@@ -96,6 +99,7 @@ impl Node {
             log: Vec::new(),
             ticket: 0,
             reads: Vec::new(),
+            bucket_reads: Vec::new(),
             log_reads: 0,
             read_bytes: 0,
             buffers: Vec::new(),
@@ -152,6 +156,7 @@ impl Node {
         self.traces.extend(effects.traces.into_iter().map(|(_, trace)| trace.event));
         self.log_reads += effects.reads.len();
         self.turns += 1;
+        self.bucket_reads.extend(effects.reads.extract_if(.., |read| read.run.is_some()));
         self.reads.append(&mut effects.reads);
         self.requests.extend(effects.requests.drain(..).map(|(_, request)| request));
         self.replies.extend(effects.replies.into_iter().map(|(_, _, reply)| reply));

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use warren_broker::operations::alarm;
 use warren_broker::shard::{Browse, Browsed};
 use warren_broker::transfer::redrive;
-use warren_convert::amqp091::delivery;
+use warren_convert::view::delivery;
 use warren_http_client::model::{MessagePage, MessagesRemoved, QueuedMessage};
 use warren_metrics::backlog::message_id;
 use warren_policy::Overflow;
@@ -35,7 +35,8 @@ pub(crate) const LOCAL: &str = "/api/local/messages";
 /// The most messages that one page examines for a selector.
 const MAX_EXAMINED: usize = 10_000;
 
-const LEADER_CHANGED: &str = "the queue's leader is changing, waits for its mirrors, or cannot read its log";
+const LEADER_CHANGED: &str =
+    "the queue's leader is changing, waits for its mirrors, or cannot read its log from the disk or the bucket";
 const UNCONFIRMED: &str = "the target queue is full, was deleted, or has not confirmed it in time; in the last case, \
                            the message may also be in the target";
 const GONE: &str = "it is no longer in the queue";

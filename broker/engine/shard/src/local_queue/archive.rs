@@ -1,0 +1,60 @@
+//! Reports the state of a queue's archive, and proposes the archiver's changes (§7).
+
+use warren_replication::archive::Change;
+use warren_replication::replica::Replica;
+use warren_replication::types::{Epoch, Offset};
+
+use super::{LocalQueue, Turn};
+use crate::step::{ArchiveProgress, ArchiveStatus};
+
+impl LocalQueue {
+    /// Reads the replica without waking it, if this process leads the queue in this epoch.
+    pub(crate) fn peek_led<R>(&self, epoch: Epoch, read: impl FnOnce(&Replica) -> R) -> Option<R> {
+        let is_current = self.is_leading() && self.assignment.as_ref()?.epoch == epoch;
+        Some(self.copy().filter(|_| is_current)?.replica.peek(read))
+    }
+
+    /// Whether the turn that is ending may have changed [`Self::archive_progress`].
+    pub(crate) fn may_have_changed_archive(&mut self) -> bool {
+        let has_archive = || self.copy().is_some_and(|copy| copy.replica.archive().is_some());
+        let has_progress = self.is_leading() && (self.rules.archive.is_some() || has_archive());
+        std::mem::replace(&mut self.has_archive_progress, has_progress) || has_progress
+    }
+
+    pub(crate) fn archive_progress(&self) -> Option<ArchiveProgress> {
+        let epoch = self.assignment.as_ref().filter(|_| self.has_archive_progress)?.epoch;
+        self.peek_led(epoch, |replica| ArchiveProgress {
+            epoch,
+            is_archiving: self.rules.archive.is_some(),
+            may_archive: replica.may_archive(),
+            archive: replica.archive().cloned(),
+            unarchived: replica.unarchived(),
+            unarchived_bytes: replica.unarchived_bytes(),
+            has_unarchived_changes: replica.has_unarchived_changes(),
+            can_offload: self.rules.local_bytes().is_some_and(|limit| replica.can_offload(limit)),
+        })
+    }
+
+    pub(crate) fn archive_status(&self) -> Option<ArchiveStatus> {
+        let (replica, is_archiving) = (&self.copy()?.replica, self.rules.archive.is_some());
+        let offloaded = replica.offloaded();
+        (is_archiving || !offloaded.is_empty()).then(|| {
+            let local_bytes = replica.bytes_from(offloaded.end);
+            let oldest = replica.queue_state().live().first().map(|first| replica.locate(Offset(first)));
+            let awaits_upload = is_archiving && replica.has_unarchived_changes();
+            ArchiveStatus {
+                unarchived_bytes: if awaits_upload { replica.unarchived_bytes() } else { 0 },
+                offloaded_bytes: oldest.map_or(0, |oldest| replica.bytes_from(oldest).saturating_sub(local_bytes)),
+                local_bytes,
+            }
+        })
+    }
+
+    pub(crate) fn change_archive(&mut self, epoch: Epoch, change: &Change, turn: &mut Turn<'_>) {
+        if self.leads(epoch)
+            && let Some(copy) = &mut self.copy
+        {
+            copy.replica.change_archive(turn.cluster.clock(), change, self.rules.local_bytes(), turn.actions);
+        }
+    }
+}
