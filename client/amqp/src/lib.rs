@@ -281,6 +281,12 @@ impl Client {
         Ok(())
     }
 
+    /// An alias of [`Socket::reset_heartbeat_timeout`].
+    #[deprecated(note = "use `socket().reset_heartbeat_timeout()`")]
+    pub fn pass_over_silence(&mut self) {
+        self.socket.reset_heartbeat_timeout();
+    }
+
     /// Accepts frames of up to this many bytes. Brokers exceed the negotiated size, because they cannot split a header.
     pub fn accept_frames_up_to(&mut self, bytes: u32) {
         self.reader.set_frame_max(bytes);

@@ -163,6 +163,12 @@ impl Socket {
         self.last_read = Instant::now();
     }
 
+    /// An alias of [`Self::reset_heartbeat_timeout`].
+    #[deprecated(note = "use `reset_heartbeat_timeout`")]
+    pub fn pass_over_silence(&mut self) {
+        self.reset_heartbeat_timeout();
+    }
+
     /// Implements [`Connection::poll_turn`]. `buffer` returns the reader's buffer with space for a read.
     ///
     /// # Errors

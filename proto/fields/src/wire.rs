@@ -125,6 +125,12 @@ impl<'a> Cursor<'a> {
         self.take(usize::from(length)).map(ShortStr::from_wire)
     }
 
+    /// An alias of [`Self::raw_short_str`].
+    #[deprecated(note = "use `raw_short_str`")]
+    pub fn short_octets(&mut self) -> Result<ShortStr, WireError> {
+        self.raw_short_str()
+    }
+
     /// Reads a short string of any other method, which must be UTF-8.
     #[inline]
     pub fn short_str(&mut self) -> Result<ShortStr, WireError> {
