@@ -96,19 +96,11 @@ impl LocalChannel {
         }
         self.broker.submit(batch.take());
         while !unconfirmed.is_empty() {
-            let answered = self.next(|event| match event {
-                ToChannel::Confirmed(queue, confirms) => {
-                    Some((*queue, confirms.iter().map(Confirm::range).collect(), Published::Confirmed))
-                }
-                ToChannel::Refused(queue, ranges, _) => Some((*queue, ranges.clone(), Published::Rejected)),
-                ToChannel::Missed(queue, ranges) => Some((*queue, ranges.clone(), Published::Returned)),
-                _ => None,
-            });
             // The event channel closes only when the node is stopping.
-            let Some((queue, ranges, outcome)) = answered.await else {
+            let Some((queue, outcome, answered)) = self.next(publish_answer).await else {
                 return vec![Published::Rejected; outcomes.len()];
             };
-            for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
+            for sequence in answered {
                 if unconfirmed.remove(&(queue, sequence))
                     && let Some(worst) =
                         sequences.binary_search(&sequence).ok().and_then(|place| outcomes.get_mut(place))
@@ -281,6 +273,17 @@ impl Drop for LocalChannel {
         self.broker.submit(closed.collect());
         self.broker.unregister(session.connection);
     }
+}
+
+/// The queue, the outcome and the sequence numbers of an event that answers publishes.
+pub(super) fn publish_answer(event: &ToChannel) -> Option<(QueueId, Published, impl Iterator<Item = u64> + use<>)> {
+    let (queue, outcome, ranges) = match event {
+        ToChannel::Refused(queue, ranges, _) => (queue, Published::Rejected, ranges.clone()),
+        ToChannel::Missed(queue, ranges) => (queue, Published::Returned, ranges.clone()),
+        ToChannel::Confirmed(queue, all) => (queue, Published::Confirmed, all.iter().map(Confirm::range).collect()),
+        _ => return None,
+    };
+    Some((*queue, outcome, ranges.into_iter().flat_map(|(first, last)| first..=last)))
 }
 
 /// The next number for a connection or a request.

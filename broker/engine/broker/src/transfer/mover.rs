@@ -14,11 +14,13 @@ use warren_message::{Message, Origin, RemoteQueue};
 use warren_policy::QueueType;
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::exit::Exit;
-use warren_replication::types::{Confirm, Epoch, Offset, QueueId, Session};
+use warren_replication::types::{Epoch, Offset, QueueId, Session};
 use warren_shard::step::{Deferral, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers, exit_of};
 
+use super::local_channel::publish_answer;
 use super::{Moves, Reports, death, exempt_from_deduplication, notice};
 use crate::delivery::mqtt::Outbox;
+use crate::operations::Published;
 use crate::ports::{Addressed, Routing};
 use crate::routing::copies;
 use crate::shard::batch::Batch;
@@ -194,15 +196,9 @@ impl Mover {
 
     /// Handles the confirms and refusals of target queues.
     pub(super) fn answers(&mut self, catalog: &State, now: Instant, answers: Vec<(u16, ToChannel)>) {
-        for (_, answer) in answers {
-            let (queue, ranges, refused) = match answer {
-                ToChannel::Confirmed(queue, confirms) => (queue, confirms.iter().map(Confirm::range).collect(), false),
-                ToChannel::Missed(queue, ranges) => (queue, ranges, false),
-                ToChannel::Refused(queue, ranges, _) => (queue, ranges, true),
-                _ => continue,
-            };
-            for sequence in ranges.into_iter().flat_map(|(first, last)| first..=last) {
-                self.answered(catalog, sequence, queue, refused, now);
+        for (queue, outcome, sequences) in answers.iter().filter_map(|(_, event)| publish_answer(event)) {
+            for sequence in sequences {
+                self.answered(catalog, sequence, queue, outcome == Published::Rejected, now);
             }
         }
     }
