@@ -115,7 +115,7 @@ impl Chunks {
 /// Makes a single message native. Formats other than AMQP 1.0 are converted by way of their AMQP 0-9-1 form.
 fn convert(message: &mut Message, scratch: &mut BytesMut) {
     if message.envelope.format() != Format::AMQP_10 {
-        warren_convert::amqp091::delivery::prepare(message, None, scratch);
+        warren_convert::view::delivery::prepare(message, None, scratch);
     }
     *message = encode(std::mem::take(message), scratch);
 }

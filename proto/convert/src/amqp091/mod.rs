@@ -1,8 +1,6 @@
 //! AMQP 0-9-1 messages.
 
-pub mod delivery;
 mod envelope;
-mod publish;
 
 use bytes::Bytes;
 use warren_amqp::uri::Uri;
@@ -14,7 +12,6 @@ use crate::view::mark;
 
 pub use envelope::envelope;
 pub(crate) use envelope::header;
-pub use publish::Publish;
 
 /// The longest exchange name, routing key and message ID, in bytes.
 const SHORT: usize = u8::MAX as usize;

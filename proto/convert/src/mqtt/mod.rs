@@ -17,7 +17,7 @@ mod to_091;
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use warren_amqp::Properties;
 use warren_message::{EncodedEnvelope, Envelope, Format, Message, Sender};
 use warren_mqtt::{Property, PropertyIter, topic};
@@ -30,6 +30,7 @@ pub(crate) use to_091::to_091;
 pub use to_091::view;
 
 use crate::amqp091;
+use crate::view::delivery;
 
 /// The header for the response topic, which is translated like a routing key.
 const RESPONSE_TOPIC: &str = "x-reply-to-topic";
@@ -81,11 +82,16 @@ pub(crate) fn topic_in<'a>(body: &'a [u8], routing_key: &[u8]) -> Option<&'a str
     Some(Publication::parse(body)?.topic).filter(|topic| topic::to_short_key(topic).as_bytes() == routing_key)
 }
 
-/// The encoded [`Publication`] that subscribers receive for a message of [`Format::MQTT`]. A dead letter has no expiry, and
+/// The encoded [`Publication`] that subscribers receive for a message of any format. A dead letter has no expiry, and
 /// its topic follows its routing key. `None` if that key is not a valid topic.
 #[inline]
 #[must_use]
 pub fn for_delivery(message: &Message) -> Option<Bytes> {
+    if message.envelope.format() != Format::MQTT {
+        let mut message = message.clone();
+        delivery::prepare(&mut message, None, &mut BytesMut::new());
+        return from_091(&message);
+    }
     if message.properties.is_empty() {
         return Some(message.body.clone());
     }

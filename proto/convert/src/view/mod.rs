@@ -6,16 +6,26 @@
 
 pub mod counts;
 pub mod delay;
+pub mod delivery;
 pub mod hidden;
 pub mod mark;
 pub mod notify;
 pub mod origin;
+mod publish;
 pub mod schedule;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, Properties, PropertiesBuilder, ShortStr, Value};
+use warren_message::Message;
 
+pub use publish::Publish;
 pub use warren_amqp::has_header;
+
+/// A copy of a message of any format that has all of its properties in the view, and only its payload in the body.
+#[must_use]
+pub fn expanded(message: &Message) -> Message {
+    crate::amqp091::converted(message.clone())
+}
 
 /// The headers of a view; `None` if it has none or is malformed.
 #[must_use]

@@ -307,8 +307,7 @@ mod tests {
     use parking_lot::{RwLock, RwLockReadGuard};
     use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
     use warren_catalog::{Command, Pattern, Permissions};
-    use warren_convert::amqp091::Publish;
-    use warren_convert::view::mark;
+    use warren_convert::view::{Publish, mark};
     use warren_replication::types::Process;
 
     use super::*;

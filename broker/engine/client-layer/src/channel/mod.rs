@@ -38,7 +38,7 @@ use bytes::BytesMut;
 use rustc_hash::FxHashMap;
 use warren_broker::monitoring::counters::Counters;
 use warren_broker::operations::PublishRouter;
-pub use warren_convert::amqp091::Publish;
+pub use warren_convert::view::Publish;
 use warren_fields::ShortStr;
 use warren_replication::types::{Offset, Session};
 use warren_shard::shares::Shares;

@@ -1,7 +1,7 @@
 //! The output of a channel.
 
 use bytes::BytesMut;
-use warren_convert::amqp091::delivery;
+use warren_convert::view::delivery;
 use warren_fields::ShortStr;
 use warren_message::Message;
 use warren_replication::types::{Offset, QueueId};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashSet;
 use warren_broker::monitoring::firehose::Traced;
-use warren_convert::amqp091::converted;
+use warren_convert::view;
 use warren_message::Message;
 use warren_replication::types::{QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
@@ -69,7 +69,7 @@ impl Context {
             let catalog = self.broker().catalog();
             queues.iter().filter_map(|queue| Some(catalog.queue(*queue)?.name.clone())).collect()
         };
-        if let Some(copy) = firehose.traced.published(channel, &converted(message.clone()), &names) {
+        if let Some(copy) = firehose.traced.published(channel, &view::expanded(message), &names) {
             self.publish_copy(&copy);
         }
     }
@@ -77,7 +77,7 @@ impl Context {
     /// Copies a message that a channel delivers from a queue.
     pub(crate) fn trace_delivery(&mut self, channel: u16, message: &Message, queue: &str, redelivered: bool) {
         let Some(firehose) = &self.firehose else { return };
-        if let Some(copy) = firehose.traced.delivered(channel, &converted(message.clone()), queue, redelivered) {
+        if let Some(copy) = firehose.traced.delivered(channel, &view::expanded(message), queue, redelivered) {
             self.publish_copy(&copy);
         }
     }

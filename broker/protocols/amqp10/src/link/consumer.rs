@@ -150,7 +150,7 @@ impl Consumer {
         }
         let mut received_time = None;
         if message.envelope.format() != Format::AMQP_10 {
-            warren_convert::amqp091::delivery::prepare(&mut message, None, &mut shared.head);
+            warren_convert::view::delivery::prepare(&mut message, None, &mut shared.head);
             if self.adds_received_time {
                 received_time = intercept::received_time(&message.properties);
             }

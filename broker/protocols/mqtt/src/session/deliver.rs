@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
-use warren_broker::delivery::mqtt::{Run, publication_of};
+use warren_broker::delivery::mqtt::Run;
 use warren_client_layer::channel::{
     Confirm, Delivery, Disposition, Place, PositionAnswer, PositionRequest, Rejection, Reply, Sink,
 };
 use warren_client_layer::streams::Offset;
-use warren_convert::mqtt::Publication;
+use warren_convert::mqtt::{Publication, for_delivery};
 use warren_fields::ShortStr;
 use warren_message::{Format, Message};
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason, Version, topic};
@@ -141,7 +141,7 @@ impl State {
                 return None;
             }
         }
-        let encoded = publication_of(&delivery.message).unwrap_or_default();
+        let encoded = for_delivery(&delivery.message).unwrap_or_default();
         let Some(publication) = Publication::parse(&encoded) else {
             // A routing key that is not a valid topic merely matches no subscription.
             let Message { envelope, body, .. } = &delivery.message;
@@ -181,7 +181,7 @@ pub(super) struct Encoder<'a> {
 impl Sink for Encoder<'_> {
     fn reply(&mut self, _: Reply<'_>) {}
 
-    /// [`publication_of`] converts the message when it is sent.
+    /// [`for_delivery`] converts the message when it is sent.
     #[inline]
     fn prepare(&self, _: &mut Message, _: Option<u32>, _: &mut BytesMut) {}
 

@@ -10,7 +10,7 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use warren_convert::mqtt::Publication;
+use warren_convert::mqtt::{Publication, for_delivery};
 use warren_message::Message;
 use warren_mqtt::topic::TopicTree;
 use warren_peer::subscribers::Scope;
@@ -19,7 +19,7 @@ use warren_replication::types::NodeId;
 use super::inbox::Inbox;
 use super::peers::advance;
 use super::subscribers::{Interest, key};
-use super::{Audience, Run, Subscribers, publication_of};
+use super::{Audience, Run, Subscribers};
 
 /// The longest pause of a publisher. Subscribers that still lag afterwards count as blocked.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ impl Outbox {
     }
 
     fn add(&mut self, audience: Audience, message: &Message) {
-        let Some(publication) = publication_of(message) else { return };
+        let Some(publication) = for_delivery(message) else { return };
         match self.0.last_mut() {
             Some((last, publications)) if *last == audience => publications.push(publication),
             _ => self.0.push((audience, vec![publication])),

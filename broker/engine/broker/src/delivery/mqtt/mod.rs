@@ -26,12 +26,11 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use warren_convert::amqp091::delivery;
-use warren_convert::mqtt::{self, MqttPublish, Publication};
+use warren_convert::mqtt::{MqttPublish, Publication};
 use warren_convert::view::{mark, notify};
 use warren_convert::{Incoming, Metadata};
 use warren_fields::ShortStr;
-use warren_message::{Format, Message, Sender};
+use warren_message::Sender;
 
 pub use fan_out::{Outbox, Pause};
 pub use run::Run;
@@ -44,19 +43,6 @@ use crate::operations::Published;
 use crate::ports::{Addressed, Broker};
 use crate::transfer::first_death;
 use crate::transfer::local_channel::LocalChannel;
-
-/// The encoded [`Publication`] that subscribers receive for a message of any format. `None` if its routing key is not a
-/// valid topic.
-#[inline]
-#[must_use]
-pub fn publication_of(message: &Message) -> Option<Bytes> {
-    if message.envelope.format() == Format::MQTT {
-        return mqtt::for_delivery(message);
-    }
-    let mut message = message.clone();
-    delivery::prepare(&mut message, None, &mut BytesMut::new());
-    mqtt::from_091(&message)
-}
 
 /// Publishes encoded [`Publication`]s on the broker's own behalf, such as wills, and returns the outcome of each. It checks
 /// no permissions. Queues drop a repeated message by its [`Sender`], but direct subscribers receive it again.

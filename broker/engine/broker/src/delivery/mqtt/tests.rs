@@ -8,6 +8,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep, timeout};
+use warren_convert::mqtt;
+use warren_message::Message;
 use warren_peer::subscribers::Notice;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId};

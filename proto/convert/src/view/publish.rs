@@ -1,4 +1,4 @@
-//! A published message with AMQP 0-9-1 properties.
+//! A published message whose properties are its view.
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::ShortStr;
@@ -6,7 +6,7 @@ use warren_message::Message;
 
 use crate::{Incoming, Metadata};
 
-/// A message that is stored in the format of AMQP 0-9-1. STOMP, HTTP and Kafka's exchange topics also publish this format.
+/// A message that consists of a view and a body, as AMQP 0-9-1, STOMP, HTTP and Kafka's exchange topics publish it.
 #[derive(Clone, Debug, Default)]
 pub struct Publish {
     /// The exchange; empty for the default exchange.

@@ -1,10 +1,10 @@
-//! The form in which AMQP 0-9-1 and HTTP clients see a stored message.
+//! The view that consumers receive, either unchanged or translated to their protocol.
 
 use bytes::BytesMut;
 use warren_amqp::with_long_header;
 use warren_message::Message;
 
-use super::convert;
+use crate::amqp091::convert;
 use crate::view::counts::Counts;
 use crate::view::hidden;
 
