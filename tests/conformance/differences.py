@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from tests.conformance.recordings import NEW, OLD
+from tests.support.recordings import unequal
 
 HERE = pathlib.Path(__file__).parent
 DOCUMENT = HERE.parents[1] / "docs/reference/compatibility.md"
@@ -50,26 +51,11 @@ def labelled(seen: list) -> dict:
 
 
 def find(case: str, old: list, new: list, found: list) -> list[Difference]:
-    """All differences between three runs of a case."""
+    """All differences between three runs of a case. Warren may follow a different version in each field."""
     runs = [labelled(seen) for seen in (old, new, found)]
-    return [Difference(case, label, field, *values)
+    return [Difference(case, label, path[-1] if path else "", *values)
             for label in runs[0] | runs[1] | runs[2]
-            for field, values in unequal("", [run.get(label, ABSENT) for run in runs])]
-
-
-def unequal(field: str, values: list) -> Iterator[tuple[str, list]]:
-    """Descends while the values have the same shape, because Warren may follow a different version in each field."""
-    first = values[0]
-    if all(value == first for value in values):
-        return
-    if all(isinstance(value, dict) and value.get("method") == first.get("method") for value in values):
-        for key in values[0] | values[1] | values[2]:
-            yield from unequal(key, [value.get(key, ABSENT) for value in values])
-    elif all(isinstance(value, list) and len(value) == len(first) for value in values):
-        for items in zip(*values):
-            yield from unequal(field, list(items))
-    else:
-        yield field, values
+            for path, values in unequal([run.get(label, ABSENT) for run in runs], "method", ABSENT, splits_lists=True)]
 
 
 def patterns(entry: dict, key: str) -> list[str]:

@@ -1,10 +1,28 @@
 """Compares Warren's results with those recorded from another broker."""
 
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 # The result for a label that one side lacks.
 MISSING = "missing"
+
+
+def unequal(values: list, tag: str, absent: str, splits_lists: bool, path: tuple = ()) -> Iterator[tuple[tuple, list]]:
+    """The innermost values on which several brokers differ, with their keys, for suites that list differences by pattern.
+
+    Dictionaries are compared by key if they agree on the key `tag`. `absent` stands for a missing value.
+    """
+    first = values[0]
+    if all(value == first for value in values):
+        return
+    if all(isinstance(value, dict) and value.get(tag) == first.get(tag) for value in values):
+        for key in dict.fromkeys(key for value in values for key in value):
+            yield from unequal([value.get(key, absent) for value in values], tag, absent, splits_lists, (*path, key))
+    elif splits_lists and all(isinstance(value, list) and len(value) == len(first) for value in values):
+        for items in zip(*values):
+            yield from unequal(list(items), tag, absent, splits_lists, path)
+    else:
+        yield path, values
 
 
 def compare(recorded: Mapping[str, object], observed: Mapping[str, object], intended: Iterable[tuple[str, object]] = (),

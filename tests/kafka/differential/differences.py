@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from tests.kafka.differential.program import Step
+from tests.support.recordings import unequal
 
 HERE = pathlib.Path(__file__).parent
 PAGE = HERE.parents[2] / "docs/reference/kafka-differences.md"
@@ -23,13 +24,12 @@ class Difference(NamedTuple):
     warren: str
 
 
-def compare(kafka, warren, path: str = "") -> Iterator[Difference]:
-    if isinstance(kafka, dict) and isinstance(warren, dict):
-        differs = kafka.get("error_code") != warren.get("error_code")
-        for name in ["error_code"] if differs else kafka | warren:
-            yield from compare(kafka.get(name, "absent"), warren.get(name, "absent"), f"{path}/{name}")
-    elif kafka != warren:
-        yield Difference(path, *(it if isinstance(it, str) else json.dumps(it, default=bytes.hex) for it in (kafka, warren)))
+def compare(kafka: dict, warren: dict) -> Iterator[Difference]:
+    for path, values in unequal([kafka, warren], "error_code", "absent", splits_lists=False):
+        if all(isinstance(it, dict) for it in values):
+            path, values = (*path, "error_code"), [it.get("error_code", "absent") for it in values]
+        texts = (it if isinstance(it, str) else json.dumps(it, default=bytes.hex) for it in values)
+        yield Difference("".join(f"/{key}" for key in path), *texts)
 
 
 @dataclasses.dataclass(frozen=True)
