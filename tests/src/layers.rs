@@ -21,7 +21,7 @@ enum Layer {
 }
 
 /// The crates in `proto/` and `replication/` that do IO. All others there are pure.
-const IO_CRATES: [&str; 2] = ["replication/peer", "replication/store"];
+const IO_CRATES: [&str; 3] = ["replication/bucket", "replication/peer", "replication/store"];
 /// The pure crates in other directories.
 const OTHER_PURE_CRATES: [&str; 3] = ["membership/catalog", "broker/engine/queue", "broker/engine/shard"];
 /// The crates in `proto/` that belong to no wire protocol.

@@ -5,6 +5,7 @@
 
 mod address;
 mod advertised;
+mod archive;
 pub mod auth;
 mod balancing;
 mod cluster;
@@ -37,6 +38,7 @@ mod validate;
 mod websocket;
 mod write;
 
+pub use archive::ArchiveConfig;
 pub use balancing::BalancingConfig;
 pub use cluster::{AddressFamily, ClusterConfig, ImportDefinitions, Joining};
 pub use error::{ConfigError, Problem, list};

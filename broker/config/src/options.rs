@@ -56,6 +56,8 @@ pub struct Config {
     pub replication: ReplicationConfig,
     /// Background verification of this node's replicas.
     pub scrub: crate::ScrubConfig,
+    /// The bucket for the archives of queues.
+    pub archive: crate::ArchiveConfig,
     /// The policy file.
     pub policy: PolicyConfig,
     /// Logging.

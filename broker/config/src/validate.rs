@@ -76,6 +76,7 @@ impl Config {
         );
         expect(self.scrub.bandwidth.get() >= 1024, "scrub.bandwidth", "expected at least 1KiB");
         expect(self.scrub.interval >= Period::secs(1), "scrub.interval", "expected at least 1s");
+        self.archive.validate(&mut expect);
         let tls = &self.tls;
         for (path, key) in [(&tls.certificate, "tls.certificate"), (&tls.key, "tls.key")] {
             expect(

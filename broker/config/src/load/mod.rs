@@ -248,6 +248,8 @@ fn beside(file: &Path, config: &mut Config, is_set_here: impl Fn(&str) -> bool) 
         ("auth-http.authorities", &mut config.auth_http.authorities),
         ("auth-http.certificate", &mut config.auth_http.certificate),
         ("auth-http.key", &mut config.auth_http.key),
+        ("archive.credentials-file", &mut config.archive.credentials_file),
+        ("archive.ca-file", &mut config.archive.ca_file),
         ("oauth.jwks-file", &mut config.oauth.jwks_file),
         ("oauth.authorities", &mut config.oauth.authorities),
     ] {

@@ -80,6 +80,22 @@ fn https_takes_a_certificate_and_its_key() {
 }
 
 #[test]
+fn archive_options_must_fit_the_bucket() {
+    for (text, expected) in [
+        ("url = 'gs://a'", "archive.url: expected s3://"),
+        ("url = 'file://relative'", "archive.url: expected s3://"),
+        ("url = 's3://key:hidden@a'", "archive.url: expected s3://"),
+        ("url = 's3://a'\nendpoint = 'a:9000'", "archive.endpoint: expected an https://"),
+        ("url = 'file:///a'\nregion = 'a'", "archive.region: expected an s3:// URL"),
+        ("url = 's3://a'\ncredentials-file = 'a'\ninstance-credentials = true", "instance-credentials: expected false"),
+        ("object-size = '1GiB'", "archive.object-size: expected 4KiB to 32MiB"),
+    ] {
+        let found = complaint(&format!("[archive]\n{text}\n"), &[], &[]);
+        assert!(found.contains(expected) && !found.contains("hidden"), "{found}");
+    }
+}
+
+#[test]
 fn token_keys_need_a_single_source_and_https() {
     for (text, expected) in [
         ("jwks-url = \"http://a/keys\"", "FILE:2:1: oauth.jwks-url: expected an https:// URL"),

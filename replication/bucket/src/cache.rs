@@ -1,0 +1,136 @@
+//! The node's cache of keys, block tables and blocks. Objects are immutable, so only errors invalidate it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::sync::OnceCell;
+use warren_replication::archive::WriterId;
+use warren_replication::types::{Index, QueueId};
+
+use crate::object::Block;
+use crate::{BucketError, EntriesKey};
+
+/// The maximum size of all cached chunks, including those that are being fetched.
+pub(crate) const MAX_BYTES: u64 = 24 << 20;
+/// Read-ahead stops while this many bytes await their readers, so that it does not evict them.
+const MAX_UNREAD_BYTES: u64 = 16 << 20;
+/// A chunk that was not used for this long no longer awaits a reader.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+const MAX_CHUNKS: usize = 256;
+const MAX_TABLES: usize = 128;
+const MAX_KEYS: usize = 16_000;
+
+/// A queue's entries from one writer.
+pub(crate) type Log = (QueueId, WriterId);
+
+/// Consecutive blocks of one object, which one request fetches.
+pub(crate) struct Chunk {
+    pub(crate) key: EntriesKey,
+    pub(crate) blocks: Vec<Block>,
+    pub(crate) entries: Range<Index>,
+    pub(crate) bytes: Range<u64>,
+    /// The bytes that were read sequentially before this chunk. Read-ahead grows with them.
+    pub(crate) preceding: u64,
+    /// The blocks before the first damaged one.
+    pub(crate) contents: OnceCell<Result<Vec<Bytes>, BucketError>>,
+}
+
+impl Chunk {
+    pub(crate) fn size(&self) -> u64 {
+        self.bytes.end - self.bytes.start
+    }
+}
+
+struct Slot {
+    chunk: Arc<Chunk>,
+    used: Instant,
+    /// The entry after the last read, if the chunk was read.
+    read_to: Option<Index>,
+}
+
+impl Slot {
+    fn awaits_reader(&self, now: Instant) -> bool {
+        self.read_to != Some(self.chunk.entries.end) && now - self.used < ABANDONED_AFTER
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Cache {
+    /// By log and last entry.
+    keys: BTreeMap<(Log, Index), EntriesKey>,
+    tables: VecDeque<(EntriesKey, Arc<[Block]>)>,
+    /// The least recently used one is first.
+    slots: Vec<Slot>,
+}
+
+impl Cache {
+    pub(crate) fn key(&self, log: Log, index: Index) -> Option<EntriesKey> {
+        let later = self.keys.range((log, index)..=(log, Index(u64::MAX)));
+        later.map(|(_, key)| *key).find(|key| key.first <= index)
+    }
+
+    pub(crate) fn add_keys(&mut self, keys: &[EntriesKey]) {
+        if self.keys.len() + keys.len() > MAX_KEYS {
+            self.keys.clear();
+        }
+        // Of the objects with the same end, the longest sorts first and is kept.
+        self.keys.extend(keys.iter().rev().map(|key| (((key.queue, key.writer), key.last), *key)));
+    }
+
+    pub(crate) fn table(&self, key: &EntriesKey) -> Option<Arc<[Block]>> {
+        self.tables.iter().find(|(cached, _)| cached == key).map(|(_, table)| Arc::clone(table))
+    }
+
+    pub(crate) fn add_table(&mut self, key: EntriesKey, table: Arc<[Block]>) {
+        self.tables.truncate(MAX_TABLES - 1);
+        self.tables.push_front((key, table));
+    }
+
+    pub(crate) fn chunk(&self, log: Log, index: Index) -> Option<Arc<Chunk>> {
+        let mut chunks = self.slots.iter().map(|slot| &slot.chunk);
+        chunks.rfind(|it| (it.key.queue, it.key.writer) == log && it.entries.contains(&index)).cloned()
+    }
+
+    /// Adds a chunk, unless it exceeds the cache. Returns another chunk if that one already holds `index`.
+    pub(crate) fn add_chunk(&mut self, chunk: Chunk, index: Index) -> Arc<Chunk> {
+        if let Some(cached) = self.chunk((chunk.key.queue, chunk.key.writer), index) {
+            return cached;
+        }
+        let (chunk, now) = (Arc::new(chunk), Instant::now());
+        if let Some(room) = MAX_BYTES.checked_sub(chunk.size()) {
+            let mut bytes = self.bytes();
+            while bytes > room || self.slots.len() >= MAX_CHUNKS {
+                let victim = self.slots.iter().position(|slot| !slot.awaits_reader(now)).unwrap_or(0);
+                bytes -= self.slots.remove(victim).chunk.size();
+            }
+            self.slots.push(Slot { chunk: Arc::clone(&chunk), used: now, read_to: None });
+        }
+        chunk
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.slots.iter().map(|slot| slot.chunk.size()).sum()
+    }
+
+    /// The bytes that may be fetched before a reader asks for them.
+    pub(crate) fn read_ahead_budget(&self) -> u64 {
+        let now = Instant::now();
+        let unread = self.slots.iter().filter(|slot| slot.awaits_reader(now));
+        MAX_UNREAD_BYTES.saturating_sub(unread.map(|slot| slot.chunk.size()).sum())
+    }
+
+    /// Records a read that ended before `read_to`. Returns whether it was the chunk's first.
+    pub(crate) fn touch(&mut self, chunk: &Arc<Chunk>, read_to: Index) -> bool {
+        let Some(nth) = self.slots.iter().rposition(|slot| Arc::ptr_eq(&slot.chunk, chunk)) else { return false };
+        let slot = self.slots.remove(nth);
+        self.slots.push(Slot { chunk: slot.chunk, used: Instant::now(), read_to: Some(read_to) });
+        slot.read_to.is_none()
+    }
+
+    pub(crate) fn remove(&mut self, chunk: &Chunk) {
+        self.slots.retain(|slot| !std::ptr::eq(&*slot.chunk, chunk));
+    }
+}

@@ -1,0 +1,120 @@
+//! The sources of S3 credentials. No error or `Debug` output contains their values.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures_util::future::BoxFuture;
+use object_store::aws::{AmazonS3Builder, AwsCredential};
+use object_store::{CredentialProvider, StaticCredentialProvider};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use warren_tls::invalid;
+
+use crate::BucketSettings;
+
+/// The maximum age of credentials from a file.
+const RELOAD_AFTER: Duration = Duration::from_secs(2);
+
+/// The variables with which a platform announces its source of credentials.
+const PLATFORM_VARIABLES: [&str; 7] = [
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AWS_ROLE_ARN",
+    "AWS_ROLE_SESSION_NAME",
+    "AWS_ENDPOINT_URL_STS",
+    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+    "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+];
+
+/// Selects the source. A builder without one would use the instance metadata service.
+pub(crate) fn configure(
+    mut builder: AmazonS3Builder,
+    settings: &BucketSettings,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> io::Result<AmazonS3Builder> {
+    if let Some(path) = settings.credentials_file.clone() {
+        let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+        let loaded = Mutex::new((Instant::now(), parse(&path, &profile, std::fs::read_to_string(&path))?));
+        return Ok(builder.with_credentials(Arc::new(File { path, profile, loaded })));
+    }
+    if variable("AWS_ACCESS_KEY_ID").or_else(|| variable("AWS_SECRET_ACCESS_KEY")).is_some() {
+        let keys = keys(variable).map_err(invalid)?;
+        return Ok(builder.with_credentials(Arc::new(StaticCredentialProvider::new(keys))));
+    }
+    if !settings.instance_credentials {
+        return Err(invalid(
+            "no credentials: set archive.credentials-file, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
+             archive.instance-credentials",
+        ));
+    }
+    for name in PLATFORM_VARIABLES {
+        if let Some(value) = variable(name) {
+            builder = builder.with_config(name.to_ascii_lowercase().parse().map_err(invalid)?, value);
+        }
+    }
+    Ok(builder)
+}
+
+fn keys(lookup: &dyn Fn(&str) -> Option<String>) -> Result<AwsCredential, String> {
+    // `object_store` panics on values that are invalid in a header.
+    let optional = |name| match lookup(name).map(|value| value.trim().to_owned()) {
+        Some(value) if value.contains(char::is_control) || !value.is_ascii() => {
+            Err(format!("{name} contains invalid characters"))
+        }
+        value => Ok(value.filter(|value| !value.is_empty())),
+    };
+    let required = |name| optional(name)?.ok_or_else(|| format!("{name} is not set"));
+    Ok(AwsCredential {
+        key_id: required("AWS_ACCESS_KEY_ID")?,
+        secret_key: required("AWS_SECRET_ACCESS_KEY")?,
+        token: optional("AWS_SESSION_TOKEN")?,
+    })
+}
+
+/// The credentials of a profile. Keys before the first section belong to `default`.
+fn parse(path: &Path, profile: &str, text: io::Result<String>) -> io::Result<Arc<AwsCredential>> {
+    let text = text.map_err(|error| invalid(format!("{}: {error}", path.display())))?;
+    let (mut section, mut pairs) = ("default", Vec::new());
+    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            section = name.trim();
+        } else if section == profile {
+            pairs.extend(line.split_once('='));
+        }
+    }
+    let lookup = |name: &str| pairs.iter().rfind(|it| it.0.trim().eq_ignore_ascii_case(name)).map(|it| it.1.to_owned());
+    let explain = |error: String| invalid(format!("{}: {} in [{profile}]", path.display(), error.to_lowercase()));
+    keys(&lookup).map(Arc::new).map_err(explain)
+}
+
+struct File {
+    path: PathBuf,
+    profile: String,
+    loaded: Mutex<(Instant, Arc<AwsCredential>)>,
+}
+
+impl fmt::Debug for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.path.fmt(f)
+    }
+}
+
+impl CredentialProvider for File {
+    type Credential = AwsCredential;
+
+    fn get_credential<'a, 'future>(&'a self) -> BoxFuture<'future, object_store::Result<Arc<AwsCredential>>>
+    where
+        'a: 'future,
+    {
+        Box::pin(async move {
+            let mut loaded = self.loaded.lock().await;
+            if loaded.0.elapsed() >= RELOAD_AFTER {
+                let keys = parse(&self.path, &self.profile, tokio::fs::read_to_string(&self.path).await);
+                *loaded = (Instant::now(), keys.map_err(crate::http::store_error)?);
+            }
+            Ok(Arc::clone(&loaded.1))
+        })
+    }
+}

@@ -1,0 +1,170 @@
+//! The format of an object with log entries. Numbers are little-endian.
+//!
+//! | Part | Contents |
+//! | --- | --- |
+//! | Header | `WARRENA1`; the cluster, nonce, queue and first index (8 bytes each); the block table |
+//! | Row of the block table | The block's number of entries, length and CRC-32C (4 bytes each) |
+//! | Block | Unchanged entries, each after its length (4 bytes) |
+//!
+//! The key has the header's length and checksum, so a range read can be verified up to the key.
+
+use std::ops::Range;
+
+use bytes::{Buf, BufMut, Bytes};
+use crc_fast::crc32_iscsi;
+use warren_replication::archive::{Change, WriterId};
+use warren_replication::record::{self, RecordError};
+use warren_replication::types::{Index, Position, QueueId};
+
+use crate::EntriesKey;
+
+const MAGIC: &[u8] = b"WARRENA1";
+/// The maximum size of a block with several entries. A block is the smallest unit of a read.
+const BLOCK_BYTES: usize = 64 << 10;
+const ROW_BYTES: usize = 12;
+const LENGTH_BYTES: usize = 4;
+
+/// An encoded object.
+#[derive(Clone, Debug)]
+pub struct Object {
+    /// Its key.
+    pub key: EntriesKey,
+    /// Its last entry.
+    pub last: Position,
+    /// The size of its entries in bytes.
+    pub bytes: u64,
+    pub(crate) parts: Vec<Bytes>,
+}
+
+impl Object {
+    /// The change that records the upload of this object.
+    #[must_use]
+    pub fn uploaded(&self) -> Change {
+        let EntriesKey { writer, first, last_time: time, .. } = self.key;
+        Change::Uploaded { writer, first, last: self.last, time, bytes: self.bytes }
+    }
+}
+
+/// Encodes consecutive entries. It copies and checksums them, so it belongs on a blocking thread.
+#[derive(Debug)]
+pub struct ObjectBuilder {
+    object: Object,
+    header: Vec<u8>,
+    block: Vec<u8>,
+    block_entries: u32,
+}
+
+impl ObjectBuilder {
+    /// Starts an object at the entry `first`.
+    #[must_use]
+    pub fn new(queue: QueueId, writer: WriterId, first: Index) -> Self {
+        let last = first.before();
+        let key = EntriesKey { queue, writer, last, first, last_time: 0, first_time: 0, header_len: 0, checksum: 0 };
+        let object = Object { key, last: Position::default(), bytes: 0, parts: Vec::new() };
+        Self { object, header: identity(&key), block: Vec::new(), block_entries: 0 }
+    }
+
+    /// The index that the next entry must have.
+    #[must_use]
+    pub fn next_index(&self) -> Index {
+        self.object.key.last.next()
+    }
+
+    /// The size of the entries so far, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.object.bytes
+    }
+
+    /// Appends an entry.
+    ///
+    /// # Errors
+    /// The entry is damaged, or is not the next one.
+    pub fn push(&mut self, entry: &Bytes) -> Result<(), RecordError> {
+        let (position, time) = (record::verify(entry, self.next_index())?, record::time(entry)?);
+        let size = LENGTH_BYTES + entry.len();
+        u32::try_from(size).map_err(|_| RecordError::Malformed("too large"))?;
+        if self.block.len() + size > BLOCK_BYTES {
+            self.end_block();
+        }
+        if self.block.is_empty() {
+            self.block.reserve_exact(size.max(BLOCK_BYTES));
+        }
+        self.block.put_u32_le(entry.len() as u32);
+        self.block.extend_from_slice(entry);
+        self.block_entries += 1;
+        let object = &mut self.object;
+        if object.bytes == 0 {
+            object.key.first_time = time;
+        }
+        (object.last, object.key.last, object.key.last_time) = (position, position.index, time);
+        object.bytes += entry.len() as u64;
+        Ok(())
+    }
+
+    fn end_block(&mut self) {
+        if !self.block.is_empty() {
+            let block = std::mem::take(&mut self.block).into_boxed_slice();
+            self.header.put_u32_le(std::mem::take(&mut self.block_entries));
+            self.header.put_u32_le(block.len() as u32);
+            self.header.put_u32_le(crc32_iscsi(&block));
+            self.object.parts.push(block.into());
+        }
+    }
+
+    /// The object, or `None` if it has no entries.
+    #[must_use]
+    pub fn finish(mut self) -> Option<Object> {
+        self.end_block();
+        let Self { mut object, header, .. } = self;
+        (object.key.header_len, object.key.checksum) = (header.len() as u64, crc32_iscsi(&header));
+        object.parts.insert(0, header.into());
+        (object.bytes > 0).then_some(object)
+    }
+}
+
+/// The start of the header.
+fn identity(key: &EntriesKey) -> Vec<u8> {
+    let numbers = [key.writer.cluster, key.writer.nonce, key.queue.0, key.first.0].map(u64::to_le_bytes);
+    [MAGIC, numbers.as_flattened()].concat()
+}
+
+/// A row of the block table.
+#[derive(Clone, Debug)]
+pub(crate) struct Block {
+    pub(crate) entries: Range<Index>,
+    /// Its position in the object.
+    pub(crate) bytes: Range<u64>,
+    checksum: u32,
+}
+
+impl Block {
+    /// Decodes a header; `None` if it does not match the key.
+    pub(crate) fn table(key: &EntriesKey, header: &[u8]) -> Option<Vec<Self>> {
+        let rows = header.strip_prefix(&identity(key)[..]).filter(|_| crc32_iscsi(header) == key.checksum)?;
+        let (mut index, mut position, mut blocks) = (key.first, key.header_len, Vec::new());
+        for row in rows.as_chunks::<ROW_BYTES>().0 {
+            let mut row = &row[..];
+            let entries = index..Index(index.0.checked_add(row.get_u32_le().into())?);
+            let bytes = position..position.checked_add(row.get_u32_le().into())?;
+            (!entries.is_empty() && !bytes.is_empty()).then_some(())?;
+            (index, position) = (entries.end, bytes.end);
+            blocks.push(Self { entries, bytes, checksum: row.get_u32_le() });
+        }
+        (index.before() == key.last).then_some(blocks)
+    }
+
+    /// Takes this block from the start of `bytes`; `None` if it is damaged.
+    pub(crate) fn take(&self, bytes: &mut Bytes) -> Option<Bytes> {
+        let len = usize::try_from(self.bytes.end - self.bytes.start).ok()?;
+        (crc32_iscsi(bytes.get(..len)?) == self.checksum).then(|| bytes.split_to(len))
+    }
+}
+
+/// Takes the next entry from the rest of a block.
+pub(crate) fn take_entry<'a>(block: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (len, rest) = block.split_first_chunk::<LENGTH_BYTES>()?;
+    let (entry, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    *block = rest;
+    Some(entry)
+}

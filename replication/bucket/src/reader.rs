@@ -1,0 +1,237 @@
+//! Reads archived entries (§7.4). An isolated read fetches only its own blocks. A sequential reader gets growing
+//! chunks, which are fetched concurrently before it asks for them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{OnceCell, Semaphore};
+use warren_replication::archive::Run;
+use warren_replication::types::{Index, QueueId};
+
+use crate::cache::{Cache, Chunk, Log};
+use crate::object::{Block, take_entry};
+use crate::requests::PAGE;
+use crate::{Bucket, BucketError, EntriesKey, blocking, keys};
+
+/// The size at which a chunk ends with its current block.
+const MAX_CHUNK_BYTES: u64 = 4 << 20;
+const READ_AHEAD_CHUNKS: usize = 3;
+/// The limit for all fetches in progress, which the cache may have evicted. A larger entry is fetched alone.
+const MAX_FETCHING_BYTES: u32 = 16 << 20;
+/// The minimum that a fetch counts for, which limits the number of connections.
+const MIN_FETCH_BYTES: u32 = 256 << 10;
+const MAX_HEADER_BYTES: u64 = 64 << 10;
+
+pub(crate) struct Reader {
+    pub(crate) cache: Mutex<Cache>,
+    fetching: Semaphore,
+}
+
+impl Reader {
+    pub(crate) fn new() -> Self {
+        Self { cache: Mutex::default(), fetching: Semaphore::new(MAX_FETCHING_BYTES as usize) }
+    }
+}
+
+impl Bucket {
+    /// Reads verified, consecutive entries of a run from `first` on. The result has at least one entry, and ends with
+    /// the one that reaches `max_bytes` at the latest. The future may be dropped.
+    ///
+    /// # Errors
+    /// No object has `first` intact, or the bucket is unavailable. Errors are not cached.
+    pub async fn read_entries(
+        &self,
+        queue: QueueId,
+        run: Run,
+        first: Index,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, BucketError> {
+        let log = (queue, run.writer);
+        if first > run.last {
+            return Err(missing(log, first));
+        }
+        match Box::pin(self.read_cached(log, first, run.last, max_bytes)).await {
+            Err(BucketError::Missing(_) | BucketError::Damaged(_)) => {
+                Box::pin(self.read_any_object(log, first, run.last, max_bytes)).await
+            }
+            result => result,
+        }
+    }
+
+    /// Like [`Self::read_entries`], but proves that the bucket has the entries now.
+    ///
+    /// # Errors
+    /// No object has `first` intact, or the bucket is unavailable.
+    pub async fn read_uncached(&self, queue: QueueId, run: Run, first: Index) -> Result<Vec<Bytes>, BucketError> {
+        self.read_any_object((queue, run.writer), first, run.last, usize::MAX).await
+    }
+
+    async fn read_cached(
+        &self,
+        log: Log,
+        first: Index,
+        last: Index,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, BucketError> {
+        let cache = &self.0.reader.cache;
+        let cached = cache.lock().chunk(log, first);
+        let chunk = match cached {
+            Some(chunk) => chunk,
+            None => {
+                let chunk = self.plan(log, first, max_bytes as u64).await?;
+                cache.lock().add_chunk(chunk, first)
+            }
+        };
+        let entries = self.copy_entries(&chunk, first, last, max_bytes).await?;
+        let is_first_read = cache.lock().touch(&chunk, Index(first.0 + entries.len() as u64));
+        if is_first_read && chunk.preceding > 0 {
+            tokio::spawn(self.clone().read_ahead(log, chunk.entries.end, last, chunk.preceding));
+        }
+        Ok(entries)
+    }
+
+    /// Tries each object that holds `first`. Objects overlap after a repeated upload.
+    async fn read_any_object(
+        &self,
+        log: Log,
+        first: Index,
+        last: Index,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, BucketError> {
+        let mut result = Err(missing(log, first));
+        let mut keys = self.objects(log.0, log.1, first, PAGE).await?;
+        keys.retain(|key| key.first <= first);
+        for key in keys {
+            result = match self.chunk_of(key, first, max_bytes as u64).await {
+                Ok(chunk) => self.copy_entries(&chunk, first, last, max_bytes).await,
+                Err(error) => Err(error),
+            };
+            if matches!(result, Ok(_) | Err(BucketError::Unavailable(_))) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Starts to fetch about `window` bytes from `next` on. Errors are left for the reader to encounter.
+    async fn read_ahead(self, log: Log, mut next: Index, last: Index, mut window: u64) {
+        let cache = &self.0.reader.cache;
+        for _ in 0..READ_AHEAD_CHUNKS {
+            if next > last || window == 0 {
+                return;
+            }
+            let cached = cache.lock().chunk(log, next);
+            let chunk = match cached {
+                Some(chunk) => chunk,
+                None => {
+                    let Ok(chunk) = self.plan(log, next, window).await else { return };
+                    let mut cache = cache.lock();
+                    if chunk.size() > cache.read_ahead_budget() {
+                        return;
+                    }
+                    cache.add_chunk(chunk, next)
+                }
+            };
+            (next, window) = (chunk.entries.end, window.saturating_sub(chunk.size()));
+            let bucket = self.clone();
+            tokio::spawn(async move { bucket.contents(&chunk).await.is_ok() });
+        }
+    }
+
+    /// Finds the object with `first`, and selects about `bytes` of it.
+    async fn plan(&self, log: Log, first: Index, bytes: u64) -> Result<Chunk, BucketError> {
+        let cache = &self.0.reader.cache;
+        let mut key = cache.lock().key(log, first);
+        if key.is_none() {
+            let keys = self.objects(log.0, log.1, first, PAGE).await?;
+            cache.lock().add_keys(&keys);
+            key = keys.into_iter().find(|key| key.first <= first);
+        }
+        let preceding = cache.lock().chunk(log, first.before()).map_or(0, |it| it.preceding + it.size());
+        Ok(Chunk { preceding, ..self.chunk_of(key.ok_or_else(|| missing(log, first))?, first, bytes).await? })
+    }
+
+    async fn chunk_of(&self, key: EntriesKey, first: Index, bytes: u64) -> Result<Chunk, BucketError> {
+        let table = self.table(key).await?;
+        let rest = &table[table.partition_point(|block| block.entries.end <= first)..];
+        let head = rest.first().ok_or_else(|| damaged(&key, first))?;
+        let limit = head.bytes.start + bytes.clamp(1, MAX_CHUNK_BYTES);
+        let blocks = &rest[..rest.partition_point(|block| block.bytes.start < limit)];
+        let tail = blocks.last().unwrap_or(head);
+        let (entries, bytes) = (head.entries.start..tail.entries.end, head.bytes.start..tail.bytes.end);
+        Ok(Chunk { key, blocks: blocks.to_vec(), entries, bytes, preceding: 0, contents: OnceCell::new() })
+    }
+
+    async fn table(&self, key: EntriesKey) -> Result<Arc<[Block]>, BucketError> {
+        if let Some(table) = self.0.reader.cache.lock().table(&key) {
+            return Ok(table);
+        }
+        let damaged = || BucketError::Damaged(format!("the header of {key}"));
+        if !(1..=MAX_HEADER_BYTES).contains(&key.header_len) {
+            return Err(damaged());
+        }
+        let header = self.get_range(&key.to_string(), 0..key.header_len).await?;
+        let table: Arc<[Block]> = Block::table(&key, &header).ok_or_else(damaged)?.into();
+        self.0.reader.cache.lock().add_table(key, Arc::clone(&table));
+        Ok(table)
+    }
+
+    /// The intact blocks at the start of a chunk. Concurrent callers share one request.
+    async fn contents<'a>(&self, chunk: &'a Chunk) -> Result<&'a [Bytes], BucketError> {
+        let fetch = || async {
+            let cost = u32::try_from(chunk.size()).unwrap_or(u32::MAX).clamp(MIN_FETCH_BYTES, MAX_FETCHING_BYTES);
+            let _permit = self.0.reader.fetching.acquire_many(cost).await;
+            let mut bytes = self.get_range(&chunk.key.to_string(), chunk.bytes.clone()).await?;
+            let blocks = chunk.blocks.clone();
+            blocking(move || {
+                // A short response is a slice of the connection's much larger buffer.
+                if cost == MIN_FETCH_BYTES {
+                    bytes = Bytes::copy_from_slice(&bytes);
+                }
+                blocks.iter().map_while(|block| block.take(&mut bytes)).collect()
+            })
+            .await
+        };
+        let contents = chunk.contents.get_or_init(fetch).await.as_deref();
+        if !contents.is_ok_and(|blocks| blocks.len() == chunk.blocks.len()) {
+            self.0.reader.cache.lock().remove(chunk);
+        }
+        contents.map_err(Clone::clone)
+    }
+
+    /// Entries are copied, because a single unacknowledged message would otherwise retain its whole chunk.
+    async fn copy_entries(
+        &self,
+        chunk: &Chunk,
+        first: Index,
+        last: Index,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, BucketError> {
+        let contents = self.contents(chunk).await?;
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for (block, contents) in chunk.blocks.iter().zip(contents).skip_while(|it| it.0.entries.end <= first) {
+            let mut rest = &contents[..];
+            for index in block.entries.start.0..block.entries.end.0 {
+                let entry = take_entry(&mut rest).ok_or_else(|| damaged(&chunk.key, Index(index)))?;
+                if index >= first.0 {
+                    let fills_chunk = entry.len() as u64 > chunk.size() / 2;
+                    entries.push(if fills_chunk { contents.slice_ref(entry) } else { Bytes::copy_from_slice(entry) });
+                    bytes += entry.len();
+                    if bytes >= max_bytes || index == last.0 {
+                        return Ok(entries);
+                    }
+                }
+            }
+        }
+        if entries.is_empty() { Err(damaged(&chunk.key, first)) } else { Ok(entries) }
+    }
+}
+
+fn missing((queue, writer): Log, index: Index) -> BucketError {
+    BucketError::Missing(format!("the object with entry {index} in {}", keys::entries_directory(queue, writer)))
+}
+
+fn damaged(key: &EntriesKey, index: Index) -> BucketError {
+    BucketError::Damaged(format!("entry {index} in {key}"))
+}

@@ -1,0 +1,266 @@
+//! Operations on untyped objects. Keys are relative to the bucket's URL, and every operation has a timeout.
+
+use std::io::{self, Read};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::path::Path;
+use object_store::{GetResult, GetResultPayload, ObjectStoreExt, PutPayload};
+
+use crate::{Backend, Bucket, BucketError, blocking, directory};
+
+/// The timeout of a request, without the time for its bytes at [`MIN_BYTES_PER_SECOND`].
+const TIMEOUT: Duration = Duration::from_secs(15);
+const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
+/// The size of the largest object that is read whole.
+const MAX_OBJECT_BYTES: u64 = 1 << 30;
+/// The number of keys that S3 lists or deletes in one request.
+pub(crate) const PAGE: usize = 1000;
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Listed {
+    /// Its key, including the listed directory.
+    pub key: String,
+    /// Its size in bytes.
+    pub size: u64,
+    /// When it was written, in milliseconds since 1970 by the bucket's clock.
+    pub modified: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Operation {
+    Put,
+    Get,
+    List,
+    Delete,
+}
+
+impl Bucket {
+    /// Writes an object, reads it back and compares it.
+    ///
+    /// # Errors
+    /// The write could not be verified. The object may exist nevertheless, or appear later.
+    pub async fn put(&self, key: &str, contents: Bytes) -> Result<(), BucketError> {
+        self.put_parts(key, vec![contents]).await
+    }
+
+    pub(crate) async fn put_parts(&self, key: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
+        let (path, payload) = (path(key)?, PutPayload::from_iter(parts.clone()));
+        let size = payload.content_length() as u64;
+        self.request(Operation::Put, timed(size, self.0.store.put(&path, payload))).await?;
+        self.0.counters.lock().written_bytes += size;
+        self.request(Operation::Get, async {
+            let stored = timed(0, self.0.store.get(&path)).await?;
+            let is_equal = stored.meta.size == size && timed(size, has_contents(stored, parts)).await?;
+            is_equal.then_some(()).ok_or_else(|| BucketError::Damaged(format!("{key} differs from what was written")))
+        })
+        .await
+    }
+
+    /// Reads a whole object.
+    ///
+    /// # Errors
+    /// The object is missing or implausibly large, or the bucket is unavailable.
+    pub async fn get(&self, key: &str) -> Result<Bytes, BucketError> {
+        self.read(async {
+            let stored = timed(0, self.0.store.get(&path(key)?)).await?;
+            if stored.meta.size > MAX_OBJECT_BYTES {
+                return Err(BucketError::Damaged(format!("{key} has {} bytes", stored.meta.size)));
+            }
+            timed(stored.meta.size, stored.bytes()).await
+        })
+        .await
+    }
+
+    /// Reads a range of bytes. The result is shorter if the object is truncated.
+    pub(crate) async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, BucketError> {
+        let (path, store) = (path(key)?, &self.0.store);
+        self.read(timed(range.end - range.start, async {
+            let result = store.get_range(&path, range.clone()).await;
+            // A range beyond the end has no error of its own.
+            let is_beyond = matches!(result, Err(object_store::Error::Generic { .. }))
+                && store.head(&path).await.is_ok_and(|object| object.size <= range.start);
+            if is_beyond { Ok(Bytes::new()) } else { result }
+        }))
+        .await
+    }
+
+    /// All objects in a directory and its subdirectories, sorted by key.
+    ///
+    /// # Errors
+    /// The bucket is unavailable.
+    pub async fn list(&self, directory: &str) -> Result<Vec<Listed>, BucketError> {
+        self.list_after(directory, "", usize::MAX).await
+    }
+
+    /// The first `limit` objects of [`Self::list`] whose keys are greater than `after`.
+    ///
+    /// # Errors
+    /// The bucket is unavailable.
+    pub async fn list_after(&self, directory: &str, after: &str, limit: usize) -> Result<Vec<Listed>, BucketError> {
+        let is_sorted = !matches!(self.0.backend, Backend::Directory(_));
+        let keep_first = |found: &mut Vec<Listed>| {
+            found.sort_unstable();
+            found.truncate(limit);
+        };
+        self.request(Operation::List, async {
+            let mut objects = match after {
+                "" => self.0.store.list(Some(&path(directory)?)),
+                _ => self.0.store.list_with_offset(Some(&path(directory)?), &path(after)?),
+            };
+            let mut found = Vec::new();
+            while !(is_sorted && found.len() >= limit)
+                && let Some(object) = timed(0, objects.try_next()).await?
+            {
+                let key = String::from(object.location);
+                if key.as_str() > after && key != directory::MARKER {
+                    let modified = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
+                    found.push(Listed { key, size: object.size, modified });
+                }
+                if found.len() > limit.saturating_add(PAGE) {
+                    keep_first(&mut found);
+                }
+            }
+            keep_first(&mut found);
+            Ok(found)
+        })
+        .await
+    }
+
+    /// The sorted names of a directory's subdirectories. The root is `""`. Some services list empty directories too.
+    ///
+    /// # Errors
+    /// The bucket is unavailable.
+    pub async fn directories(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+        // All pages share one timeout, which suffices for several 100,000 names.
+        const MAX_LISTING_BYTES: u64 = 32 << 20;
+        let path = path(directory)?;
+        let listing = timed(MAX_LISTING_BYTES, self.0.store.list_with_delimiter(Some(&path)));
+        let found = self.request(Operation::List, listing).await?.common_prefixes;
+        let mut names: Vec<_> = found.iter().filter_map(Path::filename).map(str::to_owned).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Deletes objects. Absent ones are ignored.
+    ///
+    /// # Errors
+    /// The bucket is unavailable. Any of the objects may have been deleted.
+    pub async fn delete(&self, keys: Vec<String>) -> Result<(), BucketError> {
+        for page in keys.chunks(PAGE) {
+            let paths: Vec<_> = page.iter().map(|key| path(key)).collect::<Result<_, _>>()?;
+            self.request(Operation::Delete, async {
+                let mut results = self.0.store.delete_stream(stream::iter(paths).map(Ok).boxed());
+                loop {
+                    match timed(0, results.try_next()).await {
+                        Ok(Some(_)) | Err(BucketError::Missing(_)) => {}
+                        end => return end.map(drop),
+                    }
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn read(&self, work: impl Future<Output = Result<Bytes, BucketError>>) -> Result<Bytes, BucketError> {
+        let bytes = self.request(Operation::Get, work).await?;
+        self.0.counters.lock().read_bytes += bytes.len() as u64;
+        Ok(bytes)
+    }
+
+    /// Counts an operation, and accepts its result only if the bucket was present before and after it.
+    async fn request<T>(
+        &self,
+        operation: Operation,
+        work: impl Future<Output = Result<T, BucketError>>,
+    ) -> Result<T, BucketError> {
+        let check = || async move {
+            match &self.0.backend {
+                Backend::Directory(directory) => timed(0, directory.check(operation == Operation::Put)).await,
+                Backend::Memory { is_reachable } if !is_reachable() => Err(BucketError::unavailable("injected fault")),
+                Backend::Memory { .. } | Backend::S3 => Ok(()),
+            }
+        };
+        let checked = Box::pin(async {
+            check().await?;
+            let result = work.await;
+            check().await.and(result)
+        });
+        let result = checked.await;
+        let counters = &mut *self.0.counters.lock();
+        *match operation {
+            Operation::Put => &mut counters.puts,
+            Operation::Get => &mut counters.gets,
+            Operation::List => &mut counters.lists,
+            Operation::Delete => &mut counters.deletes,
+        } += 1;
+        counters.errors += u64::from(!matches!(result, Ok(_) | Err(BucketError::Missing(_))));
+        result
+    }
+}
+
+impl From<object_store::Error> for BucketError {
+    fn from(error: object_store::Error) -> Self {
+        let text = error.to_string();
+        match error {
+            object_store::Error::NotFound { path, .. } if !text.contains("NoSuchBucket") => Self::Missing(path),
+            _ => Self::Unavailable(text),
+        }
+    }
+}
+
+fn path(key: &str) -> Result<Path, BucketError> {
+    Path::parse(key).map_err(BucketError::unavailable)
+}
+
+/// Limits the time of a step that transfers this many bytes.
+async fn timed<T, E: Into<BucketError>>(
+    bytes: u64,
+    step: impl Future<Output = Result<T, E>>,
+) -> Result<T, BucketError> {
+    let limit = TIMEOUT + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
+    let result = tokio::time::timeout(limit, step).await;
+    result.map_err(|_| BucketError::Unavailable(format!("a request timed out after {limit:?}")))?.map_err(Into::into)
+}
+
+/// Compares an object of the right size with its parts, without holding a second copy.
+async fn has_contents(stored: GetResult, parts: Vec<Bytes>) -> Result<bool, BucketError> {
+    const BUFFER_BYTES: usize = 256 << 10;
+    match stored.payload {
+        GetResultPayload::File(mut file, _) => {
+            let compare = move || -> io::Result<bool> {
+                let mut buffer = vec![0; BUFFER_BYTES];
+                for expected in parts.iter().flat_map(|part| part.chunks(BUFFER_BYTES)) {
+                    file.read_exact(&mut buffer[..expected.len()])?;
+                    if !buffer.starts_with(expected) {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            };
+            blocking(compare).await?.map_err(BucketError::unavailable)
+        }
+        GetResultPayload::Stream(mut frames) => {
+            let mut frame = Bytes::new();
+            for mut part in parts {
+                while !part.is_empty() {
+                    if frame.is_empty() {
+                        let Some(next) = frames.try_next().await? else { return Ok(false) };
+                        frame = next;
+                    }
+                    let common = part.len().min(frame.len());
+                    if part.split_to(common) != frame.split_to(common) {
+                        return Ok(false);
+                    }
+                }
+            }
+            // A connection is reused only after the end of its response.
+            while frames.try_next().await?.is_some() {}
+            Ok(true)
+        }
+    }
+}

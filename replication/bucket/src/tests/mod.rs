@@ -1,0 +1,157 @@
+mod s3;
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use tempfile::TempDir;
+use warren_message::Message;
+use warren_replication::archive::{ArchivedCheckpoint, Run, WriterId};
+use warren_replication::record::{Entry, Layout};
+use warren_replication::types::{Epoch, Index, Offset, Position, QueueId};
+
+use crate::BucketError::{Damaged, Missing, Unavailable};
+use crate::{Bucket, BucketError, BucketSettings, CheckpointKey, EntriesKey, ObjectBuilder, cache};
+
+const QUEUE: QueueId = QueueId(7);
+const WRITER: WriterId = WriterId { cluster: 0xc1, nonce: 0xab };
+
+fn entry(index: u64, size: usize) -> Bytes {
+    let message = Message { body: vec![index as u8; size].into(), ..Message::default() };
+    Entry::encode(
+        Layout::Block,
+        Position { epoch: Epoch(1), index: Index(index) },
+        Offset(index),
+        index,
+        &[],
+        &[message],
+    )
+}
+
+async fn upload(bucket: &Bucket, entries: RangeInclusive<u64>, size: usize) -> String {
+    let mut builder = ObjectBuilder::new(QUEUE, WRITER, Index(*entries.start()));
+    entries.for_each(|index| builder.push(&entry(index, size)).unwrap());
+    let object = builder.finish().unwrap();
+    let key = object.key.to_string();
+    bucket.put_entries(object).await.unwrap();
+    key
+}
+
+/// Reads a run from its start to its end, and compares the entries.
+async fn read(bucket: &Bucket, entries: RangeInclusive<u64>, size: usize, max_bytes: usize) -> Result<(), BucketError> {
+    let run = Run { writer: WRITER, first: Index(*entries.start()), last: Index(*entries.end()) };
+    let mut next = run.first;
+    while next <= run.last {
+        for found in bucket.read_entries(QUEUE, run, next, max_bytes).await? {
+            assert!(next <= run.last && found == entry(next.0, size), "entry {next}");
+            next = next.next();
+        }
+        assert!(bucket.0.reader.cache.lock().bytes() <= cache::MAX_BYTES);
+    }
+    Ok(())
+}
+
+fn in_directory(path: &std::path::Path) -> Bucket {
+    Bucket::open(&BucketSettings { url: format!("file://{}", path.display()), ..BucketSettings::default() }).unwrap()
+}
+
+#[tokio::test]
+async fn keys_round_trip_and_foreign_keys_are_ignored() {
+    let bucket = Bucket::in_memory();
+    let key = upload(&bucket, 5..=9, 1).await;
+    let directory = "00000000000000c1/queues/00000000000000000007/00000000000000ab/entries";
+    assert!(key.starts_with(&format!("{directory}/00000000000000000009-00000000000000000005-")), "{key}");
+    bucket.put(&format!("{directory}/00000000000000000008.tmp"), "a".into()).await.unwrap();
+    assert_eq!(bucket.objects(QUEUE, WRITER, Index(5), 1).await.unwrap(), [EntriesKey::parse(&key).unwrap()]);
+    assert_eq!(bucket.objects(QUEUE, WRITER, Index(10), 1).await.unwrap(), []);
+    assert_eq!(bucket.writers(WRITER.cluster, QUEUE).await.unwrap(), [WRITER]);
+    assert_eq!(CheckpointKey::parse(&key), None);
+
+    let checkpoint = ArchivedCheckpoint { at: Position::default(), time: 3, needed: Index(1) };
+    let key = bucket.put_checkpoint(QUEUE, WRITER, checkpoint, "state".into()).await.unwrap();
+    assert_eq!(bucket.checkpoints(QUEUE, WRITER).await.unwrap(), [key]);
+    assert_eq!(bucket.get_checkpoint(&key).await.unwrap(), "state");
+    bucket.put(&key.to_string(), "stale".into()).await.unwrap();
+    assert!(matches!(bucket.get_checkpoint(&key).await, Err(Damaged(_))));
+}
+
+#[tokio::test]
+async fn probes_are_small_and_sequential_reads_use_few_requests() {
+    let bucket = Bucket::in_memory();
+    for first in [1, 1001, 2001] {
+        upload(&bucket, first..=first + 999, 16_000).await;
+    }
+    read(&bucket, 2990..=2990, 16_000, 1).await.unwrap();
+    assert!(bucket.counters().read_bytes < 70_000, "{:?}", bucket.counters());
+    read(&bucket, 1..=2950, 16_000, 100_000).await.unwrap();
+    let counters = bucket.counters();
+    assert!(counters.gets < 50 && counters.lists <= 3 && counters.read_bytes < 50_000_000, "{counters:?}");
+}
+
+#[tokio::test]
+async fn an_entry_may_exceed_the_cache() {
+    let (bucket, size) = (Bucket::in_memory(), cache::MAX_BYTES as usize + 1);
+    upload(&bucket, 1..=1, size).await;
+    read(&bucket, 1..=1, size, 1).await.unwrap();
+}
+
+#[tokio::test]
+async fn every_changed_byte_and_truncation_is_damage_and_is_not_cached() {
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join(upload(&in_directory(directory.path()), 1..=2, 3).await);
+    let intact = std::fs::read(&path).unwrap();
+    for nth in 0..intact.len() {
+        let (bucket, mut changed) = (in_directory(directory.path()), intact.clone());
+        changed[nth] ^= 1;
+        for contents in [&changed, &intact[..nth]] {
+            std::fs::write(&path, contents).unwrap();
+            let result = read(&bucket, 1..=2, 3, 1).await;
+            assert!(matches!(result, Err(Damaged(_))), "byte {nth}: {result:?}");
+        }
+        std::fs::write(&path, &intact).unwrap();
+        read(&bucket, 1..=2, 3, 1).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_overlapping_object_replaces_a_damaged_or_missing_one() {
+    let (bucket, size) = (Bucket::in_memory(), 40_000);
+    let short = upload(&bucket, 1..=4, size).await;
+    bucket.put(&short, bucket.get(&short).await.unwrap().slice(..100_000)).await.unwrap();
+    read(&bucket, 1..=2, size, usize::MAX).await.unwrap();
+    assert!(matches!(read(&bucket, 3..=4, size, 1).await, Err(Damaged(_))));
+    let long = upload(&bucket, 1..=6, size).await;
+    read(&bucket, 3..=4, size, 1).await.unwrap();
+    bucket.delete(vec![short.clone()]).await.unwrap();
+    read(&bucket, 3..=4, size, 1).await.unwrap();
+    bucket.delete(vec![short, long]).await.unwrap();
+    upload(&bucket, 7..=8, size).await;
+    assert!(matches!(read(&bucket, 3..=8, size, 1).await, Err(Missing(_))));
+}
+
+#[tokio::test]
+async fn an_absent_or_unmounted_directory_is_not_empty() {
+    let parent = TempDir::new().unwrap();
+    let root = parent.path().join("my bücket");
+    let bucket = in_directory(&root);
+    let assert_unavailable = async || {
+        assert!(matches!(bucket.list("").await, Err(Unavailable(_))));
+        assert!(matches!(bucket.get("a/1").await, Err(Unavailable(_))));
+        assert!(matches!(bucket.put("a/1", "x".into()).await, Err(Unavailable(_))));
+    };
+    assert_unavailable().await;
+    std::fs::create_dir(&root).unwrap();
+    let keys = ["a/3", "a/1", "a/4", "a/2"].map(str::to_owned);
+    for key in &keys {
+        bucket.put(key, "x".into()).await.unwrap();
+    }
+    let listed = bucket.list_after("a", "a/1", 2).await.unwrap();
+    assert_eq!(Vec::from_iter(listed.iter().map(|object| &object.key)), ["a/2", "a/3"]);
+    assert_eq!(bucket.directories("").await.unwrap(), ["a"]);
+    for _ in 0..2 {
+        bucket.delete(keys.to_vec()).await.unwrap();
+    }
+    assert_eq!(bucket.list("").await.unwrap(), []);
+    std::fs::rename(&root, parent.path().join("unmounted")).unwrap();
+    std::fs::create_dir(&root).unwrap();
+    assert_unavailable().await;
+}
