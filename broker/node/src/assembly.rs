@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
+use warren_archive::Archiver;
 use warren_broker::auth::passwords::Passwords;
 use warren_broker::delivery::direct::Direct;
 use warren_broker::monitoring::events::{EventQueue, Events};
@@ -46,6 +47,7 @@ pub(super) async fn assemble(
     let listeners = settings::listeners(&config, http, additional, amqp)?;
     let advertised = optional.iter().map(|(it, _)| it.advertised.clone()).collect();
     let listed = watch::Sender::new(Vec::from_iter(optional.iter().map(|(it, _)| it.clone())));
+    let bucket = settings::open_bucket(&config)?;
     alarms::limit_backlogs(&config);
     let membership = Membership::open(
         settings::membership(&config, peer, http, amqp.first(), advertised, trust.clone()).await?,
@@ -61,6 +63,7 @@ pub(super) async fn assemble(
         settings: settings::shard(&config),
         store: database.clone(),
         catalog: Arc::new(Proposals::new(membership.clone(), Arc::clone(&events))),
+        bucket: bucket.clone(),
         transfers,
         incidents: incidents.clone(),
     })?;
@@ -78,6 +81,7 @@ pub(super) async fn assemble(
         shards,
         inspector,
         scrubber,
+        archiver: Archiver::new(bucket, settings::archiver(&config)),
         links: OnceLock::new(),
         routes,
         direct: Arc::new(Direct::new(membership.process().node)),

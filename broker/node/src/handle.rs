@@ -65,6 +65,7 @@ pub(super) struct Node {
     pub(super) inspector: Arc<Inspector>,
     /// The scrubber, unless it is disabled.
     pub(super) scrubber: Option<Arc<Scrubber>>,
+    pub(super) archiver: warren_archive::Archiver,
     /// Connections to the other nodes, once this one has joined the cluster.
     pub(super) links: OnceLock<Links>,
     pub(super) routes: Arc<Routes>,
@@ -215,7 +216,7 @@ impl Broker for Node {
             ports::Storage {
                 directory: std::path::absolute(data).unwrap_or_else(|_| data.clone()),
                 space: DiskSpace::of(data),
-                logs: statuses.iter().map(|status| (status.queue, status.log_bytes)).collect(),
+                logs: statuses.iter().map(|status| (status.queue, status.disk_bytes())).collect(),
             }
         })
     }

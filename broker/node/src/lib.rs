@@ -19,6 +19,7 @@
 
 mod addresses;
 mod alarms;
+mod archive_alarm;
 mod assembly;
 mod catalog_requests;
 mod clients;
@@ -56,7 +57,7 @@ use warren_store::{StoreError, is_shortage, is_table_damage};
 
 pub use alarms::{free, memory};
 pub use log::{LogControl, LogLines, LogTap};
-pub use settings::trust;
+pub use settings::{open_bucket, trust};
 
 /// Why a node did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]

@@ -40,8 +40,8 @@ use crate::runtime::Runtime;
 use crate::sockets::Sockets;
 use crate::tasks::Tasks;
 use crate::{
-    Boxed, LogLines, NodeError, alarms, clients, data_directory, file_limit, first_start, incidents, lag, lifecycle,
-    log, outage, readiness, services, settings, usage,
+    Boxed, LogLines, NodeError, alarms, archive_alarm, clients, data_directory, file_limit, first_start, incidents,
+    lag, lifecycle, log, outage, readiness, services, settings, usage,
 };
 
 /// How long clients wait at most for the policy file to be read at the start.
@@ -139,6 +139,7 @@ struct Running {
     links_stop: CancellationToken,
     incident_alarm: Alarm,
     standby_alarm: Alarm,
+    archive_alarm: Alarm,
     file_alarm: Alarm,
 }
 
@@ -174,6 +175,7 @@ impl Running {
             links_stop: CancellationToken::new(),
             incident_alarm,
             standby_alarm: watch::channel(None),
+            archive_alarm: watch::channel(None),
             file_alarm: watch::channel(None),
         }
     }
@@ -192,6 +194,7 @@ impl Running {
     fn create_api(&self, has_metrics_listener: bool) -> Server {
         let Self { node, clients, mqtt, standby_alarm: (stall, _), tasks, .. } = self;
         let services = services::start(node, Arc::clone(clients), mqtt.clone(), stall.clone(), tasks);
+        tasks.spawn(archive_alarm::watch(Arc::clone(node), services.backups.clone(), self.archive_alarm.0.clone()));
         Server::new(services, settings::http(&node.config, &node.database, has_metrics_listener), self.trust.clone())
     }
 
@@ -244,9 +247,11 @@ impl Running {
         self.tasks.spawn(lag::watch(membership.clone(), shards.clone(), lag));
         let unguarded = alarms::unguarded(config, &self.trust);
         self.tasks.spawn(self.trust.clone().follow());
-        let [incidents, standby, files] =
-            [&self.incident_alarm, &self.standby_alarm, &self.file_alarm].map(|(_, text)| text.clone());
-        let others = [incidents, standby, lagging, policy_file.clone(), files, unguarded, membership.clock_alarm()];
+        let [incidents, standby, archive, files] =
+            [&self.incident_alarm, &self.standby_alarm, &self.archive_alarm, &self.file_alarm]
+                .map(|(_, text)| text.clone());
+        let others =
+            [incidents, standby, archive, lagging, policy_file.clone(), files, unguarded, membership.clock_alarm()];
         let data = config.node.data.clone();
         self.tasks.spawn(alarms::watch(membership.clone(), thresholds, data, others, blocked, measured));
     }
@@ -269,6 +274,7 @@ impl Running {
         tasks.spawn(usage::report(Arc::clone(node)));
         tasks.spawn(clients::evict(Arc::clone(node), users_changed));
         tasks.spawn(mqtt.clone().run());
+        tasks.spawn(node.archiver.clone().run(shards.clone(), membership.clone()));
         let local =
             clients::LocalBroker { clients: Arc::clone(clients), amqp: Arc::clone(amqp), stop: closing.clone() };
         let connector = warren_links::Connector::of(Arc::new(local));

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 use warren_broker::storage::integrity::ScrubSettings;
+use warren_bucket::{Bucket, BucketSettings};
 use warren_catalog::VOTES_ONLY;
 use warren_client_layer::listener::Listener;
 use warren_client_layer::report::Tuning;
 use warren_client_layer::tls;
-use warren_config::{BalancingConfig, Config, Stamping};
+use warren_config::{ArchiveConfig, BalancingConfig, Config, Stamping};
 use warren_convert::intercept::{Existing, Interceptors};
 use warren_http_server::{Additional, Encryption};
 use warren_membership::{Advertised, AutomaticRebalance, BalancingSettings, Timing};
@@ -281,6 +282,26 @@ pub(super) async fn membership(
         },
         balancing: balancing(&config.balancing),
     })
+}
+
+/// The configured bucket, if any. It is not contacted.
+///
+/// # Errors
+/// Its URL, credentials or CA certificates are unusable.
+pub fn open_bucket(config: &Config) -> Result<Option<Bucket>, NodeError> {
+    let ArchiveConfig { url, endpoint, region, credentials_file, instance_credentials, ca_file, .. } =
+        config.archive.clone();
+    let Some(url) = url else { return Ok(None) };
+    let settings = BucketSettings { url, endpoint, region, credentials_file, instance_credentials, ca_file };
+    Bucket::open(&settings).map(Some).map_err(|error| NodeError::Setting(format!("archive.url: {error}")))
+}
+
+pub(super) fn archiver(config: &Config) -> warren_archive::Settings {
+    warren_archive::Settings {
+        interval: config.archive.interval.get(),
+        object_size: config.archive.object_size.get(),
+        restore_window: config.archive.restore_window.get(),
+    }
 }
 
 /// The scrubber's settings, unless it is disabled.

@@ -1,0 +1,143 @@
+//! The resources and steps that uploads and deletions share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
+use warren_bucket::{Bucket, BucketError};
+use warren_replication::archive::{Archive, Change};
+use warren_replication::types::{Index, QueueId};
+use warren_shard::step::ArchiveProgress;
+
+use crate::host::Host;
+use crate::tracker::Leadership;
+use crate::{Archiver, Settings};
+
+/// The memory for all uploads in progress. An object exceeds its share by at most one entry.
+const MAX_UPLOAD_BYTES: u32 = 48 << 20;
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of objects that one request lists or deletes.
+pub(crate) const PAGE: usize = 1000;
+
+/// Why work stopped. All work is retried, and a failure never causes a deletion.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error("the node has lost the leadership, its lease or the permission to delete")]
+    Interrupted,
+    #[error("a change of the archive was not committed")]
+    NotCommitted,
+    #[error("entry {0} cannot be read from the local log")]
+    Unreadable(Index),
+    #[error("the bucket has none of the objects in {0}; mount or copy the bucket that they were written to")]
+    OtherBucket(String),
+}
+
+pub(crate) struct Context<H> {
+    pub(crate) archiver: Archiver,
+    pub(crate) host: H,
+    pub(crate) bucket: Bucket,
+    pub(crate) cluster: u64,
+    pub(crate) settings: Settings,
+    /// Whether the other nodes are known to use this bucket.
+    pub(crate) is_shared: AtomicBool,
+    /// Limits the checkpoints in memory that have no reservation, because their size is not known in advance.
+    pub(crate) unreserved_checkpoints: Semaphore,
+    memory: Arc<Semaphore>,
+}
+
+impl<H: Host> Context<H> {
+    pub(crate) fn new(archiver: Archiver, host: H, bucket: Bucket, cluster: u64) -> Self {
+        Self {
+            settings: archiver.settings,
+            archiver,
+            host,
+            bucket,
+            cluster,
+            is_shared: false.into(),
+            unreserved_checkpoints: Semaphore::new(2),
+            memory: Arc::new(Semaphore::new(MAX_UPLOAD_BYTES as usize)),
+        }
+    }
+
+    /// Waits for memory, in order of arrival.
+    pub(crate) async fn reserve(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failure> {
+        let bytes = bytes.min(MAX_UPLOAD_BYTES.into()) as u32;
+        Arc::clone(&self.memory).acquire_many_owned(bytes).await.map_err(|_| Failure::Interrupted)
+    }
+
+    pub(crate) fn may_write(&self) -> bool {
+        self.is_shared.load(Ordering::Relaxed) && self.host.has_lease()
+    }
+
+    /// Records that a deletion is due, and returns whether it is permitted now.
+    pub(crate) fn request_deletion(&self) -> bool {
+        let (may_write, now) = (self.may_write(), Instant::now());
+        let mut state = self.archiver.state.lock();
+        state.deletion_wanted_at = Some(now);
+        may_write && state.deletion_allowed_until.is_some_and(|until| now < until)
+    }
+
+    /// The only way in which the archiver deletes. It checks the permission before each request.
+    pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), Failure> {
+        for page in keys.chunks(PAGE) {
+            if !self.request_deletion() {
+                return Err(Failure::Interrupted);
+            }
+            self.bucket.delete(page.to_vec()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Work on one queue. A queue has one job at a time, because its log ignores concurrent changes.
+pub(crate) struct Job<H> {
+    pub(crate) context: Arc<Context<H>>,
+    pub(crate) queue: QueueId,
+    /// A copy, which replaces the tracker's when the job ends.
+    pub(crate) leadership: Leadership,
+}
+
+impl<H: Host> Job<H> {
+    pub(crate) async fn progress(&self) -> Result<ArchiveProgress, Failure> {
+        let progress = self.context.host.progress(self.queue).await;
+        progress.filter(|it| it.epoch == self.leadership.epoch && it.may_archive).ok_or(Failure::Interrupted)
+    }
+
+    /// Proposes a change, and waits until the committed archive satisfies `is_done`.
+    pub(crate) async fn commit(
+        &self,
+        change: Change,
+        is_done: impl Fn(&Archive) -> bool,
+    ) -> Result<ArchiveProgress, Failure> {
+        self.context.host.propose(self.queue, self.leadership.epoch, change);
+        let start = Instant::now();
+        while start.elapsed() < COMMIT_TIMEOUT {
+            sleep(start.elapsed().clamp(Duration::from_millis(4), Duration::from_millis(100))).await;
+            let progress = self.progress().await?;
+            if progress.archive.as_ref().is_some_and(&is_done) {
+                return Ok(progress);
+            }
+        }
+        Err(Failure::NotCommitted)
+    }
+
+    /// Every change may offload inherited entries, so a leader first checks that they were written to its bucket.
+    pub(crate) async fn check_inherited(&mut self, progress: &ArchiveProgress) -> Result<(), Failure> {
+        if self.leadership.is_bucket_checked || !progress.is_archiving {
+            return Ok(());
+        }
+        let runs = progress.archive.as_ref().map_or(&[][..], |archive| &archive.runs);
+        if let Some(cluster) = runs.last().map(|run| run.writer.cluster) {
+            let writers = self.context.bucket.writers(cluster, self.queue).await?;
+            if !runs.iter().any(|run| writers.contains(&run.writer)) {
+                return Err(Failure::OtherBucket(warren_bucket::keys::queue_directory(cluster, self.queue)));
+            }
+        }
+        self.leadership.is_bucket_checked = true;
+        Ok(())
+    }
+}

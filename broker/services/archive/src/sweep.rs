@@ -1,0 +1,103 @@
+//! Deletes the objects of an existing queue that neither readers nor restores need (§7.5).
+//!
+//! The *anchor* is the newest checkpoint from before the restore window. Every restore can start there or later.
+
+use warren_bucket::{BucketError, CheckpointKey};
+use warren_replication::archive::{Archive, Change, WriterId};
+use warren_replication::types::Index;
+
+use crate::host::Host;
+use crate::job::{Failure, Job, PAGE};
+use crate::tracker::expires_through;
+
+/// The checkpoints that can be the anchor, best first. None is later than `cutoff`, in milliseconds since 1970.
+pub(crate) fn anchors(
+    listed: &[CheckpointKey],
+    archive: &Archive,
+    own: WriterId,
+    is_archiving: bool,
+    cutoff: u64,
+) -> Vec<CheckpointKey> {
+    let Some(newest) = archive.checkpoint else { return Vec::new() };
+    let qualifies = |&CheckpointKey { writer, checkpoint, .. }: &CheckpointKey| {
+        // Beyond its runs, an earlier writer may have had another log.
+        let is_of_this_log = writer == own
+            || checkpoint == newest
+            || archive.runs.iter().any(|run| run.writer == writer && checkpoint.at.index <= run.last);
+        // While uploads fail, the last usable checkpoint is kept however old it is.
+        let is_reached = checkpoint.at.index <= archive.end || !is_archiving;
+        let is_recorded = checkpoint.at <= newest.at && checkpoint.needed <= newest.needed;
+        checkpoint.time <= cutoff && is_of_this_log && is_reached && is_recorded
+    };
+    let mut anchors: Vec<_> = listed.iter().copied().filter(qualifies).collect();
+    anchors.sort_by_key(|key| std::cmp::Reverse((key.checkpoint.at, key.checkpoint.time)));
+    anchors
+}
+
+/// Whether the anchor makes another checkpoint unnecessary.
+pub(crate) fn supersedes(anchor: &CheckpointKey, other: &CheckpointKey) -> bool {
+    other.checkpoint.at < anchor.checkpoint.at
+        || other.checkpoint.at == anchor.checkpoint.at && other.checkpoint.time < anchor.checkpoint.time
+}
+
+impl<H: Host> Job<H> {
+    /// Commits the expiry, deletes the expired objects of all writers under this cluster's ID, and records that.
+    pub(crate) async fn sweep(&mut self) -> Result<(), Failure> {
+        let progress = self.progress().await?;
+        self.check_inherited(&progress).await?;
+        let (context, queue) = (&self.context, self.queue);
+        let (bucket, settings, now) = (&context.bucket, context.settings, context.host.now());
+        let cutoff = now.saturating_sub(settings.retention());
+        let mut archive = progress.archive.unwrap_or_default();
+        let writers = bucket.writers(context.cluster, queue).await?;
+        let mut checkpoints = Vec::new();
+        for writer in &writers {
+            checkpoints.extend(bucket.checkpoints(queue, *writer).await?);
+        }
+
+        let candidates = anchors(&checkpoints, &archive, self.leadership.writer, progress.is_archiving, cutoff);
+        if let Some(anchor) = self.first_intact(candidates).await? {
+            let through = expires_through(&anchor.checkpoint, &archive);
+            if archive.expired < through {
+                let committed = self.commit(Change::Expire(anchor.checkpoint), |it| it.expired >= through).await?;
+                archive = committed.archive.unwrap_or_default();
+            }
+            let older =
+                checkpoints.iter().filter(|key| supersedes(&anchor, key) && Some(key.checkpoint) != archive.checkpoint);
+            let older = older.map(ToString::to_string).collect();
+            context.delete(older).await?;
+        }
+        if archive.swept < archive.expired {
+            for writer in writers {
+                let objects = bucket.objects(queue, writer, Index(0), PAGE).await?;
+                let expired = &objects[..objects.partition_point(|key| key.last <= archive.expired)];
+                context.delete(expired.iter().map(ToString::to_string).collect()).await?;
+                if expired.len() == PAGE {
+                    // The queue's uploads get a turn before the next page.
+                    self.leadership.sweep_at = Some(context.host.now() + 100);
+                    return Ok(());
+                }
+            }
+            self.commit(Change::Swept(archive.expired), |it| it.swept >= archive.expired).await?;
+        }
+
+        let next = checkpoints.iter().map(|key| key.checkpoint.time).filter(|time| *time > cutoff).min();
+        // If the newest checkpoint is old but could not be the anchor, a later attempt may find it repaired or reached.
+        let is_stuck = archive.checkpoint.is_some_and(|last| archive.expired < expires_through(&last, &archive));
+        let due = next.map(|time| time.min(now) + settings.retention()).or(is_stuck.then_some(now));
+        self.leadership.sweep_at = due.map(|due| due.max(now + settings.period()));
+        Ok(())
+    }
+
+    /// A damaged anchor would leave the start of the window without a checkpoint.
+    async fn first_intact(&self, candidates: Vec<CheckpointKey>) -> Result<Option<CheckpointKey>, Failure> {
+        for key in candidates {
+            match self.context.bucket.get_checkpoint(&key).await {
+                Ok(_) => return Ok(Some(key)),
+                Err(error @ BucketError::Unavailable(_)) => return Err(error.into()),
+                Err(error) => tracing::warn!(%error, "a checkpoint is unusable, so the earlier objects are kept"),
+            }
+        }
+        Ok(None)
+    }
+}

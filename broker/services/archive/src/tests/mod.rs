@@ -1,0 +1,268 @@
+//! The whole service against a faulty bucket in memory, in virtual time.
+
+mod node;
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio_util::task::AbortOnDropHandle;
+use warren_bucket::{Bucket, CheckpointKey, EntriesKey, keys};
+use warren_replication::archive::{Archive, ArchivedCheckpoint, Run, WriterId};
+use warren_replication::types::{Epoch, Index, NodeId, Position, QueueId};
+
+use crate::host::{DataNode, Host};
+use crate::settings::millis;
+use crate::{Archiver, Settings, shared_bucket, sweep};
+use node::{FakeNode, Log};
+
+const CLUSTER: u64 = 5;
+const QUEUE: QueueId = QueueId(1);
+const SETTINGS: Settings =
+    Settings { interval: Duration::from_secs(2), object_size: 500, restore_window: Duration::from_secs(20) };
+/// The seconds after which all pending uploads and deletions are done.
+const SETTLED: u64 = 120;
+
+struct World {
+    node: FakeNode,
+    bucket: Bucket,
+    archiver: Archiver,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        Self::on(FakeNode::new(seed))
+    }
+
+    fn on(node: FakeNode) -> Self {
+        let faults = node.clone();
+        let bucket = Bucket::in_memory_with(move || !faults.injects_fault());
+        let archiver = Archiver::new(Some(bucket.clone()), SETTINGS);
+        archiver.allow_deletion(Duration::from_secs(86_400));
+        let _task = AbortOnDropHandle::new(tokio::spawn(archiver.clone().run_on(node.clone(), CLUSTER)));
+        Self { node, bucket, archiver, _task }
+    }
+
+    async fn objects(&self, queue: QueueId) -> (Vec<EntriesKey>, Vec<CheckpointKey>) {
+        let listed = self.bucket.list(&keys::queue_directory(CLUSTER, queue)).await.unwrap();
+        let keys = listed.iter().map(|object| object.key.as_str());
+        (keys.clone().filter_map(EntriesKey::parse).collect(), keys.filter_map(CheckpointKey::parse).collect())
+    }
+
+    /// Asserts that all recorded entries exist, and that the queue can be restored to each of these times.
+    async fn assert_restorable(&self, queue: QueueId, times: &[u64]) {
+        let (objects, checkpoints) = self.objects(queue).await;
+        let log = self.node.state.lock().logs[&queue].clone();
+        let archive = log.archive.unwrap_or_default();
+        for Run { writer, mut first, last } in archive.runs.clone() {
+            while first <= last {
+                let holds = |key: &&EntriesKey| key.writer == writer && (key.first..=key.last).contains(&first);
+                first = objects.iter().find(holds).unwrap().last.next();
+            }
+        }
+        for time in times {
+            let Some(&(_, last)) = log.changes.iter().rfind(|change| change.0 < *time) else { continue };
+            let is_usable =
+                |it: ArchivedCheckpoint| it.time <= *time && archive.covers(it.needed..last.max(it.at.index).next());
+            assert!(checkpoints.iter().any(|key| is_usable(key.checkpoint)), "{time}: {archive:?} {checkpoints:?}");
+        }
+    }
+
+    fn assert_current(&self) {
+        let status = self.archiver.status();
+        assert!(status.current_at + 1000 > self.node.now() && status.unarchived_bytes == 0, "{status:?}");
+        assert_eq!(status.error, None);
+    }
+}
+
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_window_stays_restorable_under_faults_and_leftovers_are_deleted() {
+    for seed in 0..10 {
+        println!("seed {seed}");
+        let (world, mut random) = (World::new(seed), StdRng::seed_from_u64(seed));
+        let (node, queues, mut points) = (&world.node, [QUEUE, QUEUE.next()], Vec::new());
+        queues.iter().for_each(|queue| node.change(*queue, |_, _| ()));
+        for step in 0..200 {
+            node.state.lock().fault_rate = if step % 100 > 90 { 1.0 } else { 0.03 };
+            node.change(queues[random.random_range(0..2)], |log, now| match random.random_range(0..10) {
+                0 => log.fail_over(now),
+                1 => log.purge(now),
+                2 => (0..40).for_each(|_| log.publish(now)),
+                _ => log.publish(now),
+            });
+            tokio::time::sleep(Duration::from_millis(random.random_range(1..2000))).await;
+            node.state.lock().fault_rate = 0.0;
+            points.push(world.archiver.status().current_at);
+            points.retain(|time| time + millis(SETTINGS.restore_window) >= node.now());
+            world.assert_restorable(queues[step % 2], &points).await;
+        }
+        let counters = world.bucket.counters();
+        assert!(counters.errors > 10 && counters.deletes > 0, "{counters:?}");
+        node.change(QUEUE, Log::purge);
+        pass(SETTLED).await;
+        world.assert_current();
+        world.assert_restorable(QUEUE, &[node.now()]).await;
+        let (objects, checkpoints) = world.objects(QUEUE).await;
+        assert!(objects.len() <= 2 && checkpoints.len() == 1, "{objects:?} {checkpoints:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_queues_cause_no_requests_even_after_a_failover() {
+    let world = World::new(0);
+    world.node.change(QUEUE, Log::publish);
+    world.node.change(QueueId(2), Log::purge);
+    world.node.change(QueueId(3), |_, _| ());
+    pass(SETTLED).await;
+    assert_eq!(world.objects(QueueId(3)).await, (vec![], vec![]));
+    let before = world.bucket.counters();
+    (1..=3).for_each(|id| world.node.change(QueueId(id), Log::fail_over));
+    pass(SETTLED).await;
+    assert_eq!(world.bucket.counters(), before);
+    assert!(!world.archiver.wants_deletion());
+    world.assert_current();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_queue_is_uploaded_once_per_interval() {
+    let world = World::new(0);
+    for second in 0..40 {
+        world.node.change(QUEUE, Log::publish);
+        pass(1).await;
+        assert!(second < 2 || world.archiver.status().current_at + 2500 > world.node.now());
+    }
+    let (objects, checkpoints) = world.objects(QUEUE).await;
+    assert!(objects.len() <= 20 + checkpoints.len() && (7..=8).contains(&checkpoints.len()), "{objects:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_is_reported_and_its_requests_are_limited() {
+    let world = World::new(0);
+    pass(5).await;
+    world.node.state.lock().fault_rate = 1.0;
+    (0..500).for_each(|id| world.node.change(QueueId(id), Log::publish));
+    pass(10).await;
+    let status = world.archiver.status();
+    assert!(status.error.is_some() && status.current_at == 0 && status.counters.errors < 400, "{status:?}");
+    world.node.state.lock().fault_rate = 0.0;
+    pass(4).await;
+    world.assert_current();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archive_drains_without_its_policy_and_resumes_after_the_gap() {
+    let world = World::new(0);
+    world.node.change(QUEUE, Log::publish);
+    pass(5).await;
+    world.node.change(QUEUE, |log, _| log.is_off = true);
+    pass(SETTLED).await;
+    assert_eq!(world.objects(QUEUE).await.0[0].first, Index(1));
+    world.node.change(QUEUE, Log::purge);
+    pass(SETTLED).await;
+    assert_eq!(world.objects(QUEUE).await.0, []);
+    world.node.change(QUEUE, Log::purge);
+    world.node.change(QUEUE, |log, _| log.is_off = false);
+    pass(2).await;
+    world.assert_current();
+    world.assert_restorable(QUEUE, &[world.node.now()]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_needs_the_permission_and_a_lease() {
+    let world = World::new(0);
+    world.archiver.allow_deletion(Duration::ZERO);
+    world.node.change(QUEUE, Log::purge);
+    pass(SETTLED).await;
+    assert!(world.archiver.wants_deletion());
+    world.node.state.lock().has_lease = false;
+    world.archiver.allow_deletion(Duration::from_secs(2 * SETTLED));
+    pass(SETTLED).await;
+    assert_eq!(world.bucket.counters().deletes, 0);
+    world.node.state.lock().has_lease = true;
+    pass(5).await;
+    assert_ne!(world.bucket.counters().deletes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_queue_stays_for_the_window_and_foreign_objects_stay_forever() {
+    let (world, queues) = (World::new(0), [QUEUE, QUEUE.with_partition(1)]);
+    let foreign = [(CLUSTER, QueueId(9)), (CLUSTER + 1, QUEUE)].map(|it| keys::queue_directory(it.0, it.1) + "/a");
+    for key in &foreign {
+        world.bucket.put(key, "a".into()).await.unwrap();
+    }
+    queues.iter().for_each(|queue| world.node.change(*queue, Log::publish));
+    pass(SETTLED).await;
+    let before = world.objects(QUEUE).await;
+    world.node.state.lock().logs.clear();
+    world.node.state.lock().changed.extend(queues);
+    pass(SETTINGS.retention() / 1000 - 1).await;
+    assert_eq!(world.objects(QUEUE).await, before);
+    pass(SETTLED).await;
+    let left = world.bucket.list("").await.unwrap().into_iter().map(|object| object.key);
+    assert_eq!(Vec::from_iter(left.filter(|key| !key.contains("/nodes/"))), foreign);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_uploaded_to_the_wrong_bucket() {
+    let world = World::new(0);
+    let node = world.node.clone();
+    node.state.lock().nodes = 2;
+    node.change(QUEUE, Log::publish);
+    pass(30).await;
+    assert!(world.archiver.status().error.unwrap().ends_with("never written by node2"));
+    assert_eq!(world.objects(QUEUE).await, (vec![], vec![]));
+    world.bucket.put(&format!("{CLUSTER:016x}/nodes/2"), "a".into()).await.unwrap();
+    pass(30).await;
+    world.assert_current();
+
+    drop(world);
+    node.state.lock().nodes = 1;
+    node.change(QUEUE, Log::publish);
+    let restarted = World::on(node);
+    pass(30).await;
+    assert!(restarted.archiver.status().error.unwrap().contains("has none of the objects"));
+    assert_eq!(restarted.objects(QUEUE).await, (vec![], vec![]));
+}
+
+#[test]
+fn a_minority_of_stopped_nodes_needs_no_markers() {
+    let nodes = [1, 2, 3].map(|id| DataNode { id: NodeId(id), name: id.to_string(), is_alive: id == 1 });
+    assert_eq!(shared_bucket::blocking_nodes(&nodes, &[NodeId(1)].into()), ["2", "3"]);
+    assert_eq!(shared_bucket::blocking_nodes(&nodes, &[NodeId(1), NodeId(2)].into()), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_archived_queue_without_a_bucket_is_an_error() {
+    let (node, archiver) = (FakeNode::new(0), Archiver::new(None, SETTINGS));
+    tokio::spawn(archiver.clone().run_on(node.clone(), CLUSTER));
+    pass(2).await;
+    assert_eq!(archiver.status().error, None);
+    node.change(QUEUE, Log::publish);
+    pass(2).await;
+    let status = archiver.status();
+    assert!(status.error.unwrap().ends_with("archive.url is not set") && status.current_at == 0);
+}
+
+#[test]
+fn an_anchor_is_old_and_of_this_log() {
+    let writer = |nonce| WriterId { cluster: CLUSTER, nonce };
+    let key = |nonce, index| {
+        let at = Position { epoch: Epoch(1), index: Index(index) };
+        let checkpoint = ArchivedCheckpoint { at, time: index, needed: at.index };
+        CheckpointKey { queue: QUEUE, writer: writer(nonce), checkpoint, checksum: 0 }
+    };
+    let listed @ [inherited, _beyond_run, _foreign, own, unreached] =
+        [key(1, 5), key(1, 12), key(9, 13), key(2, 15), key(2, 25)];
+    let mut archive = Archive::default();
+    let run = |nonce, first, last| Run { writer: writer(nonce), first: Index(first), last: Index(last) };
+    archive.runs = vec![run(1, 1, 10), run(2, 11, 20)];
+    (archive.end, archive.checkpoint) = (Index(20), Some(unreached.checkpoint));
+    assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, 14), [inherited]);
+    assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, 30), [own, inherited]);
+    assert_eq!(sweep::anchors(&listed, &archive, writer(2), false, 30), [unreached, own, inherited]);
+}

@@ -1,0 +1,153 @@
+//! Decides when a queue needs work, and up to which time it is restorable. Times are milliseconds since 1970.
+
+use warren_replication::archive::{Archive, ArchivedCheckpoint, WriterId};
+use warren_replication::types::{Epoch, Index, MAX_CLOCK_SKEW};
+use warren_shard::step::ArchiveProgress;
+
+use crate::Settings;
+use crate::settings::millis;
+
+/// The uploaded bytes after which a checkpoint is due, which bounds the replay of a restore.
+const CHECKPOINT_BYTES: u64 = 1 << 30;
+
+/// Everything that was confirmed at `time` precedes the entry `end`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Goal {
+    pub(crate) time: u64,
+    pub(crate) end: Index,
+}
+
+/// The state of one epoch that jobs change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leadership {
+    pub(crate) epoch: Epoch,
+    pub(crate) writer: WriterId,
+    pub(crate) is_bucket_checked: bool,
+    /// [`Archive::uploaded_bytes`] at this writer's last checkpoint.
+    pub(crate) checkpointed_bytes: Option<u64>,
+    /// The oldest goal that was not reached yet, and the newest one. The former is reached even under overload.
+    pub(crate) goals: [Option<Goal>; 2],
+    /// When objects may have expired.
+    pub(crate) sweep_at: Option<u64>,
+}
+
+impl Leadership {
+    /// The newest checkpoint, if all entries that it needs are archived or can still be uploaded. After
+    /// `warren recover` there is none until the queue has objects under the new cluster ID.
+    pub(crate) fn viable_checkpoint(&self, progress: &ArchiveProgress) -> Option<ArchivedCheckpoint> {
+        let archive = progress.archive.as_ref()?;
+        let is_own = self.checkpointed_bytes.is_some()
+            || archive.runs.last().is_none_or(|run| run.writer.cluster == self.writer.cluster);
+        archive.checkpoint.filter(|it| is_own && archive.covers(it.needed..progress.unarchived.start))
+    }
+
+    /// Whether an upload of entries must be preceded by a checkpoint.
+    pub(crate) fn needs_checkpoint(&self, progress: &ArchiveProgress) -> bool {
+        match (self.checkpointed_bytes, self.viable_checkpoint(progress), &progress.archive) {
+            (Some(bytes), Some(last), Some(archive)) => {
+                last.at.index <= archive.end && archive.uploaded_bytes.saturating_sub(bytes) >= CHECKPOINT_BYTES
+            }
+            _ => true,
+        }
+    }
+}
+
+/// When the next periodic checkpoint is due. Checkpoints continue after archiving was turned off, until they show that
+/// the whole archive can expire.
+pub(crate) fn checkpoint_due(progress: &ArchiveProgress, now: u64, settings: &Settings) -> Option<u64> {
+    let archive = progress.archive.as_ref()?;
+    let last = archive.checkpoint.filter(|last| archive.changed > last.at.index)?;
+    let is_useful = archive.end >= if progress.is_archiving { last.at.index } else { last.needed };
+    // A time in the future is the result of a clock error.
+    is_useful.then(|| if last.time > now + MAX_CLOCK_SKEW { 0 } else { last.time + settings.period() })
+}
+
+/// Whether an upload is due because of its size.
+pub(crate) fn fills_object(progress: &ArchiveProgress, settings: &Settings) -> bool {
+    progress.is_archiving && progress.has_unarchived_changes && progress.unarchived_bytes >= settings.object_size
+}
+
+/// The last entry that expires with a checkpoint.
+pub(crate) fn expires_through(checkpoint: &ArchivedCheckpoint, archive: &Archive) -> Index {
+    checkpoint.needed.before().min(archive.end)
+}
+
+/// The archiver's state for one queue in one epoch.
+#[derive(Clone, Debug)]
+pub(crate) struct Tracker {
+    pub(crate) leadership: Leadership,
+    /// The size of the entries that await an upload; `None` if archiving is off.
+    pub(crate) unarchived_bytes: Option<u64>,
+    /// The time up to which the queue is restorable; `None` if the archive lacks nothing.
+    pub(crate) current_at: Option<u64>,
+    /// When an upload job is due.
+    pub(crate) due: Option<u64>,
+    /// Whether the bucket has a checkpoint, and all entries from those that it needs to the archive's end.
+    has_base: bool,
+}
+
+impl Tracker {
+    pub(crate) fn new(epoch: Epoch, writer: WriterId) -> Self {
+        let (goals, is_bucket_checked) = ([None; 2], false);
+        let leadership =
+            Leadership { epoch, writer, is_bucket_checked, checkpointed_bytes: None, goals, sweep_at: None };
+        Self { leadership, unarchived_bytes: None, current_at: None, due: None, has_base: false }
+    }
+
+    /// Applies the queue's latest progress. The previous progress was still accurate at `polled_at`.
+    pub(crate) fn observe(&mut self, progress: &ArchiveProgress, polled_at: u64, now: u64, settings: &Settings) {
+        // A time in the future comes from another clock, and proves nothing about the present.
+        self.current_at = self.restorable_until(progress, polled_at).map(|time| if time > now { 0 } else { time });
+        let bytes = self.current_at.map_or(0, |_| progress.unarchived_bytes);
+        self.unarchived_bytes = progress.is_archiving.then_some(bytes);
+        self.due = None;
+        if !progress.may_archive {
+            return;
+        }
+        let size_due = (fills_object(progress, settings) || progress.can_offload).then_some(0);
+        let times = [size_due, self.flush_due(settings), checkpoint_due(progress, now, settings)];
+        self.due = times.into_iter().flatten().min();
+        // The log shows whether anything is left to delete, so an idle queue needs no listing after a failover.
+        if let Some(archive) = &progress.archive
+            && let Some(last) = archive.checkpoint.filter(|last| archive.swept < expires_through(last, archive))
+        {
+            self.leadership.sweep_at.get_or_insert(last.time.saturating_add(settings.retention()));
+        }
+    }
+
+    /// When entries must be uploaded even if they do not fill an object.
+    pub(crate) fn flush_due(&self, settings: &Settings) -> Option<u64> {
+        self.current_at.map(|time| if self.has_base { time.saturating_add(millis(settings.interval)) } else { 0 })
+    }
+
+    fn restorable_until(&mut self, progress: &ArchiveProgress, polled_at: u64) -> Option<u64> {
+        let (end, end_time) = progress.archive.as_ref().map(|it| (it.end, it.time)).unwrap_or_default();
+        let checkpoint = self.leadership.viable_checkpoint(progress).filter(|_| progress.is_archiving);
+        let is_covered = checkpoint.is_some_and(|it| it.at.index <= end);
+        self.has_base = is_covered || self.has_base && checkpoint.is_some();
+        let is_complete = !progress.has_unarchived_changes && (is_covered || progress.archive.is_none());
+        if !progress.is_archiving || progress.may_archive && is_complete {
+            self.leadership.goals = [None; 2];
+            return None;
+        }
+        let mut time = match self.unarchived_bytes {
+            Some(_) => self.current_at.unwrap_or(polled_at),
+            // The next entry of an inherited log may have the same time as the last archived one.
+            None if self.has_base => end_time.saturating_sub(1),
+            None => 0,
+        };
+        for goal in &mut self.leadership.goals {
+            let reached = goal.take_if(|goal| self.has_base && goal.end <= end.next());
+            time = time.max(reached.map_or(0, |goal| goal.time));
+        }
+        Some(time)
+    }
+
+    /// Discards the times that a clock which was set back has made meaningless.
+    pub(crate) fn reset_times(&mut self) {
+        self.leadership.goals = [None; 2];
+        for time in [&mut self.current_at, &mut self.due, &mut self.leadership.sweep_at].into_iter().flatten() {
+            *time = 0;
+        }
+    }
+}

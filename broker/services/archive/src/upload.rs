@@ -1,0 +1,128 @@
+//! Uploads a queue's checkpoint and entries, and records them in its log (§7.1).
+
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+use warren_bucket::{Object, ObjectBuilder};
+use warren_replication::archive::Change;
+use warren_replication::types::Index;
+use warren_shard::step::ArchiveProgress;
+
+use crate::host::Host;
+use crate::job::{Failure, Job};
+use crate::tracker::{Goal, checkpoint_due, fills_object};
+
+/// After this many objects, a queue waits behind the others that are due.
+const MAX_OBJECTS: usize = 8;
+const READ_BYTES: u64 = 1 << 20;
+/// The memory that an object gets beyond twice its estimated size.
+const SPARE_BYTES: u64 = 512 << 10;
+
+impl<H: Host> Job<H> {
+    /// Does the work that is due. Unless `flush` is set, entries that do not fill an object may be left for later.
+    pub(crate) async fn upload(&mut self, flush: bool) -> Result<(), Failure> {
+        let (settings, mut now) = (self.context.settings, self.context.host.now());
+        let mut progress = self.progress().await?;
+        self.check_inherited(&progress).await?;
+        let is_full = fills_object(&progress, &settings);
+        let is_periodic = checkpoint_due(&progress, now, &settings).is_some_and(|due| due <= now);
+        let uploads_entries = progress.is_archiving && (flush || is_full || is_periodic);
+        if is_periodic || uploads_entries && self.leadership.needs_checkpoint(&progress) {
+            self.upload_checkpoint(&progress).await?;
+            now = self.context.host.now();
+            progress = self.progress().await?;
+        }
+        if uploads_entries {
+            self.leadership
+                .viable_checkpoint(&progress)
+                .ok_or(Failure::Unreadable(progress.unarchived.start.before()))?;
+            let ([oldest, newest], goal) = (self.leadership.goals, Goal { time: now, end: progress.unarchived.end });
+            self.leadership.goals = [oldest.or(newest), Some(goal)];
+            self.upload_entries(&progress, flush).await?;
+        } else if let Some(before) = progress.archive.filter(|_| progress.can_offload) {
+            self.commit(Change::Offload, |archive| archive.version > before.version).await?;
+        }
+        Ok(())
+    }
+
+    async fn upload_checkpoint(&mut self, before: &ArchiveProgress) -> Result<(), Failure> {
+        let context = &self.context;
+        let unreserved = context.unreserved_checkpoints.acquire().await;
+        let taken = context.host.checkpoint(self.queue, self.leadership.epoch).await;
+        let (checkpoint, contents) = taken.ok_or(Failure::Interrupted)?;
+        let memory = context.reserve(contents.len() as u64).await?;
+        drop(unreserved);
+        context.bucket.put_checkpoint(self.queue, self.leadership.writer, checkpoint, contents).await?;
+        drop(memory);
+        self.commit(Change::Checkpointed(checkpoint), |archive| archive.checkpoint == Some(checkpoint)).await?;
+
+        let leadership = &mut self.leadership;
+        if let Some(archive) = &before.archive {
+            // Only a listing shows when the checkpoints of earlier writers expire.
+            let is_inherited = leadership.checkpointed_bytes.is_none() && !archive.runs.is_empty();
+            let due = if is_inherited { 0 } else { checkpoint.time.saturating_add(context.settings.retention()) };
+            leadership.sweep_at = Some(leadership.sweep_at.map_or(due, |earlier| earlier.min(due)));
+        }
+        leadership.checkpointed_bytes = Some(before.archive.as_ref().map_or(0, |archive| archive.uploaded_bytes));
+        Ok(())
+    }
+
+    /// Encodes the next object while up to two earlier ones are being written, and commits them in order.
+    async fn upload_entries(&self, progress: &ArchiveProgress, flush: bool) -> Result<(), Failure> {
+        let (started, mut uploads) = mpsc::channel(2);
+        let object_size = self.context.settings.object_size;
+        let encode = async move {
+            let (mut entries, mut bytes) = (progress.unarchived.clone(), progress.unarchived_bytes);
+            let mut limit = object_size.min(bytes.saturating_mul(2).saturating_add(SPARE_BYTES));
+            for nth in 0..MAX_OBJECTS {
+                if entries.is_empty() || nth > 0 && !flush && bytes < object_size {
+                    break;
+                }
+                let slot = started.reserve().await.map_err(|_| Failure::Interrupted)?;
+                let memory = self.context.reserve(limit).await?;
+                let object = match self.encode(entries.start, entries.end, limit).await {
+                    // The earlier objects are still worth committing. The next job reports the failure.
+                    Err(_) if nth > 0 => break,
+                    result => result?,
+                };
+                let (last, change, bucket) = (object.key.last, object.uploaded(), self.context.bucket.clone());
+                (entries.start, bytes, limit) = (last.next(), bytes.saturating_sub(object.bytes), object_size);
+                let upload = tokio::spawn(async move {
+                    let _memory = memory;
+                    bucket.put_entries(object).await
+                });
+                slot.send((AbortOnDropHandle::new(upload), last, change));
+            }
+            Ok::<_, Failure>(())
+        };
+        let commit = async {
+            while let Some((upload, last, change)) = uploads.recv().await {
+                upload.await.map_err(|_| Failure::Interrupted)??;
+                self.commit(change, |archive| archive.end >= last).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(encode, commit).map(drop)
+    }
+
+    /// Encodes entries from `first` on, until they reach `end` or `limit` bytes.
+    async fn encode(&self, first: Index, end: Index, limit: u64) -> Result<Object, Failure> {
+        let mut builder = ObjectBuilder::new(self.queue, self.leadership.writer, first);
+        while builder.next_index() < end && builder.bytes() < limit {
+            let (next, max_bytes) = (builder.next_index(), READ_BYTES.min(limit - builder.bytes()) as usize);
+            let entries = self.context.host.entries(self.queue, self.leadership.epoch, next, max_bytes).await;
+            let append = tokio::task::spawn_blocking(move || {
+                for entry in entries.iter().flatten() {
+                    if builder.bytes() >= limit || builder.push(entry).is_err() {
+                        break;
+                    }
+                }
+                builder
+            });
+            builder = append.await.map_err(|_| Failure::Interrupted)?;
+            if builder.next_index() == next {
+                break;
+            }
+        }
+        builder.finish().ok_or(Failure::Unreadable(first))
+    }
+}
