@@ -32,8 +32,7 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
         }
         let topology = Some(host.topology());
         let is_expiry_due = expiry.is_some_and(|time| time <= host.now());
-        // Asking first gives the permission time to arrive, so that the search is not wasted.
-        let is_due = if is_expiry_due { context.request_deletion() } else { searched != topology };
+        let is_due = if is_expiry_due { context.may_delete() } else { searched != topology };
         if !is_due {
             continue;
         }

@@ -73,18 +73,14 @@ impl<H: Host> Context<H> {
         self.is_shared.load(Ordering::Relaxed) && self.host.has_lease()
     }
 
-    /// Records that a deletion is due, and returns whether it is permitted now.
-    pub(crate) fn request_deletion(&self) -> bool {
-        let (may_write, now) = (self.may_write(), Instant::now());
-        let mut state = self.archiver.state.lock();
-        state.deletion_wanted_at = Some(now);
-        may_write && state.deletion_allowed_until.is_some_and(|until| now < until)
+    pub(crate) fn may_delete(&self) -> bool {
+        self.may_write() && self.archiver.state.lock().deletion_allowed_until > Some(Instant::now())
     }
 
     /// The only way in which the archiver deletes. It checks the permission before each request.
     pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), Failure> {
         for page in keys.chunks(PAGE) {
-            if !self.request_deletion() {
+            if !self.may_delete() {
                 return Err(Failure::Interrupted);
             }
             self.bucket.delete(page.to_vec()).await?;

@@ -55,7 +55,6 @@ struct State {
     errors: BTreeMap<Activity, String>,
     changed: BTreeSet<QueueId>,
     deletion_allowed_until: Option<Instant>,
-    deletion_wanted_at: Option<Instant>,
 }
 
 /// The sources of errors, most important first.
@@ -109,12 +108,6 @@ impl Archiver {
     /// this cluster uses the bucket.
     pub fn allow_deletion(&self, duration: Duration) {
         self.state.lock().deletion_allowed_until = Instant::now().checked_add(duration);
-    }
-
-    /// Whether deletions are due or in progress, so that [`Self::allow_deletion`] is needed.
-    #[must_use]
-    pub fn wants_deletion(&self) -> bool {
-        self.state.lock().deletion_wanted_at.is_some_and(|at| at.elapsed() < 3 * CHECK_INTERVAL)
     }
 
     /// Archives until the future is dropped. The node must have joined its cluster.

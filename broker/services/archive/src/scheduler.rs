@@ -198,7 +198,7 @@ impl<H: Host> Scheduler<H> {
     fn start_jobs(&mut self) {
         let now = self.context.host.now();
         // Sweeps start first, because an overloaded queue always has an upload due.
-        while let Some(id) = self.sweeps.next(now, MAX_SWEEPS).filter(|_| self.context.request_deletion())
+        while let Some(id) = self.sweeps.next(now, MAX_SWEEPS).filter(|_| self.context.may_delete())
             && let Some(mut job) = self.claim(id)
         {
             self.sweeps.running.spawn(async move {
