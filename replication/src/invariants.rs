@@ -1,6 +1,7 @@
 //! Invariants of a replica, which hold between any two steps.
 
 use crate::log::{Log, Pending};
+use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
 use crate::ranges::RangeSet;
 use crate::replica::Replica;
@@ -26,9 +27,10 @@ impl Replica {
         let (log, queue) = (&state.log, &state.queue_state);
         let (base, applied, last) = (log.base().index, queue.applied().index, log.last().index);
         let archived = queue.archive().map_or(Index(0), |archive| archive.end);
+        let is_archived = log.offload.through <= archived.min(applied) || mutation::on(Mutation::OffloadUncommitted);
         self.first_violation([
             (base <= applied && applied <= last, "the applied index is between the log's base and its end"),
-            (log.offload.through <= archived.min(applied), "only archived and applied entries are offloaded"),
+            (is_archived, "only archived and applied entries are offloaded"),
             (state.disk.durable() <= last, "the durable index is within the log"),
             (log.last().epoch <= state.known, "no entry has a higher epoch than the known one"),
             (queue.next_offset() <= log.next_offset(), "no offset is assigned twice"),

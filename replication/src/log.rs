@@ -166,6 +166,12 @@ impl Log {
         index <= self.offload.included
     }
 
+    /// Whether this entry proves that its log lacks the entries that the queue state includes.
+    pub(crate) fn replaces_included(&self, entry: Position) -> bool {
+        let last = self.completion.at;
+        self.is_included(entry.index) && (entry.epoch > last.epoch || entry.index == last.index && entry != last)
+    }
+
     /// The offset of the first message after the base.
     pub(crate) fn base_offset(&self) -> Offset {
         self.base_offset

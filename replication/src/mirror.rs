@@ -147,6 +147,10 @@ impl Mirror {
                 }
                 cut = Some(position.index);
             }
+            if state.log.replaces_included(position) {
+                self.left_behind = true;
+                return self.report_diverged(state, out);
+            }
             end = position;
             new_entries.push((entry, bytes));
         }

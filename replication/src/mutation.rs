@@ -75,6 +75,10 @@ rules! {
         CompactUncommitted "§3" "remove message bodies before their settle is committed",
         CompactAboveCheckpoint "§3" "remove message bodies for settles that the checkpoint on disk lacks",
         SettleTwice "§3" "report a repeated settle as effective",
+        ReleaseUnarchived "§7.2" "release and compact entries that are not archived yet",
+        ArchiveWithGap "§7.2" "record an upload that omits entries with live messages",
+        OffloadUncommitted "§7.3" "offload entries before the note of their upload is committed",
+        ApplyIncluded "§7.3" "apply entries again that an installed state includes",
     }
     /// Mutations of the shards.
     SHARD {

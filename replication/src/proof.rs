@@ -55,6 +55,10 @@ mutations! {
     CompactUncommitted => BodyLost,
     CompactAboveCheckpoint => BodyLost,
     SettleTwice => SettledTwice,
+    ReleaseUnarchived => NotRestorable,
+    ArchiveWithGap => OffloadLost,
+    OffloadUncommitted => OffloadLost,
+    ApplyIncluded => WrongState,
 }
 
 /// The mutations that have only a scenario.
@@ -73,6 +77,10 @@ fn prove(rule: Mutation, expected: &[Kind]) {
         Mutation::IgnoreLag | Mutation::NoGap => Family::Async,
         Mutation::KeepUnsynced | Mutation::CountReceived => Family::Memory,
         Mutation::TrustShortLeader | Mutation::KeepEmptiedMember => Family::LostTail,
+        Mutation::ReleaseUnarchived
+        | Mutation::ArchiveWithGap
+        | Mutation::OffloadUncommitted
+        | Mutation::ApplyIncluded => Family::Archived,
         _ => Family::Sync,
     };
     let proof = Proof {

@@ -222,6 +222,11 @@ impl Replica {
                 if leading && !again && assignment.isr.contains(&me.member()) {
                     self.state.led = assignment.epoch;
                     self.resigned = None;
+                    let next = self.state.log.last().index.next();
+                    if self.state.log.is_included(next) && !self.state.damaged.is_lost() {
+                        // §7.3: the disk has lost included entries, and new ones in their place would not be applied.
+                        self.state.damaged.mark_lost(next);
+                    }
                     // §5.4 †: the catalog may not know of the damage yet.
                     match self.state.damage() {
                         Some(_) => self.resign(now, out),

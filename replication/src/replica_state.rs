@@ -5,14 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::Archive;
 use crate::checkpoint::{self, Checkpoint};
 use crate::compaction::Compaction;
 use crate::damage::Damaged;
 use crate::disk::Disk;
 use crate::log::{Log, Pending};
 use crate::mutation::{self, Mutation};
+use crate::notes::Note;
 use crate::queue_state::QueueState;
-use crate::record::{self, Entry};
+use crate::record::{self, Entry, Record};
 use crate::recovery::Recovery;
 use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
@@ -230,7 +232,7 @@ impl ReplicaState {
         let archived = self.archive_limit();
         while self.queue_state.applied().index < commit && !self.log.is_next_missing() {
             let Some(pending) = self.log.pop() else { break };
-            if self.log.is_included(pending.entry.position.index) {
+            if self.log.is_included(pending.entry.position.index) && !mutation::on(Mutation::ApplyIncluded) {
                 self.queue_state.pass(pending.entry.position);
                 continue;
             }
@@ -240,8 +242,13 @@ impl ReplicaState {
                 out.push(Action::Committed(effects));
             }
         }
-        if self.archive_limit() > archived {
-            // An upload frees entries even if the log no longer grows, for example under the disk alarm.
+        self.note_archive_limit(archived);
+    }
+
+    /// Brings the next checkpoint forward if the archive limit has risen, so that entries are released even if the log
+    /// no longer grows, for example under the disk alarm.
+    pub(crate) fn note_archive_limit(&mut self, before: Index) {
+        if self.archive_limit() > before {
             self.log.grown_bytes = self.log.grown_bytes.saturating_add(self.settings.checkpoint_bytes);
         }
     }
@@ -251,7 +258,7 @@ impl ReplicaState {
         if self.log.is_included(self.queue_state.applied().index.next()) {
             // The state is ahead of the log, so it says nothing about the applied index.
             Index(0)
-        } else if self.is_archiving {
+        } else if self.is_archiving && !mutation::on(Mutation::ReleaseUnarchived) {
             self.queue_state.archive().map_or(Index(0), |archive| archive.end)
         } else {
             Index(u64::MAX)
@@ -260,8 +267,19 @@ impl ReplicaState {
 
     /// The last entry that the store may drop because the bucket has it, if the store still holds that entry (§7.3).
     fn offload_due(&self, release_limit: Index) -> Option<Index> {
-        let offloaded = self.queue_state.archive()?.offloaded.min(self.queue_state.applied().index);
-        (self.log.local_base() < offloaded && offloaded <= release_limit).then_some(offloaded)
+        let offloaded = self.mutated_archive().or(self.queue_state.archive())?.offloaded;
+        // During a rebuild, the archive is ahead of the applied index.
+        let limit = release_limit.min(self.queue_state.applied().index);
+        (self.log.local_base() < offloaded && offloaded <= limit).then_some(offloaded)
+    }
+
+    /// An uncommitted archive, if a mutation test asks for it.
+    fn mutated_archive(&self) -> Option<&Archive> {
+        let pending = mutation::on(Mutation::OffloadUncommitted).then(|| self.log.all_pending())?;
+        pending.flat_map(|pending| &pending.entry.records).find_map(|record| match record {
+            Record::Note(Note::Archive(archive)) => Some(&**archive),
+            _ => None,
+        })
     }
 
     /// The last entry that a checkpoint may release if no message is live and none follows that entry.
@@ -327,6 +345,8 @@ impl ReplicaState {
                 self.log.release_before(first, applied.min(release_limit).min(archived))
             }
         };
+        // The store's base must not move back to entries that are already offloaded.
+        released = released.filter(|base| *base > self.log.offload.through);
         // The checkpoint holds the committed note, and the store drops the entries in the same write.
         if let Some(offloaded) = self.offload_due(release_limit) {
             (self.log.offload.through, released) = (offloaded, Some(offloaded));

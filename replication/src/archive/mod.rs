@@ -178,18 +178,22 @@ impl Archive {
 /// Whether a restore depends on this entry. Failovers and the archive's own notes do not count, so that an idle queue
 /// causes no uploads.
 pub(crate) fn affects_restore(entry: &Entry) -> bool {
-    entry.records.iter().any(|record| match record {
-        Record::Note(note) => !matches!(
-            note,
-            Note::Archive(_)
-                | Note::Counters(_)
-                | Note::MaxTimestamp(_)
-                | Note::Recipients(_)
-                | Note::Undelivered(_)
-                | Note::Usage(_)
-        ),
-        Record::EpochStart { unclean, .. } => *unclean,
-        Record::Watermark(_) | Record::EndSession(_) | Record::EndOrigin(_) => false,
-        _ => true,
-    })
+    entry.messages > 0
+        || entry.records.iter().any(|record| match record {
+            Record::Note(note) => !matches!(
+                note,
+                Note::Archive(_)
+                    | Note::Counters(_)
+                    | Note::MaxTimestamp(_)
+                    | Note::Recipients(_)
+                    | Note::Undelivered(_)
+                    | Note::Usage(_)
+            ),
+            Record::EpochStart { unclean, .. } => *unclean,
+            Record::Watermark(_) | Record::EndSession(_) | Record::EndOrigin(_) => false,
+            _ => true,
+        })
 }
+
+#[cfg(test)]
+mod tests;

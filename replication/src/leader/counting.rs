@@ -12,8 +12,8 @@ use crate::types::Offset;
 
 /// The number of offsets in the log that are not known to be settled.
 fn unsettled(state: &ReplicaState) -> u64 {
-    let pending = state.log.all_pending().map(|pending| u64::from(pending.entry.messages));
-    state.queue_state.live().len() + pending.sum::<u64>()
+    let pending = state.log.all_pending().filter(|pending| !state.log.is_included(pending.entry.position.index));
+    state.queue_state.live().len() + pending.map(|pending| u64::from(pending.entry.messages)).sum::<u64>()
 }
 
 /// The number of messages in these ranges that are live, or are not committed yet. The log ends before `next`.

@@ -6,6 +6,13 @@ use crate::marks::MAX_MARKS;
 use crate::record::Record;
 use crate::types::{Boot, Epoch, Incarnation, NodeId, Process};
 
+impl Log {
+    /// Drops marks, as a long log does, so that simulated replicas locate offsets differently.
+    pub(crate) fn thin_marks(&mut self, mut keep: impl FnMut() -> bool) {
+        self.marks.marks.retain(|_| keep());
+    }
+}
+
 fn at(epoch: u64, index: u64) -> Position {
     Position { epoch: Epoch(epoch), index: Index(index) }
 }

@@ -7,14 +7,20 @@ use bytes::Bytes;
 use super::Replica;
 use crate::archive::{Archive, ArchivedCheckpoint, Change, Run};
 use crate::checkpoint;
+use crate::mutation::{self, Mutation};
 use crate::notes::Note;
 use crate::step::{Action, Proposal};
 use crate::types::{Clock, Index, Offset};
 
+/// This many entries are uploaded even if no restore needs them, because replicas release only archived entries.
+const MAX_IDLE_ENTRIES: u64 = 4096;
+
 impl Replica {
     /// Sets whether the queue is archived. The replica then keeps all entries and bodies until they are in the bucket.
     pub fn set_archiving(&mut self, is_archiving: bool) {
+        let limit = self.state.archive_limit();
         self.state.is_archiving = is_archiving;
+        self.state.note_archive_limit(limit);
     }
 
     /// The committed state of the archive; `None` before the first upload.
@@ -55,11 +61,13 @@ impl Replica {
         self.state.log.bytes_from(first, self.commit())
     }
 
-    /// Whether a restore from the archive would miss something that is committed.
+    /// Whether a restore from the archive would miss something that is committed, or many other entries have
+    /// accumulated.
     #[must_use]
     pub fn has_unarchived_changes(&self) -> bool {
         let state = self.queue_state();
         match state.archive() {
+            _ if self.commit().0.saturating_sub(self.unarchived().start.0) >= MAX_IDLE_ENTRIES => true,
             Some(archive) => archive.changed > archive.end,
             None => state.next_offset() > Offset(0) || state.notes().is_some_and(|it| it.positions().iter().len() > 0),
         }
@@ -90,6 +98,8 @@ impl Replica {
         let needed = state.live().first().map_or(self.commit().next(), |first| self.locate(Offset(first)));
         // Replicas locate offsets differently, and the next leader must not need what this one lets expire.
         let needed = self.archive().and_then(|it| it.checkpoint).map_or(needed, |last| needed.max(last.needed));
+        // An earlier leader may have left out settled entries that this replica still has.
+        let needed = self.archive().map_or(needed, |archive| needed.max(archive.base().next()));
         let taken = ArchivedCheckpoint { at: state.applied(), time: clock.after(log.time()), needed };
         self.may_archive().then(|| (taken, checkpoint::encode(self.state.queue, log, state)))
     }
@@ -112,12 +122,14 @@ impl Replica {
         match *change {
             Change::Uploaded { writer, first, last, time, bytes } => {
                 // §7.2 †: only released entries, which hold no live messages, may be left out.
-                let continues = archive.end < first && first <= self.unarchived().start && first <= last.index;
+                let is_gapless = first <= self.unarchived().start || mutation::on(Mutation::ArchiveWithGap);
+                let continues = archive.end < first && is_gapless && first <= last.index;
                 (continues && is_committed(last)).then_some(())?;
                 archive.extend(Run { writer, first, last: last.index }, time, bytes);
             }
             Change::Checkpointed(checkpoint) => {
-                archive.checkpoint = Some(is_committed(checkpoint.at).then_some(checkpoint)?)
+                let is_newest = archive.checkpoint.is_none_or(|last| last.at.index <= checkpoint.at.index);
+                archive.checkpoint = Some((is_newest && is_committed(checkpoint.at)).then_some(checkpoint)?);
             }
             Change::Offload => {}
             Change::Expire(ArchivedCheckpoint { at, needed, .. }) => {

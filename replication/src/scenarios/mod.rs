@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod archiving;
 mod compacting;
 mod conflicts;
 pub(crate) mod damaging;

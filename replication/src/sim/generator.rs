@@ -2,7 +2,7 @@
 
 use warren_history::Rng;
 
-use super::history::{Fault, History, Plan};
+use super::history::{Archiving, Fault, History, Plan};
 use crate::types::{Durability, Lag};
 
 /// The plans that a test draws its histories from.
@@ -13,6 +13,8 @@ pub(crate) enum Family {
     LastResort,
     Memory,
     LostTail,
+    /// Any of the others, with an archive.
+    Archived,
 }
 
 pub(crate) fn generate(seed: u64, family: Family) -> History {
@@ -21,6 +23,7 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
     let nodes = rng.between(if family == Family::Async { 2 } else { 3 }, 5);
     let min_in_sync = rng.between(1, nodes / 2 + 1) as u32;
     let (plan, min_in_sync) = match family {
+        Family::Archived => return archived(seed),
         Family::Sync if rng.permille(250) => (Plan::Manual, min_in_sync),
         Family::Sync => (Plan::Sync, min_in_sync),
         Family::LastResort => (Plan::LastResort, min_in_sync),
@@ -49,6 +52,7 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
         repeats_reports: is_unstable,
         // An unclean election may leave a single complete replica, and damage to that could not be repaired.
         flips_bits: family == Family::Sync && rng.permille(100),
+        archiving: None,
         duration: rng.between(2_000, 5_000),
         faults: Vec::new(),
     };
@@ -65,6 +69,25 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
         history.faults.push((time, fault(plan, nodes, &mut rng)));
         time += rng.between(20, 250);
     }
+    history
+}
+
+fn archived(seed: u64) -> History {
+    use Family::{Async, LastResort, LostTail, Memory, Sync};
+    let mut rng = Rng::new(!seed.rotate_left(32));
+    let mut history = generate(seed, rng.one_of([Sync, Sync, Sync, Sync, Async, LastResort, Memory, LostTail]));
+    history.archiving = Some(Archiving {
+        local_bytes: rng.one_of([None, Some(0), Some(0), Some(1_000), Some(4_000)]),
+        backlog: rng.one_of([0, 0, 0, 800]),
+        thins_marks: rng.permille(500),
+    });
+    let changes_policy = rng.permille(300);
+    for _ in 0..rng.below(4) {
+        let fault = |begins: bool| if changes_policy { Fault::Archive(!begins) } else { Fault::BucketDown(begins) };
+        let time = rng.below(history.duration);
+        history.faults.extend([(time, fault(true)), (time + rng.between(50, 800), fault(false))]);
+    }
+    history.faults.sort_by_key(|(time, _)| *time);
     history
 }
 

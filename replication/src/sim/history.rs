@@ -27,9 +27,20 @@ pub(crate) struct History {
     pub(super) repeats_reports: bool,
     /// Whether a crash may flip a bit on the disk.
     pub(super) flips_bits: bool,
+    pub(super) archiving: Option<Archiving>,
     /// When all faults end.
     pub(super) duration: u64,
     pub(super) faults: Vec<(u64, Fault)>,
+}
+
+/// How the queue is archived (§7).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Archiving {
+    pub(super) local_bytes: Option<u64>,
+    /// The rate of the consumers' steps that are skipped, so that a backlog grows.
+    pub(super) backlog: u64,
+    /// Whether each replica drops random marks of its sparse index.
+    pub(super) thins_marks: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +79,10 @@ pub(super) enum Fault {
     /// An operator requests or cancels synchronization.
     Synchronize(bool),
     Durability(Durability),
+    /// An outage of the bucket begins or ends.
+    BucketDown(bool),
+    /// The policy turns archiving on or off. Each node follows at its own pace.
+    Archive(bool),
 }
 
 impl History {
@@ -82,6 +97,16 @@ impl History {
             Fault::Block(a, b) | Fault::Disconnect(a, b) | Fault::Reconnect(a, b) => (a.max(b) as u64) < self.nodes,
             _ => true,
         })
+    }
+
+    /// Whether the plan allows unclean elections.
+    pub(super) fn is_lossy(&self) -> bool {
+        matches!(self.plan, Plan::Async(_) | Plan::LastResort | Plan::Memory)
+    }
+
+    /// Whether every entry must reach the bucket unchanged.
+    pub(super) fn archives_everything(&self) -> bool {
+        !self.is_lossy() && !self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Archive(false)))
     }
 
     pub(super) fn changes_durability(&self) -> bool {
@@ -106,6 +131,7 @@ impl Default for History {
             echo_delay: 600,
             repeats_reports: false,
             flips_bits: false,
+            archiving: None,
             duration: 5_000,
             faults: Vec::new(),
         }

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod bucket;
 pub(crate) mod catalog;
 pub(crate) mod disk;
 pub(crate) mod generator;
@@ -81,6 +82,15 @@ fn a_shortened_log_never_wins() {
     assert!(seeds == 0 || (sum.contests > seeds / 10 && sum.kept > seeds / 50), "hardly any conflicts: {sum:?}");
 }
 
+/// §7: offloaded messages stay readable, the archive restores the committed state, and recovery needs no bucket.
+#[test]
+fn archives_survive_random_faults() {
+    let (seeds, sum) = simulate(Family::Archived, 200);
+    assert_exercised(seeds, &sum, &[("bucket reads", sum.bucket_reads), ("replays", sum.replays)]);
+    let rare = [sum.deposed_requests, sum.deleted, sum.gaps, sum.installs_ahead, sum.restarts_ahead, sum.leaders_ahead];
+    assert!(seeds == 0 || rare.iter().all(|count| *count > seeds / 100), "a case hardly occurs: {sum:?}");
+}
+
 fn simulate(family: Family, seeds: u64) -> (u64, RunStats) {
     let mut sum = RunStats::default();
     let only = warren_history::from_environment().or_else(|| Some(generate(number("WARREN_SEED")?, family)));
@@ -118,6 +128,16 @@ fn simulate(family: Family, seeds: u64) -> (u64, RunStats) {
         sum.contests += stats.contests;
         sum.kept += stats.kept;
         sum.overruled += stats.overruled;
+        sum.checkpoints += stats.checkpoints;
+        sum.requests += stats.requests;
+        sum.deposed_requests += stats.deposed_requests;
+        sum.deleted += stats.deleted;
+        sum.bucket_reads += stats.bucket_reads;
+        sum.replays += stats.replays;
+        sum.gaps += stats.gaps;
+        sum.installs_ahead += stats.installs_ahead;
+        sum.restarts_ahead += stats.restarts_ahead;
+        sum.leaders_ahead += stats.leaders_ahead;
     }
     println!("{family:?}, {seeds} seeds: {sum:?}");
     (seeds, sum)

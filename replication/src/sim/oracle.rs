@@ -93,9 +93,20 @@ impl Oracle {
         Index(self.log.len() as u64)
     }
 
-    fn position(&self, index: Index) -> Option<Position> {
+    pub(super) fn position(&self, index: Index) -> Option<Position> {
         let entry = self.log.get(index.0.checked_sub(1)? as usize)?;
         record::position(entry).ok()
+    }
+
+    /// Whether the message is live, and was never settled in a log that an unclean election has dropped.
+    pub(super) fn is_needed(&self, offset: u64) -> bool {
+        self.queue_state.live().contains(offset) && !self.gone.contains(&offset)
+    }
+
+    /// Whether this is the committed entry at the index, with all bodies that are needed.
+    pub(super) fn is_intact(&self, index: Index, entry: &Bytes) -> bool {
+        record::is_same(&self.log[index.0 as usize - 1], entry)
+            && record::gone(entry).is_ok_and(|gone| !gone.into_iter().flatten().any(|offset| self.is_needed(offset)))
     }
 
     pub(crate) fn on_appended(&mut self, position: Position, now: u64) {
@@ -136,7 +147,7 @@ impl Oracle {
 
     /// Commits again the entries that a leader has applied, if an earlier unclean election had dropped them.
     fn revive(&mut self, replica: &Replica) -> Result<(), Violation> {
-        while self.head() < replica.commit()
+        while self.head() < replica.commit().max(replica.state.log.offload.included)
             && let Some(bytes) = self.revived(replica)
         {
             self.take(bytes, None)?;

@@ -32,6 +32,10 @@ pub(crate) enum Kind {
     SettledTwice,
     /// Compaction removes the body of a live message, or otherwise alters an entry.
     BodyLost,
+    /// A replica finds a live message neither on its disk nor in the bucket.
+    OffloadLost,
+    /// The archive lacks an entry or a body that a restore needs, or replays to another state.
+    NotRestorable,
     /// An unclean election loses more than the plan allows, or more than is reported.
     ExcessLoss,
     /// A replica returns to an earlier epoch.

@@ -2,6 +2,7 @@
 //! reorders messages. Nodes may crash before any action, and disks lose unsynced writes or are replaced. The catalog
 //! replies late or never, and live leaders are falsely suspected. A run is determined entirely by its history.
 
+mod archiver;
 mod clients;
 mod driver;
 mod faults;
@@ -9,15 +10,18 @@ mod faults;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use warren_history::{Rng, violation};
 
 use super::QUEUE;
+use super::bucket::Bucket;
 use super::catalog::Catalog;
 use super::disk::Disk;
 use super::history::{Fault, History, Plan};
 use super::oracle::{Allowed, Oracle};
 use super::publisher::SimulatedPublisher;
 use super::violation::{Kind, Violation};
+use crate::archive::Change;
 use crate::exit::Exit;
 use crate::message::MirrorMessage;
 use crate::replica::Replica;
@@ -63,6 +67,13 @@ struct Node {
     syncing: bool,
     stalled: bool,
     cut_from_catalog: bool,
+}
+
+impl Node {
+    /// Whether its state includes entries that it has not applied yet (§7.3).
+    fn is_ahead(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.state.log.is_included(replica.commit().next()))
+    }
 }
 
 enum Scheduled {
@@ -122,6 +133,14 @@ enum Scheduled {
         again: Option<u64>,
     },
     Consume,
+    Archive(usize),
+    FailOverTo(usize),
+    /// A request reaches the bucket, with the entries or the checkpoint that it stores.
+    Bucket {
+        by: Process,
+        change: Change,
+        data: Vec<Bytes>,
+    },
     Fault(Fault),
 }
 
@@ -149,6 +168,20 @@ pub(super) struct RunStats {
     pub(super) contests: u64,
     pub(super) kept: u64,
     pub(super) overruled: u64,
+    pub(super) checkpoints: u64,
+    /// The archivers' requests, and those that outlived their leader.
+    pub(super) requests: u64,
+    pub(super) deposed_requests: u64,
+    /// The objects that were deleted, and the offloaded entries that were read.
+    pub(super) deleted: u64,
+    pub(super) bucket_reads: u64,
+    /// The checkpoints that were replayed, and the archives with a gap.
+    pub(super) replays: u64,
+    pub(super) gaps: u64,
+    /// The installs, restarts and takeovers with a state that is ahead of the applied index (§7.3).
+    pub(super) installs_ahead: u64,
+    pub(super) restarts_ahead: u64,
+    pub(super) leaders_ahead: u64,
 }
 
 pub(super) struct World {
@@ -164,6 +197,9 @@ pub(super) struct World {
     /// When each publisher's last message arrives. Its messages to a leader stay in order.
     sent_until: Vec<u64>,
     oracle: Oracle,
+    bucket: Bucket,
+    /// Whether the policy archives the queue.
+    is_archiving: bool,
     settings: Settings,
     faults: bool,
     /// By epoch: the loss that an unclean election allows.
@@ -214,6 +250,8 @@ impl World {
             sent_until: vec![0; publishers.len()],
             publishers,
             oracle: Oracle::default(),
+            bucket: Bucket::default(),
+            is_archiving: history.archiving.is_some(),
             settings: settings.clone(),
             unclean: BTreeMap::new(),
             faults: true,
@@ -235,6 +273,9 @@ impl World {
         }
         world.later(50, 100, Scheduled::Elect { unwilling: None });
         world.later(5, 50, Scheduled::Consume);
+        if world.is_archiving {
+            world.start_archivers();
+        }
         for &(time, fault) in &history.faults {
             // Without randomness, so that removing a fault does not change the run before it.
             world.ordinal += 1;
@@ -251,6 +292,9 @@ impl World {
         let end = self.now + 15_000 * MILLI;
         if !self.run_until(end, Self::has_converged)? {
             return Err(violation!(NoRecovery, "{}", self.why_not_converged()));
+        }
+        if self.history.archiving.is_some() {
+            self.finish_archive()?;
         }
         self.deferred.take().map_or(Ok(()), Err)
     }
@@ -364,6 +408,9 @@ impl World {
             Scheduled::Send { to, epoch, proposal } => self.receive(to, epoch, proposal),
             Scheduled::Answer { epoch, session, confirmed, again } => self.answer(epoch, session, &confirmed, again),
             Scheduled::Consume => self.consume(),
+            Scheduled::FailOverTo(node) => self.fail_over_to(node),
+            Scheduled::Archive(node) => self.archive(node),
+            Scheduled::Bucket { by, change, data } => self.complete_request(by, &change, data),
             Scheduled::Fault(fault) => self.fault(fault),
         }
     }

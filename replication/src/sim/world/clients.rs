@@ -96,7 +96,13 @@ impl World {
         if self.faults {
             self.later(5, 40, Scheduled::Consume);
         }
+        if self.history.archiving.is_some_and(|archiving| self.rng.permille(archiving.backlog)) {
+            return Ok(());
+        }
         let node = self.rng.below(self.nodes.len() as u64) as usize;
+        // Objects expire only if consumers keep up, so archived queues favour the leader.
+        let leader = self.catalog.now().leader.filter(|_| self.history.archiving.is_some() && self.rng.permille(500));
+        let node = leader.map_or(node, |leader| leader.node.0 as usize);
         let now = self.clock(node);
         let Some(replica) = self.nodes[node].replica.as_mut() else { return Ok(()) };
         let live: Vec<u64> = replica.queue_state().live().iter().flatten().take(40).collect();

@@ -58,7 +58,9 @@ impl World {
                             self.stats.aside += u64::from(*aside);
                         }
                         Write::Rewrite { entries, .. } => self.stats.compacted += entries.len() as u64,
+                        Write::Checkpoint { .. } => self.stats.checkpoints += 1,
                         Write::Install { aside, .. } => {
+                            self.stats.installs_ahead += u64::from(self.nodes[node].is_ahead());
                             self.stats.aside += u64::from(aside.is_some());
                             let is_intact = self.shortened != Some(node) && self.nodes[node].disk.is_sound();
                             if is_intact && self.catalog.now().may_lead(&process.member()) {
@@ -116,6 +118,7 @@ impl World {
                 }
                 Action::Leading => {
                     self.stats.epochs += 1;
+                    self.stats.leaders_ahead += u64::from(self.nodes[node].is_ahead());
                     self.log(|| format!("{node} leads epoch {epoch}"));
                     self.redeliver_reports(node);
                     if let Some(replica) = &self.nodes[node].replica {
@@ -240,7 +243,14 @@ impl World {
         if self.nodes[node].syncing {
             self.later(1, 12, Scheduled::Sync(process));
         }
-        self.step(node, Event::Persisted(ordinal))
+        let was_ahead = self.nodes[node].is_ahead();
+        self.step(node, Event::Persisted(ordinal))?;
+        if was_ahead && !self.nodes[node].is_ahead() && self.faults && self.rng.permille(500) {
+            // The checkpoint that ends the rebuild stays unsynced, while the replica joins the in-sync set.
+            self.nodes[node].stalled = true;
+            self.later(30, 120, Scheduled::FailOverTo(node));
+        }
+        Ok(())
     }
 
     pub(super) fn apply_catalog(&mut self, node: usize) -> Verdict {

@@ -43,6 +43,8 @@ impl World {
             Fault::ResumeDisks => self.nodes.iter_mut().for_each(|node| node.stalled = false),
             Fault::Synchronize(on) => self.catalog.synchronize(on),
             Fault::Durability(durability) => self.catalog.put_durability(durability),
+            Fault::BucketDown(is_down) => self.bucket.is_down = is_down,
+            Fault::Archive(is_on) => self.is_archiving = is_on,
         }
         Ok(())
     }
@@ -97,6 +99,19 @@ impl World {
         }
     }
 
+    /// Crashes all nodes, and restarts this one first and without its unsynced writes.
+    pub(super) fn fail_over_to(&mut self, node: usize) -> Verdict {
+        if !self.faults {
+            return Ok(());
+        }
+        self.nodes[node].disk.power_loss(0);
+        for other in 0..self.nodes.len() {
+            self.crash(other);
+            self.later(100, 400, Scheduled::Fault(Fault::Restart(other)));
+        }
+        self.restart(node)
+    }
+
     /// A proposal that is still in flight could make a node with a faulty disk the only member.
     fn cancel_proposals(&mut self, node: usize) {
         let process = self.nodes[node].process;
@@ -135,6 +150,8 @@ impl World {
             format!("{node} is back with {last:?}, applied {commit:?}, {damage:?}")
         });
         self.nodes[node].replica = Some(replica);
+        self.apply_archive_policy(node);
+        self.stats.restarts_ahead += u64::from(self.nodes[node].is_ahead());
         // The node has the catalog states that it had applied, and possibly later ones. With a new disk, it has joined
         // the cluster again.
         let newest = self.catalog.history.len() as u64 - 1;
@@ -174,6 +191,8 @@ impl World {
 
     pub(super) fn heal(&mut self) -> Verdict {
         self.faults = false;
+        // Elections, rebuilds and confirms must not need the bucket (§7.3).
+        self.bucket.is_down = true;
         self.blocked.clear();
         // This allows rebuilds on all disks that exist by then.
         self.later(400, 600, Scheduled::Synchronize);
