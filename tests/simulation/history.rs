@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use warren_history::Sparse;
 use warren_policy::{MinInSync, Mirror, Mode, Replicas};
-use warren_queue::Rules;
+use warren_queue::{ArchiveRules, Rules};
 use warren_queue_messages::ReadFrom;
 use warren_replication::types::{Durability, NodeId, QueueId};
 
@@ -25,6 +25,8 @@ pub(crate) struct History {
     pub(crate) snapshot_interval: usize,
     /// Whether leaders tend to freeze when one of their replicas is retired.
     pub(crate) freezes_on_retire: bool,
+    /// The interval of the archivers, if there is a bucket.
+    pub(crate) archive_interval: Option<u64>,
     /// The settings of the shards.
     pub(crate) settings: Vec<Setting>,
     /// The first policy for all queues.
@@ -180,6 +182,15 @@ pub(crate) enum Fault {
     Synchronize(bool),
     /// Another site becomes unreachable, is given up, and returns with empty disks.
     LoseSite(usize),
+    /// A policy changes whether the queue is archived.
+    Archive(QueueId, Option<ArchiveRules>),
+    BucketDown {
+        ms: u64,
+    },
+    /// The next object that is read is missing or damaged, until an operator restores it.
+    LoseObject {
+        ms: u64,
+    },
 }
 
 /// A partial failure of a node.
@@ -235,6 +246,7 @@ impl Default for History {
             rebuild_after: None,
             snapshot_interval: 1_000,
             freezes_on_retire: false,
+            archive_interval: None,
             settings: Vec::new(),
             policy: Mode::Mirror(mirror),
             queues: Vec::new(),

@@ -1,9 +1,9 @@
 //! Simulates a cluster in one thread, determined by a history: the real shards, catalog and
-//! controller, under all faults in §7 of docs/internals/REPLICATION.md, while policies change, nodes join
+//! controller, under all faults in §8 of docs/internals/REPLICATION.md, while policies change, nodes join
 //! and leaders are moved by plan. An oracle that sees all nodes at once checks the promises of §2
 //! throughout. `differential` compares a disturbed cluster with an undisturbed one, and `partitions` raises
 //! the number of a queue's partitions under faults. `log` checks the producers, transactions, fetches and key
-//! compaction of a stream. `partial` checks the progress during a partial failure.
+//! compaction of a stream. `partial` checks the progress during a partial failure, and `archives` adds a bucket.
 //!
 //! `WARREN_SEEDS=n` runs that many seeds, `WARREN_MINUTES=n` runs seeds for that long (both start
 //! at `WARREN_FROM=n`), `WARREN_SEED=n` runs only that seed, and `WARREN_TRACE=1` prints every
@@ -11,6 +11,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod archives;
 mod catalog;
 mod clients;
 mod cluster;

@@ -2,6 +2,7 @@
 //! disks, clocks and Raft around them. Everything that happens is an event in one queue, ordered
 //! by time. The history determines everything.
 
+mod archive;
 mod boot;
 mod damage;
 mod drain;
@@ -17,14 +18,16 @@ mod turns;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
+use bytes::Bytes;
 use warren_catalog::health::{Assessment, Monitor};
 use warren_history::Rng;
 use warren_policy::Policy;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Epoch, NodeId, Offset, Process, QueueId};
-use warren_shard::step::{CatalogRequest, Effects, Input, Local};
+use warren_shard::step::{ArchiveProgress, CatalogRequest, Effects, Input, Local};
 use warren_shard::{Settings, Shard};
 
+use self::archive::{ArchiveCounts, Bucket, Request};
 use self::boot::Starting;
 use self::damage::Shortened;
 use self::sites::Lost;
@@ -56,6 +59,7 @@ pub(crate) struct Counts {
     pub(crate) impairments: u64,
     pub(crate) corruptions: u64,
     pub(crate) lost_tails: u64,
+    pub(crate) archive: ArchiveCounts,
     /// Whether the run ended early, because its faults exceeded the guarantees.
     pub(crate) is_cut_short: bool,
 }
@@ -100,6 +104,12 @@ enum Event {
         queue: QueueId,
         first: warren_replication::types::Index,
         max_bytes: usize,
+    },
+    Archiver,
+    Bucket(Box<Request>),
+    BucketRead {
+        request: u64,
+        entries: Vec<Bytes>,
     },
     Client(usize),
     /// Messages that were moved on have arrived.
@@ -148,6 +158,8 @@ struct Up {
     links: BTreeMap<usize, u64>,
     live: BTreeSet<Process>,
     seen: BTreeMap<Process, u64>,
+    /// The shard's latest reports to the archiver.
+    archives: BTreeMap<QueueId, Option<ArchiveProgress>>,
 }
 
 #[derive(Debug)]
@@ -201,6 +213,7 @@ pub(crate) struct World {
     free: Vec<usize>,
     nodes: Vec<Node>,
     net: Net,
+    bucket: Bucket,
     catalog: Catalog,
     monitor: Monitor,
     assessment: Assessment,
@@ -327,6 +340,8 @@ impl World {
             Event::Controller => self.control(),
             Event::Health => self.observe_health(),
             Event::Fault(fault) => self.fault(fault),
+            Event::Archiver => self.run_archiver(node),
+            Event::Bucket(request) => self.complete_request(node, *request),
             Event::Scrub => self.scrub(node),
             Event::PutBack(policies) => {
                 self.commit(&self.catalog.applying(policies));
@@ -376,6 +391,7 @@ impl World {
                 let entries = self.nodes[node].disk.read(queue, first, max_bytes);
                 self.mail(node, Input::Read { request, entries });
             }
+            Event::BucketRead { request, entries } => self.mail(node, Input::Read { request, entries }),
             Event::Client(client) => self.client(client),
             Event::Moved { queue, epoch, offsets } => self.mail(node, Input::Transferred(queue, epoch, offsets, None)),
             Event::Deferred { queue, epoch, offsets } => {

@@ -1,5 +1,6 @@
 //! Derives random histories from seeds.
 
+mod archives;
 mod faults;
 mod policies;
 
@@ -10,6 +11,8 @@ use warren_replication::types::{NodeId, QueueId};
 use crate::history::{History, Role, Setting};
 use crate::sites::SITES;
 use crate::{rules, streams};
+
+pub(crate) use archives::archived;
 
 /// The loss that the policies of a history allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +52,7 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
         rebuild_after: rng.one_of([None, None, Some(200), Some(1_000)]),
         snapshot_interval: rng.one_of([3, 10, 30, 1_000]),
         freezes_on_retire: rng.percent(80),
+        archive_interval: None,
         settings: settings(rng),
         policy: policies::any(family, nodes as u64, rng),
         clients: (1..=all_nodes).flat_map(|node| clients(NodeId(node), &queues, rng)).collect(),

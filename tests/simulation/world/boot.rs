@@ -83,6 +83,7 @@ impl World {
             leading: BTreeMap::new(),
             links: BTreeMap::new(),
             live: BTreeSet::new(),
+            archives: BTreeMap::new(),
             seen: BTreeMap::new(),
         });
         self.at(1, node, Event::Turn);

@@ -52,6 +52,7 @@ impl World {
         let consumed: BTreeSet<QueueId> =
             consumers.map(Client::queue).filter(|queue| self.has_drainers.contains(queue)).collect();
         self.add_drainers(|queue| !consumed.contains(queue));
+        self.is_archived()?;
         for (index, client) in self.clients.iter().enumerate() {
             if client.as_ref().is_some_and(|client| !client.is_done()) {
                 return Err(violation!(ClientWaits, "client {index} still waits: {client:?}"));

@@ -1,4 +1,4 @@
-//! Injects the faults of a history (§7). `damage.rs` has those of disks, and `operator.rs` the commands of operators.
+//! Injects the faults of a history (§8). `damage.rs` has those of disks, and `operator.rs` the commands of operators.
 
 use warren_replication::types::{Boot, QueueId};
 use warren_shard::step::Input;
@@ -40,6 +40,9 @@ impl World {
             Fault::RollBack { node, entries, ms } => self.renew_disk(node, ms * MS, |disk| disk.shorten_all(entries)),
             Fault::LoseTail { node, queue, entries, ms } => self.lose_tail(node, queue, entries, ms * MS),
             Fault::Corrupt { node, queue } => self.corrupt(node, queue),
+            Fault::Archive(queue, archive) => self.catalog.change_rules(queue, |rules| rules.archive = archive),
+            Fault::BucketDown { ms } => self.bucket.down_until = self.now + ms * MS,
+            Fault::LoseObject { ms } => self.bucket.next_loss = Some(ms * MS),
             Fault::LoseSite(site) => self.lose_site(site),
             command => self.operate(command),
         }

@@ -97,6 +97,7 @@ impl World {
             free: Vec::new(),
             nodes,
             net: Net::new(count),
+            bucket: Default::default(),
             catalog: Catalog::new(history.snapshot_interval),
             monitor: Default::default(),
             assessment: Default::default(),
@@ -131,6 +132,7 @@ impl World {
             self.nodes[index].alive = true;
             let late = self.history.joins_at.filter(|_| !self.nodes[index].joined).unwrap_or(0) * MS;
             self.at(late, index, Event::Boot);
+            self.run_archiver(index);
         }
         for (a, b) in self.net.pairs() {
             self.at(MS, a, Event::Connect { peer: b });

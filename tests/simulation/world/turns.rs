@@ -116,6 +116,7 @@ impl World {
                 _ => 0,
             };
             self.oracle.compacted += writes.iter().map(|(_, write)| anew(write)).sum::<u64>();
+            self.count_installs(node, &writes);
             self.nodes[node].disk.write(ticket, writes);
             // Where nobody waits for the disk, syncing may take long.
             if to_disk || !self.is_memory || self.rng.percent(20) {
@@ -130,6 +131,10 @@ impl World {
         }
         self.send(node, process, messages);
         for read in reads {
+            if let Some(run) = read.run {
+                self.read_bucket(node, &read, run);
+                continue;
+            }
             let delay = self.rng.between(50, 3 * MS);
             let (request, queue, first, max_bytes) = (read.request, read.queue, read.first, read.max_bytes);
             self.at(delay, node, Event::Read { request, queue, first, max_bytes });

@@ -1,0 +1,39 @@
+//! Adds archiving, and faults of the bucket, to a history.
+
+use warren_history::{Rng, Sparse};
+use warren_queue::{ArchiveRules, FORMAT_4, Kind};
+use warren_replication::types::QueueId;
+
+use super::{Family, generate};
+use crate::history::{Fault, History, Role};
+
+pub(crate) fn archived(seed: u64) -> History {
+    let mut history = generate(seed, Family::of(seed));
+    let rng = &mut Rng::new(!seed.rotate_left(32));
+    history.archive_interval = Some(rng.one_of([20, 100]));
+    for (queue, Sparse(rules)) in (1..).map(QueueId).zip(&mut history.queues) {
+        rules.archive = Some(ArchiveRules { local_bytes: rng.one_of([None, Some(0), Some(0), Some(2_000)]) });
+        rules.cluster_version = FORMAT_4;
+        if rules.kind == Kind::Queue && rng.percent(70) {
+            // These would keep the queue local.
+            (rules.groups, rules.message_ttl, rules.max_bytes) = (None, None, None);
+            rules.priorities = Default::default();
+        }
+        if rng.percent(30) {
+            history.clients.retain(|(_, of, role)| *of != queue || matches!(role, Role::Publisher { .. }));
+        }
+        if rng.percent(25) {
+            let off = rng.below(history.duration);
+            let on = off + rng.between(50, 1_500);
+            history.faults.extend([(off, Fault::Archive(queue, None)), (on, Fault::Archive(queue, rules.archive))]);
+        }
+    }
+    for _ in 0..rng.below(5) {
+        let ms = rng.between(50, 1_000);
+        let fault = if rng.percent(40) { Fault::BucketDown { ms } } else { Fault::LoseObject { ms } };
+        history.faults.push((rng.below(history.duration), fault));
+    }
+    history.faults.retain(|(time, _)| *time < history.duration);
+    history.faults.sort_by_key(|(time, _)| *time);
+    history
+}
