@@ -3,6 +3,7 @@
 
 use serde::de::IgnoredAny;
 
+use super::ledger::now;
 use super::run::Run;
 use super::schedule::Step;
 use crate::{Damage, DrillError, Evidence, Fault};
@@ -29,6 +30,7 @@ impl Run<'_> {
         let site = &mut self.sites[0];
         site.kill(&all)?;
         site.inject(&on_disks(Damage::SwapDirectory))?;
+        let forked_at = now();
         // The restart raises their boot numbers beyond those that the intact node knows.
         for round in 0..2 {
             if round > 0 {
@@ -52,6 +54,7 @@ impl Run<'_> {
         site.record(Evidence { fault, observed });
         site.kill(&all)?;
         site.inject(&on_disks(Damage::SwapDirectory))?;
+        self.archive.iter().try_for_each(|archive| archive.remove_markers_since(forked_at))?;
         self.settle()?;
         Ok(true)
     }

@@ -55,7 +55,7 @@ pub(super) struct Victims(Option<Arc<Mutex<Bucket>>>);
 impl Victims {
     /// Whether an incident is explained by a lost or damaged object. `None` if it does not concern the bucket.
     pub(super) fn explain(&self, incident: &IncidentRow) -> Option<bool> {
-        let bucket = self.0.as_ref().filter(|_| incident.text.contains("bucket"))?.lock();
+        let bucket = self.0.as_ref().filter(|_| incident.text.contains("offloaded entry"))?.lock();
         // The key of a lost object is unknown to a reader that has not listed it.
         let mut directories = bucket.victims.iter().filter_map(|key| key.rsplit_once('/'));
         Some(directories.any(|(directory, _)| incident.text.contains(directory)))
@@ -141,6 +141,15 @@ impl Archive {
         if action == Action::RestoreMajority || (action, topology) == (Action::Switchover, Topology::Standby) {
             self.unambiguous_since = None;
         }
+    }
+
+    /// Removes the markers of a copy of the cluster that ran from this time on, as an operator must after stopping it.
+    pub(super) fn remove_markers_since(&self, time: u64) -> Result<(), FaultError> {
+        let mut bucket = self.bucket.lock();
+        let markers =
+            bucket.list("", "").filter(|(key, object)| key.contains("/markers/") && object.written_at >= time);
+        let keys: Vec<String> = markers.map(|(key, _)| key.to_owned()).collect();
+        keys.iter().try_for_each(|key| bucket.delete(key)).map_err(cannot_serve)
     }
 
     pub(super) fn check(&self) -> Result<(), DrillError> {

@@ -15,7 +15,7 @@ use crate::chaos::ledger::Delivery;
 /// The end of their names, which a policy matches.
 pub(in crate::chaos) const OFFLOADED: &str = "offloaded";
 /// The number of messages that a stream's reader takes from one position, and its pause afterwards.
-const VISIT: (u64, Duration) = (50, Duration::from_millis(200));
+const VISIT: (u64, Duration) = (50, Duration::from_millis(400));
 const READ_STREAM: Session = |client| Box::pin(amqp::consume(client, Mode::Stream));
 
 pub(super) fn flows() -> Vec<Flow> {
