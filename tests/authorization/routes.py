@@ -461,6 +461,10 @@ WARREN_ONLY = [
     get("consumer-groups/$vhost/$group", OBSERVE, shows="$super-stream"),
     post(f"{SCRATCH_GROUP}/reset", RESET, USE),
     delete(SCRATCH_GROUP, USE, needs=(Request("POST", f"{SCRATCH_GROUP}/reset", RESET),)),
+    get("archive", MONITORS),
+    # The cluster has no bucket.
+    get("archive/plan", ADMINISTRATORS, success="400"),
+    *(post(f"archive/{part}", {}, ADMINISTRATORS, success="400") for part in ("contents", "messages")),
     get("backup", ADMINISTRATORS, lists=("$payload", ADMINISTRATOR), reveals=("payload",)),
 
     post("policies", {"file": "policy.toml", "text": "invalid"}, ADMINISTRATORS, success="400"),

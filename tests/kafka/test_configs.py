@@ -63,7 +63,7 @@ class Configs(unittest.TestCase):
     def test_a_refused_change_names_its_reason_and_changes_nothing(self):
         self.cluster.create("strict", config={"max.compaction.lag.ms": "5"})
         before = self.describe("strict")
-        for name, value, reason in [("remote.storage.enable", "true", "no tiered storage"), ("segment.mss", "1", "unknown"),
+        for name, value, reason in [("remote.storage.enable", "true", "in a policy"), ("segment.mss", "1", "unknown"),
                                     ("min.compaction.lag.ms", "6", "exceeds"), ("compression.zstd.level", "23", "to 22")]:
             with self.assertRaisesRegex(KafkaException, f"INVALID_CONFIG.*{reason}"):
                 self.alter("strict", {"retention.ms": "1", name: value})

@@ -49,7 +49,7 @@ pub(super) async fn watch(
     membership: Membership,
     mut limits: watch::Receiver<AlarmConfig>,
     data: PathBuf,
-    others: [watch::Receiver<Option<String>>; 7],
+    others: [watch::Receiver<Option<String>>; 8],
     blocked: watch::Sender<Option<Arc<str>>>,
     measured: watch::Sender<Resources>,
 ) {

@@ -84,7 +84,7 @@ impl CatalogEvents {
             witnesses: record.witnesses.clone(),
             generation: record.generation,
             auto_delete: record.auto_delete,
-            rules: self.shared(super::rules::rules(state, queue, record)),
+            rules: self.shared(super::rules::rules(state, queue, record, self.shards.bucket().is_some())),
         }));
     }
 

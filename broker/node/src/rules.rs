@@ -8,8 +8,8 @@ use warren_catalog::{Arguments, Capability, Queue, State, Value, history, mqtt, 
 use warren_policy::{DelayedRetry, Limits, RetryType};
 use warren_queue::partition::Partition;
 use warren_queue::{
-    DeadLetter, DedupCache, ExchangeDedup, GroupRules, KeyCompaction, Kind, Overflow, Priorities, QueueDedup,
-    RetentionMode, Retry, Returns, Rules, StreamRules,
+    ArchiveRules, DeadLetter, DedupCache, ExchangeDedup, GroupRules, KeyCompaction, Kind, Overflow, Priorities,
+    QueueDedup, RetentionMode, Retry, Returns, Rules, StreamRules,
 };
 use warren_replication::types::QueueId;
 
@@ -26,9 +26,15 @@ const STRATEGY: &str = "x-dead-letter-strategy";
 
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
-pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
-    let common =
-        Rules { standby: standby::is_passive(state), cluster_version: state.rules_version(), ..Rules::default() };
+pub(super) fn rules(state: &State, id: QueueId, queue: &Queue, has_bucket: bool) -> Arc<Rules> {
+    // A standby or a restored cluster may lack a bucket. Its replicas would wait for uploads until their disks are full.
+    let archiving = state.archiving(id).filter(|_| has_bucket);
+    let common = Rules {
+        standby: standby::is_passive(state),
+        cluster_version: state.rules_version(),
+        archive: archiving.map(|archiving| ArchiveRules { local_bytes: archiving.local_bytes }),
+        ..Rules::default()
+    };
     if queue.is_mqtt_state_stream() {
         // No policy may limit its age or size.
         let compaction =
@@ -51,6 +57,7 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue) -> Arc<Rules> {
     if let Some(dead_letter) = rules.dead_letter.as_mut().filter(|_| !queue.arguments.contains_key(STRATEGY)) {
         dead_letter.at_least_once = state.policies().keeps_dead_letters(queue);
     }
+    rules.archive = common.archive;
     rules.paused = state.pause(queue).is_some();
     if queue.is_link_buffer() {
         // Only a link that reconnects returns messages, and they must keep their order.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use warren_backup::Backups;
+use warren_backup::{Backups, RestorePoints};
 use warren_client_layer::Clients;
 use warren_http_server::Services;
 use warren_metrics::Metrics;
@@ -34,8 +34,16 @@ pub(super) fn start(
     tasks: &Tasks,
 ) -> Services {
     let shards = Arc::new(node.shards.clone());
-    let metrics =
-        Arc::new(Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry)).with_mqtt(mqtt.clone()));
+    let points = RestorePoints::new(node.clone(), node.membership.clone(), node.archiver.clone());
+    tasks.spawn({
+        let (points, shards) = (points.clone(), node.shards.clone());
+        async move { points.run(&shards).await }
+    });
+    let metrics = Arc::new(
+        Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry))
+            .with_mqtt(mqtt.clone())
+            .with_archiver(node.archiver.clone()),
+    );
     let standby = Standby::new(node.clone(), shards.clone(), node.clone());
     tasks.spawn({
         let (metrics, membership) = (Arc::clone(&metrics), node.membership.clone());
@@ -52,7 +60,7 @@ pub(super) fn start(
         clients,
         links: Arc::clone(&node.remote),
         metrics,
-        backups: Backups::new(node.clone(), node.clone()),
+        backups: Backups::new(node.clone(), node.clone()).with_archive(points),
         verification: Verification::new(node.clone(), node.inspector.clone()),
         standby,
         mqtt,

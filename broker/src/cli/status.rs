@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
-use warren_http_client::model::{BalanceView, ClusterView, ImbalanceRow, LinkRow, NodeRow, RebalanceState};
+use warren_http_client::model::{
+    ArchiveView, BalanceView, ClusterView, ImbalanceRow, LinkRow, NodeRow, RebalanceState,
+};
 use warren_replication::plural;
 
 use super::client::{Client, ClientError, Target};
@@ -34,6 +36,9 @@ struct Status {
     view: ClusterView,
     #[serde(skip_serializing_if = "Option::is_none")]
     balance: Option<BalanceView>,
+    /// Only if the node has a bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<ArchiveView>,
     /// The shovels, federation links and links between sites that cannot connect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     broken_links: Vec<LinkRow>,
@@ -75,6 +80,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Err(ClientError::Refused { .. }) => None,
         balance => balance?,
     };
+    let archive = match client.get::<ArchiveView>("/api/archive", &[]) {
+        // As for the balance.
+        Err(ClientError::Refused { .. }) => None,
+        archive => Some(archive?).filter(|archive| archive.enabled),
+    };
     let degraded: Degraded = match is_current.then(|| client.get("/api/unwell", &[])).transpose() {
         // The node runs the first release.
         Err(ClientError::Refused { .. }) if !args.strict => Degraded::default(),
@@ -82,8 +92,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     };
     let problems = args.strict.then(|| problems(&view, &degraded));
     let code = if problems.as_ref().is_none_or(Vec::is_empty) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
-    let status = Status { view, balance, broken_links: degraded.links, problems };
-    output::show(status, |Status { view, balance, broken_links, problems }| {
+    let status = Status { view, balance, archive, broken_links: degraded.links, problems };
+    output::show(status, |Status { view, balance, archive, broken_links, problems }| {
         show(view)?;
         for link in broken_links.iter().take(MAX_LINKS) {
             let from = link.upstream.as_ref().map(|upstream| format!(" from '{upstream}'")).unwrap_or_default();
@@ -93,10 +103,28 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         if broken_links.len() > MAX_LINKS {
             output::say(&format!("{} cannot connect", plural(broken_links.len() - MAX_LINKS, "more link")))?;
         }
+        archive.iter().flat_map(archive_lines).try_for_each(|line| output::say(&line))?;
         balance.iter().flat_map(balance_lines).try_for_each(|line| output::say(&line))?;
         problems.iter().flatten().try_for_each(|problem| output::say(&format!("problem: {problem}")))
     })?;
     Ok(code)
+}
+
+/// Describes the restorable point, and the failures of archiving.
+fn archive_lines(archive: &ArchiveView) -> Vec<String> {
+    let point = match archive.restorable_at.as_ref().zip(archive.restorable_age_seconds) {
+        Some((time, age)) => format!("restorable up to {time} ({age} s ago)"),
+        None => "no restorable point yet".to_owned(),
+    };
+    let url = archive.url.as_deref().unwrap_or_default();
+    let waiting = output::bytes(archive.nodes.iter().map(|node| node.unarchived_bytes).sum());
+    let mut lines = vec![format!("archive: {point}; {waiting} to upload to {url}")];
+    lines.extend(archive.error.iter().map(|error| format!("the restorable point does not advance: {error}")));
+    lines.extend(archive.conflict.iter().map(|conflict| format!("archive conflict: {conflict}")));
+    for node in &archive.nodes {
+        lines.extend(node.error.iter().map(|error| format!("archiving fails on {}: {error}", node.name)));
+    }
+    lines
 }
 
 /// Describes the imbalance, and the operations that move replicas.

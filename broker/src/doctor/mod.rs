@@ -5,7 +5,9 @@
 //! - `peers.rs`: the other nodes: names, ports, the cluster's secret, clocks
 //! - `disk.rs`: the data directory and its disk; `machine.rs`: open files and memory
 //! - `secrets.rs`: certificates, and who can read what
+//! - `bucket.rs`: access to the bucket, and policies that need one
 
+mod bucket;
 mod disk;
 mod machine;
 mod peers;
@@ -59,5 +61,13 @@ impl Finding {
 #[must_use]
 pub fn examine(config: &Config) -> Vec<Finding> {
     let (ports, process) = ports::check(config);
-    [ports, peers::check(config), machine::check(config, process), disk::check(config), secrets::check(config)].concat()
+    [
+        ports,
+        peers::check(config),
+        machine::check(config, process),
+        disk::check(config),
+        secrets::check(config),
+        bucket::check(config),
+    ]
+    .concat()
 }

@@ -83,8 +83,8 @@ pub(super) fn check(config: &Config) -> (Vec<Finding>, Option<i32>) {
     (findings, own.into_iter().flatten().next())
 }
 
-/// The name of the node that answers at this node's HTTP address.
-fn serving(config: &Config) -> Option<String> {
+/// Requests `/health` at this node's HTTP address.
+pub(super) fn health(config: &Config) -> Result<HealthView, ClientError> {
     let mut address = config.http.listen;
     if address.ip().is_unspecified() {
         // `[::]` includes IPv4, and a machine that has disabled IPv6 lacks `::1`.
@@ -96,7 +96,12 @@ fn serving(config: &Config) -> Option<String> {
         username: String::new(),
         password: Secret::default(),
     };
-    match Client::with_timeout(target, TIMEOUT).get::<HealthView>("/health", &[]) {
+    Client::with_timeout(target, TIMEOUT).get("/health", &[])
+}
+
+/// The name of the node that answers at this node's HTTP address.
+fn serving(config: &Config) -> Option<String> {
+    match health(config) {
         Ok(health) => Some(health.node),
         // A node that does not serve yet says its name first.
         Err(ClientError::Refused { status: 503, .. }) => Some(config.node.name.clone()),

@@ -409,15 +409,16 @@ fn groups_and_partitions_are_validated_and_stored() {
 fn archiving_is_validated_and_stored() {
     use Toml::{Flag, Number, Table, Text};
     let archive = || ("archive", Flag(true));
-    let keys = vec![archive(), ("local-bytes", Text("1GB"))];
-    let policy = read(keys.clone()).unwrap();
+    let policy = read(vec![archive(), ("local-bytes", Text("1GB"))]).unwrap();
     assert_eq!((policy.archiving, policy.version()), (Some(Archiving { local_bytes: Some(1_000_000_000) }), 10));
-    assert_eq!(read(vec![("definition", Table(keys))]).unwrap(), policy);
+    let compile = |archive, size| {
+        definition::compile(&[("archive".to_owned(), Setting::Flag(archive)), ("local-bytes".to_owned(), size)].into())
+    };
+    assert_eq!(compile(true, Setting::Text("1GB".to_owned())).unwrap().archiving, policy.archiving);
+    assert!(compile(false, Setting::Number(1)).is_err() && compile(true, Setting::Number(-1)).is_err());
     assert_eq!(Policy::from(stored::Stored::from(policy.clone())), policy);
     for (entries, problem) in [
         (vec![("local-bytes", Number(1))], "`local-bytes`: requires archive = true"),
-        (vec![("definition", Table(vec![("local-bytes", Number(1))]))], "`local-bytes` requires archive = true"),
-        (vec![("definition", Table(vec![archive(), ("local-bytes", Number(-1))]))], "expected a number of bytes"),
         (vec![archive(), ("local-bytes", Text("9000000TiB"))], "is too large"),
         (vec![archive(), ("definition", Table(vec![]))], "move the key into the definition"),
         (vec![archive(), ("apply-to", Text("exchanges"))], "`archive` is for queues and streams"),

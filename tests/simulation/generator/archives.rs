@@ -19,6 +19,20 @@ pub(crate) fn archived(seed: u64) -> History {
             (rules.groups, rules.message_ttl, rules.max_bytes) = (None, None, None);
             rules.priorities = Default::default();
         }
+        // In a node, the catalog decides this.
+        let is_kept_local = match rules.kind {
+            Kind::Stream(stream) => stream.compaction.is_some(),
+            Kind::Delayed => true,
+            Kind::Queue => {
+                rules.groups.is_some()
+                    || rules.message_ttl.or(rules.max_bytes).is_some()
+                    || rules.priorities.max_strict() > 0
+                    || rules.releases_keys()
+            }
+        };
+        if is_kept_local {
+            rules.archive = Some(ArchiveRules { local_bytes: None });
+        }
         if rng.percent(30) {
             history.clients.retain(|(_, of, role)| *of != queue || matches!(role, Role::Publisher { .. }));
         }

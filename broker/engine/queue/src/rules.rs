@@ -132,25 +132,10 @@ impl Rules {
         self.has_length_limit() && self.overflow != Overflow::DropHead
     }
 
-    /// The feature that keeps all of the queue's entries on local disks, if any. With most of these, a new leader reads
-    /// the whole backlog before it delivers, and may hold publishes meanwhile. Compaction rewrites old entries.
-    #[must_use]
-    pub fn keeps_local(&self) -> Option<&'static str> {
-        match self.kind {
-            Kind::Stream(stream) => stream.compaction.map(|_| "key compaction"),
-            Kind::Delayed => Some("delayed messages"),
-            Kind::Queue if self.priorities.max_strict() > 0 => Some("priorities"),
-            Kind::Queue if self.groups.is_some() => Some("message groups"),
-            Kind::Queue if self.message_ttl.is_some() => Some("a message TTL"),
-            Kind::Queue if self.max_bytes.is_some() => Some("a length limit in bytes"),
-            Kind::Queue => self.releases_keys().then_some("deduplication of queued messages"),
-        }
-    }
-
     /// How many bytes of archived entries stay on each replica's disk; `None` if all do.
     #[must_use]
     pub fn local_bytes(&self) -> Option<u64> {
-        self.archive?.local_bytes.filter(|_| self.keeps_local().is_none())
+        self.archive?.local_bytes
     }
 
     fn has_length_limit(&self) -> bool {
@@ -161,7 +146,8 @@ impl Rules {
 /// The rules of an archived queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveRules {
-    /// How many bytes of archived entries stay on each replica's disk; `None` if all do.
+    /// How many bytes of archived entries stay on each replica's disk; `None` if all do. The catalog clears it for
+    /// queues whose features need the whole log.
     pub local_bytes: Option<u64>,
 }
 

@@ -14,7 +14,7 @@ use crate::policies;
 const MAX_OBJECTS: usize = 100;
 
 /// The policy keys that RabbitMQ 4.2 lacks, besides [`OWN_FEATURES`].
-const OWN_KEYS: [&str; 2] = ["trace", "quorum-initial-group-size"];
+const OWN_KEYS: [&str; 4] = ["trace", "archive", "local-bytes", "quorum-initial-group-size"];
 
 /// The keys of shovels and upstreams that RabbitMQ 4.2 lacks.
 const LINK_KEYS: [&str; 4] = ["ha-policy", "src-consumer-name", "src-delete-after-duration", "delete-after-duration"];

@@ -10,6 +10,7 @@ pub mod timeline;
 
 use std::sync::Arc;
 
+use warren_archive::Archiver;
 use warren_client_layer::Registry;
 use warren_membership::Membership;
 use warren_mqtt_state::MqttState;
@@ -25,6 +26,7 @@ pub struct Metrics {
     queues: Arc<dyn Queues>,
     registry: Arc<Registry>,
     mqtt: Option<MqttState>,
+    archiver: Option<Archiver>,
     /// Rates and history of the node and of the queues that it leads.
     pub sampler: Sampler,
     /// Recent events in the cluster.
@@ -35,13 +37,27 @@ impl Metrics {
     /// Creates the service. It has no samples until [`Metrics::run`] or [`Metrics::sample`] is called.
     #[must_use]
     pub fn new(cluster: Arc<dyn Cluster>, queues: Arc<dyn Queues>, registry: Arc<Registry>) -> Self {
-        Self { cluster, queues, registry, mqtt: None, sampler: Sampler::default(), timeline: Timeline::default() }
+        Self {
+            cluster,
+            queues,
+            registry,
+            mqtt: None,
+            archiver: None,
+            sampler: Sampler::default(),
+            timeline: Timeline::default(),
+        }
     }
 
     /// Adds the metrics of MQTT.
     #[must_use]
     pub fn with_mqtt(self, mqtt: MqttState) -> Self {
         Self { mqtt: Some(mqtt), ..self }
+    }
+
+    /// Adds the metrics of archiving, if the node has a bucket.
+    #[must_use]
+    pub fn with_archiver(self, archiver: Archiver) -> Self {
+        Self { archiver: archiver.bucket().is_some().then_some(archiver), ..self }
     }
 
     /// Takes one sample of the node and its queues.

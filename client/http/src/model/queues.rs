@@ -55,6 +55,9 @@ pub struct QueueRow {
     /// Set while its deliveries are paused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<PauseRow>,
+    /// Set if the queue is archived, or has offloaded messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<QueueArchive>,
     /// How well its consumers keep up.
     #[serde(default)]
     pub backlog: Backlog,
@@ -241,6 +244,9 @@ pub struct LocalQueue {
     /// The property `timestamp` of the next message, if the leader has that in memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub head_timestamp: Option<u64>,
+    /// Set if the queue is archived, or has offloaded messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<QueueArchive>,
     /// How well the consumers keep up. Nodes of earlier releases do not report it.
     #[serde(default)]
     pub backlog: Backlog,
@@ -258,6 +264,20 @@ pub struct LocalQueue {
     pub removed: BTreeMap<String, u64>,
     /// Messages that are reserved for other sites.
     pub sites: Vec<SiteShare>,
+}
+
+/// Where the log of an archived queue is stored. All sizes are approximate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueArchive {
+    /// The bytes that wait for their upload.
+    pub unarchived_bytes: u64,
+    /// The bytes that only the bucket holds.
+    pub offloaded_bytes: u64,
+    /// The bytes on the leader's disk, including the unarchived ones.
+    pub local_bytes: u64,
+    /// The feature because of which the policy key `local-bytes` has no effect on the queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_local_by: Option<String>,
 }
 
 /// The only consumer of a queue that gets messages.

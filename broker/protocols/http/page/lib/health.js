@@ -123,6 +123,7 @@ function findings(view, unwell, broken, site) {
         );
       else if (kind === 'standby-stalled')
         bad(`Standby replication is stalled on ${node.name}`, `A takeover would lose data: ${more}.`);
+      else if (kind === 'archive') warn(`Archiving fails on ${node.name}`, `Cause: ${more}.`);
       else if (kind === 'max-lag')
         warn(
           'Publishers are throttled by backup lag',

@@ -2,7 +2,7 @@
 
 import { get, or } from '../lib/api.js';
 import { h } from '../lib/dom.js';
-import { bytes, count, number, perSecond, span } from '../lib/format.js';
+import { age, bytes, count, number, perSecond, span } from '../lib/format.js';
 import { look } from '../lib/health.js';
 import { messages, samples } from '../lib/history.js';
 import { facts, table } from '../lib/list.js';
@@ -81,6 +81,7 @@ export default () => ({
     // Render each part as soon as it arrives.
     await Promise.all([
       part(look()),
+      may.watch() && part(or(get('archive'), null).then((archive) => ({ archive }))),
       part(
         get('overview', {
           ...samples('lengths', 'msg_rates'),
@@ -110,11 +111,11 @@ export default () => ({
     ]);
     return known;
   },
-  show: (/** @type {any} */ { findings, view, overview, longest = [], nodes = [] }) => [
+  show: (/** @type {any} */ { findings, view, overview, archive, longest = [], nodes = [] }) => [
     view
       ? verdict(findings, view)
       : h('section', { class: 'verdict looking' }, h('h2', null, 'Checking cluster health…'), h('p', null, '\u00a0')),
-    overview && numbers(overview),
+    overview && numbers(overview, archive),
     longest.length > 0 && [
       h(
         'div',
@@ -131,8 +132,8 @@ export default () => ({
   ],
 });
 
-/** @param {any} overview */
-function numbers({ queue_totals: totals, message_stats: stats, object_totals: objects, churn_rates: churn }) {
+/** @param {any} overview @param {any} archive */
+function numbers({ queue_totals: totals, message_stats: stats, object_totals: objects, churn_rates: churn }, archive) {
   const now = (/** @type {string} */ name) => perSecond(stats[`${name}_details`].rate);
   const all = (/** @type {any} */ of, /** @type {[string, string][]} */ rows) =>
     rows.map(
@@ -169,6 +170,7 @@ function numbers({ queue_totals: totals, message_stats: stats, object_totals: ob
         ],
         to(['connections']),
       ),
+      archive?.enabled && tile('Archive', age(archive.restorable_age_seconds), 'since the restorable point'),
     ),
     messages(totals, stats),
     h(

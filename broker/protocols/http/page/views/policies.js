@@ -36,6 +36,8 @@ const KEYS = [
   ['consumer-timeout', 'Milliseconds within which a consumer must acknowledge a delivery'],
   ['federation-upstream', 'Name of the upstream to federate from'],
   ['federation-upstream-set', 'Name of an upstream set, or all'],
+  ['archive', 'If true, durable queues are uploaded to the bucket'],
+  ['local-bytes', 'Size of the archived messages that stay on each disk, such as 1GB'],
   ['trace', 'If true, message events are recorded for “Message trace”'],
 ];
 const OPERATORS = ['expires', 'message-ttl', 'max-length', 'max-length-bytes', 'delivery-limit', 'overflow'];

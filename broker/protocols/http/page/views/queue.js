@@ -81,6 +81,7 @@ export default function queue(vhost, name) {
         ),
         !isStream && found && progress(found),
         replicaSection(where, name, one, down),
+        one.archive && archiveSection(one.archive),
         messages(one, stats, isStream),
         groups && groupSection('Deepest groups', groups.deepest),
         groups && groupSection('Oldest groups', groups.oldest),
@@ -115,6 +116,26 @@ export default function queue(vhost, name) {
     },
   };
 }
+
+/** Where the queue's log is stored. @param {any} archive */
+const archiveSection = (archive) =>
+  h(
+    'section',
+    { 'aria-label': 'Archive' },
+    h(
+      'div',
+      { class: 'heading' },
+      h('h2', null, 'Archive'),
+      archive.kept_local_by && h('span', { class: 'none' }, `Stays on local disks because of ${archive.kept_local_by}`),
+    ),
+    h(
+      'div',
+      { class: 'tiles' },
+      tile('On local disk', bytes(archive.local_bytes)),
+      tile('Only in the bucket', bytes(archive.offloaded_bytes)),
+      tile('Awaiting upload', bytes(archive.unarchived_bytes)),
+    ),
+  );
 
 /** How fast messages leave the queue. @param {any} found the response of `explain` */
 const progress = ({ backlog, removal_rate: removed, redelivery_rate: redelivered }) =>

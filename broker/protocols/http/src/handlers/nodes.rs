@@ -145,11 +145,23 @@ pub(crate) async fn list(user: User, api: Api, headers: HeaderMap, uri: Uri, lis
             let conflicts = catalog.link_conflicts(catalog.policies()).into_iter();
             conflicts.filter(|it| user.sees(&catalog, &it.vhost)).take(MAX_CONFLICTS).map(|it| it.to_string()).collect()
         };
+        let has_bucket = api.backups.archive_view().enabled;
         let unsatisfiable_policies = {
             let catalog = api.cluster.catalog();
             let nodes = warren_policy_file::Nodes::of(&catalog);
             let visible = catalog.policies().iter().filter(|policy| user.sees(&catalog, &policy.vhost));
-            visible.filter_map(|policy| nodes.shortage(policy)).take(MAX_CONFLICTS).collect()
+            let unarchived = |warren_policy::Policy { name, vhost, archiving, .. }: &_| {
+                (archiving.is_some() && !has_bucket).then(|| {
+                    format!(
+                        "policy '{name}' in vhost '{vhost}' sets `archive`, but {} has no bucket",
+                        api.cluster.name()
+                    )
+                })
+            };
+            visible
+                .flat_map(|policy| nodes.shortage(policy).into_iter().chain(unarchived(policy)))
+                .take(MAX_CONFLICTS)
+                .collect()
         };
         let view = ClusterView { unowned_links, mode_conflicts, unsatisfiable_policies, ..view(&api) };
         return Ok(axum::Json(view).into_response());

@@ -83,6 +83,7 @@ pub(crate) async fn put_operators(
 
 async fn set(api: &Api, user: &User, vhost: &str, name: &str, operator: bool, bytes: &[u8]) -> ApiResult<StatusCode> {
     let wanted = read(&api.cluster.catalog(), user, vhost, name, operator, bytes)?;
+    policy_file::check_bucket(api, std::slice::from_ref(&wanted.policy))?;
     let is_new = policies::set(&*api.cluster, &user.name, wanted).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }

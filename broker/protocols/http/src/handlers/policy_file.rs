@@ -103,6 +103,7 @@ pub(crate) async fn apply(user: User, api: Api, body: Bytes) -> ApiResult<Json<P
     let request: PolicyText = parse_json(&body)?;
     let (policies, others) = parse(&request)?;
     check_conflicts(&api.cluster.catalog(), &policies, others)?;
+    check_bucket(&api, &policies)?;
     let applied = warren_policy_file::apply(&*api.cluster, &user.name, &policies, others, request.revision).await?;
     let (file, revision, changed) = (request.file, applied.revision, applied.changed);
     for policy in applied.removed.iter().flatten() {
@@ -110,6 +111,25 @@ pub(crate) async fn apply(user: User, api: Api, body: Bytes) -> ApiResult<Json<P
     }
     tracing::info!(file, revision, changed, "policies applied over HTTP");
     Ok(Json(applied))
+}
+
+/// Refuses to turn archiving on through a node without a bucket. Policies that an import, a restore or the active site
+/// has brought along stay editable.
+pub(super) fn check_bucket(api: &Api, policies: &[Policy]) -> ApiResult<()> {
+    if api.backups.archive_view().enabled {
+        return Ok(());
+    }
+    let catalog = api.cluster.catalog();
+    let is_new = |policy: &&Policy| {
+        let current = warren_definitions::policies::find(&catalog, &policy.vhost, &policy.name, false);
+        current.is_none_or(|current| current.archiving.is_none())
+    };
+    match policies.iter().filter(|policy| policy.archiving.is_some()).find(is_new) {
+        Some(Policy { name, .. }) => Err(ApiError::bad_request(format!(
+            "policy '{name}' sets `archive`, but this node has no bucket: set archive.url on all nodes first"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Refuses policies that would put an existing object into a mode that does not support it.

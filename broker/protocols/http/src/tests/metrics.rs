@@ -109,6 +109,8 @@ async fn every_metric_of_the_alerts_and_dashboards_exists() {
     let is_name = |part: &&str| part.starts_with("warren_") || part.starts_with("rabbitmq_");
     let named =
         own.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')).filter(is_name);
+    // These need a bucket. `tests/archive/test_monitoring.py` checks them.
+    let named = named.filter(|name| !name.starts_with("warren_archive_"));
     let missing: BTreeSet<&str> = named.filter(|name| !there.contains(name)).collect();
     // Only the leader of an MQTT state stream has this series. `tests/mqtt/test_operations.py` checks it.
     assert_eq!(missing, BTreeSet::from(["warren_mqtt_retained_bytes"]), "{text}");

@@ -126,7 +126,7 @@ const FILES: &str = "it only tunes Kafka's files, and all partitions of a node s
 const FLUSH: &str = "the policy's durability decides, and by default every commit waits for the disks";
 const FORMAT: &str = "records are always stored and served in message format 2";
 const THROTTLE: &str = "the copying of replicas is not throttled per topic";
-const TIERS: &str = "there is no tiered storage";
+const TIERS: &str = "policies configure tiered storage";
 
 const CODECS: Kind = Kind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 const TIMESTAMP_TYPES: Kind = Kind::OneOf(&["CreateTime", "LogAppendTime"]);
@@ -193,7 +193,7 @@ pub(super) const KEYS: &[Key] = &[
     stored("preallocate", "false", Kind::Boolean, FILES).synonym("log.preallocate"),
     stored("remote.log.copy.disable", "false", Kind::Boolean, TIERS),
     stored("remote.log.delete.on.disable", "false", Kind::Boolean, TIERS),
-    applied(REMOTE_STORAGE, "false", Kind::Boolean, "Must be false, because Warren has no tiered storage."),
+    applied(REMOTE_STORAGE, "false", Kind::Boolean, "Must be false, because policies configure tiered storage."),
     applied(RETENTION_BYTES, "-1", Kind::Long(i64::MIN),
         "Removes a partition's oldest records while at least this many bytes remain. A policy may lower the limit.")
         .synonym("log.retention.bytes").argument(retention::MAX_BYTES),

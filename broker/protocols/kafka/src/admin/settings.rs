@@ -135,7 +135,7 @@ impl Settings {
         })?;
         if name == REMOTE_STORAGE && value == "true" {
             return Err(invalid(format_args!(
-                "{name} must be false: Warren has no tiered storage, so all retained records must fit on the nodes' disks"
+                "{name} must be false: for tiered storage, set `archive` and `local-bytes` in a policy"
             )));
         }
         self.kafka_retention |= [CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS].contains(&name);

@@ -1,6 +1,7 @@
 //! `/metrics`: the node's metrics, collected for each request, with Warren's names and, in
 //! `rabbitmq.rs`, with RabbitMQ's.
 
+mod archive;
 mod backends;
 mod backlogs;
 mod balance;
@@ -56,7 +57,8 @@ impl Scope {
 
 impl Metrics {
     /// Renders metrics in the OpenMetrics text format. Warren's own metrics include `standby_lag` if this site is a
-    /// standby, and the lag of each of `group_topics` in the partitions that this node leads.
+    /// standby, the age of the restorable point in seconds, and the lag of each of `group_topics` in the partitions
+    /// that this node leads.
     ///
     /// # Errors
     /// A metric cannot be encoded.
@@ -64,6 +66,7 @@ impl Metrics {
         &self,
         scope: &Scope,
         standby_lag: Option<StandbyLag>,
+        restorable_age: Option<u64>,
         group_topics: &GroupTopics,
     ) -> Result<String, std::fmt::Error> {
         let statuses = self.queues.statuses().await;
@@ -91,6 +94,9 @@ impl Metrics {
             }
             if let Some(lag) = standby_lag {
                 standby(own, lag);
+            }
+            if let Some(archiver) = &self.archiver {
+                archive::register(own, &archiver.status(), restorable_age, &led);
             }
             process(own);
         }

@@ -38,11 +38,19 @@ fn explain(row: &mut QueueRow, reason: &str) {
 /// The row of a queue with several partitions. Its replicas and consumers are those of partition 0.
 fn sum(partitioning: &Partitions, rows: Vec<QueueRow>) -> QueueRow {
     let (why, rates, unclean_before) = Default::default();
-    let mut whole = QueueRow { why, rates, unclean_before, ready: 0, unacked: 0, bytes: 0, ..rows[0].clone() };
+    let mut whole =
+        QueueRow { why, rates, unclean_before, ready: 0, unacked: 0, bytes: 0, archive: None, ..rows[0].clone() };
     for (partition, row) in (0..).zip(rows) {
         whole.ready += row.ready;
         whole.unacked += row.unacked;
         whole.bytes += row.bytes;
+        if let Some(archive) = &row.archive {
+            let sum = whole.archive.get_or_insert_default();
+            sum.unarchived_bytes += archive.unarchived_bytes;
+            sum.offloaded_bytes += archive.offloaded_bytes;
+            sum.local_bytes += archive.local_bytes;
+            sum.kept_local_by.clone_from(&archive.kept_local_by);
+        }
         whole.rates = add_rates(whole.rates, row.rates);
         whole.backlog = worse(std::mem::take(&mut whole.backlog), &row.backlog);
         if severity(&row.state) > severity(&whole.state) {

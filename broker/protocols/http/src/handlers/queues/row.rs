@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_catalog::{Queue, State, Takeover};
 use warren_http_client::model::{
-    Backlog, LagRow, LaggingRow, LocalQueue, LocalQueues, PauseRow, QueueRow, SiteShare, SoleConsumerRow, UncleanRow,
+    Backlog, LagRow, LaggingRow, LocalQueue, LocalQueues, PauseRow, QueueArchive, QueueRow, SiteShare, SoleConsumerRow,
+    UncleanRow,
 };
 use warren_policy::{Placement, Replicas};
 use warren_replication::exit::Exit;
@@ -29,6 +30,8 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus, disk_ro
     let max_lag = catalog.queue(status.queue).and_then(|queue| queue.assignment.max_lag);
     let trailing = status.lags.iter().map(|(node, lag)| (node_name(catalog, *node), lag_row(lag, max_lag.as_ref())));
     let (exits, named) = (status.totals.exits, |(exit, count): (Exit, u64)| (exit.as_str().to_owned(), count));
+    // A backlog that is offloaded does not fill the disk.
+    let offloads = status.archive.and_then(|_| catalog.archiving(status.queue)?.local_bytes).is_some();
     LocalQueue {
         trailing: trailing.collect(),
         state: status.state.0.to_owned(),
@@ -46,7 +49,13 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus, disk_ro
             SoleConsumerRow { node: key.process.node.0, number: key.number, tag, is_exclusive }
         }),
         head_timestamp: status.head_timestamp,
-        backlog: Backlog { disk_room: backlog.needs_attention.then_some(disk_room), ..backlog },
+        archive: status.archive.map(|archive| QueueArchive {
+            unarchived_bytes: archive.unarchived_bytes,
+            offloaded_bytes: archive.offloaded_bytes,
+            local_bytes: archive.local_bytes,
+            kept_local_by: catalog.kept_local(status.queue).map(|feature| feature.to_string()),
+        }),
+        backlog: Backlog { disk_room: (backlog.needs_attention && !offloads).then_some(disk_room), ..backlog },
         deferred: status.deferred,
         groups: status.groups,
         discarded: exits.taken().filter(|(exit, _)| exit.is_discard()).map(named).collect(),
@@ -154,6 +163,7 @@ pub(crate) fn row(catalog: &State, id: QueueId, queue: &Queue, responses: &Respo
         state,
         why: why.join("; "),
         paused: catalog.pause(queue).map(|pause| PauseRow { by: pause.by, since: pause.since }),
+        archive: local.archive.clone(),
         backlog: local.backlog.clone(),
         ready: local.ready,
         unacked: local.unacked,
