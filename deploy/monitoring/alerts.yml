@@ -166,6 +166,21 @@ groups:
         annotations:
           summary: "Standby replication is stalled on {{ $labels.node }}"
           runbook: "`warren status` and `warren standby status` show the cause. A takeover would lose the newer messages."
+      - alert: WarrenArchivingFails
+        expr: max by (job, node) (warren_node_alarm{alarm="archive"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} cannot archive its queues"
+          runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
+      # The threshold must be well above archive.interval.
+      - alert: WarrenArchiveIsBehind
+        expr: min by (job) (warren_archive_restorable_age_seconds) > 900
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The newest restorable point is more than 15 minutes old
+          runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
       - alert: WarrenClockIsWrong
         expr: max by (job, node) (warren_node_alarm{alarm="clock"}) == 1
         for: 2m

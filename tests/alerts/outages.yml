@@ -191,3 +191,28 @@ tests:
             exp_annotations:
               summary: Messages in stuck have waited for more than 15 minutes
               runbook: "`warren queues explain QUEUE` names the cause. See docs/operations/troubleshooting.md#a-queue-grows"
+
+  - name: the bucket fails for half an hour
+    interval: 1m
+    input_series:
+      - {series: 'warren_node_alarm{job="warren", instance="a", node="b", alarm="archive"}', values: 1x29 stale}
+      - {series: 'warren_archive_restorable_age_seconds{job="warren", instance="a"}', values: 90+60x29 90}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: WarrenArchivingFails, exp_alerts: []}
+      - eval_time: 6m
+        alertname: WarrenArchivingFails
+        exp_alerts:
+          - exp_labels: {severity: warning, job: warren, node: b}
+            exp_annotations:
+              summary: b cannot archive its queues
+              runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
+      - {eval_time: 15m, alertname: WarrenArchiveIsBehind, exp_alerts: []}
+      - eval_time: 20m
+        alertname: WarrenArchiveIsBehind
+        exp_alerts:
+          - exp_labels: {severity: critical, job: warren}
+            exp_annotations:
+              summary: The newest restorable point is more than 15 minutes old
+              runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
+      - {eval_time: 30m, alertname: WarrenArchivingFails, exp_alerts: []}
+      - {eval_time: 30m, alertname: WarrenArchiveIsBehind, exp_alerts: []}

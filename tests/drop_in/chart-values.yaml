@@ -1,4 +1,4 @@
-# Sets every optional value of the Helm chart.
+# Sets every optional value of the Helm chart, except for `archive`.
 image: {repository: warren, tag: "1", pullSecrets: [registry]}
 replicas: 1
 auth: {existingSecret: credentials}

@@ -105,6 +105,13 @@ class Chart(Case):
         self.wait_for_cluster(cluster.up().pods.values(), login)
         self.pass_message(cluster.pods[0], cluster.pods[3], login=login)
 
+    def test_a_pod_starts_with_the_credentials_of_an_unreachable_bucket(self):
+        keys = secret("bucket", {"credentials": "[default]\naws_access_key_id = id\naws_secret_access_key = key\n"})
+        cluster = self.apply((RENDERED / "archive.yaml").read_text() + keys).up()
+        login = ("admin", cluster.data("Secret", "warren")["password"])
+        self.wait_for_cluster(cluster.pods.values(), login)
+        self.assertEqual(api(cluster.pods[0], "archive", login)["url"], "s3://shop/warren")
+
     def test_values_take_effect(self):
         directory, login = self.network.directory / "tls", ("shop", "existing")
         tls = certificates.create(directory)

@@ -23,6 +23,8 @@ helm template warren "$chart" --set image.repository=warren >"$work/default.yaml
 helm template shop "$chart" --values "$values" >"$work/custom.yaml"
 helm template shop "$chart" --values "$values" --set replicas=3 >"$work/load-balancers.yaml"
 helm template shop "$chart" --values "$values" --set replicas=3,external.type=NodePort,external.host=localhost >"$work/node-ports.yaml"
+helm template warren "$chart" --set image.repository=warren,replicas=1 \
+    --set archive.url=s3://shop/warren,archive.endpoint=http://127.0.0.1:9000,archive.region=local,archive.secretName=bucket >"$work/archive.yaml"
 kubectl kustomize deploy/kubernetes >"$work/kustomized.yaml"
 if helm template shop "$chart" --values "$values" --set replica=5 &>/dev/null; then
     echo "the chart accepts an unknown value" >&2

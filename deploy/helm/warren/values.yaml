@@ -29,6 +29,18 @@ tls:
   # A Secret of type kubernetes.io/tls. It enables AMQP over TLS on port 5671, beside the plain port.
   secretName: ""
 
+# The bucket for queues whose policy sets `archive`. Set the other options of `[archive]` in `config`.
+archive:
+  # s3://BUCKET/PREFIX. If empty, nothing is archived.
+  url: ""
+  # The URL of an S3-compatible service. If empty, Amazon S3.
+  endpoint: ""
+  region: ""
+  # A Secret whose key `credentials` holds an AWS credentials file. Nodes apply changes without a restart.
+  secretName: ""
+  # Requests credentials from the platform instead.
+  instanceCredentials: false
+
 kafka:
   # Kafka's protocol on port 9092, and with `tls.secretName` also over TLS on port 9093.
   enabled: false

@@ -1,6 +1,7 @@
 {{- $name := include "warren.name" . }}
 {{- $secret := include "warren.secretName" . }}
 {{- $external := .Values.external | default dict }}
+{{- $archive := .Values.archive | default dict }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -139,6 +140,17 @@ spec:
             {{- if .Values.webAmqp.enabled }}
             - {name: WARREN_WEB_AMQP__ORIGINS, value: {{ toJson .Values.webAmqp.origins | quote }}}
             {{- end }}
+            {{- range $option, $value := pick $archive "url" "endpoint" "region" }}
+            {{- if $value }}
+            - {name: WARREN_ARCHIVE__{{ upper $option }}, value: {{ quote $value }}}
+            {{- end }}
+            {{- end }}
+            {{- if $archive.secretName }}
+            - {name: WARREN_ARCHIVE__CREDENTIALS_FILE, value: /etc/warren/archive/credentials}
+            {{- end }}
+            {{- if $archive.instanceCredentials }}
+            - {name: WARREN_ARCHIVE__INSTANCE_CREDENTIALS, value: "true"}
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -197,6 +209,9 @@ spec:
             {{- if .Values.tls.secretName }}
             - {name: tls, mountPath: /etc/warren/tls, readOnly: true}
             {{- end }}
+            {{- if $archive.secretName }}
+            - {name: archive, mountPath: /etc/warren/archive, readOnly: true}
+            {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
@@ -205,6 +220,10 @@ spec:
           secret: {secretName: {{ quote $secret }}, defaultMode: 288, items: [{key: secret, path: secret}]}
         {{- with .Values.tls.secretName }}
         - name: tls
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+        {{- with $archive.secretName }}
+        - name: archive
           secret: {secretName: {{ quote . }}, defaultMode: 288}
         {{- end }}
   volumeClaimTemplates:
