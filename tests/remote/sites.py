@@ -76,8 +76,14 @@ class Relay:
                 near.close()
                 far.close()
                 continue
-            for one, other in ((near, far), (far, near)):
-                threading.Thread(target=self.forward, args=(one, other), daemon=True).start()
+            threading.Thread(target=self.serve, args=(near, far), daemon=True).start()
+
+    def serve(self, near: socket.socket, far: socket.socket) -> None:
+        with near, far:
+            replies = threading.Thread(target=self.forward, args=(far, near), daemon=True)
+            replies.start()
+            self.forward(near, far)
+            replies.join()
 
     def observe(self, data: bytes) -> None:
         """Receives the traffic in both directions, for subclasses."""
