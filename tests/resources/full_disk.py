@@ -12,6 +12,7 @@ import sys
 import tempfile
 
 from tests.support.cluster import PERSISTENT, TIMEOUT, Cluster, eventually, skipped
+from tests.support.disks import UNSHARE, has_mount_namespaces
 
 INSIDE = "WARREN_TEST_DISK"
 QUEUES = ("consumed", "purged", "deleted")
@@ -21,14 +22,13 @@ SIZE, MESSAGES = 3000, 10_000
 
 def run_on_own_disk() -> int:
     """Runs this script again with a small disk as its temporary directory."""
-    unshare = ["unshare", "--mount", "--map-root-user"]
-    if subprocess.run([*unshare, "true"], check=False, capture_output=True).returncode:
+    if not has_mount_namespaces():
         skipped("resources/full_disk.py", "this system has no mount namespaces")
         return 0
     with tempfile.TemporaryDirectory() as disk:
         mounted = ["sh", "-c", 'mount -t tmpfs -o size=400m tmpfs "$TMPDIR" && exec "$@"', "sh"]
         environment = os.environ | {INSIDE: "yes", "TMPDIR": disk}
-        return subprocess.run([*unshare, *mounted, sys.executable, *sys.argv], check=False, env=environment).returncode
+        return subprocess.run([*UNSHARE, *mounted, sys.executable, *sys.argv], check=False, env=environment).returncode
 
 
 def fill(file: pathlib.Path) -> None:

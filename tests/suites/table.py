@@ -69,6 +69,7 @@ DELIVERY_DRILL = '"$CARGO_TARGET_DIR/debug/warren-delivery-drill" drill --warren
 WITH_PROGRAMS = ("build", "test-programs")
 # By default a node gets its share of the cores, which may be one. The Rust tests cover that case.
 TWO_THREADS = {"WARREN_NODE__THREADS": "2"}
+SEAWEEDFS = {"S3_SERVER": "seaweedfs"}
 
 
 def simulate(seeds: str) -> str:
@@ -87,6 +88,8 @@ DELIVERY = Suite("delivery", "Each committed row has one effect while processes 
     Unittest("outbox.test_relay")], after=WITH_PROGRAMS)
 KAFKA_MIGRATION = Suite("kafka-migration", "warren migrate from Kafka 4.1 under load, while it and a node are killed", "python kafka",
                         [Unittest("kafka.migration")])
+ARCHIVE = Suite("archive", "Archiving to moto's S3 server: offloaded backlogs, restores to a time, and faults of the bucket", "python",
+                [Unittest("archive.test_*")])
 FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
              'fuzz/fuzz.sh "${TIME:-4s}" "$@"', lane="timed")
 
@@ -145,6 +148,7 @@ TEST = [
         f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done'], lane="last"),
     Suite("authorization", "Every route and protocol operation with every tag and permission, in own and foreign vhosts", "python",
           [python("authorization/protocols/run.py"), python("authorization/run.py")]),
+    ARCHIVE,
     DELIVERY,
     Suite("authentication", "The LDAP and HTTP backends, and a comparison with RabbitMQ 4.2's recording", "python ldap",
           [python("authentication/compare.py"), Unittest("authentication.test_backends authentication.test_protocols")]),
@@ -211,6 +215,12 @@ SOAK = [
           ['"$WARREN" drill chaos --seeds "${SEEDS:-20}"',
            f'earlier={EARLIER}; "$WARREN" drill chaos --seeds $(((${{SEEDS:-20}} + 6) / 7)) --upgrade-from "$earlier"'],
           in_slice={"SEEDS": "2"}),
+    dataclasses.replace(ARCHIVE, name="soak-archive", purpose="The suite archive against SeaweedFS (needs micromamba)",
+                        environment=SEAWEEDFS | TWO_THREADS),
+    Suite("archive-capacity", "Nodes with 1 GB disks hold a backlog, fail, and drain it within 300 MiB (needs micromamba; BACKLOG_MB=10000)",
+          "python", [python('archive/capacity.py --backlog-mb "${BACKLOG_MB:-10000}"')], SEAWEEDFS, in_slice={"BACKLOG_MB": "3000"}),
+    Suite("archive-chaos", "The chaos drill with archived queues, faults of the bucket, and restores (SEEDS=20)", "drills",
+          ['"$WARREN" drill chaos --workloads archive,queues,idle --seeds "${SEEDS:-20}"'], in_slice={"SEEDS": "2"}),
     Suite("jms", "Qpid JMS against the recording of Artemis, and under Spring while nodes are killed", "python java",
           [python("jms/run.py cases"), python("jms/run.py spring")], TWO_THREADS),
     Suite("kafka-exactly-once", "Kafka Streams, the Java client's transactions, and Kafka's tools for groups", "python kafka",
@@ -251,6 +261,7 @@ SLICES = [
     ("soak-joining", "soak-installers", "deny", "outbox-examples"),
     ("kafka-drill", "mqtt-drill", "docs"),
     ("partial-failures",),
+    ("soak-archive", "archive-capacity", "archive-chaos"),
 ]
 
 ON_REQUEST = [
@@ -299,10 +310,14 @@ BENCHMARKS = [
           [python('benchmarks/footprint.py --queues "${QUEUES:-100000}"')]),
     Suite("growth", 'Workload costs at 1x and 10x size (CASES="held priority", BESIDE=another binary)', "python",
           [python('benchmarks/growth.py ${CASES:-} ${BESIDE:+--beside "$BESIDE"}')]),
+    Suite("bench-instructions", 'Instructions, system calls and allocations per message (BESIDE=another binary, OPTIONS="--top 15")',
+          "python valgrind", [python('versus/instructions.py ${BESIDE:+--beside "$BESIDE"}')]),
     Suite("bench-scale-out", "Message groups against a plain queue, and a partitioned queue on 3, 6 and 9 nodes", "python",
           [python("benchmarks/scale_out.py groups partitions")]),
     Suite("bench-neighbours", """A tenant's confirm latency beside another's expensive patterns (CASES="alone flood", OPTIONS="--nodes 3")""",
           "python", [python("kafka/neighbours.py ${CASES:-}")]),
+    Suite("bench-archive", 'Confirms with and without archiving, and reads from SeaweedFS (needs micromamba; OPTIONS="reads --pairs 3")',
+          "python", [python("benchmarks/archive.py")], SEAWEEDFS),
     cargo("bench-mqtt-matching", "MQTT topic matching at 1,000, 100,000 and a million subscriptions",
           f"{OPTIMIZED_TEST} --package warren-mqtt --lib -- topic::scale --ignored --nocapture"),
     Suite("versus", "Speed and failover beside RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)", "python java",
