@@ -41,7 +41,8 @@ const REPORT: &str = "health";
 const WATERMARK: &str = "vouched";
 const REMEMBERED: &str = "remembered";
 const SIZE: &str = "size";
-const METRICS: &str = "figures";
+pub(crate) const METRICS: &str = "figures";
+pub(crate) const ARCHIVE: &str = "archive";
 const WEIGHTS: &str = "weights";
 
 /// How long a dead process is remembered. Datagrams list it for half of this time, so frequent
@@ -265,16 +266,16 @@ impl Gossip {
         }
     }
 
-    /// Publishes this node's metrics.
-    pub(crate) async fn set_metrics(&self, metrics: String) {
-        self.set(METRICS, metrics).await;
+    /// Publishes a report that a service of this node has encoded.
+    pub(crate) async fn set_keyed_report(&self, key: &'static str, report: String) {
+        self.set(key, report).await;
     }
 
-    /// The latest metrics of a cluster's processes, including those that exited recently.
-    pub(crate) async fn metrics(&self, cluster: Option<ClusterId>) -> Vec<(Process, String)> {
+    /// The latest reports of a cluster's processes, including those that exited recently.
+    pub(crate) async fn reports(&self, key: &str, cluster: Option<ClusterId>) -> Vec<(Process, String)> {
         let parse = |state: &NodeState| {
             let record = from_json::<Record>(state.get(RECORD)?).filter(|record| record.cluster() == cluster)?;
-            Some((record.process(), state.get(METRICS)?.to_owned()))
+            Some((record.process(), state.get(key)?.to_owned()))
         };
         self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(parse).collect()).await
     }

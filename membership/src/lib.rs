@@ -87,6 +87,7 @@ pub use crate::error::MembershipError;
 pub use crate::gossip::Load;
 pub use crate::probe::{NodeInfo, ProbeError, probe};
 pub use crate::propose::ProposeError;
+pub use crate::raft::history::History;
 pub use crate::recover::{Recovery, recovery, stored_catalog};
 pub use crate::resign::ResignError;
 pub use crate::usage::{QuotaReport, QuotaUse, Usage};
@@ -222,6 +223,12 @@ impl Membership {
     /// The catalog as applied on this node. Changes cannot be applied while the guard is held.
     pub fn state(&self) -> RwLockReadGuard<'_, State> {
         self.inner.core.catalog.state()
+    }
+
+    /// The history of the catalog as applied on this node (§5.5).
+    #[must_use]
+    pub fn history(&self) -> History {
+        self.inner.core.catalog.history.lock().clone()
     }
 
     /// The index up to which this node has applied the catalog's log.

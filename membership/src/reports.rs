@@ -3,6 +3,7 @@
 use warren_catalog::balance::Weights;
 use warren_replication::types::Process;
 
+use crate::gossip::{ARCHIVE, METRICS};
 use crate::{Load, Membership, Usage, balancer};
 
 impl Membership {
@@ -41,7 +42,7 @@ impl Membership {
         let core = self.inner.core.clone();
         self.inner.handle.spawn(async move {
             if let Some(gossip) = core.gossip() {
-                gossip.set_metrics(metrics).await;
+                gossip.set_keyed_report(METRICS, metrics).await;
             }
         });
     }
@@ -49,9 +50,22 @@ impl Membership {
     /// The latest encoded metrics of the cluster's other processes.
     pub async fn metrics_elsewhere(&self) -> Vec<(Process, String)> {
         let Some(gossip) = self.inner.core.gossip() else { return Vec::new() };
-        let mut metrics = gossip.metrics(self.cluster()).await;
+        let mut metrics = gossip.reports(METRICS, self.cluster()).await;
         metrics.retain(|(process, _)| *process != self.process());
         metrics
+    }
+
+    /// Publishes this node's encoded progress in archiving.
+    pub async fn set_archive_report(&self, report: String) {
+        if let Some(gossip) = self.inner.core.gossip() {
+            gossip.set_keyed_report(ARCHIVE, report).await;
+        }
+    }
+
+    /// The latest archive reports of the cluster's processes, including this one and those that exited recently.
+    pub async fn archive_reports(&self) -> Vec<(Process, String)> {
+        let Some(gossip) = self.inner.core.gossip() else { return Vec::new() };
+        gossip.reports(ARCHIVE, self.cluster()).await
     }
 
     /// Publishes the weights of the queues that this node leads, for rebalancing.

@@ -4,19 +4,26 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use warren_backup_files::{Originals, QueueOutcome, Restore, Scope, Source, Unread};
+use warren_backup_files::{Files, Manifest, Originals, Past, QueueOutcome, Restore, Scope, Shortfalls, Source, Unread};
 use warren_replication::plural;
 
 use super::backup::{bar, moment};
 use super::client::{Client, Target};
-use super::{CliError, output};
+use super::{CliError, output, parse_time};
 
 /// Brings messages and definitions of a backup back to a new or existing cluster, and
 /// says what is missing. Interrupted, it can be run again: nothing comes back twice.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// A directory or .tar file written by `warren backup`.
-    from: PathBuf,
+    #[arg(required_unless_present = "at", conflicts_with_all = ["at", "from_cluster"])]
+    from: Option<PathBuf>,
+    /// Restore the state at this time from the node's bucket: RFC 3339, such as 2026-05-04T09:30:00Z, or `latest`.
+    #[arg(long, value_name = "TIME", value_parser = parse_point)]
+    at: Option<Point>,
+    /// The cluster to restore from, if the bucket has several.
+    #[arg(long, value_name = "ID")]
+    from_cluster: Option<String>,
     /// Restore this virtual host only.
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
@@ -39,6 +46,17 @@ pub(super) struct Args {
     target: Target,
 }
 
+/// A time in milliseconds since 1970, or else the restorable point.
+#[derive(Clone, Copy, Debug)]
+struct Point(Option<u64>);
+
+fn parse_point(text: &str) -> Result<Point, &'static str> {
+    match parse_time(text) {
+        None if text != "latest" => Err("expected a time such as 2026-05-04T09:30:00Z, or `latest`"),
+        time => Ok(Point(time)),
+    }
+}
+
 /// The result of a restore.
 #[derive(Debug, Default, Serialize)]
 struct Summary {
@@ -51,20 +69,57 @@ struct Summary {
     /// The queues that the cluster could not read completely when the backup was taken.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unread: Vec<Unread>,
+    /// Set in a restore from a bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<Shortfalls>,
+}
+
+fn restore_of<'a>(args: &Args, source: &'a dyn Files, client: Option<&'a Client>, manifest: &Manifest) -> Restore<'a> {
+    let number = if args.again { rand::random() } else { manifest.number };
+    Restore { source, client, number, originals: Originals::default() }
+}
+
+/// A backup whose manifest is reduced to the selected queues.
+struct Selection {
+    source: Box<dyn Files>,
+    manifest: Manifest,
+    /// The backup's name in messages.
+    origin: String,
+    summary: Summary,
+}
+
+fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection, CliError> {
+    let select = |source: &dyn Files, manifest: &mut Manifest, origin: &str| {
+        let restore = restore_of(args, source, client, manifest);
+        let skipped = restore.select(&mut manifest.queues, scope)?;
+        let unread = restore.select_unread(std::mem::take(&mut manifest.unread), scope);
+        if scope.queue.is_some() && manifest.queues.is_empty() && skipped.is_empty() && unread.is_empty() {
+            return Err(CliError::Failed(format!("{origin} does not contain {scope}")));
+        }
+        Ok(Summary { skipped, unread, ..Summary::default() })
+    };
+    if let Some(path) = &args.from {
+        let source = Source::open(path)?;
+        let (mut manifest, origin) = (source.manifest()?, path.display().to_string());
+        let summary = select(&source, &mut manifest, &origin)?;
+        return Ok(Selection { source: Box::new(source), manifest, origin, summary });
+    }
+    let mut past = Past::open(Client::new(&args.target), args.from_cluster.as_deref(), args.at.and_then(|at| at.0))?;
+    let mut manifest = past.manifest();
+    let origin = format!("the archive of cluster '{}' at {}", manifest.cluster, moment(manifest.time));
+    let mut summary = select(&past, &mut manifest, &origin)?;
+    let shortfalls = summary.archive.insert(past.load(&mut manifest.queues, args.jobs));
+    if manifest.queues.is_empty() && summary.skipped.is_empty() && shortfalls.errors.is_empty() {
+        shortfalls.errors.push(format!("{origin} has no messages of the selected queues"));
+    }
+    Ok(Selection { source: Box::new(past), manifest, origin, summary })
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    let source = Source::open(&args.from)?;
-    let mut manifest = source.manifest()?;
     let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
     let client = (!args.check).then(|| Client::new(&args.target));
-    let number = if args.again { rand::random() } else { manifest.number };
-    let mut restore = Restore { source: &source, client: client.as_ref(), number, originals: Originals::default() };
-    let mut summary = Summary { skipped: restore.select(&mut manifest.queues, &scope)?, ..Summary::default() };
-    summary.unread = restore.select_unread(manifest.unread, &scope);
-    if scope.queue.is_some() && manifest.queues.is_empty() && summary.skipped.is_empty() && summary.unread.is_empty() {
-        return Err(CliError::Failed(format!("{} does not contain {scope}", args.from.display())));
-    }
+    let Selection { source, manifest, origin, mut summary } = open(args, client.as_ref(), &scope)?;
+    let mut restore = restore_of(args, &*source, client.as_ref(), &manifest);
     if !args.again {
         restore.find_originals(&manifest.queues, &scope)?;
     }
@@ -75,7 +130,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     summary.queues = restore.run(&manifest.queues, args.jobs, &|messages| bar.inc(messages));
     bar.finish_and_clear();
     let is_whole = summary.queues.iter().all(|back| back.problem().is_none())
-        && summary.unread.iter().all(|it| it.earlier.is_some());
+        && summary.unread.iter().all(|it| it.earlier.is_some())
+        && summary.archive.iter().all(|it| it.errors.is_empty());
     output::show(&summary, |summary| {
         summary.definitions.iter().try_for_each(|says| output::say(says))?;
         if !summary.skipped.is_empty() {
@@ -90,12 +146,26 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                 "queue '{name}' in vhost '{vhost}': {lack}, because it was not read completely: {why}"
             ))?;
         }
-        print_outcomes(args, &summary.queues)
+        summary.archive.iter().try_for_each(print_shortfalls)?;
+        print_outcomes(args, &origin, &summary.queues)
     })?;
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn print_outcomes(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
+fn print_shortfalls(Shortfalls { errors, unarchived, ended }: &Shortfalls) -> Result<(), CliError> {
+    for queue in unarchived {
+        output::say(&format!("warning: {queue} was not archived at that time, so only its definition is available"))?;
+    }
+    for (queue, time) in ended {
+        output::say(&format!(
+            "warning: {queue} is complete only up to {}: a deletion, a policy change or a lossy takeover followed",
+            moment(*time)
+        ))?;
+    }
+    errors.iter().try_for_each(|error| output::say(error))
+}
+
+fn print_outcomes(args: &Args, origin: &str, done: &[QueueOutcome]) -> Result<(), CliError> {
     let header = ["vhost", "queue", "in the backup", "restored", "already restored", "backup ends at"];
     // Unused queues are omitted.
     let used = done.iter().filter(|back| back.next > 0 || back.problem().is_some());
@@ -139,7 +209,7 @@ fn print_outcomes(args: &Args, done: &[QueueOutcome]) -> Result<(), CliError> {
     let present = present.map(|count| format!("; {count} still in their original queues")).unwrap_or_default();
     output::say(&match args.check {
         true => {
-            format!("{} contains {} in {}", args.from.display(), plural(all, "message"), plural(done.len(), "queue"))
+            format!("{origin} contains {} in {}", plural(all, "message"), plural(done.len(), "queue"))
         }
         false => format!(
             "restored {} of {}; {} already restored{present}",

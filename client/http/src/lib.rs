@@ -236,6 +236,19 @@ impl Client {
         }
     }
 
+    /// `POST` bytes and stream the response. Only [`IDLE_TIMEOUT`] applies.
+    ///
+    /// # Errors
+    /// If the node does not answer, or refuses the request.
+    pub fn post_for_stream(&self, path: &str, bytes: &[u8]) -> Result<impl Read + use<>, ClientError> {
+        let url = self.url(path, &[]);
+        let response = self.run("POST", &url, bytes, Timeout::PerRead(IDLE_TIMEOUT))?;
+        match response.status().is_success() {
+            true => Ok(response.into_body().into_reader()),
+            false => Err(refused(response, &url)),
+        }
+    }
+
     /// `POST` a stream of bytes. Only [`IDLE_TIMEOUT`] applies.
     ///
     /// # Errors

@@ -22,7 +22,7 @@ const MAX_MARKS: usize = 4_096;
 
 /// The entries that began a term or registered a process, each with its index and a fingerprint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct History {
+pub struct History {
     /// All marks from this index on are known.
     first: u64,
     /// The last applied entry.
@@ -44,6 +44,12 @@ impl History {
         let end = log.stored_committed()?.map_or(0, |id| id.index + 1);
         log.entries(history.known().end, end, usize::MAX)?.iter().for_each(|entry| history.apply(entry));
         Ok(history)
+    }
+
+    /// The index of the last entry.
+    #[must_use]
+    pub fn last_index(&self) -> u64 {
+        self.last.map_or(0, |id| id.index)
     }
 
     fn known(&self) -> Range<u64> {
@@ -71,10 +77,24 @@ impl History {
     }
 
     /// Whether the two catalogs have applied different entries at the same index. Neither is then a prefix of the other.
-    pub(crate) fn contradicts(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn contradicts(&self, other: &Self) -> bool {
         let common = self.first.max(other.first)..self.known().end.min(other.known().end);
         let is_common = |(index, _): &&(u64, u64)| common.contains(index);
         self.marks.iter().filter(is_common).ne(other.marks.iter().filter(is_common))
+    }
+
+    /// Whether this catalog has applied all entries of the other one, as far as both remember.
+    #[must_use]
+    pub fn continues(&self, other: &Self) -> bool {
+        other.known().end <= self.known().end && !self.contradicts(other)
+    }
+
+    /// The part from the last mark on. It has a constant size, and suffices for a comparison with a later history.
+    #[must_use]
+    pub fn tail(&self) -> Self {
+        let mark = self.marks.back().copied();
+        Self { first: mark.map_or(self.first, |(index, _)| index), last: self.last, marks: mark.into_iter().collect() }
     }
 }
 

@@ -7,8 +7,8 @@ use crate::queue_state::QueueState;
 use crate::record::Entry;
 use crate::types::QueueId;
 
-/// A queue's state while archived entries are applied to it.
-#[derive(Debug)]
+/// A queue's state while archived entries are applied to it. The default is the state before the first entry.
+#[derive(Debug, Default)]
 pub struct Replay {
     state: QueueState,
 }

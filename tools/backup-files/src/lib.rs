@@ -4,6 +4,7 @@
 //! - `storage`: a directory or a tar archive; `parts`: splits a queue's messages into files
 //! - `save`, `restore`: the transfer from and to a cluster; `topics`: keeps partitions in their places
 //! - `records`: reads messages; `lock`: one backup at a time; `earlier`: fills gaps from the previous backup
+//! - `past`: presents a past state in a bucket as a backup
 //! - `originals`: finds the messages that a restore must skip
 //! - `positions`: keeps restored groups from skipping messages
 //! - `subscriptions`: adapts the JMS subscriptions of earlier releases
@@ -16,6 +17,7 @@ mod lock;
 mod manifest;
 mod originals;
 mod parts;
+mod past;
 mod positions;
 mod records;
 mod restore;
@@ -30,7 +32,8 @@ use warren_http_client::ClientError;
 
 pub use manifest::{Manifest, SavedFile, SavedQueue, Scope, Unread};
 pub use originals::Originals;
-pub use restore::{QueueOutcome, Restore};
+pub use past::{Past, Shortfalls};
+pub use restore::{Files, QueueOutcome, Restore};
 pub use save::{Summary, save};
 pub use storage::{Source, Target, is_archive};
 
@@ -43,6 +46,9 @@ pub enum BackupError {
     /// The cluster's response ended early or is corrupt.
     #[error("the backup is incomplete; any previous backup is unchanged: {0}")]
     Broken(String),
+    /// The node's description of a past state ended early or is invalid.
+    #[error("nothing was restored, because the node's response cannot be read: {0}")]
+    Plan(serde_json::Error),
     /// The queues of the backup still exist, and could not be compared with it.
     #[error("nothing was restored, because the messages that the queues still have are not known: {0}")]
     NotCompared(String),

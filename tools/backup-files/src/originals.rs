@@ -13,7 +13,7 @@ use warren_replication::ranges::RangeSet;
 use super::BackupError;
 use super::manifest::{SavedQueue, Scope};
 use super::records::{self, broken, messages_of};
-use super::storage::Source;
+use super::restore::Files;
 
 /// The queues of a backup that a cluster still has.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    fn add(&mut self, live: &Saved, source: &Source) {
+    fn add(&mut self, live: &Saved, source: &dyn Files) {
         let begins_before = |file: &&super::SavedFile| file.numbers.first().is_some_and(|it| it.0 <= live.offset.0);
         let reached = self.saved.files[self.loaded..].iter().take_while(begins_before);
         if let Some((skipped, file)) = reached.enumerate().last() {
@@ -63,7 +63,7 @@ impl Comparison<'_> {
 /// Reads the queues in this scope that have the same ID and name as in the backup, whose cluster had this `number`.
 pub(super) fn find(
     client: &Client,
-    (source, number): (&Source, u64),
+    (source, number): (&dyn Files, u64),
     queues: &[SavedQueue],
     scope: &Scope,
 ) -> Result<Originals, BackupError> {

@@ -9,7 +9,7 @@ use warren_http_client::model::BackupPlan;
 
 use super::BackupError;
 use super::manifest::{SavedFile, Scope};
-use super::storage::Source;
+use super::restore::Files;
 
 /// How many bytes are read at a time.
 const READ_SIZE: usize = 256 << 10;
@@ -71,6 +71,6 @@ pub(super) fn messages(bytes: &[u8]) -> Vec<(Saved, Bytes)> {
 }
 
 /// The intact messages of a file. A missing file has none.
-pub(super) fn messages_of(source: &Source, file: &SavedFile) -> Vec<(Saved, Bytes)> {
+pub(super) fn messages_of(source: &dyn Files, file: &SavedFile) -> Vec<(Saved, Bytes)> {
     messages(&source.read(&file.name).unwrap_or_default())
 }

@@ -26,10 +26,40 @@ use super::{BackupError, records, topics};
 /// The approximate size of one request in bytes.
 const REQUEST: usize = 256 << 20;
 
+/// The contents of a backup, apart from its manifest.
+pub trait Files: Sync {
+    /// Reads a file that the manifest names.
+    ///
+    /// # Errors
+    /// It is missing or cannot be read.
+    fn read(&self, name: &str) -> io::Result<Vec<u8>>;
+
+    /// The definitions.
+    ///
+    /// # Errors
+    /// They are missing or damaged.
+    fn definitions(&self) -> Result<Value, BackupError>;
+
+    /// Why the remaining files of the queue with this ID are unavailable in this attempt.
+    fn interruption(&self, _queue: u64) -> Option<&str> {
+        None
+    }
+}
+
+impl Files for Source {
+    fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        Self::read(self, name)
+    }
+
+    fn definitions(&self) -> Result<Value, BackupError> {
+        Self::definitions(self)
+    }
+}
+
 /// Restores a backup.
 pub struct Restore<'a> {
     /// The backup.
-    pub source: &'a Source,
+    pub source: &'a dyn Files,
     /// The cluster; without it the files are only checked.
     pub client: Option<&'a Client>,
     /// The number of the cluster that the messages were saved from. The cluster skips messages
@@ -223,25 +253,11 @@ impl Restore<'_> {
     }
 
     fn run_all(&self, queues: Vec<&[SavedQueue]>, jobs: usize, progress: &(impl Fn(u64) + Sync)) -> Vec<QueueOutcome> {
-        let threads = jobs.max(1).min(queues.len());
-        let (left, done) = (Mutex::new(queues.into_iter()), Mutex::new(Vec::new()));
-        // If a thread panics, the others continue and the scope propagates the panic.
-        let next = || left.lock().ok()?.next();
-        std::thread::scope(|scope| {
-            for _ in 0..threads {
-                scope.spawn(|| {
-                    while let Some(partitions) = next() {
-                        // In order, because a group's earlier messages can be in a lower partition.
-                        let outcomes = partitions.iter().map(|partition| self.queue(partition, progress));
-                        let outcome = outcomes.reduce(QueueOutcome::plus);
-                        if let Ok(mut done) = done.lock() {
-                            done.extend(outcome);
-                        }
-                    }
-                });
-            }
+        let outcomes = in_parallel(queues, jobs, |partitions| {
+            // In order, because a group's earlier messages can be in a lower partition.
+            partitions.iter().map(|partition| self.queue(partition, progress)).reduce(QueueOutcome::plus)
         });
-        done.into_inner().unwrap_or_default()
+        outcomes.into_iter().flatten().collect()
     }
 
     fn queue(&self, queue: &SavedQueue, progress: &impl Fn(u64)) -> QueueOutcome {
@@ -306,6 +322,10 @@ impl Restore<'_> {
                 },
             }
         }
+        if let Some(why) = self.source.interruption(queue.id) {
+            outcome.error = Some(format!("interrupted; repeat the command to continue: {why}"));
+            return outcome;
+        }
         if let Some(file) = queue.state.as_ref().filter(|_| outcome.error.is_none()) {
             let result = before.and_then(|before| self.state(queue, prefix, file, before, &mut outcome));
             outcome.error = result.err().map(|error| error.to_string());
@@ -362,6 +382,26 @@ impl Restore<'_> {
     }
 }
 
+/// Processes the items on up to `jobs` threads. The results are in any order.
+pub(super) fn in_parallel<T: Send, R: Send>(items: Vec<T>, jobs: usize, work: impl Fn(T) -> R + Sync) -> Vec<R> {
+    let threads = jobs.max(1).min(items.len());
+    let (left, done) = (Mutex::new(items.into_iter()), Mutex::new(Vec::new()));
+    // If a thread panics, the others continue and the scope propagates the panic.
+    let next = || left.lock().ok()?.next();
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| {
+                while let Some(result) = next().map(&work) {
+                    if let Ok(mut done) = done.lock() {
+                        done.push(result);
+                    }
+                }
+            });
+        }
+    });
+    done.into_inner().unwrap_or_default()
+}
+
 fn bounds(client: &Client, queue: &SavedQueue) -> Result<Bounds, ClientError> {
     client.get(&format!("/api/stream/{}/{}/offsets", encode(&queue.vhost), encode(&queue.name)), &[])
 }
@@ -369,7 +409,7 @@ fn bounds(client: &Client, queue: &SavedQueue) -> Result<Bounds, ClientError> {
 /// Reads a queue's intact messages as request bodies. Each body ends at the first file boundary after
 /// [`REQUEST`] bytes.
 struct RequestBody<'a> {
-    source: &'a Source,
+    source: &'a dyn Files,
     files: std::slice::Iter<'a, SavedFile>,
     current: Bytes,
     /// The numbers of the messages to send, unless these are all.
@@ -394,7 +434,7 @@ impl RequestBody<'_> {
     /// The messages of a file. Of a damaged file, only the intact ones.
     fn load(&mut self, file: &SavedFile) -> Bytes {
         let bytes = self.source.read(&file.name).unwrap_or_default();
-        if self.wanted.is_none() && sha256(&bytes) == file.sha256 {
+        if self.wanted.is_none() && !file.sha256.is_empty() && sha256(&bytes) == file.sha256 {
             return bytes.into();
         }
         let (mut intact, mut missing) = (BytesMut::new(), file.set());

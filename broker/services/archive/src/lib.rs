@@ -54,6 +54,8 @@ struct State {
     status: NodeStatus,
     errors: BTreeMap<Activity, String>,
     changed: BTreeSet<QueueId>,
+    /// The changed queues that `status` does not reflect yet.
+    observed: BTreeSet<QueueId>,
     deletion_allowed_until: Option<Instant>,
 }
 
@@ -97,7 +99,7 @@ impl Archiver {
         }
     }
 
-    /// The queues whose archive or leader may have changed since the last call. A queue is included before
+    /// The queues whose archive or leader may have changed since the last call. A queue is included as soon as
     /// [`NodeStatus::current_at`] reflects its change.
     #[must_use]
     pub fn take_changed(&self) -> BTreeSet<QueueId> {

@@ -156,7 +156,8 @@ impl<H: Host> Scheduler<H> {
         archiver.report(Activity::Upload, self.uploads.errors.values().next().cloned());
         archiver.report(Activity::Expiry, self.sweeps.errors.values().next().cloned());
         let has_lease = host.has_lease();
-        let status = &mut archiver.state.lock().status;
+        let crate::State { status, changed, observed, .. } = &mut *archiver.state.lock();
+        changed.extend(std::mem::take(observed));
         // Without a lease, another node may have confirmed messages of the queues that this one seems to lead.
         let limit = if has_lease { self.polled_at } else { status.current_at };
         status.current_at = self.behind.first().map_or(limit, |(time, _)| limit.min(*time));
@@ -164,7 +165,7 @@ impl<H: Host> Scheduler<H> {
     }
 
     fn observe(&mut self, id: QueueId, progress: Option<ArchiveProgress>) {
-        self.context.archiver.state.lock().changed.insert(id);
+        self.context.archiver.state.lock().observed.insert(id);
         let epoch = progress.as_ref().map(|progress| progress.epoch);
         let known = self.remove(id).filter(|queue| Some(queue.tracker.leadership.epoch) == epoch);
         if known.is_none() {

@@ -5,7 +5,10 @@
 //! message directly to its queue with its original position, so duplicates are dropped as on links between sites (§4.8).
 //! The envelope also carries the message's original time and saved state, which the leader stores in the same entry.
 //! Offsets that compaction has emptied travel as placeholders.
+//!
+//! The module `archive` reads the same records from a bucket, for any past time.
 
+mod archive;
 mod error;
 mod restore;
 mod save;
@@ -25,6 +28,7 @@ use warren_message::RemoteQueue;
 use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, Cluster, PeerError};
 
+pub use archive::{ArchiveError, PartRequest, QueueRequest, RestorePoints};
 pub use error::{BackupError, ReadError};
 pub use restore::{Restore, RestoreRequest, RestoredRanges, find_queue};
 pub use save::{Scope, Share};
@@ -59,12 +63,19 @@ pub trait Peers: Send + Sync {
 pub struct Backups {
     cluster: Arc<dyn Cluster>,
     store: Arc<dyn QueueStore>,
+    points: Option<RestorePoints>,
 }
 
 impl Backups {
     /// Creates the service. It has no background task.
     #[must_use]
     pub fn new(cluster: Arc<dyn Cluster>, store: Arc<dyn QueueStore>) -> Self {
-        Self { cluster, store }
+        Self { cluster, store, points: None }
+    }
+
+    /// Enables restores from the node's bucket.
+    #[must_use]
+    pub fn with_archive(self, points: RestorePoints) -> Self {
+        Self { points: Some(points), ..self }
     }
 }

@@ -110,9 +110,7 @@ fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupE
     if let Some(vhost) = scope.vhost {
         catalog.vhost(vhost).map_err(BackupError::UnknownVhost)?;
     }
-    let mut definitions = warren_definitions::export(&catalog, &name, version, None);
-    warren_definitions::attach_native_policies(&catalog, &mut definitions);
-    warren_definitions::parameters::attach_shovel_positions(&catalog, &mut definitions);
+    let definitions = definitions(&catalog, &name, version);
     let mut selection = Selection {
         plan: BackupPlan { cluster: name, number: cluster.cluster_number(), time: 0, definitions, queues: Vec::new() },
         epochs: Vec::new(),
@@ -148,6 +146,14 @@ fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupE
     }
 }
 
+/// The definitions as a backup has them.
+pub(crate) fn definitions(catalog: &State, cluster_name: &str, rabbitmq_version: &str) -> serde_json::Value {
+    let mut definitions = warren_definitions::export(catalog, cluster_name, rabbitmq_version, None);
+    warren_definitions::attach_native_policies(catalog, &mut definitions);
+    warren_definitions::parameters::attach_shovel_positions(catalog, &mut definitions);
+    definitions
+}
+
 /// Why a queue without a leader cannot be read.
 fn down_reason(catalog: &State, queue: &Queue) -> String {
     let damaged = queue.assignment.damaged_replicas().filter(|(_, damage)| !damage.unsynced);
@@ -159,7 +165,7 @@ fn down_reason(catalog: &State, queue: &Queue) -> String {
 }
 
 /// The queues to back up. Exclusive queues end with their connection.
-fn selected<'a>(catalog: &'a State, scope: &'a Scope<'_>) -> impl Iterator<Item = (QueueId, &'a Queue)> {
+pub(crate) fn selected<'a>(catalog: &'a State, scope: &'a Scope<'_>) -> impl Iterator<Item = (QueueId, &'a Queue)> {
     let matches = |filter: Option<&str>, name: &str| filter.is_none_or(|filter| filter == name);
     let topic = scope.queue.map(|name| catalog.super_stream(scope.vhost.unwrap_or("/"), name));
     let partitions: BTreeSet<QueueId> = topic.into_iter().flatten().map(|(id, _)| id).collect();
@@ -294,6 +300,6 @@ fn note(note: Note) -> Bytes {
     bytes.freeze()
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,6 +1,7 @@
 //! The JSON types of the management API, for its server and for the `warren` commands.
 
 mod backlogs;
+mod archive;
 mod backup;
 mod balance;
 mod control;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use warren_config::Secret;
 
 pub use backlogs::*;
+pub use archive::*;
 pub use backup::*;
 pub use balance::*;
 pub use control::*;

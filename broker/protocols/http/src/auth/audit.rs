@@ -18,12 +18,15 @@ use warren_amqp::Value;
 use warren_broker::monitoring::events::Event;
 
 use crate::error::ApiError;
+use crate::handlers::archive;
 use crate::listener::Caller;
 use crate::peers::FromPeer;
 use crate::state::Api;
 
 /// Routes that use `POST` but change nothing, and publishing, which is an application's traffic.
-const EXEMPT: [&str; 6] = [
+const EXEMPT: [&str; 8] = [
+    archive::CONTENTS,
+    archive::MESSAGES,
     warren_standby::paths::CHANGES,
     warren_standby::paths::DEFINITIONS,
     "/api/exchanges/{vhost}/{name}/publish",
@@ -33,7 +36,7 @@ const EXEMPT: [&str; 6] = [
 ];
 
 /// Routes that change nothing, but show the contents of messages.
-const READS: [&str; 1] = ["/api/queues/{vhost}/{name}/messages"];
+const READS: [&str; 2] = [archive::PLAN, "/api/queues/{vhost}/{name}/messages"];
 
 /// The audit entry of a request in progress. It is also an extension of that request.
 #[derive(Clone, Debug)]

@@ -2,6 +2,7 @@
 
 pub(crate) mod about;
 pub(crate) mod actions;
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod balance;
 pub(crate) mod bindings;

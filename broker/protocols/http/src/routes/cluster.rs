@@ -6,7 +6,7 @@ use crate::auth::access::{
 };
 use crate::auth::sessions;
 use crate::handlers::{
-    about, backup, balance, connectivity, definitions, degraded, drills, incidents, leaders, nodes, overview,
+    about, archive, backup, balance, connectivity, definitions, degraded, drills, incidents, leaders, nodes, overview,
     parameters, spans, timeline, verification,
 };
 use crate::listing::LIST;
@@ -23,6 +23,11 @@ pub(super) fn add(operations: Operations) -> Operations {
         .query(&[backup::SCOPE])
         .post(backup::LOCAL, PEER_ADMINISTRATOR, "Internal: this node's part of a backup", backup::local)
         .get(backup::RESTORED, PEER_ADMINISTRATOR, "Internal: messages already restored to a queue", backup::restored)
+        .get("/api/archive", MONITORING, "The state of archiving, and the restorable point", archive::show)
+        .get(archive::PLAN, ADMINISTRATOR, "For a restore: the definitions and queues at a past time", archive::plan)
+        .query(&[archive::POINT])
+        .post(archive::CONTENTS, ADMINISTRATOR, "For a restore: verifies an archived queue", archive::contents)
+        .post(archive::MESSAGES, ADMINISTRATOR, "For a restore: messages of an archived queue", archive::messages)
         .post("/api/verify", ADMINISTRATOR, "Reads and compares the replicas of queues", verification::verify)
         .body(verification::SCOPE)
         .post(verification::LOCAL, PEER_ADMINISTRATOR, "Internal: reads a replica on this node", verification::local)

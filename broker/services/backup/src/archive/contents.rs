@@ -1,0 +1,134 @@
+//! Reads the messages that a queue had at a past time. One pass verifies them and divides them into parts, which
+//! `warren restore` then fetches like the files of a backup. The node keeps no state between requests.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
+use warren_broker::storage::backup::{Extraction, Record, Saved, Wanted};
+use warren_bucket::BucketError;
+use warren_convert::CODEC;
+use warren_http_client::model::{ArchiveContents, ArchivePart};
+use warren_replication::archive::Run;
+use warren_replication::record;
+use warren_replication::types::{Index, QueueId};
+
+use super::heads::Head;
+use super::manifest::Kind;
+use super::replay::{Entries, replay};
+use super::{ArchiveError, document};
+use crate::Backups;
+
+/// A part ends with the entry with which it reaches this many bytes of the log.
+const PART_BYTES: usize = 4 << 20;
+
+/// The request for the contents of a queue, as a plan states it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct QueueRequest {
+    pub(super) cluster: u64,
+    pub(super) queue: QueueId,
+    pub(super) kind: Kind,
+    /// `None` if it is lost.
+    pub(super) head: Option<Head>,
+    /// The time to restore, in milliseconds since 1970.
+    pub(super) time: u64,
+    /// The head includes everything that was confirmed at this time.
+    pub(super) complete_at: u64,
+}
+
+/// The request for some messages of a queue, as its contents state it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct PartRequest {
+    queue: QueueId,
+    runs: Vec<Run>,
+    first: Index,
+    last: Index,
+    /// Ascending inclusive ranges of offsets.
+    numbers: Vec<(u64, u64)>,
+    /// In a delay queue, the due times by offset.
+    due: BTreeMap<u64, u64>,
+}
+
+impl PartRequest {
+    fn add(&mut self, index: Index, saved: &Saved, kind: Kind) {
+        let offsets = saved.offsets();
+        self.last = index;
+        match self.numbers.last_mut() {
+            Some((_, last)) if *last + 1 == offsets.start => *last = offsets.end - 1,
+            _ => self.numbers.push((offsets.start, offsets.end - 1)),
+        }
+        self.due.extend((kind == Kind::Delayed).then_some((offsets.start, saved.time)));
+    }
+
+    fn finish(mut self, head: &Head) -> ArchivePart {
+        self.runs = head.runs.iter().filter(|run| run.first <= self.last && self.first <= run.last).copied().collect();
+        ArchivePart { request: document::to_json(&self), numbers: self.numbers }
+    }
+
+    fn contains(&self, offset: u64) -> bool {
+        let range = self.numbers.get(self.numbers.partition_point(|(_, last)| *last < offset));
+        range.is_some_and(|(first, _)| *first <= offset)
+    }
+}
+
+impl Backups {
+    /// Reads and verifies all that a queue had at a past time. The result names lost objects and messages.
+    ///
+    /// # Errors
+    /// The bucket is unavailable, or has no state of the queue for that time.
+    pub async fn archive_contents(&self, request: &QueueRequest) -> Result<ArchiveContents, ArchiveError> {
+        let (bucket, &QueueRequest { queue, kind, .. }) = (self.bucket()?, request);
+        let head = request.head.as_ref().ok_or_else(|| BucketError::Missing("the list of its objects".to_owned()))?;
+        let past = replay(bucket, request, head).await?;
+        let (state, is_delay_queue) = (past.replay.state(), kind == Kind::Delayed);
+        let wanted = Wanted { queue, is_delay_queue, has_state: kind == Kind::Stream, has_saved_state: true };
+        let mut extraction = Extraction::new(state, wanted);
+        let all_entries = || Entries::new(bucket, queue, &head.runs, past.needed, state.applied().index);
+        let mut entries = all_entries();
+        while is_delay_queue && let Some((_, entry)) = entries.next().await? {
+            extraction.learn(&entry);
+        }
+        let (mut entries, mut parts, mut part, mut bytes) = (all_entries(), Vec::new(), None::<PartRequest>, 0);
+        let mut previous = Index(0);
+        while !extraction.is_complete()
+            && let Some((index, entry)) = entries.next().await?
+        {
+            // No part spans a lost object.
+            let is_over = bytes >= PART_BYTES || index != previous.next();
+            parts.extend(part.take_if(|_| is_over).map(|part| part.finish(head)));
+            (bytes, previous) = (entry.len() + if part.is_some() { bytes } else { 0 }, index);
+            // Bodies that were dropped while archiving was off count as missing.
+            extraction.messages(entry, false, |saved| {
+                let begin = || PartRequest { queue, first: index, ..PartRequest::default() };
+                part.get_or_insert_with(begin).add(index, &saved, kind);
+            });
+        }
+        parts.extend(part.map(|part| part.finish(head)));
+        let damage = past.damage.clone().or(entries.damage.filter(|_| !extraction.is_complete()));
+        let note = serde_json::to_value(extraction.finish()).unwrap_or_default();
+        Ok(ArchiveContents { parts, note, ends_at: past.ends_at, damage })
+    }
+
+    /// Reads the messages of a part as backup records.
+    ///
+    /// # Errors
+    /// Any of its entries cannot be read.
+    pub async fn archive_part(&self, part: &PartRequest) -> Result<Bytes, ArchiveError> {
+        let mut entries = Entries::new(self.bucket()?, part.queue, &part.runs, part.first, part.last);
+        let (mut records, mut bytes) = (BytesMut::new(), 0);
+        while let Some((index, mut entry)) = entries.next().await? {
+            if bytes >= PART_BYTES {
+                return Err(ArchiveError::NotRestorable("the requested part is too large".to_owned()));
+            }
+            bytes += entry.len();
+            record::add_envelopes(&mut entry, CODEC);
+            let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {} ({error})", part.queue));
+            let (time, messages) = (record::time(&entry).map_err(damaged)?, record::messages(&entry).map_err(damaged)?);
+            for (offset, message) in messages.into_iter().filter(|(offset, _)| part.contains(offset.0)) {
+                let time = part.due.get(&offset.0).copied().unwrap_or(time);
+                Record::Message(Saved { offset, time, message }).encode(&mut records);
+            }
+        }
+        entries.damage.map_or(Ok(records.freeze()), |damage| Err(ArchiveError::NotRestorable(damage)))
+    }
+}

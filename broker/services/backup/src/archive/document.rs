@@ -1,0 +1,33 @@
+//! The stored form of heads, manifests and markers: a line with the format and a digest, followed by JSON.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
+use warren_bucket::{Bucket, BucketError};
+
+const FORMAT: &str = "warren-1";
+
+/// The first half of the SHA-256, in hexadecimal digits.
+pub(super) fn digest(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(super) fn to_json(value: &impl Serialize) -> String {
+    // The maps of these types have numbers or strings as keys, so this cannot fail.
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Bytes {
+    let json = to_json(value);
+    format!("{FORMAT} {}\n{json}", digest(json.as_bytes())).into()
+}
+
+pub(super) async fn get<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> Result<T, BucketError> {
+    decode(&bucket.get(key).await?).ok_or_else(|| BucketError::Damaged(key.to_owned()))
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (header, json) = str::from_utf8(bytes).ok()?.split_once('\n')?;
+    (header.split_once(' ')? == (FORMAT, &digest(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
+}

@@ -1,0 +1,74 @@
+//! A manifest has the contents of a backup other than messages.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use warren_bucket::keys::cluster_directory;
+use warren_catalog::State;
+use warren_replication::types::QueueId;
+
+use crate::save::{Scope, definitions, selected};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    /// The cluster's name.
+    pub(super) cluster: String,
+    pub(super) definitions: Value,
+    pub(super) queues: Vec<ListedQueue>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ListedQueue {
+    pub(super) id: QueueId,
+    pub(super) vhost: String,
+    pub(super) name: String,
+    pub(super) kind: Kind,
+    pub(super) is_archived: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Kind {
+    Queue,
+    Stream,
+    Delayed,
+}
+
+impl Manifest {
+    pub(super) fn of(catalog: &State, cluster: String, rabbitmq_version: &str) -> Self {
+        let everything = Scope::default();
+        let queues = selected(catalog, &everything).map(|(id, queue)| ListedQueue {
+            id,
+            vhost: queue.vhost.clone(),
+            name: queue.name.clone(),
+            kind: match (queue.is_stream(), queue.is_delay_queue()) {
+                (true, _) => Kind::Stream,
+                (_, true) => Kind::Delayed,
+                _ => Kind::Queue,
+            },
+            is_archived: catalog.archiving(id).is_some(),
+        });
+        Self { definitions: definitions(catalog, &cluster, rabbitmq_version), cluster, queues: queues.collect() }
+    }
+}
+
+/// A marker's reference to a manifest. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ManifestRef {
+    /// When it was taken.
+    pub(super) time: u64,
+    pub(super) digest: String,
+    /// The previous manifest was still accurate at this time.
+    pub(super) changed_after: u64,
+    /// The restorable point when it was taken. The archives of the queues that it drops are complete up to there.
+    pub(super) point: u64,
+}
+
+impl ManifestRef {
+    pub(super) fn key(&self, cluster: u64) -> String {
+        format!("{}/{:015}-{}", directory(cluster), self.time, self.digest)
+    }
+}
+
+pub(super) fn directory(cluster: u64) -> String {
+    format!("{}/manifests", cluster_directory(cluster))
+}

@@ -1,0 +1,62 @@
+//! Continuous backup. The archiver uploads the logs of queues; this module adds all else that a restore needs, and reads
+//! a past state back.
+//!
+//! | Key under `CLUSTER/` | Author | Contents |
+//! | --- | --- | --- |
+//! | `heads/PROCESS/PAGE` | Each node | The committed runs of the queues that it leads |
+//! | `manifests/TIME-DIGEST` | The controller | Definitions and queue IDs |
+//! | `markers/CONTROLLER/TIME` | The controller | The restorable point, and the manifests and heads that it rests on |
+//!
+//! A restore follows references from a marker down to the entries, and never infers from a listing where an archive
+//! ends. It therefore notices every lost object, and ignores those of deposed leaders and of copies of the cluster.
+
+mod contents;
+mod controller;
+mod document;
+mod heads;
+mod manifest;
+mod marker;
+mod plan;
+mod points;
+mod replay;
+
+use chrono::{DateTime, SecondsFormat};
+use warren_bucket::BucketError;
+
+pub use contents::{PartRequest, QueueRequest};
+pub use points::RestorePoints;
+
+/// The difference up to which the clocks of nodes count as agreeing (§6.12), in milliseconds.
+const CLOCK_MARGIN: u64 = 5_000;
+
+/// Why a past state cannot be read from the bucket.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// The node has no bucket.
+    #[error("this node has no bucket: set `url` in the section [archive] of its configuration")]
+    NoBucket,
+    /// The bucket does not have the requested cluster or time, for this reason.
+    #[error("{0}")]
+    NotRestorable(String),
+    /// The bucket is unavailable, or an object is missing or damaged.
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+}
+
+/// Formats milliseconds since 1970 as `--at` accepts them.
+fn rfc3339(millis: u64) -> String {
+    let time = i64::try_from(millis).ok().and_then(DateTime::from_timestamp_millis);
+    time.map_or_else(|| millis.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
+}
+
+/// Passes the error about a missing or damaged object to `report`. An unavailable bucket remains an error, because a
+/// later attempt may get the object.
+fn unless_lost<T>(result: Result<T, BucketError>, report: impl FnOnce(String)) -> Result<Option<T>, BucketError> {
+    match result {
+        Err(error @ (BucketError::Missing(_) | BucketError::Damaged(_))) => {
+            report(error.to_string());
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,159 @@
+//! Finds the definitions and queues that a cluster had at a past time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use warren_bucket::keys::cluster_directory;
+use warren_bucket::{Bucket, BucketError};
+use warren_http_client::model::{ArchivePlan, ArchiveView, ArchivedQueue};
+use warren_membership::clock;
+use warren_replication::record;
+use warren_replication::types::QueueId;
+
+use super::contents::QueueRequest;
+use super::heads::{self, Head};
+use super::manifest::{ListedQueue, Manifest};
+use super::marker::{self, Marker};
+use super::{ArchiveError, RestorePoints, document, rfc3339, unless_lost};
+use crate::Backups;
+
+impl Backups {
+    /// See [`RestorePoints::view`].
+    #[must_use]
+    pub fn archive_view(&self) -> ArchiveView {
+        self.points.as_ref().map(RestorePoints::view).unwrap_or_default()
+    }
+
+    pub(super) fn bucket(&self) -> Result<&Bucket, ArchiveError> {
+        self.points.as_ref().and_then(|points| points.archiver.bucket()).ok_or(ArchiveError::NoBucket)
+    }
+
+    /// Plans a restore to a time in milliseconds since 1970, or else to the restorable point. `cluster` selects one of
+    /// several clusters in the bucket.
+    ///
+    /// # Errors
+    /// The cluster is ambiguous, the time is outside its window, or the bucket cannot be read.
+    pub async fn archive_plan(&self, cluster: Option<&str>, time: Option<u64>) -> Result<ArchivePlan, ArchiveError> {
+        let (bucket, mut damage) = (self.bucket()?, Vec::new());
+        let marker = select_marker(bucket, cluster, &mut damage).await?;
+        let time = check_time(&marker, time).map_err(ArchiveError::NotRestorable)?;
+        let (earlier, later) = marker.manifests.split_at(marker.manifests.partition_point(|it| it.time <= time));
+        let current = earlier.last().ok_or_else(|| BucketError::Damaged(marker.key()))?;
+        let mut manifest: Manifest = document::get(bucket, &current.key(marker.cluster)).await?;
+        let mut heads = heads::read(bucket, &marker, &mut damage).await?;
+        if let Some(next) = later.first().filter(|next| next.changed_after < time) {
+            let next = document::get(bucket, &next.key(marker.cluster)).await?;
+            add_declared(bucket, &mut manifest, next, &mut heads, time).await?;
+        }
+        // The restorable point vouches only for the queues that were still archived when it passed the time.
+        let mut vouched: Option<BTreeSet<QueueId>> = None;
+        if let Some(last) = later.iter().rfind(|later| later.point < time) {
+            let last: Manifest = document::get(bucket, &last.key(marker.cluster)).await?;
+            vouched = Some(last.queues.iter().filter(|queue| queue.is_archived).map(|queue| queue.id).collect());
+        }
+        let queues = manifest.queues.into_iter().map(|ListedQueue { id, vhost, name, kind, is_archived }| {
+            let is_dropped = vouched.as_ref().is_some_and(|vouched| !vouched.contains(&id));
+            let complete_at = later.first().filter(|_| is_dropped).map_or(time, |next| next.point);
+            let head = heads.remove(&id).or_else(|| is_dropped.then(Head::default));
+            let request = QueueRequest { cluster: marker.cluster, queue: id, kind, head, time, complete_at };
+            ArchivedQueue { id: id.0, vhost, name, request: is_archived.then(|| document::to_json(&request)) }
+        });
+        let (cluster, definitions) = (manifest.cluster, manifest.definitions);
+        Ok(ArchivePlan { cluster, number: marker.cluster, time, definitions, queues: queues.collect(), damage })
+    }
+}
+
+/// Finds the newest marker of the wanted cluster. Copies of a cluster have the ID of their controller as a suffix.
+async fn select_marker(
+    bucket: &Bucket,
+    wanted: Option<&str>,
+    damage: &mut Vec<String>,
+) -> Result<Marker, ArchiveError> {
+    let (mut choices, mut matching) = (Vec::new(), Vec::new());
+    for directory in bucket.directories("").await? {
+        let cluster = u64::from_str_radix(&directory, 16).ok().filter(|id| cluster_directory(*id) == directory);
+        let Some(cluster) = cluster else { continue };
+        let (mut markers, is_wanted) = (Vec::new(), wanted.is_none_or(|wanted| wanted.starts_with(&directory)));
+        for keys in marker::list(bucket, cluster).await?.into_values() {
+            let marker = marker::newest(bucket, &keys).await;
+            markers.extend(unless_lost(marker, |error| damage.extend(is_wanted.then_some(error)))?);
+        }
+        let newest: Vec<_> = markers.iter().filter(|it| !markers.iter().any(|other| other.succeeds(it))).collect();
+        for &marker in &newest {
+            let full = format!("{directory}-{:016x}", marker.controller);
+            let point = marker.point.map_or_else(|| "nothing yet".to_owned(), |it| format!("up to {}", rfc3339(it)));
+            choices.push(format!("{} ('{}', {point})", if newest.len() > 1 { &full } else { &directory }, marker.name));
+            if wanted.is_none_or(|wanted| wanted == directory || wanted == full) {
+                matching.push(marker.clone());
+            }
+        }
+    }
+    let (url, choices) = (bucket.url(), choices.join(", "));
+    // A damaged marker may be that of another cluster.
+    let reason = match (matching.pop(), wanted, damage.first()) {
+        (Some(marker), ..) if matching.is_empty() && (wanted.is_some() || damage.is_empty()) => return Ok(marker),
+        (None, _, Some(damage)) => damage.clone(),
+        (Some(_), _, Some(damage)) => format!("{damage}; select a cluster with --from-cluster: {choices}"),
+        (Some(_), ..) => format!("{url} has several clusters; select one with --from-cluster: {choices}"),
+        (None, Some(wanted), _) if !choices.is_empty() => format!("{url} has no cluster {wanted}, only {choices}"),
+        (None, ..) => format!("{url} has no archive: no cluster has archived a queue there yet"),
+    };
+    Err(ArchiveError::NotRestorable(reason))
+}
+
+fn check_time(marker: &Marker, time: Option<u64>) -> Result<u64, String> {
+    let point = marker.point.ok_or("the cluster has no restorable point yet: its first uploads are not complete")?;
+    let time = time.unwrap_or(point);
+    let problem = match time {
+        time if (marker.since..=point).contains(&time) => return Ok(time),
+        time if time < marker.since => "before the restore window",
+        time if time > clock::wall() => "in the future",
+        _ => "after the restorable point",
+    };
+    let [time, since, point] = [time, marker.since, point].map(rfc3339);
+    Err(format!("{time} is {problem}: choose a time from {since} to {point}, or `latest`"))
+}
+
+/// Adds the queues and routes that the next manifest introduces, because they may have existed at `time` already.
+async fn add_declared(
+    bucket: &Bucket,
+    manifest: &mut Manifest,
+    next: Manifest,
+    heads: &mut BTreeMap<QueueId, Head>,
+    time: u64,
+) -> Result<(), BucketError> {
+    let name = |queue: &ListedQueue| (queue.vhost.clone(), queue.name.clone());
+    let known: BTreeSet<QueueId> = manifest.queues.iter().map(|queue| queue.id).collect();
+    let kept: BTreeSet<QueueId> = next.queues.iter().map(|queue| queue.id).collect();
+    let deleted: BTreeSet<_> = manifest.queues.iter().filter(|queue| !kept.contains(&queue.id)).map(name).collect();
+    let mut added = next.queues;
+    added.retain(|queue| !known.contains(&queue.id));
+    // Of two queues with the same name, the later one counts from its first entry on.
+    let mut replaced = BTreeSet::new();
+    for queue in &added {
+        // The point has passed the time, so a queue without a head was declared later.
+        let run = heads.entry(queue.id).or_default().runs.first().copied();
+        if let Some(run) = run.filter(|_| deleted.contains(&name(queue))) {
+            let entries = bucket.read_entries(queue.id, run, run.first, 1).await?;
+            if entries.first().is_some_and(|entry| record::time(entry).is_ok_and(|first| first <= time)) {
+                replaced.insert(name(queue));
+            }
+        }
+    }
+    manifest.queues.retain(|queue| kept.contains(&queue.id) || !replaced.contains(&name(queue)));
+    added.retain(|queue| !deleted.contains(&name(queue)) || replaced.contains(&name(queue)));
+    manifest.queues.extend(added);
+
+    for kind in ["vhosts", "exchanges", "queues", "bindings"] {
+        let Some(Value::Array(rows)) = manifest.definitions.get_mut(kind) else { continue };
+        let key = |row: &Value| {
+            let name = row["name"].as_str().map_or_else(|| row.to_string(), str::to_owned);
+            (row["vhost"].as_str().unwrap_or_default().to_owned(), name)
+        };
+        rows.retain(|row| kind != "queues" || !replaced.contains(&key(row)));
+        let known: BTreeSet<_> = rows.iter().map(key).collect();
+        let later = next.definitions[kind].as_array().into_iter().flatten();
+        rows.extend(later.filter(|row| !known.contains(&key(row))).cloned());
+    }
+    Ok(())
+}

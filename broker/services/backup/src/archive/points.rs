@@ -1,0 +1,224 @@
+//! Each node's part in the restorable point. Nodes gossip their progress, and the controller gossips its conclusions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use warren_archive::Archiver;
+use warren_broker::shard::Shards;
+use warren_bucket::Bucket;
+use warren_bucket::keys::cluster_directory;
+use warren_http_client::model::{ArchiveNodeRow, ArchiveView};
+use warren_membership::{Membership, clock};
+use warren_replication::types::{Process, QueueId};
+use warren_service::Cluster;
+
+use super::controller::{Controller, leaders};
+use super::heads::{Heads, REWRITE_PERIOD};
+use super::{document, rfc3339};
+use crate::save::millis;
+
+/// The longest time between two exchanges of reports.
+const MAX_STEP: Duration = Duration::from_secs(2);
+/// The maximum length of a gossiped text, in characters.
+const MAX_TEXT: usize = 600;
+
+/// The extent to which a node's heads in the bucket cover its queues.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Coverage {
+    /// The random ID under which the process writes its pages, and their number.
+    pub(super) author: u64,
+    pub(super) pages: usize,
+    /// The index of the catalog that the node has compared its heads with.
+    pub(super) applied: u64,
+    /// The first queue that the node should archive according to that catalog, but does not.
+    pub(super) first_uncovered: Option<QueueId>,
+    /// The heads include everything that was confirmed at this time, in milliseconds since 1970.
+    pub(super) current_at: u64,
+}
+
+/// The controller's conclusions. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Verdict {
+    pub(super) term: u64,
+    /// The earliest restorable time, and the restorable point.
+    pub(super) window: Option<(u64, u64)>,
+    pub(super) may_delete_until: u64,
+    pub(super) error: Option<String>,
+    pub(super) conflict: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Report {
+    row: ArchiveNodeRow,
+    coverage: Coverage,
+    verdict: Option<Verdict>,
+}
+
+#[derive(Default)]
+struct Known {
+    own: Report,
+    /// Why this node's heads could not be written.
+    error: Option<String>,
+    nodes: Vec<ArchiveNodeRow>,
+    verdict: Verdict,
+}
+
+/// Maintains the restorable point, and permits the archiver to delete while no copy of the cluster shares the bucket.
+#[derive(Clone)]
+pub struct RestorePoints {
+    pub(super) cluster: Arc<dyn Cluster>,
+    pub(super) membership: Membership,
+    pub(super) archiver: Archiver,
+    known: Arc<Mutex<Known>>,
+}
+
+impl RestorePoints {
+    /// Creates the service; see [`Self::run`].
+    #[must_use]
+    pub fn new(cluster: Arc<dyn Cluster>, membership: Membership, archiver: Archiver) -> Self {
+        Self { cluster, membership, archiver, known: Arc::default() }
+    }
+
+    /// The state of archiving in the cluster, as last gossiped. It involves no request.
+    #[must_use]
+    pub fn view(&self) -> ArchiveView {
+        let known = self.known.lock();
+        let Verdict { window, error, conflict, .. } = known.verdict.clone();
+        ArchiveView {
+            enabled: self.archiver.bucket().is_some(),
+            url: self.archiver.bucket().map(|bucket| bucket.url().to_owned()),
+            cluster: cluster_directory(self.cluster.cluster_number()),
+            restorable_since: window.map(|(since, _)| rfc3339(since)),
+            restorable_at: window.map(|(_, point)| rfc3339(point)),
+            restorable_age_seconds: window.map(|(_, point)| clock::wall().saturating_sub(point) / 1_000),
+            error,
+            conflict,
+            nodes: known.nodes.clone(),
+        }
+    }
+
+    /// Runs until it is dropped. Returns immediately if the node has no bucket.
+    pub async fn run(&self, shards: &Shards) {
+        let Some(bucket) = self.archiver.bucket() else { return };
+        // A node with a lease has joined its cluster.
+        self.cluster.catch_up().await;
+        tokio::join!(self.publish_heads(bucket, shards), self.control(bucket), self.follow());
+    }
+
+    fn step(&self) -> Duration {
+        (self.archiver.settings().interval / 4).min(MAX_STEP)
+    }
+
+    async fn publish_heads(&self, bucket: &Bucket, shards: &Shards) {
+        let interval = millis(self.archiver.settings().interval);
+        let (mut heads, mut coverage) = (Heads::default(), Coverage { author: rand::random(), ..Coverage::default() });
+        let (mut round, mut renewed, mut has_moved) = (0, clock::wall(), true);
+        loop {
+            // Heads are collected more often than written, because a deleted queue takes its progress with it.
+            clock::tick(self.step()).await;
+            let (now, applied) = (clock::wall(), *self.membership.applied().borrow());
+            // The first time precedes the heads, and the second one accounts for queues that were just taken over.
+            let earlier = self.archiver.status().current_at;
+            for queue in self.archiver.take_changed() {
+                has_moved |= heads.update(queue, shards.archive_progress(queue).await, now);
+            }
+            coverage.current_at = earlier.min(self.archiver.status().current_at);
+            if std::mem::replace(&mut round, now / interval) == round {
+                continue;
+            }
+            if std::mem::take(&mut has_moved) || applied != coverage.applied {
+                let (catalog, me) = (self.cluster.catalog(), Some(self.cluster.process()));
+                let uncovered =
+                    leaders(&catalog).filter(|(id, (epoch, leader))| *leader == me && heads.epoch(*id) != Some(*epoch));
+                (coverage.applied, coverage.first_uncovered) = (applied, uncovered.map(|(id, _)| id).min());
+            }
+            if now.abs_diff(renewed) >= REWRITE_PERIOD {
+                heads.renew(self.known.lock().verdict.window.map_or(0, |(since, _)| since));
+                renewed = now;
+            }
+            let history = self.membership.history();
+            let written = heads.write(bucket, self.cluster.cluster_number(), coverage.author, &history).await;
+            self.report(|known| {
+                known.error = written.as_ref().err().map(ToString::to_string);
+                known.own.coverage = written.map_or(known.own.coverage, |pages| Coverage { pages, ..coverage });
+            })
+            .await;
+        }
+    }
+
+    async fn control(&self, bucket: &Bucket) {
+        let mut controller: Option<Controller<'_>> = None;
+        loop {
+            clock::tick(self.archiver.settings().interval).await;
+            // By then, the reports of this interval have usually arrived.
+            tokio::time::sleep(2 * self.step()).await;
+            let term = self.leading_term();
+            controller.take_if(|controller| Some(controller.term()) != term);
+            let Some(term) = term else { continue };
+            let mut verdict = controller.get_or_insert_with(|| Controller::new(self, bucket, term)).round().await;
+            (verdict.error, verdict.conflict) = (verdict.error.map(shorten), verdict.conflict.map(shorten));
+            self.report(|known| known.own.verdict = Some(verdict)).await;
+        }
+    }
+
+    /// Exchanges reports. It never waits for the bucket, so the view stays current during an outage.
+    async fn follow(&self) {
+        loop {
+            self.report(|_| {}).await;
+            let (reports, live) = (self.reports().await, self.cluster.live());
+            let alive = reports.iter().filter(|(process, _)| live.contains(process));
+            let mut nodes: Vec<_> = alive.map(|(_, report)| report.row.clone()).collect();
+            nodes.sort_by(|a, b| a.name.cmp(&b.name));
+            let newest = reports.into_values().filter_map(|report| report.verdict).max_by_key(|verdict| verdict.term);
+            let until = {
+                let mut known = self.known.lock();
+                if let Some(verdict) = newest.filter(|verdict| verdict.term >= known.verdict.term) {
+                    known.verdict = Verdict { window: verdict.window.or(known.verdict.window), ..verdict };
+                }
+                known.nodes = nodes;
+                known.verdict.may_delete_until
+            };
+            self.archiver.allow_deletion(Duration::from_millis(until.saturating_sub(clock::wall())));
+            clock::tick(self.step()).await;
+        }
+    }
+
+    /// Changes this node's report, and gossips it.
+    async fn report(&self, change: impl FnOnce(&mut Known)) {
+        let status = self.archiver.status();
+        let report = {
+            let mut known = self.known.lock();
+            change(&mut known);
+            known.own.row = ArchiveNodeRow {
+                name: self.cluster.name().to_owned(),
+                queues: status.queues,
+                unarchived_bytes: status.unarchived_bytes,
+                error: status.error.or_else(|| known.error.clone()).map(shorten),
+            };
+            document::to_json(&known.own)
+        };
+        self.membership.set_archive_report(report).await;
+    }
+
+    async fn reports(&self) -> BTreeMap<Process, Report> {
+        let reports = self.membership.archive_reports().await.into_iter();
+        reports.filter_map(|(process, report)| Some((process, serde_json::from_str(&report).ok()?))).collect()
+    }
+
+    pub(super) async fn coverages(&self) -> BTreeMap<Process, Coverage> {
+        self.reports().await.into_iter().map(|(process, report)| (process, report.coverage)).collect()
+    }
+
+    /// The term in which this node is the controller, if it is.
+    pub(super) fn leading_term(&self) -> Option<u64> {
+        self.membership.quorum().filter(|quorum| quorum.leader == self.cluster.process().node).map(|quorum| quorum.term)
+    }
+}
+
+fn shorten(text: String) -> String {
+    text.chars().take(MAX_TEXT).collect()
+}

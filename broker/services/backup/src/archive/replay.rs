@@ -1,0 +1,168 @@
+//! Derives the state that a queue had at a past time.
+//!
+//! A consumer that moves a message publishes it before it acknowledges it, but two clocks stamp these entries. Settles
+//! and consumer offsets therefore apply only up to [`CLOCK_MARGIN`] before the time, so that at least one queue has it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use warren_bucket::keys::CheckpointKey;
+use warren_bucket::{Bucket, BucketError};
+use warren_replication::archive::{Replay, Run};
+use warren_replication::notes::Note;
+use warren_replication::record::{Entry, Record};
+use warren_replication::types::{Index, QueueId};
+
+use super::contents::QueueRequest;
+use super::heads::Head;
+use super::{ArchiveError, CLOCK_MARGIN, rfc3339, unless_lost};
+
+/// The size of one read, in bytes.
+const READ_BYTES: usize = 1 << 20;
+
+/// Reads archived entries in order. It continues after lost objects, and remembers the first of them.
+pub(super) struct Entries<'a> {
+    bucket: &'a Bucket,
+    queue: QueueId,
+    runs: &'a [Run],
+    next: Index,
+    last: Index,
+    read: std::vec::IntoIter<Bytes>,
+    pub(super) damage: Option<String>,
+}
+
+impl<'a> Entries<'a> {
+    pub(super) fn new(bucket: &'a Bucket, queue: QueueId, runs: &'a [Run], first: Index, last: Index) -> Self {
+        let last = last.min(Index(u64::MAX - 1));
+        Self { bucket, queue, runs, next: first, last, read: Vec::new().into_iter(), damage: None }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<(Index, Bytes)>, BucketError> {
+        while self.next <= self.last {
+            if let Some(entry) = self.read.next() {
+                self.next = self.next.next();
+                return Ok(Some((self.next.before(), entry)));
+            }
+            let Some(&run) = self.runs.iter().find(|run| run.last >= self.next) else { break };
+            if self.next < run.first {
+                self.next = run.first;
+                continue;
+            }
+            let read = self.bucket.read_entries(self.queue, run, self.next, READ_BYTES).await;
+            if let Some(read) = unless_lost(read, |error| _ = self.damage.get_or_insert(error))? {
+                self.read = read.into_iter();
+                continue;
+            }
+            let last_lost = match self.bucket.objects(self.queue, run.writer, self.next, 1).await?.first() {
+                Some(object) if object.first > self.next => object.first.before(),
+                Some(object) => object.last,
+                None => run.last,
+            };
+            self.next = last_lost.min(run.last).min(self.last).next();
+        }
+        Ok(None)
+    }
+}
+
+/// A queue's past state.
+#[derive(Default)]
+pub(super) struct Past {
+    pub(super) replay: Replay,
+    /// No earlier entry has a live message.
+    pub(super) needed: Index,
+    /// Set if later changes up to the requested time may be missing.
+    pub(super) ends_at: Option<u64>,
+    pub(super) damage: Option<String>,
+}
+
+pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
+    let &QueueRequest { queue, time, complete_at, .. } = request;
+    let mut past = start(bucket, request, head).await?;
+    let applied = past.replay.state().applied().index;
+    let last = reach(head, applied);
+    let mut entries = Entries::new(bucket, queue, &head.runs, applied.next(), last);
+    while let Some((index, entry)) = entries.next().await? {
+        let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {queue} ({error})"));
+        let mut entry = Entry::decode(&entry).map_err(damaged)?;
+        if entry.time > time {
+            // An unclean election may have dropped entries from before the time.
+            let ends_at = entry.is_unclean_start().then(|| past.replay.state().time());
+            return Ok(Past { ends_at, damage: entries.damage, ..past });
+        }
+        // Copied messages keep their original times, so an entry may be later than it says.
+        if entry.time.max(past.replay.state().time()) > time.saturating_sub(CLOCK_MARGIN) {
+            entry.records.retain(|it| !matches!(it, Record::Settle { .. } | Record::Note(Note::Position { .. })));
+        }
+        past.replay.apply(&entry);
+    }
+    let end = past.replay.state().time().max(if last < head.end { 0 } else { complete_at });
+    Ok(Past { ends_at: (end < time).then_some(end), damage: entries.damage, ..past })
+}
+
+/// The last entry that follows this one without a gap.
+fn reach(head: &Head, from: Index) -> Index {
+    head.runs.iter().fold(from, |last, run| if run.first.before() <= last { last.max(run.last) } else { last })
+}
+
+/// The state to replay from: the newest one before the margin, or else the oldest one within it.
+async fn start(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
+    let &QueueRequest { cluster, queue, time, .. } = request;
+    if head.end == Index(0) && head.checkpoint.is_none_or(|checkpoint| checkpoint.time > time) {
+        return Ok(Past::default());
+    }
+    let mut keys = checkpoints(bucket, cluster, queue, head).await?;
+    // A replay cannot cross a gap, so it must start after the last one before the time.
+    let passed = keys.iter().map(|key| key.checkpoint).filter(|it| it.time <= time).map(|it| it.at.index).max();
+    let is_connected = |from| reach(head, from) >= passed.unwrap_or(Index(1)).min(head.end);
+    keys.retain(|key| is_connected(key.checkpoint.at.index));
+    let (mut before, mut after): (Vec<_>, Vec<_>) =
+        keys.into_iter().partition(|key| key.checkpoint.time <= time.saturating_sub(CLOCK_MARGIN));
+    before.sort_by_key(|key| Reverse(key.checkpoint.at));
+    after.sort_by_key(|key| key.checkpoint.at);
+    let mut reason = None;
+    for key in before {
+        if let Some(past) = unless_lost(load(bucket, &key).await, |error| reason = Some(error))? {
+            return Ok(past);
+        }
+    }
+    if head.end > Index(0) && is_connected(Index(0)) {
+        return Ok(Past::default());
+    }
+    if let Some(key) = after.first() {
+        let past = load(bucket, key).await?;
+        if key.checkpoint.time.min(past.replay.state().time()) <= time {
+            return Ok(Past { damage: reason, ..past });
+        }
+        reason.get_or_insert_with(|| format!("its archive begins at {}", rfc3339(key.checkpoint.time)));
+    }
+    Err(ArchiveError::NotRestorable(reason.unwrap_or_else(|| "the bucket has no checkpoint of it".to_owned())))
+}
+
+/// The checkpoints that the head vouches for. A writer's others may be of a log that has continued differently.
+async fn checkpoints(
+    bucket: &Bucket,
+    cluster: u64,
+    queue: QueueId,
+    head: &Head,
+) -> Result<Vec<CheckpointKey>, BucketError> {
+    let mut writers: BTreeSet<_> = head.runs.iter().map(|run| run.writer).collect();
+    writers.extend(bucket.writers(cluster, queue).await?);
+    let mut keys = Vec::new();
+    for writer in writers {
+        for key in bucket.checkpoints(queue, writer).await? {
+            let at = key.checkpoint.at.index;
+            let has_uploaded = head.runs.iter().any(|run| run.writer == writer && at <= run.last);
+            if has_uploaded || head.checkpoint == Some(key.checkpoint) {
+                keys.push(key);
+            }
+        }
+    }
+    Ok(keys)
+}
+
+async fn load(bucket: &Bucket, key: &CheckpointKey) -> Result<Past, BucketError> {
+    let replay = Replay::new(key.queue, &bucket.get_checkpoint(key).await?);
+    let replay = replay.map_err(|error| BucketError::Damaged(format!("{key} ({error})")))?;
+    Ok(Past { replay, needed: key.checkpoint.needed, ..Past::default() })
+}
