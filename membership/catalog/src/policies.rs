@@ -341,9 +341,8 @@ impl State {
         self.regroup(changes);
     }
 
-    /// Reports the queues whose rules may have changed although their plan is the same. Maximum
-    /// age, tracing, retry delays, the dead-letter strategy, message groups, partitions, archiving and de-duplicating
-    /// exchanges are not part of the plan.
+    /// Reports the queues whose rules may have changed although their plan is the same. Every setting that a queue's rules
+    /// take from a policy, and that is not part of the plan, must be compared here.
     fn report_rule_changes(&self, before: &Policies, changes: &mut Vec<Change>) {
         let deduplicates = |queue: &Queue| self.vhost(&queue.vhost).is_ok_and(|vhost| !vhost.deduplicating.is_empty());
         for (id, queue) in &self.queues {
@@ -352,9 +351,10 @@ impl State {
             let pauses = before.delayed_retry(queue) != self.policies.delayed_retry(queue);
             let keeps = before.keeps_dead_letters(queue) != self.policies.keeps_dead_letters(queue);
             let distributes = before.distribution(queue) != self.policies.distribution(queue);
+            let holds = before.disconnected_timeout(queue) != self.policies.disconnected_timeout(queue);
             // Other keys of its policy decide whether an archived queue stays local.
             let archives = before.archiving(queue).is_some() || self.policies.archiving(queue).is_some();
-            if aged || traced || pauses || keeps || distributes || archives || deduplicates(queue) {
+            if aged || traced || pauses || keeps || distributes || holds || archives || deduplicates(queue) {
                 changes.push(Change::Queue(*id));
             }
         }

@@ -301,3 +301,14 @@ fn topology_rules_grow_quorum_queues_and_apply_from_version_nine() {
     let new = world.declare(quorum("new"));
     assert_eq!([old, new, classic].map(|id| world.queue(id).target.len()), [5, 5, 3]);
 }
+
+#[test]
+fn a_changed_disconnected_timeout_reaches_existing_queues() {
+    let mut world = World::of(3);
+    world.ok(Command::RaiseVersion { to: 10 });
+    let plain = policy("p", "", 0, Replicas::All, MinInSync::Majority);
+    apply(&mut world, 1, vec![plain.clone()]);
+    let id = world.declare(durable("q"));
+    apply(&mut world, 2, vec![Policy { disconnected_timeout: Some(5), ..plain }]);
+    assert!(world.changes.contains(&Change::Queue(id)));
+}
