@@ -87,7 +87,7 @@ impl Replicas for Empty {
         Box::pin(async { queues.iter().map(|_| None).collect() })
     }
 
-    fn read_live(&self, _: QueueId, _: &Contents, _: u64, _: &mut usize) -> (Vec<Saved>, bool) {
+    fn read_live(&self, _: QueueId, _: &Contents, _: u64, _: &mut usize, _: std::time::Instant) -> (Vec<Saved>, bool) {
         (Vec::new(), true)
     }
 
