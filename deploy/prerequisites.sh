@@ -153,6 +153,9 @@ rust)
     need redis-server redis-server
     need mariadb-install-db mariadb-server
     ;;
+valgrind)
+    need valgrind valgrind
+    ;;
 deny)
     need cargo-deny cargo-deny
     ;;
