@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 use warren_bucket::{Bucket, BucketError};
-use warren_replication::archive::{Archive, Change};
+use warren_replication::archive::{Archive, Change, Run};
 use warren_replication::types::{Index, QueueId};
 use warren_shard::step::ArchiveProgress;
 
@@ -32,7 +32,7 @@ pub(crate) enum Failure {
     NotCommitted,
     #[error("entry {0} cannot be read from the local log")]
     Unreadable(Index),
-    #[error("the bucket has none of the objects in {0}; mount or copy the bucket that they were written to")]
+    #[error("the bucket has none of the objects in {0}; use their bucket, or purge the queue if they are lost")]
     OtherBucket(String),
 }
 
@@ -129,11 +129,18 @@ impl<H: Host> Job<H> {
         let runs = progress.archive.as_ref().map_or(&[][..], |archive| &archive.runs);
         if let Some(cluster) = runs.last().map(|run| run.writer.cluster) {
             let writers = self.context.bucket.writers(cluster, self.queue).await?;
-            if !runs.iter().any(|run| writers.contains(&run.writer)) {
+            if !runs.iter().any(|run| writers.contains(&run.writer)) && self.has_live_messages_in(runs).await? {
                 return Err(Failure::OtherBucket(warren_bucket::keys::queue_directory(cluster, self.queue)));
             }
         }
         self.leadership.is_bucket_checked = true;
         Ok(())
+    }
+
+    async fn has_live_messages_in(&self, runs: &[Run]) -> Result<bool, Failure> {
+        let _unreserved = self.context.unreserved_checkpoints.acquire().await;
+        let taken = self.context.host.checkpoint(self.queue, self.leadership.epoch).await;
+        let (checkpoint, _) = taken.ok_or(Failure::Interrupted)?;
+        Ok(runs.last().is_some_and(|run| checkpoint.needed <= run.last))
     }
 }

@@ -225,6 +225,11 @@ async fn nothing_is_uploaded_to_the_wrong_bucket() {
     pass(30).await;
     assert!(restarted.archiver.status().error.unwrap().contains("has none of the objects"));
     assert_eq!(restarted.objects(QUEUE).await, (vec![], vec![]));
+
+    restarted.node.change(QUEUE, Log::purge);
+    pass(60).await;
+    assert_eq!(restarted.archiver.status().error, None, "no message depends on the missing objects");
+    assert!(!restarted.objects(QUEUE).await.0.is_empty());
 }
 
 #[test]
