@@ -1,5 +1,5 @@
 //! The output buffer of protocol encoders. Large payloads stay in their own buffers, and reach the socket by vectored
-//! writes.
+//! writes. Encoders also get their checksum here.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -8,6 +8,14 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// A payload of at least this many bytes is cheaper to share than to copy.
 pub const SHARE_FROM: usize = 16 << 10;
+
+/// The CRC-32C of the bytes, for crates that the release profile does not optimize. `crc_fast` would be inlined there,
+/// and be many times slower.
+#[inline(never)]
+#[must_use]
+pub fn crc32c(bytes: &[u8]) -> u32 {
+    crc_fast::crc32_iscsi(bytes)
+}
 
 /// Bytes that wait to be written. It is a [`Buf`], so `write_buf` uses vectored writes.
 #[derive(Debug, Default)]

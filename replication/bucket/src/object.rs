@@ -11,7 +11,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
-use crc_fast::crc32_iscsi;
+use warren_buffer::crc32c;
 use warren_replication::archive::{Change, WriterId};
 use warren_replication::record::{self, RecordError};
 use warren_replication::types::{Index, Position, QueueId};
@@ -107,7 +107,7 @@ impl ObjectBuilder {
             let block = std::mem::take(&mut self.block).into_boxed_slice();
             self.header.put_u32_le(std::mem::take(&mut self.block_entries));
             self.header.put_u32_le(block.len() as u32);
-            self.header.put_u32_le(crc32_iscsi(&block));
+            self.header.put_u32_le(crc32c(&block));
             self.object.parts.push(block.into());
         }
     }
@@ -117,7 +117,7 @@ impl ObjectBuilder {
     pub fn finish(mut self) -> Option<Object> {
         self.end_block();
         let Self { mut object, header, .. } = self;
-        (object.key.header_len, object.key.checksum) = (header.len() as u64, crc32_iscsi(&header));
+        (object.key.header_len, object.key.checksum) = (header.len() as u64, crc32c(&header));
         object.parts.insert(0, header.into());
         (object.bytes > 0).then_some(object)
     }
@@ -141,7 +141,7 @@ pub(crate) struct Block {
 impl Block {
     /// Decodes a header; `None` if it does not match the key.
     pub(crate) fn table(key: &EntriesKey, header: &[u8]) -> Option<Vec<Self>> {
-        let rows = header.strip_prefix(&identity(key)[..]).filter(|_| crc32_iscsi(header) == key.checksum)?;
+        let rows = header.strip_prefix(&identity(key)[..]).filter(|_| crc32c(header) == key.checksum)?;
         let (mut index, mut position, mut blocks) = (key.first, key.header_len, Vec::new());
         for row in rows.as_chunks::<ROW_BYTES>().0 {
             let mut row = &row[..];
@@ -157,7 +157,7 @@ impl Block {
     /// Takes this block from the start of `bytes`; `None` if it is damaged.
     pub(crate) fn take(&self, bytes: &mut Bytes) -> Option<Bytes> {
         let len = usize::try_from(self.bytes.end - self.bytes.start).ok()?;
-        (crc32_iscsi(bytes.get(..len)?) == self.checksum).then(|| bytes.split_to(len))
+        (crc32c(bytes.get(..len)?) == self.checksum).then(|| bytes.split_to(len))
     }
 }
 

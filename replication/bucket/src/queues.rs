@@ -1,7 +1,7 @@
 //! Writes and lists the objects of queues. Listings ignore keys that Warren did not create.
 
 use bytes::Bytes;
-use crc_fast::crc32_iscsi;
+use warren_buffer::crc32c;
 use warren_replication::archive::{ArchivedCheckpoint, WriterId};
 use warren_replication::types::{Index, QueueId};
 
@@ -86,5 +86,5 @@ impl Bucket {
 }
 
 async fn checksum(contents: Bytes) -> Result<u32, BucketError> {
-    blocking(move || crc32_iscsi(&contents)).await
+    blocking(move || crc32c(&contents)).await
 }

@@ -233,5 +233,5 @@ fn checksum(delivery: &Delivery) -> u32 {
     let own = builder.headers.iter().flat_map(|all| all.iter().filter(|(name, _)| !name.starts_with(b"x-")));
     let headers = Some(own.collect());
     let properties = PropertiesBuilder { headers, ..builder }.encode();
-    crc_fast::crc32_iscsi(&delivery.body) ^ crc_fast::crc32_iscsi(&properties).rotate_left(1)
+    warren_buffer::crc32c(&delivery.body) ^ warren_buffer::crc32c(&properties).rotate_left(1)
 }

@@ -142,7 +142,7 @@ fn seal_at(mut batch: Vec<u8>, compression: Compression, level: i32) -> Batch {
 }
 
 fn with_checksum(mut batch: Vec<u8>) -> Batch {
-    let checksum = crc_fast::crc32_iscsi(&batch[at::ATTRIBUTES..]);
+    let checksum = warren_buffer::crc32c(&batch[at::ATTRIBUTES..]);
     set(&mut batch, at::CRC, checksum.to_be_bytes());
     Batch(batch.into())
 }

@@ -9,7 +9,7 @@ impl Batch {
     /// # Errors
     /// The checksum does not match.
     pub fn check_crc(&self) -> Result<(), BatchError> {
-        let is_intact = crc_fast::crc32_iscsi(&self.0[at::ATTRIBUTES..]) == u32::from_be_bytes(self.field(at::CRC));
+        let is_intact = warren_buffer::crc32c(&self.0[at::ATTRIBUTES..]) == u32::from_be_bytes(self.field(at::CRC));
         if is_intact { Ok(()) } else { Err(BatchError::Corrupt("the checksum does not match")) }
     }
 
@@ -34,7 +34,7 @@ impl Batch {
         let mut batch = self.0.to_vec();
         batch[at::PRODUCER_ID..at::COUNT].fill(0xff);
         batch[at::ATTRIBUTES + 1] &= !TRANSACTIONAL;
-        let checksum = crc_fast::crc32_iscsi(&batch[at::ATTRIBUTES..]);
+        let checksum = warren_buffer::crc32c(&batch[at::ATTRIBUTES..]);
         batch[at::CRC..at::ATTRIBUTES].copy_from_slice(&checksum.to_be_bytes());
         Ok(Self(batch.into()))
     }

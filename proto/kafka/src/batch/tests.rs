@@ -46,7 +46,7 @@ fn compaction_keeps_offsets_and_the_producer() {
     for codec in Compression::ALL {
         let batch = sample(codec).retain(|record| record.offset_delta == 1).unwrap().unwrap();
         assert_eq!((batch.count(), batch.last_offset_delta(), batch.producer_id()), (1, 2, 7));
-        assert_eq!(crc_fast::crc32_iscsi(&batch.0[at::ATTRIBUTES..]).to_be_bytes(), batch.field(at::CRC));
+        assert_eq!(warren_buffer::crc32c(&batch.0[at::ATTRIBUTES..]).to_be_bytes(), batch.field(at::CRC));
         let set = Batch::parse(batch.0).unwrap().records().unwrap();
         let left: Vec<_> =
             set.iter().map(Result::unwrap).map(|record| (record.offset_delta, record.timestamp)).collect();
@@ -83,7 +83,7 @@ fn a_higher_level_makes_a_batch_smaller() {
 fn the_log_append_time_replaces_all_timestamps_and_survives_compaction() {
     for codec in Compression::ALL {
         let stamped = sample(codec).with_log_append_time(77);
-        assert_eq!(crc_fast::crc32_iscsi(&stamped.0[at::ATTRIBUTES..]).to_be_bytes(), stamped.field(at::CRC));
+        assert_eq!(warren_buffer::crc32c(&stamped.0[at::ATTRIBUTES..]).to_be_bytes(), stamped.field(at::CRC));
         let compacted = stamped.retain(|record| record.offset_delta > 0).unwrap().unwrap();
         let times = |batch: &Batch| batch.records().unwrap().iter().map(|it| it.unwrap().timestamp).collect::<Vec<_>>();
         assert_eq!((times(&stamped), times(&compacted)), (vec![77; 3], vec![77; 2]));
@@ -120,7 +120,7 @@ fn mutated_batches_never_panic_and_valid_ones_can_be_rewritten() {
             let position = random.random_range(0..bytes.len());
             bytes[position] = random.random();
         }
-        let checksum = crc_fast::crc32_iscsi(&bytes[at::ATTRIBUTES..]);
+        let checksum = warren_buffer::crc32c(&bytes[at::ATTRIBUTES..]);
         bytes[at::CRC..at::ATTRIBUTES].copy_from_slice(&checksum.to_be_bytes());
         if let Ok(batch) = Batch::parse(bytes.into())
             && batch.validate().is_ok()

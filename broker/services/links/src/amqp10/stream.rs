@@ -36,5 +36,5 @@ pub(crate) fn refuses_offset(error: &LinkError) -> bool {
 pub(super) fn identify(message: &[u8]) -> Option<(u64, u32)> {
     let sections = Sections::parse(message).ok()?;
     let offset = u64::try_from(sections.annotations.get(STREAM_OFFSET)?.as_i64()?).ok()?;
-    Some((offset, crc_fast::crc32_iscsi(sections.bare)))
+    Some((offset, warren_buffer::crc32c(sections.bare)))
 }
