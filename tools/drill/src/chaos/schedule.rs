@@ -226,7 +226,7 @@ impl Schedule {
             ("node.shards", &["1", "2", "3"]),
             ("balancing.retain-moved", &["0s", "5s"]),
             ("archive.object-size", &["32KiB", "64KiB", "1MiB"]),
-            ("archive.restore-window", &["2m", "7d"]),
+            ("archive.restore-window", &["1m", "7d"]),
         ];
         let pick = |(key, values): (&str, &[&str])| Some((key.to_owned(), (*values.choose(random)?).to_owned()));
         let settings =

@@ -56,6 +56,8 @@ pub(super) struct Bucket {
     objects: BTreeMap<String, Object>,
     /// The newest one is first, and takes precedence.
     faults: Vec<OpenFault>,
+    /// Whether writes and deletions are refused.
+    pub(super) is_read_only: bool,
     /// The keys of all objects that were ever lost or damaged.
     pub(super) victims: Vec<String>,
     /// The key of an object with entries that was written with two contents.

@@ -44,7 +44,7 @@ impl Site {
 }
 
 impl Run<'_> {
-    /// Restores a random time of a settled cluster. The check follows later, because the restore window may be short.
+    /// Restores a random time of a settled cluster. The check must wait until the flows are drained.
     pub(in crate::chaos) fn restore_archive(&self) -> Result<Option<Restore>, DrillError> {
         let Some(archive) = &self.archive else { return Ok(None) };
         let flows: Vec<_> = self.flows.iter().filter_map(|running| restored(&running.flow)).collect();
@@ -55,9 +55,10 @@ impl Run<'_> {
         let first = archive.unambiguous_since.unwrap_or_else(now) + skew + SETTLE_MARGIN;
         let last = now().max(first);
         let (cluster, since) = self.chaos.await_value("the restorable point", || source.restorable(last))?;
-        // The other half of the window is the time that the restore may take.
-        let half_window = source.node(0).config.archive.restore_window.get().as_millis() as u64 / 2;
-        let first = first.max(since).max(now().saturating_sub(half_window)).min(last);
+        // This stops the window, so even its oldest time remains valid during a slow restore.
+        archive.bucket.lock().is_read_only = true;
+        let window = source.node(0).config.archive.restore_window.get().as_millis() as u64;
+        let first = first.max(since).max((now() + skew).saturating_sub(window)).min(last);
         let at = StdRng::seed_from_u64(self.schedule.seed.into()).random_range(first..=last);
         let time = rfc3339(at);
         for flow in &flows {
@@ -65,6 +66,7 @@ impl Run<'_> {
             let scope = ["--vhost", flow.vhost, "--queue", &flow.name];
             site.run(&[&restore[..], &scope].concat()).map_err(DrillError::Violation)?;
         }
+        archive.bucket.lock().is_read_only = false;
         let moment = Moment { settled: at - skew - SETTLE_MARGIN, earliest: at - skew, latest: at + skew };
         Ok(Some(Restore { site, time, moment }))
     }

@@ -70,6 +70,7 @@ fn respond(head: &Parts, body: &[u8], bucket: &mut Bucket) -> Reply {
         form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
     match (&head.method, key) {
         _ if name != NAME => error(StatusCode::NOT_FOUND, "NoSuchBucket"),
+        _ if bucket.is_read_only && !head.method.is_safe() => fail(Failure::Error),
         (&Method::GET, "") => reply(StatusCode::OK, list(bucket, &query)),
         (&Method::POST, "") if query.contains_key("delete") => {
             let (request, mut deleted) = (String::from_utf8_lossy(body), String::new());

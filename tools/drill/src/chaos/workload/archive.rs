@@ -34,6 +34,8 @@ pub(super) fn flows() -> Vec<Flow> {
 /// The flow that reads a restored copy of this flow's queue. `None` unless the ledger determines the queue's contents.
 pub(in crate::chaos) fn restored(flow: &Flow) -> Option<Flow> {
     let session = match flow.name.split('-').next()? {
+        // The policies apply only to the default virtual host.
+        _ if flow.vhost != "/" => return None,
         _ if flow.listener != "amqp" || flow.guarantees.keys > 1 => return None,
         "idle" | "queue" | "plain" | "quorum" | "large" => CONSUME,
         "stream" => READ_STREAM,
