@@ -164,31 +164,38 @@ impl Coordinator {
         let mut suspects = HashSet::new();
         loop {
             sleep(ORPHAN_INTERVAL).await;
-            let mut unknown = HashSet::new();
+            let mut unknown = HashMap::new();
             for vhost in self.cluster.vhosts() {
                 unknown.extend(self.unlisted_transactions(&vhost).await.unwrap_or_default());
             }
-            for (stream, OpenTransaction { producer, .. }) in unknown.intersection(&suspects) {
+            for ((stream, OpenTransaction { producer, .. }), number) in
+                unknown.iter().filter(|it| suspects.contains(it.0))
+            {
                 tracing::warn!(%stream, producer = producer.id, "aborting a Kafka transaction without a coordinator");
                 // The next pass repeats a failed attempt.
-                _ = self.cluster.end(*stream, *producer, u64::MAX, false).await;
+                _ = self.cluster.end(*stream, *producer, *number, false).await;
             }
-            suspects = unknown;
+            suspects = unknown.into_keys().collect();
         }
     }
 
-    /// The open transactions in the streams that this node leads, if no record lists them. Streams that are
-    /// unavailable are skipped.
-    async fn unlisted_transactions(&self, vhost: &str) -> Result<Vec<(QueueId, OpenTransaction)>, ErrorCode> {
+    /// The open transactions in the streams that this node leads, if no record lists them, each with the number for
+    /// a marker that spares its producer's later transactions. Streams that are unavailable are skipped.
+    async fn unlisted_transactions(&self, vhost: &str) -> Result<HashMap<(QueueId, OpenTransaction), u64>, ErrorCode> {
         let streams = self.cluster.led_streams(vhost);
         let found = concurrently(streams.iter().map(|stream| self.cluster.open_transactions(*stream)).collect()).await;
         let in_stream =
             |(stream, open): (QueueId, Result<Vec<_>, _>)| open.into_iter().flatten().map(move |it| (stream, it));
-        let mut open: Vec<(QueueId, OpenTransaction)> = streams.into_iter().zip(found).flat_map(in_stream).collect();
+        let open: Vec<(QueueId, OpenTransaction)> = streams.into_iter().zip(found).flat_map(in_stream).collect();
         // Read second: a transaction is in its record before it is in any stream.
         let known = if open.is_empty() { Vec::new() } else { self.transactions(vhost).await? };
-        let listed: HashSet<i64> = known.iter().flat_map(|(_, state)| state.unfinished_producers()).collect();
-        open.retain(|(_, open)| !listed.contains(&open.producer.id));
-        Ok(open)
+        let records: HashMap<i64, &Transaction> =
+            known.iter().flat_map(|(_, state)| state.unfinished_producers().map(move |id| (id, state))).collect();
+        let unlisted = |(stream, open): (QueueId, OpenTransaction)| {
+            let number =
+                records.get(&open.producer.id).map_or(Some(u64::MAX), |record| record.last_ended_in(stream))?;
+            Some(((stream, open), number))
+        };
+        Ok(open.into_iter().filter_map(unlisted).collect())
     }
 }

@@ -75,6 +75,19 @@ async fn transactions_that_time_out_or_lose_their_record_are_aborted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restored_transaction_of_a_known_producer_is_aborted_without_fencing_it() {
+    let (node, [coordinator, _]) = start(0);
+    let ([original, restored], handle) = (STREAMS, coordinator.transaction("/", "t"));
+    let producer = handle.init(None, TIMEOUT).await.unwrap();
+    handle.add_partitions(producer, &[original]).await.unwrap();
+    handle.end(producer, true, false).await.unwrap();
+    coordinator.cluster.begin(restored, producer, 1).await.unwrap();
+    sleep(Duration::from_secs(130)).await;
+    assert_eq!(node.with(restored, |stream| stream.open_transactions()), []);
+    assert_eq!(handle.add_partitions(producer, &[restored]).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deposed_coordinator_does_not_end_the_next_transaction_of_the_same_epoch() {
     let (node, [first, second]) = start(0);
     let (frozen, current) = (first.transaction("/", "t").as_coordinator().unwrap(), second.transaction("/", "t"));

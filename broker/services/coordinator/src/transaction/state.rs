@@ -191,6 +191,12 @@ impl Transaction {
         ending.into_iter().chain([self.producer.id])
     }
 
+    /// The number of the last transaction that can no longer reach a stream; `None` if the unfinished one includes it.
+    pub(crate) fn last_ended_in(&self, stream: QueueId) -> Option<u64> {
+        let number = self.number.saturating_sub((self.phase == Phase::Ongoing).into());
+        (!self.streams.contains(&stream)).then_some(number)
+    }
+
     fn check(&self, producer: Producer) -> Result<(), ErrorCode> {
         if producer.id != self.producer.id && Some(producer) != self.previous {
             Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
