@@ -25,7 +25,7 @@ const IO_CRATES: [&str; 3] = ["replication/bucket", "replication/peer", "replica
 /// The pure crates in other directories.
 const OTHER_PURE_CRATES: [&str; 3] = ["membership/catalog", "broker/engine/queue", "broker/engine/shard"];
 /// The crates in `proto/` that belong to no wire protocol.
-const NEUTRAL_CRATES: [&str; 3] = ["proto/fields", "proto/message", "proto/selector"];
+const NEUTRAL_CRATES: [&str; 4] = ["proto/buffer", "proto/fields", "proto/message", "proto/selector"];
 /// The crates of the engine that handle the messages of all protocols, through `proto/convert`.
 const SHARED_BY_PROTOCOLS: [&str; 2] = ["broker/engine/broker", "broker/engine/client-layer"];
 /// The permitted uses of a foreign codec. The HTTP API defines its messages as AMQP 0-9-1 properties, and the broker
