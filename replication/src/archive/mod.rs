@@ -66,7 +66,7 @@ pub struct Archive {
     pub runs: Vec<Run>,
     /// The last archived entry.
     pub end: Index,
-    /// The time of that entry, in milliseconds since 1970.
+    /// The time of that entry, in milliseconds since 1970; 0 after [`Change::Rewind`].
     pub time: u64,
     /// The size of all entries that were ever uploaded, in bytes.
     pub uploaded_bytes: u64,
@@ -101,12 +101,15 @@ pub enum Change {
     },
     /// A checkpoint is in the bucket, and was read back and verified.
     Checkpointed(ArchivedCheckpoint),
-    /// Only applies the limit on local bytes, as every other change does too.
+    /// Only applies the limit on local bytes, as the other changes do too.
     Offload,
     /// No restore starts before this checkpoint any more.
     Expire(ArchivedCheckpoint),
     /// The objects of the expired entries up to this one have been deleted.
     Swept(Index),
+    /// The bucket lacks recorded objects. Forgets the checkpoint and the entries that are neither offloaded nor
+    /// expired, so that they are uploaded again. It offloads nothing.
+    Rewind,
 }
 
 impl Archive {
@@ -157,6 +160,17 @@ impl Archive {
         if let Some(run) = self.runs.first_mut() {
             run.first = run.first.max(through.next());
         }
+    }
+
+    /// Applies [`Change::Rewind`] at this commit index.
+    pub(crate) fn rewind(&mut self, commit: Index) {
+        let end = self.offloaded.max(self.expired);
+        self.runs.retain(|run| run.first <= end);
+        if let Some(run) = self.runs.last_mut() {
+            run.last = run.last.min(end);
+        }
+        (self.end, self.time, self.checkpoint, self.changed) = (end, 0, None, commit);
+        self.local.clear();
     }
 
     /// The last entry to offload so that at most `max_bytes` of archived entries stay local. It is within `allowed`.

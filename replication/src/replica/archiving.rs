@@ -138,6 +138,7 @@ impl Replica {
                 archive.expire(needed.before().min(archive.end));
             }
             Change::Swept(through) => archive.swept = archive.swept.max(through.min(archive.expired)),
+            Change::Rewind => archive.rewind(self.commit()),
         }
         Some(archive)
     }

@@ -81,6 +81,20 @@ fn the_base_of_the_store_never_moves_back() {
 }
 
 #[test]
+fn a_rewind_keeps_the_local_entries_until_they_are_uploaded_again() {
+    let mut leader = archiving();
+    change(&mut leader, &uploaded(1, at(1, 3)), Some(0));
+    change(&mut leader, &uploaded(4, at(1, 6)), None);
+    assert!(leader.replica.can_offload(0) && !leader.replica.has_unarchived_changes());
+    change(&mut leader, &Change::Rewind, Some(0));
+    change(&mut leader, &Change::Offload, Some(0));
+    assert_eq!((leader.replica.offloaded(), leader.replica.unarchived().start), (Index(2)..Index(4), Index(4)));
+    assert!(leader.replica.archive().is_some_and(|archive| archive.run_of(Index(4)).is_none()));
+    assert!(leader.replica.has_unarchived_changes());
+    assert_eq!(released(&change(&mut leader, &uploaded(4, at(1, 9)), Some(0))), Some(9));
+}
+
+#[test]
 fn turning_archiving_off_releases_the_retained_entries() {
     let mut leader = archiving();
     settle(&mut leader, &[0, 1, 2]);

@@ -116,7 +116,7 @@ impl World {
                 bucket.entries.retain(|(of, _, index), _| *of != queue || *index > through);
                 counts.deleted += (before - bucket.entries.len()) as u64;
             }
-            Change::Offload | Change::Expire(_) => {}
+            Change::Offload | Change::Expire(_) | Change::Rewind => {}
         }
         if !self.is_bucket_down() && (self.calm || self.rng.percent(90)) {
             self.mail(node, Input::Archive(queue, epoch, change));

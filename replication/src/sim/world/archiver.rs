@@ -93,7 +93,7 @@ impl World {
             Change::Uploaded { writer, first, .. } => self.bucket.put(writer, first, data),
             Change::Checkpointed(checkpoint) => self.bucket.checkpoints.push((checkpoint, data.remove(0))),
             Change::Swept(through) => self.stats.deleted += self.bucket.delete(through),
-            Change::Offload | Change::Expire(_) => {}
+            Change::Offload | Change::Expire(_) | Change::Rewind => {}
         }
         let node = by.node.0 as usize;
         if self.bucket.is_down || self.lost() || self.nodes[node].process != by {
