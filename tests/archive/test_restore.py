@@ -105,6 +105,21 @@ class Restores(unittest.TestCase):
             self.assertRegex(restore(node, at, status=1), f"several clusters.*{source}")
             self.assertIn("restored 0 of 31", restore(node, at, "--from-cluster", source))
 
+    def test_an_idle_queue_is_uploaded_again_to_a_new_or_outdated_bucket(self) -> None:
+        with Cluster(*s3.settings("bucket-a"), nodes=1) as cluster:
+            [node] = cluster.nodes
+            archive(node)
+            config = node.directory / "config.toml"
+            for count, prefix in ((5, "bucket-b"), (10, "bucket-a")):
+                publish(node, "first", range(count - 5, count))
+                await_restorable(node)
+                node.stop()
+                config.write_text(re.sub("bucket-[ab]", prefix, config.read_text()))
+                cluster.up()
+                await_restorable(node)
+                self.assertIn(prefix, node.get("/api/archive")["url"])
+                self.assertIn(f"contains {count} messages", restore(node, "latest", "--check"))
+
     def test_a_copy_of_the_cluster_is_kept_apart(self) -> None:
         with Cluster(*s3.settings("copied"), nodes=1) as cluster:
             [node] = cluster.nodes

@@ -7,11 +7,12 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 use warren_bucket::{Bucket, BucketError};
-use warren_replication::archive::{Archive, Change, Run};
+use warren_replication::archive::{Archive, Change};
 use warren_replication::types::{Index, QueueId};
 use warren_shard::step::ArchiveProgress;
 
 use crate::host::Host;
+use crate::inherited::NewestObjects;
 use crate::tracker::Leadership;
 use crate::{Archiver, Settings};
 
@@ -32,7 +33,7 @@ pub(crate) enum Failure {
     NotCommitted,
     #[error("entry {0} cannot be read from the local log")]
     Unreadable(Index),
-    #[error("the bucket has none of the objects in {0}; use their bucket, or purge the queue if they are lost")]
+    #[error("the bucket lacks offloaded messages in {0}; use their bucket, or purge the queue if they are lost")]
     OtherBucket(String),
 }
 
@@ -46,6 +47,7 @@ pub(crate) struct Context<H> {
     pub(crate) is_shared: AtomicBool,
     /// Limits the checkpoints in memory that have no reservation, because their size is not known in advance.
     pub(crate) unreserved_checkpoints: Semaphore,
+    pub(crate) newest_objects: NewestObjects,
     memory: Arc<Semaphore>,
 }
 
@@ -59,6 +61,7 @@ impl<H: Host> Context<H> {
             cluster,
             is_shared: false.into(),
             unreserved_checkpoints: Semaphore::new(2),
+            newest_objects: NewestObjects::new(),
             memory: Arc::new(Semaphore::new(MAX_UPLOAD_BYTES as usize)),
         }
     }
@@ -119,28 +122,5 @@ impl<H: Host> Job<H> {
             }
         }
         Err(Failure::NotCommitted)
-    }
-
-    /// Every change may offload inherited entries, so a leader first checks that they were written to its bucket.
-    pub(crate) async fn check_inherited(&mut self, progress: &ArchiveProgress) -> Result<(), Failure> {
-        if self.leadership.is_bucket_checked || !progress.is_archiving {
-            return Ok(());
-        }
-        let runs = progress.archive.as_ref().map_or(&[][..], |archive| &archive.runs);
-        if let Some(cluster) = runs.last().map(|run| run.writer.cluster) {
-            let writers = self.context.bucket.writers(cluster, self.queue).await?;
-            if !runs.iter().any(|run| writers.contains(&run.writer)) && self.has_live_messages_in(runs).await? {
-                return Err(Failure::OtherBucket(warren_bucket::keys::queue_directory(cluster, self.queue)));
-            }
-        }
-        self.leadership.is_bucket_checked = true;
-        Ok(())
-    }
-
-    async fn has_live_messages_in(&self, runs: &[Run]) -> Result<bool, Failure> {
-        let _unreserved = self.context.unreserved_checkpoints.acquire().await;
-        let taken = self.context.host.checkpoint(self.queue, self.leadership.epoch).await;
-        let (checkpoint, _) = taken.ok_or(Failure::Interrupted)?;
-        Ok(runs.last().is_some_and(|run| checkpoint.needed <= run.last))
     }
 }

@@ -4,10 +4,12 @@
 //! - `upload.rs` and `sweep.rs`: the two kinds of job
 //! - `deleted.rs`: the objects of deleted queues
 //! - `shared_bucket.rs`: the check that all nodes use the same bucket
+//! - `inherited.rs`: the check that the bucket has the objects of earlier leaders
 //! - `host.rs`: the archiver's view of its node
 
 mod deleted;
 mod host;
+mod inherited;
 mod job;
 mod scheduler;
 mod settings;

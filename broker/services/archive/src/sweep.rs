@@ -44,7 +44,7 @@ impl<H: Host> Job<H> {
     /// Commits the expiry, deletes the expired objects of all writers under this cluster's ID, and records that.
     pub(crate) async fn sweep(&mut self) -> Result<(), Failure> {
         let progress = self.progress().await?;
-        self.check_inherited(&progress).await?;
+        let progress = self.check_inherited(progress).await?;
         let (context, queue) = (&self.context, self.queue);
         let (bucket, settings, now) = (&context.bucket, context.settings, context.host.now());
         let cutoff = now.saturating_sub(settings.retention());

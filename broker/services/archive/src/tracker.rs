@@ -22,7 +22,10 @@ pub(crate) struct Goal {
 pub(crate) struct Leadership {
     pub(crate) epoch: Epoch,
     pub(crate) writer: WriterId,
+    /// Whether the inherited runs were compared with the bucket, which permits changes of the archive.
     pub(crate) is_bucket_checked: bool,
+    /// Whether at least their end was compared. Until then, the queue is not known to be restorable.
+    pub(crate) is_end_checked: bool,
     /// [`Archive::uploaded_bytes`] at this writer's last checkpoint.
     pub(crate) checkpointed_bytes: Option<u64>,
     /// The oldest goal that was not reached yet, and the newest one. The former is reached even under overload.
@@ -88,9 +91,16 @@ pub(crate) struct Tracker {
 
 impl Tracker {
     pub(crate) fn new(epoch: Epoch, writer: WriterId) -> Self {
-        let (goals, is_bucket_checked) = ([None; 2], false);
-        let leadership =
-            Leadership { epoch, writer, is_bucket_checked, checkpointed_bytes: None, goals, sweep_at: None };
+        let (goals, is_bucket_checked, is_end_checked) = ([None; 2], false, false);
+        let leadership = Leadership {
+            epoch,
+            writer,
+            is_bucket_checked,
+            is_end_checked,
+            checkpointed_bytes: None,
+            goals,
+            sweep_at: None,
+        };
         Self { leadership, unarchived_bytes: None, current_at: None, due: None, has_base: false }
     }
 
@@ -121,7 +131,11 @@ impl Tracker {
     }
 
     fn restorable_until(&mut self, progress: &ArchiveProgress, polled_at: u64) -> Option<u64> {
-        let (end, end_time) = progress.archive.as_ref().map(|it| (it.end, it.time)).unwrap_or_default();
+        self.leadership.is_end_checked |= progress.may_archive && progress.archive.is_none();
+        if progress.is_archiving && !self.leadership.is_end_checked {
+            return Some(0);
+        }
+        let end = progress.archive.as_ref().map_or(Index(0), |archive| archive.end);
         let checkpoint = self.leadership.viable_checkpoint(progress).filter(|_| progress.is_archiving);
         let is_covered = checkpoint.is_some_and(|it| it.at.index <= end);
         self.has_base = is_covered || self.has_base && checkpoint.is_some();
@@ -130,12 +144,7 @@ impl Tracker {
             self.leadership.goals = [None; 2];
             return None;
         }
-        let mut time = match self.unarchived_bytes {
-            Some(_) => self.current_at.unwrap_or(polled_at),
-            // The next entry of an inherited log may have the same time as the last archived one.
-            None if self.has_base => end_time.saturating_sub(1),
-            None => 0,
-        };
+        let mut time = self.unarchived_bytes.map_or(0, |_| self.current_at.unwrap_or(polled_at));
         for goal in &mut self.leadership.goals {
             let reached = goal.take_if(|goal| self.has_base && goal.end <= end.next());
             time = time.max(reached.map_or(0, |goal| goal.time));

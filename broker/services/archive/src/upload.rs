@@ -22,7 +22,10 @@ impl<H: Host> Job<H> {
     pub(crate) async fn upload(&mut self, flush: bool) -> Result<(), Failure> {
         let (settings, mut now) = (self.context.settings, self.context.host.now());
         let mut progress = self.progress().await?;
-        self.check_inherited(&progress).await?;
+        if progress.is_archiving && !progress.has_unarchived_changes && !self.leadership.is_end_checked {
+            return self.check_idle(progress).await;
+        }
+        progress = self.check_inherited(progress).await?;
         let is_full = fills_object(&progress, &settings);
         let is_periodic = checkpoint_due(&progress, now, &settings).is_some_and(|due| due <= now);
         let uploads_entries = progress.is_archiving && (flush || is_full || is_periodic);

@@ -38,6 +38,10 @@ impl World {
     fn on(node: FakeNode) -> Self {
         let faults = node.clone();
         let bucket = Bucket::in_memory_with(move || !faults.injects_fault());
+        Self::with_bucket(node, bucket)
+    }
+
+    fn with_bucket(node: FakeNode, bucket: Bucket) -> Self {
         let archiver = Archiver::new(Some(bucket.clone()), SETTINGS);
         archiver.allow_deletion(Duration::from_secs(86_400));
         let _task = AbortOnDropHandle::new(tokio::spawn(archiver.clone().run_on(node.clone(), CLUSTER)));
@@ -113,17 +117,18 @@ async fn the_window_stays_restorable_under_faults_and_leftovers_are_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_queues_cause_no_requests_even_after_a_failover() {
+async fn idle_queues_cause_no_requests_but_one_shared_listing_after_a_failover() {
     let world = World::new(0);
     world.node.change(QUEUE, Log::publish);
     world.node.change(QueueId(2), Log::purge);
     world.node.change(QueueId(3), |_, _| ());
     pass(SETTLED).await;
     assert_eq!(world.objects(QueueId(3)).await, (vec![], vec![]));
-    let before = world.bucket.counters();
+    let mut expected = world.bucket.counters();
+    expected.lists += 1;
     (1..=3).for_each(|id| world.node.change(QueueId(id), Log::fail_over));
     pass(SETTLED).await;
-    assert_eq!(world.bucket.counters(), before);
+    assert_eq!(world.bucket.counters(), expected);
     world.assert_current();
 }
 
@@ -220,16 +225,40 @@ async fn nothing_is_uploaded_to_the_wrong_bucket() {
 
     drop(world);
     node.state.lock().nodes = 1;
+    node.change(QUEUE, |log, _| log.archive.iter_mut().for_each(|archive| archive.offloaded = archive.end));
     node.change(QUEUE, Log::publish);
     let restarted = World::on(node);
     pass(30).await;
-    assert!(restarted.archiver.status().error.unwrap().contains("has none of the objects"));
+    assert!(restarted.archiver.status().error.unwrap().contains("lacks offloaded messages"));
     assert_eq!(restarted.objects(QUEUE).await, (vec![], vec![]));
 
     restarted.node.change(QUEUE, Log::purge);
     pass(60).await;
     assert_eq!(restarted.archiver.status().error, None, "no message depends on the missing objects");
     assert!(!restarted.objects(QUEUE).await.0.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_and_busy_queues_are_uploaded_again_to_an_empty_or_outdated_bucket() {
+    let (node, queues) = (FakeNode::new(0), [QUEUE, QUEUE.next()]);
+    let [first, second] = [(); 2].map(|()| Bucket::in_memory_with(|| true));
+    node.change(queues[0], Log::publish);
+    for bucket in [first.clone(), second, first] {
+        queues.iter().for_each(|queue| node.change(*queue, Log::fail_over));
+        node.change(queues[1], Log::publish);
+        let world = World::with_bucket(node.clone(), bucket);
+        for _ in 0..2000 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if world.archiver.status().current_at > 0 {
+                break;
+            }
+        }
+        world.assert_current();
+        for queue in queues {
+            world.assert_restorable(queue, &[node.now()]).await;
+        }
+        pass(SETTLED).await;
+    }
 }
 
 #[test]

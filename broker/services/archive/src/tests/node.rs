@@ -98,6 +98,12 @@ impl Log {
             }
             Change::Swept(through) => archive.swept = through,
             Change::Offload => {}
+            Change::Rewind => {
+                archive.end = archive.offloaded.max(archive.expired);
+                archive.runs.retain(|run| run.first <= archive.end);
+                archive.runs.iter_mut().for_each(|run| run.last = run.last.min(archive.end));
+                (archive.checkpoint, archive.changed) = (None, note.before());
+            }
         }
     }
 }
