@@ -57,7 +57,13 @@ impl Heads {
         let is_archiving = progress.as_ref().is_some_and(|progress| progress.is_archiving);
         if let Some(ArchiveProgress { epoch, archive, .. }) = progress {
             let archive = archive.unwrap_or_default();
-            self.insert(queue, Head { epoch, runs: archive.runs, end: archive.end, checkpoint: archive.checkpoint });
+            // A restore would take an archive that was rewound to its start for that of an empty queue.
+            if archive.end > Index(0) || archive.uploaded_bytes == 0 {
+                self.insert(
+                    queue,
+                    Head { epoch, runs: archive.runs, end: archive.end, checkpoint: archive.checkpoint },
+                );
+            }
         }
         if is_archiving {
             self.retired.remove(&queue);
