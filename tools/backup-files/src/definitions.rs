@@ -78,6 +78,18 @@ pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
     (lacking.into(), differ)
 }
 
+/// Warnings about the archiving policies that the cluster lacks, and that the restore of a single queue leaves out.
+pub(super) fn omitted_archiving(all: &Value, there: &Value, scope: &Scope) -> Vec<String> {
+    let Some(vhost) = scope.vhost.as_ref().filter(|_| scope.queue.is_some()) else { return Vec::new() };
+    let names = |definitions: &Value| -> BTreeSet<String> {
+        let rows = definitions["policies"].as_array().into_iter().flatten();
+        let archiving = rows.filter(|row| row["vhost"] == **vhost && row["definition"]["archive"] == true);
+        archiving.map(|row| row["name"].to_string()).collect()
+    };
+    let warning = |name| format!("warning: --queue does not restore policy {name}, so the queue may not be archived");
+    names(all).difference(&names(there)).map(warning).collect()
+}
+
 /// A row as all releases export it: without the native form of a policy.
 fn exported(row: &Value) -> Value {
     let mut row = row.clone();
@@ -93,6 +105,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_single_queue_warns_of_an_archiving_policy_that_the_cluster_lacks() {
+        let all = json!({"policies": [
+            {"vhost": "/", "name": "a", "definition": {"archive": true}},
+            {"vhost": "/", "name": "b", "definition": {}},
+        ]});
+        let queue = Scope::new(None, Some(&"q".to_owned()));
+        assert_eq!(omitted_archiving(&all, &Value::Null, &queue).len(), 1);
+        assert_eq!(omitted_archiving(&all, &all, &queue).len(), 0);
+        assert_eq!(omitted_archiving(&all, &Value::Null, &Scope::default()).len(), 0);
+    }
 
     #[test]
     fn a_queue_comes_with_its_bindings_and_their_exchanges() {

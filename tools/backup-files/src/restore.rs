@@ -14,7 +14,7 @@ use warren_http_client::{Client, ClientError, encode};
 use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
 
-use super::definitions::{lacking, within};
+use super::definitions::{lacking, omitted_archiving, within};
 use super::manifest::{SavedFile, SavedQueue, Scope, Unread, by_queue};
 use super::originals::{self, Originals};
 use super::parts::sha256;
@@ -206,7 +206,12 @@ impl Restore<'_> {
     /// The cluster does not answer, the definitions cannot be read, or messages would end up in other partitions.
     pub fn restore_definitions(&self, client: &Client, scope: &Scope) -> Result<Vec<String>, BackupError> {
         let existing: Value = client.get("/api/definitions", &[])?;
-        let mut saved = within(self.source.definitions()?, scope);
+        let all = self.source.definitions()?;
+        let omitted = omitted_archiving(&all, &existing, scope);
+        let mut saved = within(all, scope);
+        if scope.vhost.is_some() && saved["vhosts"].as_array().is_some_and(Vec::is_empty) {
+            return Ok(vec![format!("the backup does not contain {scope}")]);
+        }
         let conflicts = topics::conflicts(&saved, &existing);
         if !conflicts.is_empty() {
             return Err(BackupError::Misplaced(conflicts));
@@ -227,6 +232,7 @@ impl Restore<'_> {
         }
         lines.extend(result.mistakes.iter().map(|mistake| format!("not created: {}: {}", mistake.path, mistake.says)));
         lines.extend(result.warnings.iter().map(|warning| format!("warning: {}: {}", warning.path, warning.says)));
+        lines.extend(omitted);
         Ok(lines)
     }
 
