@@ -64,7 +64,15 @@ impl Bucket {
     /// # Errors
     /// No object has `first` intact, or the bucket is unavailable.
     pub async fn read_uncached(&self, queue: QueueId, run: Run, first: Index) -> Result<Vec<Bytes>, BucketError> {
-        self.read_any_object((queue, run.writer), first, run.last, usize::MAX).await
+        let log = (queue, run.writer);
+        let read =
+            async { self.copy_entries(&self.plan(log, first, u64::MAX).await?, first, run.last, usize::MAX).await };
+        match Box::pin(read).await {
+            Err(BucketError::Missing(_) | BucketError::Damaged(_)) => {
+                Box::pin(self.read_any_object(log, first, run.last, usize::MAX)).await
+            }
+            result => result,
+        }
     }
 
     async fn read_cached(

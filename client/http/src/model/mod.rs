@@ -1,7 +1,7 @@
 //! The JSON types of the management API, for its server and for the `warren` commands.
 
-mod backlogs;
 mod archive;
+mod backlogs;
 mod backup;
 mod balance;
 mod control;
@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use warren_config::Secret;
 
-pub use backlogs::*;
 pub use archive::*;
+pub use backlogs::*;
 pub use backup::*;
 pub use balance::*;
 pub use control::*;

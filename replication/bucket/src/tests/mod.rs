@@ -75,6 +75,22 @@ async fn keys_round_trip_and_foreign_keys_are_ignored() {
 }
 
 #[tokio::test]
+async fn uncached_reads_share_a_listing_but_notice_a_lost_object() {
+    let (bucket, mut keys) = (Bucket::in_memory(), Vec::new());
+    for index in 1..=20 {
+        keys.push(upload(&bucket, index..=index, 1).await);
+    }
+    let run = Run { writer: WRITER, first: Index(1), last: Index(20) };
+    for index in 1..=20 {
+        assert_eq!(bucket.read_uncached(QUEUE, run, Index(index)).await.unwrap(), [entry(index, 1)]);
+    }
+    assert_eq!(bucket.counters().lists, 1);
+    read(&bucket, 1..=20, 1, 1).await.unwrap();
+    bucket.delete(keys).await.unwrap();
+    assert!(matches!(bucket.read_uncached(QUEUE, run, Index(20)).await, Err(Missing(_))));
+}
+
+#[tokio::test]
 async fn probes_are_small_and_sequential_reads_use_few_requests() {
     let bucket = Bucket::in_memory();
     for first in [1, 1001, 2001] {
