@@ -90,7 +90,13 @@ impl Site {
     fn recover(&mut self, is_current: bool) -> Result<Result<(), String>, DrillError> {
         self.check_exits()?;
         let exited = self.exited();
-        for node in exited.clone() {
+        // A node that has not joined yet is missing from the list too, but only a removed one stops.
+        let is_unlisted = |name: &String| {
+            let view: Result<BalanceView, _> = self.client(0).get("/api/balance", &[]);
+            view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != *name))
+        };
+        let removed = exited.iter().find(|node| self.is_leaving(node) && is_unlisted(node)).cloned();
+        for node in exited.iter().filter(|node| removed.as_ref() != Some(*node)).cloned() {
             // A node refuses to start from a corrupt database, and the remedy is a new disk.
             if self.damaged.as_ref() == Some(&node) && !self.is_leaving(&node) {
                 self.inject(&[Fault::Wipe(node.clone())])?;
@@ -115,9 +121,7 @@ impl Site {
         }
         if self.is_shrinking {
             let last = self.node(self.nodes().len() - 1).name.clone();
-            let view: Result<BalanceView, _> = self.client(0).get("/api/balance", &[]);
-            // A node that has not joined yet is missing from the list too, but only a removed one stops.
-            if exited.contains(&last) && view.is_ok_and(|view| view.nodes.iter().all(|node| node.name != last)) {
+            if removed.is_some() {
                 // Its log is about to be deleted.
                 self.check_logs()?;
                 self.local.discard_last()?;
