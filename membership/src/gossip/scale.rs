@@ -84,9 +84,7 @@ impl Simulation {
                 let weigh =
                     |n| (QueueId(node * 10_000 + n), Weight { bytes: noise(n) >> 34, rate: noise(n + 500) >> 52 });
                 gossip.set_weights(&Weights::summarize((0..200).map(weigh).collect())).await;
-                gossip
-                    .set_keyed_report(super::METRICS, to_json(&(0..40).map(|n| noise(n) >> 40).collect::<Vec<_>>()))
-                    .await;
+                gossip.set_keyed_report(METRICS, to_json(&(0..40).map(|n| noise(n) >> 40).collect::<Vec<_>>())).await;
                 gossip.set_load(&Load { queues_led: 10_000, connections: noise(0) >> 54 }).await;
             }
         }

@@ -152,7 +152,7 @@ fn user_properties_instruct_the_broker_like_headers() {
 fn a_request_passes_through_amqp_10_and_back() {
     let properties = encoded(&[Property::CorrelationData(b"\xff"), Property::ResponseTopic("replies/a b")]);
     let request = stored(&Publication { topic: "a", properties: &properties, ..Default::default() });
-    let mut encoded = bytes::BytesMut::new();
+    let mut encoded = BytesMut::new();
     crate::amqp10::encode_from_091(&converted(request.clone()), &mut encoded);
     let fields = Sections::parse(&encoded).unwrap().properties;
     assert_eq!(fields.field(property::REPLY_TO), Amqp10::String(b"/exchanges/amq.topic/replies.a%20b"));
