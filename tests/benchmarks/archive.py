@@ -19,7 +19,7 @@ from typing import NamedTuple
 from tests.archive import backlogs
 from tests.archive.load import MB, backlog, bench_command
 from tests.archive.s3 import BUCKET, S3
-from tests.support.cluster import LONG_LEASE, TIMEOUT, Cluster
+from tests.support.cluster import LONG_LEASE, TIMEOUT, Cluster, eventually
 from tests.support.processes import cpu_seconds
 
 # The unconfirmed messages that the publisher allows itself.
@@ -46,6 +46,8 @@ class Bed:
         for queue in ("plain-0", "archived-0"):
             self.node.declare(queue, {"x-queue-leader-locator": "client-local"})
             cluster.leader_of(queue)
+        # A new SeaweedFS stalls writes for a while, and a measurement would then include no upload.
+        eventually("archiving", lambda: len(s3.objects("/nodes/")) == len(cluster.nodes))
 
     def cpu_meter(self) -> Callable[[int], list[float]]:
         """Returns a function that divides the CPU time of the nodes and the server since now by a number of bytes."""
