@@ -46,6 +46,8 @@ async fn read(bucket: &Bucket, entries: RangeInclusive<u64>, size: usize, max_by
             next = next.next();
         }
         assert!(bucket.0.reader.cache.lock().bytes() <= cache::MAX_BYTES);
+        // Reads from memory may never yield, and the read-ahead shares this thread.
+        tokio::task::yield_now().await;
     }
     Ok(())
 }
