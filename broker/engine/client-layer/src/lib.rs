@@ -40,6 +40,7 @@ pub mod streams;
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests;
 pub mod tls;
+mod wake;
 pub mod websocket;
 
 pub use advertised::Advertisement;

@@ -1,9 +1,8 @@
 //! The requests of the node to one connection. A channel would reserve more than a kilobyte per connection for them.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::sync::{Arc, Weak};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -41,16 +40,13 @@ impl Receiver {
         Sender(Arc::downgrade(&self.0))
     }
 
-    /// Waits for the next request. Cancel safe.
-    pub(crate) fn next(&self) -> impl Future<Output = Request> {
-        poll_fn(|context| {
-            let mut waiting = self.0.lock();
-            if let Some(request) = waiting.requests.pop_front() {
-                return Poll::Ready(request);
-            }
-            waiting.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
-            Poll::Pending
-        })
+    pub(crate) fn poll_next(&self, context: &Context<'_>) -> Poll<Request> {
+        let mut waiting = self.0.lock();
+        if let Some(request) = waiting.requests.pop_front() {
+            return Poll::Ready(request);
+        }
+        waiting.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+        Poll::Pending
     }
 }
 
@@ -82,6 +78,8 @@ impl Sender {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+
     use super::*;
 
     #[tokio::test]
@@ -91,9 +89,9 @@ mod tests {
         assert_eq!(std::iter::from_fn(|| sender.report()).count(), MAX_REQUESTS - 1);
         assert!(sender.close("first".to_owned()) && sender.close("second".to_owned()));
         for _ in 1..MAX_REQUESTS {
-            assert!(matches!(receiver.next().await, Request::Report(_)));
+            assert!(matches!(poll_fn(|cx| receiver.poll_next(cx)).await, Request::Report(_)));
         }
-        assert!(matches!(receiver.next().await, Request::Close(reason) if reason == "first"));
+        assert!(matches!(poll_fn(|cx| receiver.poll_next(cx)).await, Request::Close(reason) if reason == "first"));
         drop(receiver);
         assert!(!sender.close("late".to_owned()) && sender.report().is_none());
     }

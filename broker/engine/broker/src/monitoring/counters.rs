@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-/// Defines the counters, and a way to iterate over them.
+/// Defines the counters, and the operations that visit each of them.
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// Counts of messages, and of connections, channels, consumers and queues.
@@ -16,11 +16,30 @@ macro_rules! counters {
             $($(#[$doc])* pub $name: u64,)*
         }
 
-        impl Counters {
-            const FIELDS: usize = [$(stringify!($name)),*].len();
+        impl std::iter::Sum for Counters {
+            fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+                parts.fold(Self::default(), |total, part| Self { $($name: total.$name + part.$name,)* })
+            }
+        }
 
-            fn fields(&mut self) -> [&mut u64; Self::FIELDS] {
-                [$(&mut self.$name),*]
+        /// The sums of the counters of many connections, including closed ones.
+        #[derive(Debug, Default)]
+        pub struct SharedCounters {
+            $($name: AtomicU64,)*
+        }
+
+        impl SharedCounters {
+            /// Adds a connection's counts and resets them.
+            pub fn take(&self, counters: &mut Counters) {
+                $(if counters.$name > 0 {
+                    self.$name.fetch_add(std::mem::take(&mut counters.$name), Relaxed);
+                })*
+            }
+
+            /// The current sums.
+            #[must_use]
+            pub fn sum(&self) -> Counters {
+                Counters { $($name: self.$name.load(Relaxed),)* }
             }
         }
     };
@@ -93,42 +112,6 @@ impl Counters {
     #[must_use]
     pub fn open_publishers(&self) -> u64 {
         self.publishers.saturating_sub(self.publishers_closed)
-    }
-}
-
-impl std::iter::Sum for Counters {
-    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
-        let mut total = Self::default();
-        for mut part in parts {
-            total.fields().into_iter().zip(part.fields()).for_each(|(total, part)| *total += *part);
-        }
-        total
-    }
-}
-
-/// The sums of the counters of many connections, including closed ones.
-#[derive(Debug, Default)]
-pub struct SharedCounters([AtomicU64; Counters::FIELDS]);
-
-impl SharedCounters {
-    /// Adds a connection's counts and resets them.
-    pub fn take(&self, counters: &mut Counters) {
-        for (sum, count) in self.0.iter().zip(counters.fields()) {
-            if *count > 0 {
-                sum.fetch_add(*count, Relaxed);
-                *count = 0;
-            }
-        }
-    }
-
-    /// The current sums.
-    #[must_use]
-    pub fn sum(&self) -> Counters {
-        let mut counters = Counters::default();
-        for (sum, count) in self.0.iter().zip(counters.fields()) {
-            *count = sum.load(Relaxed);
-        }
-        counters
     }
 }
 

@@ -1,6 +1,7 @@
 //! The effect of resource alarms and quotas on one connection. As in RabbitMQ, they block only connections that publish.
 
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -69,18 +70,20 @@ impl Alarm {
     }
 
     pub(super) fn refresh(&mut self) {
-        self.reason.clone_from(&self.source.borrow());
+        if self.source.has_changed().unwrap_or(true) {
+            self.reason.clone_from(&self.source.borrow_and_update());
+        }
     }
 
-    /// Waits until an alarm is raised or cleared. Returns `None` if the node is stopping. Cancel safe.
-    pub(super) async fn changed(&mut self) -> Option<()> {
-        let change = self.change.as_mut()?;
-        match change.get_pin().await {
+    /// Is ready when an alarm was raised or cleared.
+    pub(super) fn poll_changed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(change) = &mut self.change else { return Poll::Pending };
+        match ready!(change.poll(cx)) {
             Some(source) => change.set(next_change(source)),
             None => self.change = None,
         }
         self.refresh();
-        self.change.as_ref().map(drop)
+        if self.change.is_some() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     #[inline]

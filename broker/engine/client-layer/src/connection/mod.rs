@@ -9,6 +9,7 @@
 mod alarm;
 mod closing;
 mod idle;
+mod sources;
 mod throttle;
 mod token;
 
@@ -19,13 +20,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use warren_broker::delivery::direct::{Inbox, Reply as DirectReply};
-use warren_broker::delivery::mqtt::Pause;
+use warren_broker::delivery::direct::Reply as DirectReply;
 
 use crate::channel::Channel;
-use crate::context::{Context, ProposalResult, QueueEvents, next_queue_events};
-use crate::mailbox::{self, Request};
+use crate::context::{Context, ProposalResult, QueueEvents};
+use crate::mailbox;
 use crate::report::{ChannelReport, ConnectionReport, SessionReport, StreamReport};
+use crate::wake::{DeadlineTimer, WakeFilter};
 pub use alarm::AlarmNotice;
 use alarm::{Alarm, Publishes};
 pub use closing::ClosingConnection;
@@ -48,6 +49,12 @@ pub struct Connection {
     idle: IdleDetector,
     /// A child token, so that connections share no lock.
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Guards `requests`, `alarm`, `ticks`, `idle` and `stop`.
+    background: WakeFilter,
+    /// The timer for the earliest deadline.
+    timer: DeadlineTimer,
+    /// The group of sources that was polled last.
+    last_group: u8,
     /// Bytes read, bytes written, and bytes that wait to be written.
     received: u64,
     sent: u64,
@@ -135,74 +142,13 @@ impl Connection {
             ticks,
             idle: IdleDetector::default(),
             stop: Box::pin(stop.child_token().cancelled_owned()),
+            background: WakeFilter::default(),
+            timer: DeadlineTimer::default(),
+            last_group: 0,
             received: 0,
             sent: 0,
             pending: 0,
             context,
-        }
-    }
-
-    /// Waits for the next event. Cancel safe.
-    pub(crate) async fn next_event(&mut self) -> Event {
-        loop {
-            let (probe, quota_check) = (self.alarm.next_probe(), self.alarm.throttle.check_at());
-            let has_room = self.has_room();
-            let Self { context, requests, alarm, renewal, ticks, idle, stop, .. } = self;
-            return tokio::select! {
-                Some(events) = next_queue_events(&mut context.queue_events) => {
-                    context.refresh();
-                    Event::Queues(context.channel_events(events))
-                }
-                Some(Ok(result)) = context.proposals.join_next(), if !context.proposals.is_empty() => {
-                    context.refresh();
-                    Event::Proposal(result)
-                }
-                reply = next_reply(&mut context.inbox), if has_room && context.inbox.is_some() => Event::DirectReply(reply),
-                Some(()) = alarm.changed() => Event::Alarm,
-                () = end_of(&mut context.pause), if context.pause.is_some() => Event::Alarm,
-                () = sleep_until(probe) => {
-                    alarm.on_probe();
-                    Event::Probe
-                }
-                () = sleep_until(quota_check) => {
-                    context.refresh_account();
-                    if !alarm.throttle.poll(&mut context.account) {
-                        continue;
-                    }
-                    Event::Alarm
-                }
-                _ = ticks.tick() => Event::Tick,
-                () = sleep_until(context.next_timeout_check) => {
-                    context.next_timeout_check = None;
-                    Event::CheckTimeouts
-                }
-                () = sleep_until(context.barrier_deadline) => {
-                    context.barrier_deadline = None;
-                    Event::BarrierTimeout
-                }
-                () = idle.becomes_idle(self.received + self.sent) => {
-                    context.written.shrink();
-                    Event::Idle
-                }
-                verified = token::verified(renewal), if renewal.is_some() => {
-                    Event::TokenRenewed(self.on_token_verified(verified))
-                }
-                () = sleep_until(self.token_expiry) => {
-                    if !self.is_token_expired() {
-                        continue;
-                    }
-                    Event::Close(CloseReason::TokenExpired)
-                }
-                request = requests.next() => match request {
-                    Request::Report(sender) => Event::Report(ReportRequest(sender)),
-                    Request::Close(reason) if context.access.visitor.is_some() => Event::Close(CloseReason::Redirected(reason)),
-                    Request::Close(reason) => {
-                        context.is_closed_by_outage = context.clients.has_outage();
-                        Event::Close(CloseReason::Forced(reason))
-                    }
-                },
-                () = stop => Event::Close(CloseReason::Shutdown),
-            };
         }
     }
 
@@ -279,6 +225,13 @@ impl Connection {
         }
     }
 
+    /// Whether [`Self::mark_publish`] would have no effect, because the client is a known publisher without a quota.
+    #[must_use]
+    #[inline]
+    pub fn is_unmetered_publisher(&self) -> bool {
+        self.alarm.publishes == Publishes::Any && self.context.account.is_unlimited()
+    }
+
     /// Takes the notification about an alarm or a quota that the client is due, if any. Call it at the end of each turn.
     pub fn take_alarm_notice(&mut self) -> Option<AlarmNotice> {
         self.alarm.take_notice()
@@ -353,29 +306,5 @@ impl Connection {
             streams: None,
             sessions: None,
         }
-    }
-}
-
-/// Waits until a deadline, or forever if there is none. Deadlines are rare, so the timer is boxed to keep the task small.
-pub(crate) async fn sleep_until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => Box::pin(tokio::time::sleep_until(deadline)).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits for the next direct reply, or forever if there is no inbox.
-async fn next_reply(inbox: &mut Option<Inbox>) -> DirectReply {
-    match inbox {
-        Some(inbox) => inbox.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits until the pause is over, if there is one.
-async fn end_of(pause: &mut Option<Pause>) {
-    if let Some(waiting) = pause {
-        waiting.await;
-        *pause = None;
     }
 }

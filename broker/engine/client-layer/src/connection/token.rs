@@ -47,14 +47,6 @@ pub(super) fn expiry(grants: &Grants) -> Instant {
     Instant::now() + remaining.min(MAX_WAIT) + Duration::from_millis(1)
 }
 
-/// Waits for the verification of a new token, or forever if there is none.
-pub(super) async fn verified(renewal: &mut Option<Renewal>) -> Result<Grants, TokenError> {
-    match renewal {
-        Some(renewal) => renewal.await,
-        None => std::future::pending().await,
-    }
-}
-
 impl Connection {
     /// Starts to verify a new access token. Input is paused until [`Event::TokenRenewed`](super::Event::TokenRenewed),
     /// so that the new permissions apply to everything after the token.

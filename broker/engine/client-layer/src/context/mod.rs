@@ -429,9 +429,7 @@ impl Drop for Context {
 }
 
 /// Waits for the next events; `None` if the node is stopping. Cancel safe.
-pub(crate) async fn next_queue_events(
-    receiver: &mut Option<mpsc::UnboundedReceiver<QueueEvents>>,
-) -> Option<QueueEvents> {
+async fn next_queue_events(receiver: &mut Option<mpsc::UnboundedReceiver<QueueEvents>>) -> Option<QueueEvents> {
     match receiver {
         Some(receiver) => receiver.recv().await,
         None => std::future::pending().await,

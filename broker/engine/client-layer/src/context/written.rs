@@ -13,7 +13,7 @@ pub(crate) struct WrittenDeliveries {
     /// The deliveries of the current turn. A turn has few consumers, so a linear search suffices.
     turn: Vec<Deliveries>,
     /// The deliveries of earlier turns, each with the position in the output stream at which the turn ends.
-    unwritten: VecDeque<(u64, Vec<Deliveries>)>,
+    unwritten: VecDeque<(u64, Deliveries)>,
 }
 
 #[derive(Debug)]
@@ -38,20 +38,19 @@ impl WrittenDeliveries {
     /// Ends a turn whose output ends at this position in the stream.
     pub(crate) fn end_turn(&mut self, end: u64) {
         if !self.turn.is_empty() {
-            self.unwritten.push_back((end, std::mem::take(&mut self.turn)));
+            self.unwritten.extend(self.turn.drain(..).map(|deliveries| (end, deliveries)));
         }
     }
 
     /// Reports the deliveries that lie within the first `written` bytes of the stream.
     pub(crate) fn report(&mut self, written: u64, batch: &mut Batch) {
-        while let Some((_, turn)) = self.unwritten.pop_front_if(|(end, _)| *end <= written) {
-            for deliveries in turn {
-                batch.written(deliveries.queue, deliveries.consumer, deliveries.count);
-            }
+        while let Some((_, deliveries)) = self.unwritten.pop_front_if(|(end, _)| *end <= written) {
+            batch.written(deliveries.queue, deliveries.consumer, deliveries.count);
         }
     }
 
     pub(crate) fn shrink(&mut self) {
+        self.turn.shrink_to_fit();
         self.unwritten.shrink_to_fit();
     }
 }

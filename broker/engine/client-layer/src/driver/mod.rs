@@ -155,20 +155,23 @@ impl Driver {
     }
 
     /// Writes once, and returns the number of bytes. If `output` is empty, it flushes instead and returns 0.
+    #[inline]
     fn poll_write(&mut self, cx: &mut Context<'_>, output: &mut impl Buf) -> Poll<Result<usize, Lost>> {
-        let writer = Pin::new(&mut self.socket.writer);
         let result = match self.write_state {
             WriteState::Failed => return Poll::Ready(Ok(0)),
             _ if output.has_remaining() => {
-                let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-                let count = output.chunks_vectored(&mut slices);
-                match ready!(writer.poll_write_vectored(cx, &slices[..count])) {
+                let written = match output.chunk() {
+                    // `send` takes a shorter path through the kernel than `writev`.
+                    all if all.len() == output.remaining() => Pin::new(&mut self.socket.writer).poll_write(cx, all),
+                    _ => self.poll_write_vectored(cx, output),
+                };
+                match ready!(written) {
                     Ok(0) => Err(io::ErrorKind::WriteZero.into()),
                     written => written.inspect(|bytes| output.advance(*bytes)),
                 }
             }
-            WriteState::Unflushed => ready!(writer.poll_flush(cx)).map(|()| 0),
-            WriteState::Flushed => Ok(0),
+            WriteState::Unflushed => ready!(Pin::new(&mut self.socket.writer).poll_flush(cx)).map(|()| 0),
+            WriteState::Flushed => return Poll::Ready(Ok(0)),
         };
         self.write_state = match result {
             Ok(0) => WriteState::Flushed,
@@ -176,5 +179,13 @@ impl Driver {
             Err(_) => WriteState::Failed,
         };
         Poll::Ready(result.map_err(Lost::Write))
+    }
+
+    /// Not inlined, because the slices take a page of the stack.
+    #[inline(never)]
+    fn poll_write_vectored(&mut self, cx: &mut Context<'_>, output: &dyn Buf) -> Poll<io::Result<usize>> {
+        let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+        let count = output.chunks_vectored(&mut slices);
+        Pin::new(&mut self.socket.writer).poll_write_vectored(cx, &slices[..count])
     }
 }

@@ -10,8 +10,9 @@ use tokio::task::coop;
 
 use super::heartbeat::{Checks, Heartbeats};
 use super::{Buffers, Driver, Input, Lost, Priority, StateMachine, WriteState};
-use crate::connection::{Connection, Event, sleep_until};
+use crate::connection::{Connection, Event};
 use crate::listener::ConnectionFuture;
+use crate::wake::DeadlineTimer;
 
 /// The maximum number of batches of queue events in one turn.
 const MAX_BATCHES_PER_TURN: usize = 64;
@@ -54,6 +55,8 @@ struct Turns<M> {
     driver: Driver,
     machine: Box<M>,
     heartbeats: Heartbeats,
+    /// The timer for [`StateMachine::deadline`].
+    timer: DeadlineTimer,
     /// The position in [`SOURCES`] at which polling begins. It rotates, so that a busy source cannot starve the others.
     first: usize,
 }
@@ -61,7 +64,13 @@ struct Turns<M> {
 impl<M: StateMachine> Turns<M> {
     fn new(driver: Driver, mut machine: Box<M>) -> Self {
         let tick = machine.sources().0.tick_period();
-        Self { driver, heartbeats: Heartbeats::new(machine.heartbeats(), tick), machine, first: 0 }
+        Self {
+            driver,
+            heartbeats: Heartbeats::new(machine.heartbeats(), tick),
+            machine,
+            timer: DeadlineTimer::default(),
+            first: 0,
+        }
     }
 
     async fn run(&mut self) -> Result<Infallible, M::End> {
@@ -99,15 +108,15 @@ impl<M: StateMachine> Turns<M> {
     }
 
     async fn next_ready(&mut self) -> Ready<M::Work> {
-        let Self { driver, machine, heartbeats, first } = self;
-        let (may_read, mut deadline) = (machine.may_read(), pin!(sleep_until(machine.deadline())));
+        let Self { driver, machine, heartbeats, timer, first } = self;
+        let (may_read, deadline) = (machine.may_read(), machine.deadline());
         let (connection, buffers, work) = machine.sources();
-        let (mut event, mut work) = (pin!(connection.next_event()), pin!(work));
+        let mut work = pin!(work);
         poll_fn(move |cx| {
             // Work that is always ready must not keep other tasks from running.
             drop(ready!(coop::poll_proceed(cx)));
             let mut poll = |source| match source {
-                Source::Event => event.as_mut().poll(cx).map(Input::Event).map(Ready::Input),
+                Source::Event => connection.poll_event(cx).map(|event| Ready::Input(Input::Event(event))),
                 Source::Work => work.as_mut().poll(cx).map(Input::Work).map(Ready::Input),
                 Source::Write => match ready!(driver.poll_write(cx, buffers.output())) {
                     Ok(0) => Poll::Pending,
@@ -118,7 +127,7 @@ impl<M: StateMachine> Turns<M> {
                 Source::Read => {
                     driver.poll_read(cx, buffers).map(|it| Ready::Input(it.map_or_else(Input::Lost, Input::Read)))
                 }
-                Source::Timers if deadline.as_mut().poll(cx).is_ready() => Poll::Ready(Ready::Input(Input::Deadline)),
+                Source::Timers if timer.poll(cx, deadline).is_ready() => Poll::Ready(Ready::Input(Input::Deadline)),
                 Source::Timers => heartbeats.poll(cx).map(Ready::Heartbeats),
             };
             if M::PRIORITY == Priority::Output
@@ -129,8 +138,7 @@ impl<M: StateMachine> Turns<M> {
             if M::PRIORITY != Priority::Work {
                 *first = (*first + 1) % SOURCES.len();
             }
-            for offset in 0..SOURCES.len() {
-                let source = SOURCES[(*first + offset) % SOURCES.len()];
+            for &source in SOURCES[*first..].iter().chain(&SOURCES[..*first]) {
                 let is_polled = M::PRIORITY == Priority::Output && matches!(source, Source::Write);
                 if !is_polled && let ready @ Poll::Ready(_) = poll(source) {
                     return ready;

@@ -3,16 +3,17 @@
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use warren_fake_broker::TIMEOUT;
 
-use super::{Node, ONE, TWO, log_in, message};
+use super::{Node, ONE, TWO, log_in, message, next_event};
 use crate::connection::{AlarmNotice, Connection, Event};
 use crate::driver::{self, Buffers, Driver, Input, StateMachine};
 use crate::handshake::{Handshake, OpenError};
@@ -190,7 +191,7 @@ async fn an_alarm_blocks_only_publishers() {
     let node = Node::new(Settings::default());
     let mut client = node.client(&ONE).await;
     node.broker.alarm(Some("low on disk"));
-    assert!(matches!(client.connection.next_event().await, Event::Alarm));
+    assert!(matches!(next_event(&mut client.connection).await, Event::Alarm));
     assert_eq!((client.connection.may_read(), client.connection.take_alarm_notice()), (true, None));
     client.connection.mark_publisher();
     assert!(client.connection.is_paused() && !client.connection.may_read());
@@ -199,4 +200,34 @@ async fn an_alarm_blocks_only_publishers() {
     node.broker.alarm(None);
     client.until(|client| client.connection.may_read()).await.unwrap();
     assert_eq!(client.connection.take_alarm_notice(), Some(AlarmNotice::Unblocked));
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_that_a_turn_starts_fire_in_order() {
+    let node = Node::new(Settings::default());
+    let mut connection = node.connect(&ONE).await.unwrap();
+    let test = tokio::spawn(async move {
+        for _ in 0..2 {
+            assert!(timeout(Duration::from_secs(3), next_event(&mut connection)).await.is_err());
+            connection.on_read(1_000);
+            connection.context.next_timeout_check = Some(Instant::now() + Duration::from_secs(5));
+            connection.context.barrier_deadline = Some(Instant::now() + Duration::from_secs(4));
+            for expected in ["Idle", "BarrierTimeout", "CheckTimeouts", "Tick"] {
+                assert_eq!(format!("{:?}", next_event(&mut connection).await), expected);
+            }
+        }
+    });
+    timeout(Duration::from_secs(100), test).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn busy_queues_do_not_hide_an_alarm() {
+    let node = Node::new(Settings::default());
+    let (mut connection, (sender, receiver)) =
+        (node.connect(&ONE).await.unwrap(), tokio::sync::mpsc::unbounded_channel());
+    connection.context.queue_events = Some(receiver);
+    (0..10).for_each(|_| sender.send(Vec::new()).unwrap());
+    assert!(matches!(next_event(&mut connection).await, Event::Queues(_)));
+    node.broker.alarm(Some("low on disk"));
+    assert!(matches!(next_event(&mut connection).await, Event::Alarm));
 }

@@ -73,6 +73,10 @@ async fn log_in(handshake: &Handshake, protocol: &'static Protocol) -> Result<Co
     handshake.open(login.unwrap(), Open { vhost: "/", ..Open::default() }).await
 }
 
+async fn next_event(connection: &mut Connection) -> Event {
+    std::future::poll_fn(|cx| connection.poll_event(cx)).await
+}
+
 /// A mandatory message for the default exchange.
 fn message(queue: &'static str, body: &'static str) -> Publish {
     let (routing_key, properties) = (ShortStr::from_static(queue), PropertiesBuilder::default().encode());
@@ -144,7 +148,7 @@ impl Client {
                 if condition(self) {
                     return Ok(std::mem::take(&mut self.outputs));
                 }
-                let event = self.connection.next_event().await;
+                let event = next_event(&mut self.connection).await;
                 let (ctx, channel, sink) = (&mut self.connection.context, &mut self.channel, &mut self.outputs);
                 match event {
                     Event::Queues(events) => {
